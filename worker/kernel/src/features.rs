@@ -45,6 +45,12 @@ const TABLES: &[(&str, &str, &str)] = &[
          chain c { type nat hook prerouting priority -100; dnat ip to meta l4proto . th dport map @m; } }",
     ),
     (
+        "nftables maps with intervals",
+        "published ports do not work",
+        "table inet t { map m { typeof ip daddr . ct protocol . th dport : ip daddr; flags interval; } \
+         chain c { type nat hook prerouting priority -100; dnat ip to ip daddr . ct protocol . th dport map @m; } }",
+    ),
+    (
         "nftables fib expression",
         "published ports do not work: this machine's addresses cannot be recognised",
         "table inet t { chain c { type filter hook prerouting priority 0; fib daddr type local accept; } }",

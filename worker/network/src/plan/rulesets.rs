@@ -59,7 +59,7 @@ pub fn chain(v4: bool, slots: u32) -> String {
 }
 
 /// Maps and chains for published ports of workloads on this machine. Looks up ports at a given address first, then ports at
-/// all addresses, then long ranges.
+/// all addresses, then long ranges ([`ranges`] explains their key).
 ///
 /// `prerouting_nat`: the kernel drops packets from outside to 127.0.0.0/8, but only after translation. The machine's own
 /// connections are translated in `output_nat`.
@@ -67,8 +67,8 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
  map host6 { typeof meta l4proto . th dport : ip6 daddr . th dport; }
  map address4 { typeof ip daddr . meta l4proto . th dport : ip daddr . th dport; }
  map address6 { typeof ip6 daddr . meta l4proto . th dport : ip6 daddr . th dport; }
- map range4 { typeof ip daddr . meta l4proto . th dport : ip daddr; flags interval; }
- map range6 { typeof ip6 daddr . meta l4proto . th dport : ip6 daddr; flags interval; }
+ map range4 { typeof ip daddr . ct protocol . th dport : ip daddr; flags interval; }
+ map range6 { typeof ip6 daddr . ct protocol . th dport : ip6 daddr; flags interval; }
  chain host_ports {
   ip6 daddr ::1 return
   fib daddr type != local return
@@ -76,8 +76,8 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
   dnat ip6 to ip6 daddr . meta l4proto . th dport map @address6
   dnat ip to meta l4proto . th dport map @host4
   dnat ip6 to meta l4proto . th dport map @host6
-  dnat ip to ip daddr . meta l4proto . th dport map @range4
-  dnat ip6 to ip6 daddr . meta l4proto . th dport map @range6
+  dnat ip to ip daddr . ct protocol . th dport map @range4
+  dnat ip6 to ip6 daddr . ct protocol . th dport map @range6
  }
  chain prerouting_nat {
   type nat hook prerouting priority dstnat

@@ -5,6 +5,9 @@
 //!
 //! In a range, the port stays the same and only the address changes (`range_backend4`). For a single port, the task's port
 //! may be different (`range_target4`).
+//!
+//! Keys have `ct protocol`, not `meta l4proto`: in an interval map, nft 1.0.6 (Debian 12) converts the byte order of the
+//! latter although it is one byte, and Linux 7.3 refuses such a rule.
 
 use std::fmt::Write;
 
@@ -27,25 +30,25 @@ pub fn client_chain(v4: bool, slots: u32) -> String {
     format!("{}-client-{slots}", if v4 { "four" } else { "six" })
 }
 
-pub(super) const MAPS: &str = " set range_none4 { typeof ip daddr . meta l4proto . th dport; flags interval; }
- set range_none6 { typeof ip6 daddr . meta l4proto . th dport; flags interval; }
- map range4 { typeof ip daddr . meta l4proto . th dport : verdict; flags interval; }
- map range6 { typeof ip6 daddr . meta l4proto . th dport : verdict; flags interval; }
- map range_target4 { typeof ip daddr . meta l4proto . th dport . numgen random mod 65536 : ip daddr . th dport; flags interval; }
- map range_target6 { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 65536 : ip6 daddr . th dport; flags interval; }
- map range_backend4 { typeof ip daddr . meta l4proto . th dport . numgen random mod 65536 : ip daddr; flags interval; }
- map range_backend6 { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 65536 : ip6 daddr; flags interval; }
+pub(super) const MAPS: &str = " set range_none4 { typeof ip daddr . ct protocol . th dport; flags interval; }
+ set range_none6 { typeof ip6 daddr . ct protocol . th dport; flags interval; }
+ map range4 { typeof ip daddr . ct protocol . th dport : verdict; flags interval; }
+ map range6 { typeof ip6 daddr . ct protocol . th dport : verdict; flags interval; }
+ map range_target4 { typeof ip daddr . ct protocol . th dport . numgen random mod 65536 : ip daddr . th dport; flags interval; }
+ map range_target6 { typeof ip6 daddr . ct protocol . th dport . numgen random mod 65536 : ip6 daddr . th dport; flags interval; }
+ map range_backend4 { typeof ip daddr . ct protocol . th dport . numgen random mod 65536 : ip daddr; flags interval; }
+ map range_backend6 { typeof ip6 daddr . ct protocol . th dport . numgen random mod 65536 : ip6 daddr; flags interval; }
 ";
 
 /// Lookups for a new flow, after those for ordinary ports.
-pub(super) const LOOKUPS: &str = "  ip daddr . meta l4proto . th dport vmap @range4
-  ip6 daddr . meta l4proto . th dport vmap @range6
+pub(super) const LOOKUPS: &str = "  ip daddr . ct protocol . th dport vmap @range4
+  ip6 daddr . ct protocol . th dport vmap @range6
 ";
 
 /// Refuses ports without a ready task.
 pub(super) const REFUSALS: &str =
-    "  ip daddr . meta l4proto . th dport @range_none4 ct status & dnat == 0 jump refuse
-  ip6 daddr . meta l4proto . th dport @range_none6 ct status & dnat == 0 jump refuse
+    "  ip daddr . ct protocol . th dport @range_none4 ct status & dnat == 0 jump refuse
+  ip6 daddr . ct protocol . th dport @range_none6 ct status & dnat == 0 jump refuse
 ";
 
 /// The balancing chains; `set` marks the flow. A port has all its slots in one of the two maps, so the second rule only
@@ -54,7 +57,7 @@ pub(super) fn chains(set: &str) -> String {
     let mut body = String::new();
     let mut chain = |name: String, v4: bool, slot: &str| {
         let (ip, n) = if v4 { ("ip", 4) } else { ("ip6", 6) };
-        let key = format!("{ip} daddr . meta l4proto . th dport . {slot}");
+        let key = format!("{ip} daddr . ct protocol . th dport . {slot}");
         // nft requires a match on the transport header before it changes a port.
         let _ = write!(
             body,
