@@ -15,7 +15,21 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     #[allow(clippy::disallowed_methods)]
     std::fs::write(out, prost_encode(&set))?;
     const RPC: &str = "#[cfg(feature = \"rpc\")]";
-    tonic_prost_build::configure()
+    // Otherwise every command of a log entry would take as many kilobytes as the largest kind.
+    let large = [
+        "init_cluster",
+        "create_node",
+        "create_network",
+        "create_service",
+        "set_service_spec",
+        "create_task",
+        "attach",
+        "report_node",
+    ];
+    let boxed = large.map(|kind| format!(".rn.v1.Command.kind.{kind}"));
+    boxed
+        .iter()
+        .fold(tonic_prost_build::configure(), |builder, field| builder.boxed(field))
         .emit_rerun_if_changed(false)
         .btree_map(".")
         .client_mod_attribute(".", RPC)

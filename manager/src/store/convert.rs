@@ -58,7 +58,7 @@ impl From<Command> for pb::Command {
             Command::Once(record, command) => {
                 return Self { once: Some((*record).into()), ..Self::from(*command) };
             }
-            Command::InitCluster(cluster) => Kind::InitCluster((*cluster).into()),
+            Command::InitCluster(cluster) => Kind::InitCluster(Box::new((*cluster).into())),
             Command::SetClusterSpec { expect, spec } => {
                 Kind::SetClusterSpec(pb::SetClusterSpec { expect: expect.0, spec: Some(spec.into()) })
             }
@@ -83,7 +83,7 @@ impl From<Command> for pb::Command {
                 keys: keys.into_iter().map(Into::into).collect(),
                 clock,
             }),
-            Command::CreateNode(node) => Kind::CreateNode((*node).into()),
+            Command::CreateNode(node) => Kind::CreateNode(Box::new((*node).into())),
             Command::SetNodeSpec { id, expect, spec } => Kind::SetNodeSpec(pb::SetNodeSpec {
                 id: id.to_string(),
                 expect: expect.0,
@@ -98,16 +98,16 @@ impl From<Command> for pb::Command {
             Command::SetNodeRole { id, role } => {
                 Kind::SetNodeRole(pb::SetNodeRole { id: id.to_string(), role: role.into() })
             }
-            Command::ReportNode { id, status, description } => Kind::ReportNode(pb::ReportNode {
+            Command::ReportNode { id, status, description } => Kind::ReportNode(Box::new(pb::ReportNode {
                 id: id.to_string(),
                 status: status.map(Into::into),
                 description: description.map(|d| (*d).into()),
-            }),
+            })),
             Command::AllocateNode { id, ingress_addrs } => Kind::AllocateNode(pb::AllocateNode {
                 id: id.to_string(),
                 ingress_addrs: ingress_addrs.iter().map(ToString::to_string).collect(),
             }),
-            Command::CreateNetwork(network) => Kind::CreateNetwork((*network).into()),
+            Command::CreateNetwork(network) => Kind::CreateNetwork(Box::new((*network).into())),
             Command::RemoveNetwork(id) => Kind::RemoveNetwork(id.to_string()),
             Command::AllocateNetwork { id, allocation } => Kind::AllocateNetwork(pb::AllocateNetwork {
                 id: id.to_string(),
@@ -118,12 +118,14 @@ impl From<Command> for pb::Command {
                 ipam: ipam.into_iter().map(Into::into).collect(),
                 subnets: subnets.into_iter().map(Into::into).collect(),
             }),
-            Command::CreateService(service) => Kind::CreateService((*service).into()),
-            Command::SetServiceSpec { id, expect, spec } => Kind::SetServiceSpec(pb::SetServiceSpec {
-                id: id.to_string(),
-                expect: expect.0,
-                spec: Some((*spec).into()),
-            }),
+            Command::CreateService(service) => Kind::CreateService(Box::new((*service).into())),
+            Command::SetServiceSpec { id, expect, spec } => {
+                Kind::SetServiceSpec(Box::new(pb::SetServiceSpec {
+                    id: id.to_string(),
+                    expect: expect.0,
+                    spec: Some((*spec).into()),
+                }))
+            }
             Command::RollbackService { id, expect, automatic, message } => {
                 Kind::RollbackService(pb::RollbackService {
                     id: id.to_string(),
@@ -138,8 +140,8 @@ impl From<Command> for pb::Command {
                 expect: allocation.of_version.0,
                 allocation: Some(allocation.into()),
             }),
-            Command::CreateTask(task) => Kind::CreateTask((*task).into()),
-            Command::Attach(task) => Kind::Attach((*task).into()),
+            Command::CreateTask(task) => Kind::CreateTask(Box::new((*task).into())),
+            Command::Attach(task) => Kind::Attach(Box::new((*task).into())),
             Command::SetTaskDesired { id, desired, start_after } => {
                 Kind::SetTaskDesired(pb::SetTaskDesired {
                     id: id.to_string(),
@@ -199,7 +201,7 @@ impl TryFrom<pb::Command> for Command {
             return Ok(Command::Once(Box::new(record.try_into()?), Box::new(command.try_into()?)));
         }
         Ok(match need("kind", command.kind)? {
-            Kind::InitCluster(c) => Command::InitCluster(Box::new(c.try_into()?)),
+            Kind::InitCluster(c) => Command::InitCluster(Box::new((*c).try_into()?)),
             Kind::SetClusterSpec(c) => {
                 Command::SetClusterSpec { expect: Revision(c.expect), spec: need("spec", c.spec)?.into() }
             }
@@ -218,7 +220,7 @@ impl TryFrom<pb::Command> for Command {
                 keys: c.keys.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
                 clock: c.clock,
             },
-            Kind::CreateNode(node) => Command::CreateNode(Box::new(node.try_into()?)),
+            Kind::CreateNode(node) => Command::CreateNode(Box::new((*node).try_into()?)),
             Kind::SetNodeSpec(c) => Command::SetNodeSpec {
                 id: parse("id", &c.id)?,
                 expect: Revision(c.expect),
@@ -246,7 +248,7 @@ impl TryFrom<pb::Command> for Command {
                     .map(|a| parse("ingress_addrs", a))
                     .collect::<Result<_, _>>()?,
             },
-            Kind::CreateNetwork(network) => Command::CreateNetwork(Box::new(network.try_into()?)),
+            Kind::CreateNetwork(network) => Command::CreateNetwork(Box::new((*network).try_into()?)),
             Kind::RemoveNetwork(id) => Command::RemoveNetwork(parse("remove_network", &id)?),
             Kind::AllocateNetwork(c) => Command::AllocateNetwork {
                 id: parse("id", &c.id)?,
@@ -257,7 +259,7 @@ impl TryFrom<pb::Command> for Command {
                 ipam: c.ipam.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
                 subnets: c.subnets.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             },
-            Kind::CreateService(service) => Command::CreateService(Box::new(service.try_into()?)),
+            Kind::CreateService(service) => Command::CreateService(Box::new((*service).try_into()?)),
             Kind::SetServiceSpec(c) => Command::SetServiceSpec {
                 id: parse("id", &c.id)?,
                 expect: Revision(c.expect),
@@ -274,8 +276,8 @@ impl TryFrom<pb::Command> for Command {
                 id: parse("id", &c.id)?,
                 allocation: need("allocation", c.allocation)?.try_into()?,
             },
-            Kind::CreateTask(task) => Command::CreateTask(Box::new(task.try_into()?)),
-            Kind::Attach(task) => Command::Attach(Box::new(task.try_into()?)),
+            Kind::CreateTask(task) => Command::CreateTask(Box::new((*task).try_into()?)),
+            Kind::Attach(task) => Command::Attach(Box::new((*task).try_into()?)),
             Kind::SetTaskDesired(c) => Command::SetTaskDesired {
                 id: parse("id", &c.id)?,
                 desired: TaskState::from_wire(c.desired)?,

@@ -11,8 +11,8 @@ use std::{
 };
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode, LogLevel, Options,
-    WriteBatch, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode,
+    LogLevel, MemtableFactory, Options, WriteBatch, WriteOptions,
 };
 
 use super::{
@@ -122,6 +122,20 @@ impl Database for Rocks {
     }
 }
 
+fn family_options(family: Family) -> Options {
+    let mut options = Options::default();
+    options.set_write_buffer_size(4 << 20);
+    // With the default of two, writes stop whenever a buffer fills before the previous one is on disk.
+    options.set_max_write_buffer_number(4);
+    // Values are encrypted, so they cannot be compressed.
+    options.set_compression_type(DBCompressionType::None);
+    // Objects are only read at the start. So they are sorted once per flush, in the background, instead of one by one.
+    if matches!(family, Family::Kind(_)) {
+        options.set_memtable_factory(MemtableFactory::Vector);
+    }
+    options
+}
+
 fn open_db(path: &Path) -> Result<DB, OpenError> {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -133,16 +147,14 @@ fn open_db(path: &Path) -> Result<DB, OpenError> {
     // Small buffers are enough for a control plane's state.
     options.set_db_write_buffer_size(32 << 20);
     options.set_max_total_wal_size(64 << 20);
+    // Only skip lists support that, and Raft writes from one thread anyway.
+    options.set_allow_concurrent_memtable_write(false);
     options.set_max_open_files(256);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     let deadline = Instant::now() + LOCK_PATIENCE;
     loop {
-        let families = Family::all().map(|f| {
-            let mut options = Options::default();
-            options.set_write_buffer_size(4 << 20);
-            ColumnFamilyDescriptor::new(f.name(), options)
-        });
+        let families = Family::all().map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f)));
         match DB::open_cf_descriptors(&options, path, families) {
             Ok(db) => return Ok(db),
             // `LOCK` is held by the daemon that this one replaces, or by a store that this process has just dropped.

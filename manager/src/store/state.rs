@@ -17,7 +17,7 @@ use super::{
 
 /// Elements per chunk of a map. A change copies one chunk, because readers keep the old version, and even the smallest
 /// map allocates a whole one. The crate's default of 512 suits maps that are mostly read.
-const CHUNK: usize = 32;
+const CHUNK: usize = 16;
 
 /// A persistent map.
 pub(super) type Map<K, V> = map::Map<K, V, CHUNK>;
