@@ -42,7 +42,7 @@ fn is_namespace(file: &File) -> io::Result<bool> {
 
 /// Whether a namespace is mounted on this file.
 pub(super) fn exists(path: &Path) -> bool {
-    open(path).is_ok()
+    nix::sys::statfs::statfs(path).is_ok_and(|found| found.filesystem_type().0 == NSFS_MAGIC)
 }
 
 /// Identifies a network namespace as long as it exists.

@@ -1,10 +1,11 @@
-//! The gateway bridge's subnets and the workloads' host numbers in them. Stored on disk, because running containers keep
-//! their addresses when the daemon restarts.
+//! The gateway bridge's subnets and the workloads' host numbers in them. Stored, because running containers keep their
+//! addresses when the daemon restarts. No container outlives a reboot, so changes of the numbers go to the exec root, where
+//! a container's start does not wait for a disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use ipam::{
@@ -45,8 +46,35 @@ pub(super) struct GatewayStore {
     kept: BTreeSet<u32>,
 }
 
-fn path(config: &Config) -> PathBuf {
-    config.state_dir.join("gateway.json")
+const FILE: &str = "gateway.json";
+
+/// The file that is written when the subnets are chosen.
+fn lasting(config: &Config) -> PathBuf {
+    config.state_dir.join(FILE)
+}
+
+/// The file with the current numbers.
+fn current(config: &Config) -> PathBuf {
+    config.netns_dir.with_file_name(FILE)
+}
+
+fn failed(path: &Path, error: impl ToString) -> NetworkError {
+    NetworkError::State { path: path.to_owned(), reason: error.to_string() }
+}
+
+impl Stored {
+    fn load(path: &Path) -> Result<Option<Self>, NetworkError> {
+        let kept = durable::load_or_set_aside(path, |text| serde_json::from_slice(text));
+        let kept = kept.map_err(|e| failed(path, e))?;
+        Ok(kept.or_tell(|aside| {
+            tracing::warn!("{aside}; running tasks get new addresses on the gateway bridge")
+        }))
+    }
+
+    fn save(&self, path: &Path) -> Result<(), NetworkError> {
+        let text = serde_json::to_vec(self).map_err(|e| failed(path, e))?;
+        durable::save(path, &text, durable::PRIVATE).map_err(|e| failed(path, e))
+    }
 }
 
 impl GatewayStore {
@@ -54,17 +82,12 @@ impl GatewayStore {
     pub fn open(config: &Config, bridge: &str, kernel: &dyn Kernel) -> Result<Self, NetworkError> {
         let Config { state_dir: dir, pools, .. } = config;
         let chosen = config.gateway.as_deref().and_then(ChosenGateway::of);
-        let path = path(config);
-        let failed =
-            |e: &dyn std::fmt::Display| NetworkError::State { path: path.clone(), reason: e.to_string() };
-        std::fs::create_dir_all(dir).map_err(|e| failed(&e))?;
-        durable::sweep(dir).map_err(|e| failed(&e))?;
-        let kept = durable::load_or_set_aside(&path, |text| serde_json::from_slice::<Stored>(text));
-        let kept = kept.map_err(|e| failed(&e))?.or_tell(|aside| {
-            tracing::warn!(
-                "{aside}; the gateway bridge gets new subnets, and running tasks new addresses on it"
-            );
-        });
+        std::fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
+        durable::sweep(dir).map_err(|e| failed(dir, e))?;
+        let path = current(config);
+        let latest = Stored::load(&path)?;
+        let kept = Stored::load(&lasting(config))?;
+        let kept = kept.map(|kept| latest.filter(|latest| latest.subnets == kept.subnets).unwrap_or(kept));
         let stands = |stored: &Stored| match &chosen {
             Some(chosen) => chosen.subnets == stored.subnets,
             None => !stored.numbers.is_empty() || is_of(pools, stored.subnets.v4),
@@ -83,7 +106,7 @@ impl GatewayStore {
             }
         };
         let store = Self::new(path, Stored { subnets, last: 1, numbers: BTreeMap::new() }, chosen);
-        store.save()?;
+        store.stored.save(&lasting(config))?;
         Ok(store)
     }
 
@@ -99,8 +122,9 @@ impl GatewayStore {
 
     /// Deletes the stored subnets and numbers.
     pub fn forget_all(config: &Config) -> Result<(), NetworkError> {
-        let path = path(config);
-        durable::remove(&path).map_err(|e| NetworkError::State { path, reason: e.to_string() })
+        [current(config), lasting(config)]
+            .iter()
+            .try_for_each(|path| durable::remove(path).map_err(|e| failed(path, e)))
     }
 
     /// The user's settings for the bridge.
@@ -125,24 +149,17 @@ impl GatewayStore {
             .ok_or(NetworkError::GatewayFull(self.stored.subnets.v4))?;
         self.stored.last = number;
         self.stored.numbers.insert(workload.clone(), number);
-        self.save()?;
+        self.stored.save(&self.path)?;
         Ok(number)
     }
 
     /// Releases the workload's number.
     pub fn forget(&mut self, workload: &WorkloadId) {
         if self.stored.numbers.remove(workload).is_some()
-            && let Err(error) = self.save()
+            && let Err(error) = self.stored.save(&self.path)
         {
             tracing::warn!(%error, "cannot store the state of the gateway bridge");
         }
-    }
-
-    fn save(&self) -> Result<(), NetworkError> {
-        let failed =
-            |e: std::io::Error| NetworkError::State { path: self.path.clone(), reason: e.to_string() };
-        let text = serde_json::to_vec(&self.stored).map_err(|e| failed(e.into()))?;
-        durable::save(&self.path, &text, durable::PRIVATE).map_err(failed)
     }
 }
 
