@@ -207,3 +207,12 @@ fn a_promoted_node_of_a_locked_swarm_is_locked_too() -> Result<()> {
     cluster.hosts[1].rnctl(&["swarm", "init", "--advertise-addr", &cluster.hosts[1].v4().to_string()])?;
     is(&cluster.hosts[1], "active true")
 }
+
+#[test]
+fn containers_may_use_huge_pages_although_the_daemon_does_not() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let line =
+        cluster.manager().rnctl(&["run", "--rm", IMAGE, "grep", "THP_enabled", "/proc/self/status"])?;
+    ensure!(!line.is_empty() && fs::read_to_string("/proc/self/status")?.contains(&line), "{line}");
+    Ok(())
+}

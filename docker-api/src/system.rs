@@ -347,6 +347,8 @@ pub struct Facts {
     pub ipv4_forwarding: bool,
     /// Where virtual IPs are translated: `sockets`, or `nftables` and possibly why.
     pub virtual_addresses: String,
+    /// Whether the routing mesh has its fast path: `on`, or `off` and possibly why.
+    pub mesh_fast_path: String,
     /// Warnings for the administrator.
     pub warnings: Vec<String>,
     /// Its membership in a swarm.
@@ -420,7 +422,10 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         security_options: words(&["name=seccomp,profile=builtin"]),
         firewall_backend: Some(FirewallInfo {
             driver: "nftables".into(),
-            info: vec![("Virtual Addresses".into(), facts.virtual_addresses)],
+            info: vec![
+                ("Virtual Addresses".into(), facts.virtual_addresses),
+                ("Mesh Fast Path".into(), facts.mesh_fast_path),
+            ],
         }),
         warnings: facts.warnings,
         ..SystemInfo::default()

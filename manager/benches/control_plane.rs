@@ -38,6 +38,10 @@ const SERVICES: usize = 1000;
 const REPLICAS: u64 = 10;
 const NODES: usize = 10;
 
+/// As in `rnd`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() {
     disk();
     // A runtime for each, so that leftovers of one are not charged to the other. Memory first.

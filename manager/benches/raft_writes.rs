@@ -21,6 +21,10 @@ use proto::model::{Meta, Network, NetworkId, NetworkSpec, NodeId};
 
 const ROUND: Duration = Duration::from_secs(3);
 
+/// As in `rnd`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() {
     // cargo bench passes `--bench`.
     let base = std::env::args().skip(1).find(|a| !a.starts_with('-')).unwrap_or_else(|| "/var/tmp".into());

@@ -20,6 +20,7 @@ use tokio::{
 use crate::{
     api,
     config::{Config, Live, Settings},
+    fast_path::FastPathChoice,
     host::{self, Listen},
     kept_sockets::KeptSockets,
     local::Local,
@@ -97,6 +98,8 @@ impl Daemon {
         if let Some(why) = &translation.why {
             tracing::warn!("virtual addresses are translated by nftables, not at sockets: {why}");
         }
+        let wanted = config.mesh_fast_path;
+        let fast_path = tokio::task::spawn_blocking(move || FastPathChoice::choose(wanted)).await?;
         let runtime = ShimRuntime::open(ShimConfig {
             data_root: paths.data_root.clone(),
             exec_root: paths.exec_root.clone(),
@@ -125,6 +128,7 @@ impl Daemon {
             firewall_compat: config.firewall_compat,
             vxlan_members_only: config.vxlan_members_only,
             translator: translation.translator.clone(),
+            fast_path: fast_path.programs(),
             starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
             listen_timeout: config.listen_timeout.into(),
             runtime: runtime.clone(),
@@ -143,6 +147,7 @@ impl Daemon {
             engine: engine.clone(),
             events: runtime.events().clone(),
             translation,
+            fast_path,
         };
         let swarm_state = context.swarm_state(None).await;
         if matches!(swarm_state, SwarmState::Inactive | SwarmState::Pending(_)) {

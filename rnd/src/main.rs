@@ -6,16 +6,19 @@
 //! * [`swarm`], [`swarm_state`]: this node's membership: init, join, leave, and its certificate and role.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files.
-//! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`metrics`]: metrics for Prometheus.
+//! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
+//! * [`metrics`]: metrics for Prometheus. [`memory`]: the allocators.
 
 mod api;
 mod config;
 mod daemon;
+mod fast_path;
 mod host;
 mod kept_sockets;
 mod local;
 mod machine;
 mod managers;
+mod memory;
 mod metrics;
 mod paths;
 mod port;
@@ -34,14 +37,6 @@ use reload::LogFilter;
 
 /// How long blocking threads may take to end.
 const LAST: Duration = Duration::from_millis(200);
-
-/// Limits the number of heaps. glibc creates up to eight per core, and short-lived threads for work in other namespaces would
-/// spread their memory over all of them, at several times the actual usage. With a single one, a manager's threads wait for
-/// each other, which costs a quarter more CPU time per write.
-fn two_heaps() {
-    // SAFETY: sets a parameter of the allocator before other threads exist. Failure has no consequences.
-    unsafe { nix::libc::mallopt(nix::libc::M_ARENA_MAX, 2) };
-}
 
 /// The log filter for a level. Hides the messages of the Raft library, which logs each failed message: they are counted
 /// instead (`docs/metrics.md`), and we log what they mean. With a debug level, or if the filter names the library, they are
@@ -79,7 +74,7 @@ fn start_log(format: LogFormat, level: &str) -> LogFilter {
 }
 
 fn main() -> ExitCode {
-    two_heaps();
+    memory::two_heaps();
     let flags = Flags::parse();
     if let Some(dir) = &flags.man {
         let written = clap_mangen::Man::new(Flags::command()).section("8").generate_to(dir);
@@ -112,6 +107,7 @@ fn main() -> ExitCode {
             return ExitCode::from(1);
         }
     };
+    runtime.spawn(memory::give_back());
     let code = match runtime.block_on(daemon::run(settings, log)) {
         Ok(()) => 0,
         Err(error) => {

@@ -3,9 +3,9 @@
 use std::{fmt, path::Path, sync::Arc};
 
 use anyhow::{Result, anyhow};
+use ebpf::sockets::{BpfPaths, Sockets};
 use network::reconciler::Translator;
 use runtime::ShimConfig;
-use sockets::{BpfPaths, Sockets};
 
 use crate::config::VirtualAddresses;
 

@@ -91,6 +91,10 @@ fn mode() -> Result<(Mode, Setting)> {
     Ok((mode, setting))
 }
 
+/// As in `rnd`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let passed = mode().and_then(|(mode, setting)| match mode {
         Mode::Many { first, count } => many::run(first, count, setting),

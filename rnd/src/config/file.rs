@@ -39,6 +39,7 @@ pub struct File {
     pub max_concurrent_starts: Option<usize>,
     pub firewall_compat: Option<bool>,
     pub vxlan_members_only: Option<bool>,
+    pub mesh_fast_path: Option<bool>,
     pub virtual_addresses: Option<VirtualAddresses>,
     pub gossip_port: Option<u16>,
     pub wireguard_port: Option<u16>,
@@ -60,7 +61,7 @@ const OWN_ADDRESS: &str = "an address with the length of its subnet, like 192.16
 const SUBNET: &str = "a subnet, like 192.168.1.0/25";
 
 /// The keys of [`File`], with a description of their values.
-const KEYS: [(&str, &str); 64] = [
+const KEYS: [(&str, &str); 65] = [
     ("data-root", PATH),
     ("exec-root", PATH),
     ("hosts", LIST),
@@ -88,6 +89,7 @@ const KEYS: [(&str, &str); 64] = [
     ("max-concurrent-starts", NUMBER),
     ("firewall-compat", BOOLEAN),
     ("vxlan-members-only", BOOLEAN),
+    ("mesh-fast-path", BOOLEAN),
     ("virtual-addresses", "auto, sockets or nftables"),
     ("gossip-port", "a port"),
     ("wireguard-port", "a port"),

@@ -116,6 +116,10 @@ pub struct Flags {
     /// Accept VXLAN packets only from the data-path addresses of the swarm's members [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub vxlan_members_only: Option<bool>,
+    /// Deliver TCP connections of the routing mesh from other nodes to this node's tasks by eBPF, without conntrack
+    /// [default: true, if the kernel supports it]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub mesh_fast_path: Option<bool>,
     /// Where connections to virtual IPs and DNS queries of containers are redirected: at their sockets (eBPF), or by
     /// nftables in each container's network namespace [default: auto: sockets, if the kernel supports it]
     #[arg(long, value_name = "auto|sockets|nftables", hide_possible_values = true)]

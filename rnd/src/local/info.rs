@@ -92,6 +92,7 @@ impl Local {
             debug: live.log_level == "debug",
             ipv4_forwarding: machine::forwards(true),
             virtual_addresses: context.translation.to_string(),
+            mesh_fast_path: context.fast_path.to_string(),
             warnings,
             swarm: self.swarm_info(network.senders).await,
         }

@@ -45,6 +45,7 @@ use worker::worker::{Worker, WorkerConfig};
 
 use crate::{
     config::{Config, GOSSIP_PORT, Live},
+    fast_path::FastPathChoice,
     machine::Machine,
     paths::Paths,
     port,
@@ -107,6 +108,8 @@ pub struct NodeContext {
     pub events: Arc<Events>,
     /// How virtual IPs are translated.
     pub translation: TranslatorChoice,
+    /// Whether the routing mesh has its fast path.
+    pub fast_path: FastPathChoice,
 }
 
 fn internal(error: anyhow::Error) -> ApiError {

@@ -26,6 +26,7 @@ pub mod events;
 pub mod facts;
 mod fake;
 pub mod features;
+pub mod filters;
 mod forwarding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

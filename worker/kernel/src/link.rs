@@ -43,8 +43,8 @@ pub(super) struct Seen {
     pub(super) underlay: u32,
     /// Index of a sub-interface's parent, in the parent's namespace.
     pub(super) parent: u32,
-    /// Its socket, or its peer, is in another namespace.
-    pub(super) elsewhere: bool,
+    /// The id of the namespace of its socket or its peer, if that is another one.
+    pub(super) other_netns: Option<u32>,
     pub(super) mtu: u32,
     pub(super) mac: Option<Mac>,
     pub(super) master: u32,
@@ -61,7 +61,7 @@ pub(super) fn read(m: Received<'_>) -> Seen {
         kind: LinkKind::Other(String::new()),
         underlay: 0,
         parent: 0,
-        elsewhere: false,
+        other_netns: None,
         mtu: 0,
         mac: None,
         master: 0,
@@ -77,7 +77,7 @@ pub(super) fn read(m: Received<'_>) -> Seen {
             IFLA_LINK => seen.parent = u32_at(value, 0),
             IFLA_MASTER => seen.master = u32_at(value, 0),
             IFLA_IFALIAS => seen.alias = Some(text(value)),
-            IFLA_LINK_NETNSID => seen.elsewhere = true,
+            IFLA_LINK_NETNSID => seen.other_netns = Some(u32_at(value, 0)),
             IFLA_LINKINFO => read_info(value, &mut seen),
             _ => {}
         }

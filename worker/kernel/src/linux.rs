@@ -52,7 +52,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Namespace {
-    fn open(ns: &Ns) -> Result<Self, Cause> {
+    pub(super) fn open(ns: &Ns) -> Result<Self, Cause> {
         let sockets = || -> io::Result<_> {
             Ok((Socket::open(libc::NETLINK_ROUTE)?, Socket::open(libc::NETLINK_NETFILTER)?))
         };

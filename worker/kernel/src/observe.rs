@@ -48,8 +48,9 @@ fn files(dir: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
         entries => entries?,
     };
-    let paths = entries.map(|entry| entry.map(|e| e.path())).collect::<io::Result<Vec<_>>>()?;
-    Ok(paths.into_iter().filter(|path| path.is_file()).partition(|path| netns::exists(path)))
+    let entries = entries.collect::<io::Result<Vec<_>>>()?;
+    let files = entries.iter().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+    Ok(files.map(fs::DirEntry::path).partition(|path| netns::exists(path)))
 }
 
 fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObserved, Cause> {
@@ -83,7 +84,7 @@ fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
         .into_iter()
         .map(|l| {
             let (index, master) = (l.index, name(l.master));
-            let underlay = name(l.underlay).filter(|_| *ns == Ns::Host && !l.elsewhere);
+            let underlay = name(l.underlay).filter(|_| *ns == Ns::Host && l.other_netns.is_none());
             let (name, mut link) = bare(l);
             if let LinkKind::Vxlan(vxlan) = &mut link.kind {
                 vxlan.dev = underlay;

@@ -13,7 +13,7 @@ use super::{
         abi::*,
         wire::{Message, Received, addr, attrs, u32_at},
     },
-    step::{IpFamily, ROUTE_PROTOCOL, Route, Rule},
+    step::{IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
 };
 
 fn family(addr: IpAddr) -> u8 {
@@ -75,7 +75,11 @@ pub(super) fn read_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
 
 fn rtmsg(dst: IpNet, scope: u8, flags: u32) -> [u8; 12] {
     let [a, b, c, d] = flags.to_ne_bytes();
-    let kind = if scope == RT_SCOPE_NOWHERE { 0 } else { RTN_UNICAST };
+    let kind = match scope {
+        RT_SCOPE_NOWHERE => 0,
+        RT_SCOPE_HOST => RTN_LOCAL,
+        _ => RTN_UNICAST,
+    };
     [family(dst.addr()), dst.prefix_len(), 0, 0, RT_TABLE_UNSPEC, ROUTE_PROTOCOL, scope, kind, a, b, c, d]
 }
 
@@ -99,8 +103,13 @@ fn route_message(kind: u16, flags: u16, fixed: [u8; 12], route: &Route, oif: u32
 
 pub(super) fn add_route(ns: &Namespace, route: &Route) -> Result<(), Cause> {
     let oif = link::index(ns, &route.dev)?;
-    let scope =
-        if route.via.is_none() && route.dst.addr().is_ipv4() { RT_SCOPE_LINK } else { RT_SCOPE_UNIVERSE };
+    let scope = if route.table == LOCAL_TABLE {
+        RT_SCOPE_HOST
+    } else if route.via.is_none() && route.dst.addr().is_ipv4() {
+        RT_SCOPE_LINK
+    } else {
+        RT_SCOPE_UNIVERSE
+    };
     let fixed = rtmsg(route.dst, scope, if route.onlink { RTNH_F_ONLINK } else { 0 });
     ns.request(route_message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, fixed, route, oif))
 }
@@ -128,11 +137,13 @@ pub(super) fn read_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) 
     (m.payload.get(5) == Some(&ROUTE_PROTOCOL)).then_some(route)
 }
 
-/// Reads a unicast route with a single next hop.
+/// Reads a unicast route with a single next hop, or a local one of ours.
 pub(super) fn read_any_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
-    let &[af, prefix, _, _, table, _, _, kind, ..] = m.payload else { return None };
+    let &[af, prefix, _, _, table, protocol, _, kind, ..] = m.payload else { return None };
     let flags = u32_at(m.payload, 8);
-    if kind != RTN_UNICAST || flags & RTM_F_CLONED != 0 {
+    if !matches!((kind, protocol), (RTN_UNICAST, _) | (RTN_LOCAL, ROUTE_PROTOCOL))
+        || flags & RTM_F_CLONED != 0
+    {
         return None;
     }
     let any = if af == AF_INET { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };

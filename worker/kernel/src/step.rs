@@ -132,7 +132,10 @@ impl Default for PortFlags {
 /// The kernel's main routing table.
 pub const MAIN_TABLE: u32 = 254;
 
-/// A unicast route.
+/// The table of the routes by which a namespace receives packets itself.
+pub const LOCAL_TABLE: u32 = 255;
+
+/// A unicast route or, in [`LOCAL_TABLE`], one of type `local`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
     /// Destination; `/0` is the default route.
@@ -156,10 +159,18 @@ impl Route {
     pub fn on_link(dst: IpNet, dev: impl Into<String>) -> Self {
         Self { dst, via: None, dev: dev.into(), src: None, table: MAIN_TABLE, onlink: false, metric: 0 }
     }
+
+    /// A route by which the namespace receives at all addresses of a subnet, although no link has them.
+    pub fn local(dst: IpNet, dev: impl Into<String>) -> Self {
+        Self { table: LOCAL_TABLE, ..Self::on_link(dst, dev) }
+    }
 }
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.table == LOCAL_TABLE {
+            f.write_str("local ")?;
+        }
         write!(f, "{}", self.dst)?;
         if let Some(via) = self.via {
             write!(f, " via {via}")?;

@@ -17,7 +17,7 @@ use gossip::EndpointState;
 use kernel::{LinuxKernel, netns::Scratch};
 use network::{
     fixture::{self, World},
-    reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP},
+    reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP, load_fast_path},
     workload::WorkloadId,
 };
 use proto::model::Protocol;
@@ -42,6 +42,10 @@ const RUNNING: u32 = 100;
 const ROUNDS: u32 = 30;
 /// For a service with a virtual IP.
 const AIM: Duration = Duration::from_millis(5);
+
+/// As in `rnd`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
@@ -119,6 +123,7 @@ async fn measure(translator: Translator, size: Size) -> [Vec<Duration>; 3] {
         vxlan_members_only: true,
         networks: Default::default(),
         translator,
+        fast_path: load_fast_path().ok(),
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

@@ -19,7 +19,7 @@ use kernel::{LinuxKernel, netns::Scratch};
 use network::{
     desired::DnsPorts,
     fixture::World,
-    reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP},
+    reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP, load_fast_path},
     workload::WorkloadId,
 };
 use tokio::sync::watch;
@@ -29,6 +29,10 @@ mod at_sockets;
 
 const ROUNDS: u32 = 30;
 const AIM: Duration = Duration::from_millis(5);
+
+/// As in `rnd`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
@@ -73,6 +77,8 @@ fn bench() {
 
 async fn ours(translator: Translator) -> [Vec<Duration>; 3] {
     let dir = tempfile::tempdir().unwrap();
+    // In memory, like /run.
+    let exec_root = tempfile::tempdir_in("/dev/shm").unwrap();
     let mut world = World::seen_by("a");
     world.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     let (assigned, assigned_in) = watch::channel(Arc::new(world.assigned.clone()));
@@ -80,7 +86,7 @@ async fn ours(translator: Translator) -> [Vec<Duration>; 3] {
     let config = Config {
         names: world.local.names.clone(),
         state_dir: dir.path().join("network"),
-        netns_dir: dir.path().join("netns"),
+        netns_dir: exec_root.path().join("netns"),
         gateway: None,
         firewall_compat: false,
         bridge_settings: Default::default(),
@@ -88,6 +94,7 @@ async fn ours(translator: Translator) -> [Vec<Duration>; 3] {
         vxlan_members_only: true,
         networks: Default::default(),
         translator,
+        fast_path: load_fast_path().ok(),
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

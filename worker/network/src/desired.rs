@@ -138,6 +138,8 @@ pub struct LocalFacts {
     pub bridge_settings: BridgeSettings,
     /// Accept VXLAN only from members.
     pub vxlan_members_only: bool,
+    /// The mesh has its fast path.
+    pub fast_path: bool,
     /// Data-path addresses of current and recent members.
     pub recent_members: BTreeSet<IpAddr>,
 }
@@ -298,6 +300,8 @@ pub struct Sandbox {
     pub interfaces: Vec<Interface>,
     /// Its interface on the gateway bridge, numbered after the others.
     pub gateway: Option<Interface>,
+    /// Those of its ingress addresses to which the mesh's fast path leads.
+    pub fast_path: Vec<IpAddr>,
     /// How its virtual IPs are translated.
     pub translation: Translation,
     /// Its resolver.

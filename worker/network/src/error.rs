@@ -3,9 +3,9 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use ebpf::{mesh::MeshError, sockets::SocketsError};
 use kernel::KernelError;
 use proto::model::{NetworkId, OverlayEncryption};
-use sockets::SocketsError;
 
 use crate::{
     plan::{Obstacle, UnitKey, firewall::DroppingChain},
@@ -24,6 +24,9 @@ pub enum UnitError {
     /// The sockets' eBPF programs could not be updated.
     #[error("{0}")]
     Sockets(Arc<SocketsError>),
+    /// The eBPF programs of the mesh's fast path could not be loaded or updated.
+    #[error(transparent)]
+    FastPath(#[from] MeshError),
     /// This machine is configured correctly, but has received nothing encrypted from the node of this name.
     #[error("no encrypted packets from {0} lately; {needs}", needs = needs(.1))]
     Unheard(String, OverlayEncryption),
@@ -61,9 +64,17 @@ impl PartialEq for UnitError {
         match (self, other) {
             (Self::Kernel(a), Self::Kernel(b)) => a.to_string() == b.to_string(),
             (Self::Sockets(a), Self::Sockets(b)) => a.to_string() == b.to_string(),
+            (Self::FastPath(a), Self::FastPath(b)) => a == b,
             (Self::Obstacle(a), Self::Obstacle(b)) => a == b,
             (Self::Unheard(a, by), Self::Unheard(b, other)) => (a, by) == (b, other),
-            (Self::Kernel(_) | Self::Obstacle(_) | Self::Sockets(_) | Self::Unheard(..), _) => false,
+            (
+                Self::Kernel(_)
+                | Self::FastPath(_)
+                | Self::Obstacle(_)
+                | Self::Sockets(_)
+                | Self::Unheard(..),
+                _,
+            ) => false,
         }
     }
 }

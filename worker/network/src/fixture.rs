@@ -95,6 +95,7 @@ impl World {
                 firewall_compat: true,
                 bridge_settings: Default::default(),
                 vxlan_members_only: true,
+                fast_path: true,
                 recent_members: Default::default(),
             },
         };

@@ -11,6 +11,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod assigned;
+mod cursor;
 pub mod desired;
 pub mod error;
 pub mod keys;

@@ -13,7 +13,7 @@ use network::{
     desired::{BridgeSettings, Member, Underlay},
     keys::DataKeys,
     plan::names::{Marks, Names},
-    reconciler::{self, OnApplied, Reconciler, Translator},
+    reconciler::{self, MeshPrograms, OnApplied, Reconciler, Translator},
 };
 use plugin::{Directories, Plugins};
 use proto::{
@@ -65,6 +65,8 @@ pub struct EngineConfig {
     pub vxlan_members_only: bool,
     /// How virtual IPs are translated.
     pub translator: Translator,
+    /// The programs of the mesh's fast path, if it is used.
+    pub fast_path: Option<Arc<MeshPrograms>>,
     /// Limits how many tasks start at the same time.
     pub starts: StartLimiter,
     /// How long to wait for a task without a health check to listen. After that it counts as ready. Zero = do not wait.
@@ -156,6 +158,7 @@ impl Engine {
                 bridge_settings: bridge_settings.clone(),
                 pools: defaults.borrow().pools.clone(),
                 vxlan_members_only: config.vxlan_members_only,
+                fast_path: config.fast_path.clone(),
                 networks: stored.with_subnets(),
                 translator: config.translator.clone(),
             },

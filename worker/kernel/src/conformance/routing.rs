@@ -31,6 +31,8 @@ fn routes_and_rules_are_ours_by_their_protocol() {
             Route { metric: 50, ..via("10.2.0.0/16", "10.1.0.9") },
             Route { src: Some("10.1.0.1".parse().unwrap()), ..on_link("10.4.0.0/16") },
             via("fd02::/64", "fd01::9"),
+            Route::local("169.254.64.0/18".parse().unwrap(), "d0"),
+            Route::local("fd03::/114".parse().unwrap(), "d0"),
             default,
             default6,
         ];

@@ -1,6 +1,6 @@
 //! Constants of the kernel's user-space API, under the kernel's names (`linux/rtnetlink.h`, `if_link.h`, `if_addr.h`,
 //! `neighbour.h`, `fib_rules.h`, `netfilter/nf_tables.h`, `netfilter/nfnetlink*.h`, `sock_diag.h`, `inet_diag.h`,
-//! `genetlink.h`, `wireguard.h`).
+//! `genetlink.h`, `wireguard.h`, `pkt_sched.h`, `pkt_cls.h`).
 
 #![allow(missing_docs)]
 
@@ -37,6 +37,20 @@ pub const RTM_GETNEIGH: u16 = 30;
 pub const RTM_NEWRULE: u16 = 32;
 pub const RTM_DELRULE: u16 = 33;
 pub const RTM_GETRULE: u16 = 34;
+pub const RTM_NEWQDISC: u16 = 36;
+pub const RTM_NEWTFILTER: u16 = 44;
+pub const RTM_DELTFILTER: u16 = 45;
+pub const RTM_GETTFILTER: u16 = 46;
+
+pub const TC_H_CLSACT: u32 = 0xffff_fff1;
+pub const TC_H_MAJ_MASK: u32 = 0xffff_0000;
+pub const TC_H_MIN_INGRESS: u32 = 0xfff2;
+pub const TCA_KIND: u16 = 1;
+pub const TCA_OPTIONS: u16 = 2;
+pub const TCA_BPF_FD: u16 = 6;
+pub const TCA_BPF_FLAGS: u16 = 8;
+pub const TCA_BPF_ID: u16 = 11;
+pub const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
 
 pub const IFLA_ADDRESS: u16 = 1;
 pub const IFLA_IFNAME: u16 = 3;
@@ -104,8 +118,10 @@ pub const RTA_TABLE: u16 = 15;
 pub const RT_TABLE_UNSPEC: u8 = 0;
 pub const RT_SCOPE_UNIVERSE: u8 = 0;
 pub const RT_SCOPE_LINK: u8 = 253;
+pub const RT_SCOPE_HOST: u8 = 254;
 pub const RT_SCOPE_NOWHERE: u8 = 255;
 pub const RTN_UNICAST: u8 = 1;
+pub const RTN_LOCAL: u8 = 2;
 pub const RTNH_F_ONLINK: u32 = 4;
 pub const RTM_F_CLONED: u32 = 0x200;
 /// `IP6_RT_PRIO_USER`: the metric of IPv6 routes that are added without one.
@@ -227,6 +243,8 @@ pub const TCPF_LISTEN: u32 = 1 << 10;
 
 pub const IPCTNL_MSG_CT_GET: u16 = NFNL_SUBSYS_CTNETLINK | 1;
 pub const IPCTNL_MSG_CT_DELETE: u16 = NFNL_SUBSYS_CTNETLINK | 2;
+pub const IPCTNL_MSG_CT_GET_STATS: u16 = NFNL_SUBSYS_CTNETLINK | 5;
+pub const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 pub const CTA_TUPLE_ORIG: u16 = 1;
 pub const CTA_TUPLE_REPLY: u16 = 2;
 pub const CTA_STATUS: u16 = 3;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ebpf::sockets::{BpfPaths, Sockets};
 use network::reconciler::Translator;
-use sockets::{BpfPaths, Sockets};
 
 /// Attaches the programs to an empty cgroup; none if the kernel does not support them.
 pub fn measured<T>(measure: impl FnOnce(Translator) -> T) -> Option<T> {

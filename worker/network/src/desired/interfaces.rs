@@ -118,6 +118,18 @@ pub(super) fn with_all_subnets<'a>(s: &'a LocalSandbox, swarm: Option<Swarm<'_>>
     Cow::Owned(LocalSandbox { networks: networks.collect(), ..s.clone() })
 }
 
+/// The ingress addresses for the mesh's fast path. Its replies follow the default route, so that has to lead to the gateway
+/// bridge. A task that can change its own routes and firewall, such as a VPN's client, expects its interface's address.
+fn fast_path(workload: &Workload, gateway: &Interface) -> Vec<IpAddr> {
+    let administers =
+        |name: &String| matches!(&*name.to_ascii_uppercase(), "ALL" | "NET_ADMIN" | "CAP_NET_ADMIN");
+    if workload.spec.cap_add.iter().any(administers) {
+        return Vec::new();
+    }
+    let has_default = |addr: &IpAddr| gateway.default_via.iter().any(|via| via.is_ipv4() == addr.is_ipv4());
+    workload.ingress_addrs.iter().copied().filter(has_default).collect()
+}
+
 pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -> Sandbox {
     let ways = [true, false].map(|v4| way_out(&s.workload, &s.networks, v4).map(|(_, network)| &network.id));
     let mut interfaces = Vec::new();
@@ -179,6 +191,10 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         netns,
         borrowed,
         interfaces,
+        fast_path: gateway
+            .as_ref()
+            .filter(|_| local.fast_path)
+            .map_or_else(Vec::new, |gateway| fast_path(&s.workload, gateway)),
         gateway,
         translation: s.translation,
         dns: s.dns,

@@ -158,7 +158,7 @@ fn ports(
     local_tasks: &BTreeMap<IpAddr, IpAddr>,
     remote_tasks: &BTreeMap<IpAddr, Mac>,
 ) -> MeshPorts {
-    let mut ports = MeshPorts::new();
+    let mut ports = Vec::with_capacity(table.published.len());
     for ((range, at), published) in &*table.published {
         let to = targets(published, &table.mesh_backends, local_tasks, remote_tasks);
         for addr in local.addrs(at) {
@@ -168,7 +168,7 @@ fn ports(
             ports.extend(left.into_iter().map(|range| ((range, addr), to.clone())));
         }
     }
-    ports
+    ports.into_iter().collect()
 }
 
 /// The mesh; shares the ports of an earlier one if they are the same.

@@ -18,6 +18,7 @@ use super::{
     gateway::FORWARDING6,
     known::whole,
 };
+use crate::cursor::Cursor;
 
 /// Collects the steps of one unit in one namespace.
 pub(super) struct Diff<'a> {
@@ -220,9 +221,10 @@ pub(super) fn update(
             let (nothing, unknown) = (Arc::default(), Layers::new());
             // If the table's content is unknown, everything is added, which does not affect existing elements.
             let before = known.tables.get(key).unwrap_or(&unknown);
-            let gone = before.iter().filter(|(layer, _)| !layers.contains_key(layer));
+            let (mut earlier, mut later) = (Cursor::new(before), Cursor::new(layers));
+            let gone = before.iter().filter(|(layer, _)| later.get(layer).is_none());
             let gone = gone.flat_map(|(_, old)| cache.changes(old, &nothing)).collect::<Vec<_>>();
-            let now = layers.iter().map(|(layer, new)| (before.get(layer).unwrap_or(&nothing), new));
+            let now = layers.iter().map(|(layer, new)| (earlier.get(layer).unwrap_or(&nothing), new));
             by_set(gone.into_iter().chain(now.flat_map(|(old, new)| cache.changes(old, new))))
         }
     };

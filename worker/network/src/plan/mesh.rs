@@ -6,12 +6,14 @@
 //!    address, or to its gateway bridge address if the task runs on node 1 itself.
 //! 2. The mark selects our own routing table, in which the ingress subnet is on the mesh device, a VXLAN used at layer 3. A
 //!    permanent neighbour entry maps each task to the MAC of its node.
-//! 3. Node 2, `prerouting_raw`: flows from different nodes get different conntrack zones. `prerouting_mangle`: the
+//! 3. Node 2, `prerouting_raw`: flows from different nodes get different conntrack zones. `new_from_node`: the
 //!    connection is marked with the number of the node that the frame's source MAC identifies. Then it is translated to the
 //!    task's gateway bridge address. The source is still the client's address.
 //! 4. The reply comes from the gateway bridge and gets the connection's mark, which selects our routing table with its
 //!    default route. The egress hook of the mesh device writes the MAC of the node that the mark identifies.
 //! 5. Node 1 undoes its DNAT, and the client gets an answer from the address that it has connected to.
+//!
+//! For TCP, the fast path (`fast_path`) usually takes the place of steps 3 and 4.
 //!
 //! Sources without a meaning on other nodes (127.0.0.1, gateway bridge addresses) are replaced by node 1's ingress address.
 //! `::1` is not supported, because packets to it cannot leave the loopback device.
@@ -30,7 +32,10 @@ use super::{
     DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Planner, Unit, UnitKey, diff::Diff, elements, known,
     names::MESH_RULE_PREF, rulesets,
 };
-use crate::desired::{Mesh, NodeDesired};
+use crate::{
+    cursor::Cursor,
+    desired::{Mesh, NodeDesired},
+};
 
 /// Next hops of the mesh's default routes. They exist only as neighbour entries, and the egress hook replaces their MAC.
 const NEXT_HOPS: [IpAddr; 2] =
@@ -54,6 +59,8 @@ fn wanted_sysctls(desired: &NodeDesired) -> impl Iterator<Item = (String, &'stat
     let v4 = [
         (format!("net/ipv4/conf/{dev}/rp_filter"), "0"),
         (format!("net/ipv4/conf/{dev}/route_localnet"), "1"),
+        // With routing rules, checking that a source is not one of this machine's costs a second route lookup per packet.
+        (format!("net/ipv4/conf/{dev}/accept_local"), "1"),
     ];
     let v6 = desired.mesh.as_ref().is_none_or(|mesh| has(mesh, false));
     v4.into_iter().chain(v6.then(|| (format!("net/ipv6/conf/{dev}/accept_ra"), "0")))
@@ -111,15 +118,15 @@ fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
         inet.insert(LayerKey::Fixed(0), fixed);
         return [inet, egress];
     }
+    let mut before = before.map(|(ports, layers)| (Cursor::new(ports), Cursor::new(layers)));
     let ports = mesh.ports.iter().map(|(port, to)| {
         let key = LayerKey::Port(port.0, port.1);
-        let same = before.filter(|(ports, _)| ports.get(port) == Some(to));
-        let same = same.and_then(|(_, layers)| layers.get(&key)).cloned();
+        let same = before
+            .as_mut()
+            .and_then(|(ports, layers)| layers.get(&key).filter(|_| ports.get(port) == Some(to)).cloned());
         (key, same.unwrap_or_else(|| Arc::new(elements::mesh_port(port, to))))
     });
-    let mut inet = known::layers([fixed]);
-    inet.extend(ports);
-    [inet, egress]
+    [known::layers([fixed]).into_iter().chain(ports).collect(), egress]
 }
 
 fn rules(desired: &NodeDesired) -> BTreeSet<Rule> {
@@ -225,10 +232,10 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
 
     let [inet, netdev] = layers(p, mesh);
     // Deleting the device removes its hook, but not the rest of the table.
-    let ruleset = rulesets::mesh_egress(names);
+    let ruleset = rulesets::mesh_egress(names, desired.marks);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
     let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
-    let ruleset = rulesets::mesh(names, &desired.gateway, mesh, desired.marks, desired.underlay.port);
+    let ruleset = rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay);
     let table = d.table(&ruleset, inet, p.known, |_| true, &mut p.cache);
     unit.known.tables.extend([egress, table]);
     unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));

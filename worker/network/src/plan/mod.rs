@@ -6,7 +6,8 @@
 //! * [`names`]: names of our kernel objects, and the packet marks of the mesh.
 //! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
 //! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `sandbox`, `callers`, `firewall`: one planner per kind of
-//!   object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets.
+//!   object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
+//!   those of the mesh.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
 //!
 //! The elements of tables and the forwarding entries of devices are compared with what was last written ([`Known`]). They
@@ -35,6 +36,7 @@ mod diff;
 pub(crate) mod driver;
 pub mod elements;
 mod encryption;
+pub(crate) mod fast_path;
 pub mod firewall;
 pub(crate) mod gateway;
 mod known;
@@ -64,6 +66,8 @@ pub enum UnitKey {
     Gateway,
     /// The routing mesh.
     Mesh,
+    /// The eBPF programs of its fast path.
+    FastPath,
     /// The table for local bridges and their published ports.
     Bridges,
     /// The table that restricts who may send VXLAN here.
@@ -92,6 +96,7 @@ impl fmt::Display for UnitKey {
             UnitKey::Leftovers => f.write_str("leftovers"),
             UnitKey::Gateway => f.write_str("gateway bridge"),
             UnitKey::Mesh => f.write_str("routing mesh"),
+            UnitKey::FastPath => f.write_str("fast path of the routing mesh"),
             UnitKey::Bridges => f.write_str("bridges' firewall"),
             UnitKey::Underlay => f.write_str("senders of VXLAN"),
             UnitKey::ClearText => f.write_str("clear text of encrypted networks"),

@@ -17,7 +17,7 @@ use kernel::{Family, Ruleset};
 use proto::model::Port;
 
 use super::names::{Marks, Names};
-use crate::desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh};
+use crate::desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh, Underlay};
 
 mod encryption;
 mod ranges;
@@ -90,18 +90,33 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
  }
 ";
 
-/// Packets of translated connections that conntrack rejects, for instance because they are far outside of the TCP window. They
-/// are not translated back, so this machine receives them, and would answer with a reset that ends the connection. Those for
-/// its own sockets are left to them.
-const STRAYS: &str = " chain strays {
+/// Filters what the machine itself receives. `bridges`: a device, or a set of them. `unruled`: rules that exempt a family from
+/// `loopback`.
+///
+/// `loopback`: `route_localnet` is enabled on bridges to make 127.0.0.1:PORT work, but containers must not reach the host's
+/// loopback addresses that way. Not on `prerouting`, where every forwarded packet would pay for it.
+///
+/// `strays`: packets of translated connections that conntrack rejects, for instance because they are far outside of the TCP
+/// window. They are not translated back, so this machine receives them, and would answer with a reset that ends the
+/// connection. Those for its own sockets are left to them.
+fn input(bridges: &str, unruled: &str) -> String {
+    format!(
+        " chain loopback {{
+{unruled}  ct status snat,dnat return
+  drop
+ }}
+ chain strays {{
   socket transparent <= 1 return
   drop
- }
- chain input {
+ }}
+ chain input {{
   type filter hook input priority 0
+  ip daddr 127.0.0.0/8 iifname {bridges} jump loopback
   ct state invalid meta l4proto 6 jump strays
- }
-";
+ }}
+"
+    )
+}
 
 // Comparing device names is slower than comparing numbers, so rules compare numbers first.
 
@@ -119,14 +134,9 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
         ),
         false => Default::default(),
     };
-    // `route_localnet` is enabled on the bridge to make 127.0.0.1:PORT work. `prerouting_raw` keeps tasks from reaching the
-    // host's loopback addresses that way.
+    let input = input(&format!("\"{gw}\""), "");
     let body = format!(
-        "{HOST_PORTS}{STRAYS} chain prerouting_raw {{
-  type filter hook prerouting priority -300
-  iifname \"{gw}\" ip daddr 127.0.0.0/8 drop
- }}
- chain isolate {{
+        "{HOST_PORTS}{input} chain isolate {{
   type filter hook forward priority 0
   ct state established,related accept
 {untranslated}  ct state new {from_beyond}oifname \"{gw}\" ct status & dnat == 0 drop
@@ -158,11 +168,12 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
     let marked =
         settings.accept_mark.map(|(value, mask)| format!("  meta mark & {mask:#x} == {value:#x} accept\n"));
     let marked = marked.unwrap_or_default();
+    let input = input("@bridges", unruled);
     // `postrouting`: a connection from a bridge to a published port may lead back to that bridge, or to a container with a
     // direct route to the client. Masquerading makes sure that answers return through this machine. External clients keep
     // their addresses.
     let body = format!(
-        "{HOST_PORTS}{STRAYS} set bridges {{ typeof iifname; }}
+        "{HOST_PORTS}{input} set bridges {{ typeof iifname; }}
  set itself {{ typeof iifname . oifname; }}
  set within {{ typeof iifname . oifname; }}
  set internal {{ typeof iifname; }}
@@ -172,10 +183,6 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
  set open6 {{ typeof oifname; }}
  set routed4 {{ typeof ip daddr . meta l4proto . th dport; }}
  set routed6 {{ typeof ip6 daddr . meta l4proto . th dport; }}
- chain prerouting_raw {{
-  type filter hook prerouting priority -300
-{unruled}  ip daddr 127.0.0.0/8 iifname @bridges drop
- }}
  chain forward {{
   type filter hook forward priority 0
 {unruled}  ct state established,related accept
@@ -214,7 +221,15 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
 /// The routing mesh. `plan/mesh.rs` describes the path of a packet.
 ///
 /// `refuse` answers TCP with a reset, since the kernel limits ICMP errors to about one per second and client.
-pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, vxlan: Port) -> Ruleset {
+pub fn mesh(
+    names: &Names,
+    subnets: &GatewaySubnets,
+    mesh: &Mesh,
+    marks: Marks,
+    underlay: &Underlay,
+) -> Ruleset {
+    let (vxlan, vtep) = (underlay.port, underlay.addr);
+    let outer = if vtep.is_ipv4() { "ip" } else { "ip6" };
     let (gw, dev) = (&names.gateway_bridge, &names.mesh_device);
     let (entered, came, mask) = (marks.entered(), marks.came(), marks.mask());
     let others = !mask;
@@ -273,11 +288,11 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
             subnets.v6
         );
     }
-    // Packets of open connections should need few expressions.
+    // Packets of open connections should meet few chains and expressions. Chains of type `nat` only see first packets.
     // `from_node`, last rule: if a client connects to one task through two nodes from the same source port, both connections
     // look the same here. Separate zones tell them apart, and conntrack changes the source port of the second one's replies.
     // `prerouting_raw`: VXLAN packets are not tracked, because each direction would be a connection of its own.
-    // `input`: protocols 1 and 58 are ICMP and ICMPv6; by name, nft would need `/etc/protocols`.
+    // `new_from_node`: protocols 1 and 58 are ICMP and ICMPv6; by name, nft would need `/etc/protocols`.
     // `prerouting_filter`: firewalls with a reverse path check look up the route with the packet's mark (firewalld for IPv6,
     // on `prerouting` at priority 10). So packets from other nodes lose our mark only after such a check, and packets that
     // enter the mesh here get it only then.
@@ -292,7 +307,7 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
  chain prerouting_raw {{
   type filter hook prerouting priority -300
   iifname \"{dev}\" goto from_node
-  udp dport {vxlan} fib daddr type local notrack
+  udp dport {vxlan} {outer} daddr {vtep} notrack
  }}
  chain output_raw {{
   type filter hook output priority -300
@@ -301,16 +316,16 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
  chain new_from_node {{
   ct mark set ether saddr map @node_mark
   ct mark & {mask:#010x} != {came:#010x} drop
- }}
- chain prerouting_mangle {{
-  type filter hook prerouting priority mangle
-  ct state new iifname \"{dev}\" jump new_from_node
+  dnat ip to ip daddr map @task4
+  dnat ip6 to ip6 daddr map @task6
+  meta l4proto {{ 1, 58 }} fib daddr type local accept
+  drop
  }}
  chain prerouting_filter {{
   type filter hook prerouting priority filter + 20
   iifname \"{dev}\" meta mark set meta mark & {others:#010x} accept
-  ct direction reply ct mark & {mask:#010x} == {came:#010x} iifname \"{gw}\" meta mark set ct mark
-  ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark}
+  ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark} accept
+  ct mark & {mask:#010x} == {came:#010x} ct direction reply iifname \"{gw}\" meta mark set ct mark
  }}
  chain output_mangle {{
   type route hook output priority mangle
@@ -325,9 +340,8 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
  chain prerouting_nat {{
   type nat hook prerouting priority dstnat
   ip daddr 127.0.0.0/8 return
-  iifname \"{dev}\" dnat ip to ip daddr map @task4
-  iifname \"{dev}\" dnat ip6 to ip6 daddr map @task6
-  iifname != \"{dev}\" jump published_ports
+  iifname \"{dev}\" goto new_from_node
+  jump published_ports
  }}
  chain output_nat {{
   type nat hook output priority -100
@@ -340,7 +354,6 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
  chain input {{
   type filter hook input priority 0
   ct state established,related,untracked accept
-  iifname \"{dev}\" ct state new meta l4proto != {{ 1, 58 }} drop
   meta nfproto ipv4 meta l4proto . th dport @no_backend4 ct status & dnat == 0 jump refuse
   meta nfproto ipv6 meta l4proto . th dport @no_backend6 ct status & dnat == 0 jump refuse
 {range_refusals} }}
@@ -350,7 +363,7 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
  }}
  chain forward {{
   type filter hook forward priority mangle
-  ct state new iifname \"{dev}\" ct status & dnat == 0 drop
+  ct state invalid iifname \"{dev}\" drop
   tcp flags & (syn | rst) == syn jump clamp
  }}
  chain postrouting {{
@@ -363,16 +376,19 @@ pub fn mesh(names: &Names, subnets: &GatewaySubnets, mesh: &Mesh, marks: Marks, 
 
 /// Replies of the mesh: the mark identifies the node to which a reply has to go. It is cleared here, because the outer VXLAN
 /// packet inherits it and would otherwise be routed back to this device.
-pub fn mesh_egress(names: &Names) -> Ruleset {
+pub fn mesh_egress(names: &Names, marks: Marks) -> Ruleset {
     let body = format!(
         " map node_mac {{ typeof meta mark : ether daddr; }}
  chain egress {{
   type filter hook egress device \"{}\" priority 0
-  ether daddr set meta mark map @node_mac
+  meta mark 0 accept
+  meta mark & {:#010x} == {:#010x} ether daddr set meta mark map @node_mac
   meta mark set 0
  }}
 ",
-        names.mesh_device
+        names.mesh_device,
+        marks.mask(),
+        marks.came()
     );
     Ruleset { family: Family::Netdev, table: names.mesh_table.clone(), body, elements: Vec::new() }
 }

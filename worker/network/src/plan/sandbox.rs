@@ -19,7 +19,7 @@ use super::{
     ETHERNET, Layers, Obstacle, Planner, TableKey, Unit, UnitKey, callers,
     diff::Diff,
     elements::{self, Elements},
-    known, plugin, rulesets,
+    fast_path, known, plugin, rulesets,
 };
 use crate::desired::{BORROWED_NETNS, BridgePort, Interface, InterfaceLink, Sandbox, Translation};
 
@@ -37,6 +37,7 @@ impl Sandbox {
     pub(super) fn same_shape(&self, other: &Self) -> bool {
         (&self.netns, &self.interfaces, &self.gateway, self.translation)
             == (&other.netns, &other.interfaces, &other.gateway, other.translation)
+            && self.fast_path == other.fast_path
             && discriminant(&self.callers) == discriminant(&other.callers)
     }
 }
@@ -307,7 +308,8 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     d.steps.extend(stray);
 
     let metric = if is_borrowed { BORROWED_METRIC } else { 0 };
-    let want: BTreeSet<Route> = interfaces.iter().flat_map(|i| routes(i, metric)).collect();
+    let want: BTreeSet<Route> =
+        interfaces.iter().flat_map(|i| routes(i, metric)).chain(fast_path::routes(sandbox)).collect();
     // The routes of a recreated link are gone.
     let again =
         want.iter().filter(|r| made.contains(r.dev.as_str()) && seen.is_some_and(|s| s.routes.contains(r)));
@@ -318,6 +320,13 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     d.steps.extend(again);
     let rules: BTreeSet<Rule> = interfaces.iter().flat_map(|i| rules(i)).collect();
     d.rules(&rules, |rule| !is_borrowed || rules.iter().any(|ours| ours.from == rule.from));
+    for (link, neigh) in fast_path::neighbours(sandbox) {
+        let known =
+            d.link(link).filter(|_| !made.contains(link)).and_then(|link| link.neigh.get(&neigh.addr));
+        if known != Some(&neigh.mac) {
+            d.steps.push(Step::ReplaceNeigh { ns: ns.clone(), link: link.into(), neigh });
+        }
+    }
 
     match sandbox.translation {
         Translation::Table => {

@@ -7,8 +7,8 @@ use std::{
     sync::Arc,
 };
 
+use ebpf::sockets::{self, Cookie, Entries, MAX_PORTS, NetworkKey, Resolver, Target, Vip};
 use proto::model::{NetworkId, Protocol, ServiceId};
-use sockets::{Cookie, Entries, MAX_PORTS, NetworkKey, Resolver, Target, Vip};
 
 use super::names::fnv1a;
 use crate::{

@@ -16,8 +16,8 @@ use kernel::{Kernel, Ns, Observed, Scope, facts::bridge_netfilter, guard::Transl
 use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd};
 
 use super::{
-    Config, WARM_UP, gateway::GatewayStore, pairs::Pairs, ports::Ports, table::TableCache,
-    translation::AtSockets,
+    Config, WARM_UP, fast_path::FastPath, gateway::GatewayStore, pairs::Pairs, ports::Ports,
+    table::TableCache, translation::AtSockets,
 };
 use crate::{
     desired::{GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member, NodeDesired},
@@ -64,6 +64,7 @@ pub(super) struct Engine {
     /// The mesh's ports that were reserved last.
     reserved: Arc<Published>,
     at_sockets: AtSockets,
+    fast_path: FastPath,
     known: Known,
     /// The last desired state, and the gossip view from which it was computed.
     last: Option<(NodeDesired, Arc<PeerView>)>,
@@ -106,11 +107,13 @@ impl Engine {
             firewall_compat: config.firewall_compat,
             bridge_settings: config.bridge_settings.clone(),
             vxlan_members_only: config.vxlan_members_only,
+            fast_path: config.fast_path.is_some(),
             recent_members: BTreeSet::new(),
         };
         Self {
             kernel,
             at_sockets: AtSockets::new(config.translator.clone()),
+            fast_path: FastPath::new(config.fast_path.clone()),
             ports: Ports::open(&config.state_dir),
             config,
             local,

@@ -15,6 +15,7 @@ use kernel::{ConntrackFilter, IpFamily, Ns, Step};
 use proto::model::{NetworkId, Port, Protocol};
 
 use crate::{
+    cursor::Cursor,
     desired::{Callers, NodeDesired, Translation},
     workload::WorkloadId,
 };
@@ -63,10 +64,12 @@ pub(super) fn to_forget(
 /// Endpoints with flows to delete since `before`. Of UDP, all flows to a task that is gone, or whose node has died. Of TCP, only
 /// unanswered ones to a dead node: the client repeats its SYN, which then goes to another task.
 fn lost<'a>(before: &'a PeerView, now: &'a PeerView) -> impl Iterator<Item = (&'a EndpointRecord, Protocol)> {
-    let endpoints = before.endpoints.iter();
-    endpoints.flat_map(move |(key, record)| {
-        let died = before.is_alive(&record.node) && !now.is_alive(&record.node);
-        let gone = died || !now.endpoints.contains_key(key);
+    let dead: BTreeSet<_> =
+        now.nodes.keys().filter(|node| before.is_alive(node) && !now.is_alive(node)).collect();
+    let mut left = Cursor::new(&now.endpoints);
+    before.endpoints.iter().flat_map(move |(key, record)| {
+        let died = dead.contains(&record.node);
+        let gone = died || left.get(key).is_none();
         let udp = gone.then_some(Protocol::Udp);
         udp.into_iter().chain(died.then_some(Protocol::Tcp)).map(|protocol| (&**record, protocol))
     })

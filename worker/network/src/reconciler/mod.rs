@@ -42,6 +42,7 @@ mod chosen_gateway;
 mod chosen_ports;
 mod control_loop;
 mod engine;
+mod fast_path;
 mod firewall_watch;
 mod flows;
 mod gateway;
@@ -54,7 +55,9 @@ mod table;
 mod translation;
 
 use control_loop::ControlLoop;
+pub use ebpf::mesh::MeshPrograms;
 use engine::Engine;
+pub use fast_path::load_fast_path;
 pub use gateway::{subnets_in_use, unique_local};
 pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
@@ -69,9 +72,9 @@ pub const WARM_UP: Duration = Duration::from_secs(5);
 pub struct Config {
     /// Names of the kernel objects that this daemon creates.
     pub names: Names,
-    /// Directory for the gateway bridge's subnets and host numbers: `<data-root>/network`.
+    /// Directory for the gateway bridge's subnets: `<data-root>/network`.
     pub state_dir: PathBuf,
-    /// Directory of the network namespaces' files: `<exec-root>/netns`.
+    /// Directory of the network namespaces' files: `<exec-root>/netns`. Host numbers on the gateway bridge are beside it.
     pub netns_dir: PathBuf,
     /// The gateway bridge if a user has created it; none = an automatic one with the first free subnet.
     pub gateway: Option<Arc<Network>>,
@@ -87,6 +90,8 @@ pub struct Config {
     pub networks: BTreeMap<NetworkId, Arc<Network>>,
     /// How virtual IPs are translated.
     pub translator: Translator,
+    /// The programs of the mesh's fast path ([`load_fast_path`]); none = conntrack carries all connections.
+    pub fast_path: Option<Arc<MeshPrograms>>,
 }
 
 /// A request for a workload's sandbox.

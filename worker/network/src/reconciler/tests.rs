@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ::sockets::{BpfPaths, Sockets};
+use ebpf::sockets::{BpfPaths, Sockets};
 use gossip::EndpointState;
 use kernel::{LinuxKernel, Ns, netns::in_ns};
 use proto::model::TaskId;
@@ -154,6 +154,7 @@ impl Host {
             bridge_settings: host.world.local.bridge_settings.clone(),
             pools: Vec::new(),
             vxlan_members_only: true,
+            fast_path: load_fast_path().ok(),
             networks: host.world.local.networks.clone(),
             translator,
         };

@@ -1,4 +1,4 @@
-//! Translation at sockets: keeps the maps of the eBPF programs (crate `sockets`) up to date, and releases sockets from tasks
+//! Translation at sockets: keeps the maps of the eBPF programs (`ebpf::sockets`) up to date, and releases sockets from tasks
 //! that are gone.
 
 use std::{
@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use ::sockets::{BpfPaths, Cookie, Entries, MAX_BACKENDS, Sockets, SocketsError, writes};
+use ebpf::sockets::{BpfPaths, Cookie, Entries, MAX_BACKENDS, Sockets, SocketsError, writes};
 use kernel::{
     Kernel, KernelError, Ns, Step,
     connections::{Connections, Kind},

@@ -89,7 +89,7 @@ impl Earlier<'_> {
 }
 
 /// The records of each network that this node needs.
-type Records<'a> = HashMap<&'a NetworkId, Vec<&'a Arc<EndpointRecord>>>;
+type Records<'a> = BTreeMap<&'a NetworkId, Vec<&'a Arc<EndpointRecord>>>;
 
 fn records<'a>(assigned: &Assigned, view: &'a PeerView, me: &NodeId) -> Records<'a> {
     let mut records = Records::new();
@@ -301,6 +301,8 @@ fn network_table(
         backends: endpoints.backends(|id| services.all.contains_key(id)),
         ..NetworkTable::default()
     };
+    table.names.exact.reserve(endpoints.live.len() + endpoints.all.len());
+    table.names.reverse.reserve(2 * endpoints.all.len());
     for (id, live) in &endpoints.live {
         let Some(service) = services.all.get(*id) else { continue };
         let tasks: Vec<&[IpAddr]> = live.iter().map(|r| r.addrs.as_slice()).collect();
@@ -315,7 +317,7 @@ fn network_table(
     }
 
     // Names of single tasks. They never hide a service's name, whatever host name the user has chosen.
-    let mut tasks: HashMap<Box<str>, Addresses> = HashMap::new();
+    let mut tasks: HashMap<Box<str>, Addresses> = HashMap::with_capacity(endpoints.all.len());
     for record in endpoints.live.values().flatten() {
         for alias in std::iter::once(&record.task_name).chain(&record.task_aliases).filter(|a| !a.is_empty())
         {

@@ -109,6 +109,12 @@ impl Engine {
                 self.plan_and_execute(desired, &observed, &focus, may_remove);
             }
         }
+
+        let changed = self.fast_path.follow(desired, &focus, |unit| !self.failed.contains_key(unit));
+        if let Ok(filters) = changed {
+            self.count_repairs(depth, filters);
+        }
+        self.note(UnitKey::FastPath, changed.map(drop));
     }
 
     /// Returns how many steps succeeded.

@@ -1,6 +1,6 @@
 //! Adds and removes sandboxes.
 
-use ::sockets::MAX_NETWORKS;
+use ebpf::sockets::MAX_NETWORKS;
 use kernel::{Family, IpFamily, Ns, Observed, Scope, features};
 use proto::model::{Network, OverlayEncryption, PortConfig};
 

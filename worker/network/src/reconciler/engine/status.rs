@@ -131,6 +131,7 @@ impl Engine {
                     out.extend(behind.map(|n| n.id.clone()));
                 }
                 UnitKey::Gateway
+                | UnitKey::FastPath
                 | UnitKey::Bridges
                 | UnitKey::Underlay
                 | UnitKey::ClearText

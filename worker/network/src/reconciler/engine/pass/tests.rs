@@ -18,6 +18,7 @@ fn failed_steps_and_those_after_them_do_not_count() {
         bridge_settings: local.bridge_settings,
         pools: Vec::new(),
         vxlan_members_only: false,
+        fast_path: None,
         networks: BTreeMap::new(),
         translator: Translator::Tables(None),
     };

@@ -1,4 +1,4 @@
-//! Why translation at sockets is not possible.
+//! Why eBPF programs cannot be used.
 
 use std::{error::Error, io, path::PathBuf};
 
@@ -61,6 +61,17 @@ impl SocketsError {
         let path = path.into();
         move |error| Self::File { what, path, error }
     }
+}
+
+/// What the kernel did not allow for the mesh's fast path.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MeshError {
+    /// The kernel rejects the programs.
+    #[error("this kernel rejects the eBPF programs: {0}")]
+    Load(String),
+    /// A map could not be written.
+    #[error("cannot write an eBPF map: {0}")]
+    Map(String),
 }
 
 /// An error with its causes, without repetitions. The library's errors contain the name of a system call, and the kernel's

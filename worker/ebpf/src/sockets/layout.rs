@@ -1,10 +1,11 @@
 //! Keys and values of the maps as the programs see them, like in `bpf/maps.h`.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use aya::Pod;
 
 use super::entries::{Cookie, NetworkKey, Resolver, Sandbox, Target, Vip};
+use crate::address::{RawAddr, raw, read};
 
 /// Maximum number of networks per container.
 pub const MAX_NETWORKS: usize = 32;
@@ -12,20 +13,6 @@ pub const MAX_NETWORKS: usize = 32;
 pub const MAX_BACKENDS: usize = 262_144;
 /// Maximum number of published ports.
 pub const MAX_PORTS: usize = 16_384;
-
-/// An address in network byte order; IPv4 as `::ffff:a.b.c.d`.
-pub(super) type RawAddr = [u8; 16];
-
-pub(super) fn raw(addr: IpAddr) -> RawAddr {
-    match addr {
-        IpAddr::V4(addr) => addr.to_ipv6_mapped().octets(),
-        IpAddr::V6(addr) => addr.octets(),
-    }
-}
-
-pub(super) fn read(addr: RawAddr) -> IpAddr {
-    Ipv6Addr::from(addr).to_canonical()
-}
 
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +154,7 @@ mod tests {
     fn the_programs_have_the_same_limits() {
         for (name, limit) in [("NETWORKS", MAX_NETWORKS), ("BACKENDS", MAX_BACKENDS), ("PORTS", MAX_PORTS)] {
             let line = format!("#define {name} {limit} ");
-            assert!(include_str!("../bpf/maps.h").contains(&line), "{line}");
+            assert!(include_str!("../../bpf/maps.h").contains(&line), "{line}");
         }
     }
 

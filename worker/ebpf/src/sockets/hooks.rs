@@ -23,9 +23,12 @@ use nix::{
 
 use super::{
     entries::{Cookie, Entries, Sandbox, Target, Vip, Write},
-    error::{SocketsError, reason},
-    layout::{RawAddr, RawPeer, RawPublished, RawSandbox, RawSlot, RawTarget, RawVip, raw, read},
+    layout::{RawPeer, RawPublished, RawSandbox, RawSlot, RawTarget, RawVip},
     query::{self, HOOKS},
+};
+use crate::{
+    address::{RawAddr, raw, read},
+    error::{SocketsError, reason},
 };
 
 static PROGRAMS: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/translate.o"));

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
+use ebpf::sockets::{BpfPaths, Cookie, Entries, NetworkKey, Resolver, Sandbox, Sockets, Target, Vip, writes};
 use kernel::{Kernel, LinuxKernel, Step, netns::Scratch};
 use skip::group::Group;
-use sockets::{BpfPaths, Cookie, Entries, NetworkKey, Resolver, Sandbox, Sockets, Target, Vip, writes};
 
 /// Time limit for answers, because the server's thread may have to wait for the CPU.
 const WAIT: Duration = Duration::from_secs(20);

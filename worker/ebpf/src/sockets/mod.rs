@@ -1,4 +1,4 @@
-//! Translation at sockets. When a container's program connects, sends or receives, eBPF programs (`bpf/`) replace the
+//! Translation at sockets. When a container's program connects, sends or receives, eBPF programs replace the
 //! address: virtual IPs by tasks, port 53 of the resolver, and published ports of the machine. No packet is rewritten, and
 //! conntrack is not involved.
 //!
@@ -10,16 +10,12 @@
 //! served while the daemon is away, and the next one finds the current state. The programs ignore containers whose namespace
 //! is in no map, so several daemons can share a machine, or run in each other's containers.
 
-// Tests write and damage files directly.
-#![cfg_attr(test, allow(clippy::disallowed_methods))]
-
 mod entries;
-mod error;
 mod hooks;
 mod layout;
 mod query;
 
+pub use crate::error::SocketsError;
 pub use entries::{Cookie, Entries, NetworkKey, Resolver, Sandbox, Target, Vip, Write, writes};
-pub use error::SocketsError;
 pub use hooks::{BpfPaths, Connected, Sockets};
 pub use layout::{MAX_BACKENDS, MAX_NETWORKS, MAX_PORTS};

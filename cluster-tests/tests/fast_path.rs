@@ -1,0 +1,274 @@
+//! The mesh's fast path: on the task's node, TCP from other nodes needs no conntrack. The tests hold both ends of each
+//! connection, the server's in the task's namespace.
+
+use std::{
+    io::{Read, Write},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    path::{Path, PathBuf},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{
+    Cluster, Host,
+    bench::task::Task,
+    lan::{command, enter, run},
+    wait,
+};
+use nix::sys::signal::Signal;
+use skip::Need;
+use socket2::{Domain, SockRef, Socket, Type};
+
+/// Published, and not used by the task's own server.
+const PORT: u16 = 9000;
+const FLAGS: [&str; 2] = ["--listen-timeout", "0s"];
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Three hosts, with one task on the last.
+struct Mesh {
+    cluster: Cluster,
+    task: PathBuf,
+}
+
+/// Both ends of a connection.
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+}
+
+fn sh(ns: &Path, script: &str) -> Result<String> {
+    Ok(String::from_utf8(run(command(ns, "sh").args(["-ec", script]))?.stdout)?)
+}
+
+/// Runs a test with a service that has these options.
+fn with_mesh(options: &[&str], test: impl FnOnce(&mut Mesh) -> Result<()>) -> Result<()> {
+    if skip::unless(&[Need::Root, Need::Namespaces, Need::Bpf]) {
+        return Ok(());
+    }
+    let cluster = Cluster::managed_with(1, 3, &FLAGS)?;
+    cluster.import()?;
+    let ports = format!("{PORT}:{PORT}");
+    let web = ["--name", "web", "-p", "8080:80", "-p", &ports, "--constraint", "node.hostname==host3"];
+    cluster.service(&[&web, options].concat())?;
+    cluster.wait_answers(8080)?;
+    let task = Task::of(&cluster, &cluster.hosts[2], "web", "ingress")?.netns;
+    test(&mut Mesh { cluster, task })
+}
+
+impl Mesh {
+    fn tasks_host(&self) -> &Host {
+        &self.cluster.hosts[2]
+    }
+
+    fn listen(&self) -> Result<TcpListener> {
+        self.listen_at(Ipv6Addr::UNSPECIFIED.into())
+    }
+
+    fn listen_at(&self, addr: IpAddr) -> Result<TcpListener> {
+        let listener = enter(&self.task, || TcpListener::bind((addr, PORT)))??;
+        SockRef::from(&listener).set_read_timeout(Some(PATIENCE))?;
+        Ok(listener)
+    }
+
+    /// One connection per family, from the client outside through the first host.
+    fn connect(&self, listener: &TcpListener) -> Result<Vec<Connection>> {
+        let open = |to| Connection::open(&self.cluster.client.path(), 0, to, listener);
+        self.cluster.hosts[0].at(PORT).into_iter().map(open).collect()
+    }
+
+    /// How many connections to the port conntrack knows on the task's host.
+    fn tracked(&self) -> Result<usize> {
+        let list = format!("for f in ipv4 ipv6; do conntrack -L -f $f -p tcp --dport {PORT}; done");
+        Ok(sh(&self.tasks_host().ns.path(), &list)?.lines().count())
+    }
+
+    fn restart(&mut self, flags: &[&str]) -> Result<()> {
+        let host = &mut self.cluster.hosts[2];
+        host.stop(Signal::SIGKILL)?;
+        host.flags = FLAGS.iter().chain(flags).map(|flag| (*flag).into()).collect();
+        host.start()
+    }
+
+    fn filter(&self) -> Result<String> {
+        sh(&self.tasks_host().ns.path(), "tc filter show dev rn-ingress ingress")
+    }
+
+    fn wait_filter(&self, wanted: impl Fn(&str) -> bool) -> Result<()> {
+        wait::until("the mesh device has the right program", wait::LONG, || {
+            let filter = self.filter()?;
+            ensure!(wanted(&filter), "{filter}");
+            Ok(())
+        })
+    }
+}
+
+impl Connection {
+    /// `port`: the client's, or 0 for any.
+    fn open(from: &Path, port: u16, to: SocketAddr, listener: &TcpListener) -> Result<Self> {
+        let client = enter(from, || Socket::new(Domain::for_address(to), Type::STREAM, None))??;
+        let any = if to.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
+        client.set_reuse_address(true)?;
+        client.bind(&SocketAddr::new(any, port).into())?;
+        client.connect_timeout(&to.into(), PATIENCE).with_context(|| format!("connect to {to}"))?;
+        Ok(Self { client: client.into(), server: listener.accept()?.0 })
+    }
+
+    /// Sends many full segments in each direction, the server first.
+    fn works(&self) -> Result<()> {
+        let data: Vec<u8> = (0..=250).cycle().take(300_000).collect();
+        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
+            from.set_write_timeout(Some(PATIENCE))?;
+            to.set_read_timeout(Some(PATIENCE))?;
+            let mut received = vec![0; data.len()];
+            let read = thread::scope(|scope| {
+                scope.spawn(|| from.write_all(&data));
+                to.read_exact(&mut received)
+            });
+            read.with_context(|| format!("{to:?}"))?;
+            ensure!(received == data);
+        }
+        Ok(())
+    }
+}
+
+fn all_work(connections: &[Connection]) -> Result<()> {
+    connections.iter().try_for_each(Connection::works)
+}
+
+#[test]
+fn the_task_sees_address_and_port_of_its_clients_and_its_node_tracks_none() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        ensure!(mesh.tasks_host().rnctl(&["info"])?.contains("Mesh Fast Path: on"));
+        let (listener, client) = (mesh.listen()?, mesh.cluster.client.path());
+        // The same client port through two nodes, as from a load balancer in front of them.
+        let addrs = mesh.cluster.hosts[..2].iter().flat_map(|host| host.at(PORT));
+        let all: Vec<_> =
+            addrs.map(|to| Connection::open(&client, 20_000, to, &listener)).collect::<Result<_>>()?;
+        all_work(&all)?;
+        for Connection { client, server } in &all {
+            let seen = server.peer_addr()?;
+            ensure!(SocketAddr::new(seen.ip().to_canonical(), seen.port()) == client.local_addr()?, "{seen}");
+        }
+        // A node's own connections offer the segment size of its loopback device.
+        let node = &mesh.cluster.hosts[0];
+        for to in node.at(PORT).into_iter().chain([([127, 0, 0, 1], PORT).into()]) {
+            let connection = Connection::open(&node.ns.path(), 0, to, &listener)?;
+            connection.works()?;
+            ensure!(SockRef::from(&connection.server).tcp_mss()? <= 1410);
+        }
+        sh(&mesh.task, "sysctl -w net.ipv4.tcp_syncookies=2")?;
+        all_work(&mesh.connect(&listener)?).context("with SYN cookies")?;
+        ensure!(mesh.tracked()? == 0);
+        Ok(())
+    })
+}
+
+#[test]
+fn checksums_are_right_and_narrow_paths_are_discovered() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        // Otherwise no checksum is ever computed or checked between namespaces.
+        let (entry, client) = (mesh.cluster.hosts[0].ns.path(), mesh.cluster.client.path());
+        for ns in [&client, &entry, &mesh.tasks_host().ns.path(), &mesh.task] {
+            sh(ns, "ethtool -K eth0 tx off rx off")?;
+        }
+        sh(&client, "sysctl -w net.ipv4.ip_no_pmtu_disc=1")?;
+        let connections = mesh.connect(&mesh.listen()?)?;
+        // After the handshake, so that only ICMP can tell the task.
+        for addr in [true, false].map(|v4| mesh.cluster.client_port.addr(v4)) {
+            sh(&entry, &format!("ip route add {addr} dev eth0 mtu lock 1300"))?;
+        }
+        all_work(&connections)?;
+        for connection in &connections {
+            ensure!(SockRef::from(&connection.server).tcp_mss()? < 1300);
+        }
+        // The client's segments may be fragmented, and now have to be.
+        sh(&entry, "ip route add 10.0.0.0/25 dev rn-ingress table 29294 mtu 1000")?;
+        all_work(&connections)?;
+        ensure!(sh(&mesh.task, "nstat -as IpReasmOKs")?.contains("IpReasmOKs"), "no fragments have arrived");
+        Ok(())
+    })
+}
+
+#[test]
+fn connections_survive_when_it_is_turned_on_and_when_the_daemon_restarts() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        let listener = mesh.listen()?;
+        mesh.restart(&["--mesh-fast-path=false"])?;
+        mesh.wait_filter(str::is_empty)?;
+        ensure!(mesh.tasks_host().rnctl(&["info"])?.contains("Mesh Fast Path: off"));
+        let mut connections = mesh.connect(&listener)?;
+        for _ in 0..2 {
+            let before = mesh.filter()?;
+            mesh.restart(&[])?;
+            wait::until("the new daemon has attached its program", wait::LONG, || {
+                all_work(&connections)?;
+                ensure!(mesh.filter()? != before);
+                Ok(())
+            })?;
+            connections.extend(mesh.connect(&listener)?);
+        }
+        mesh.cluster.hosts[2].stop(Signal::SIGKILL)?;
+        all_work(&connections)?;
+        ensure!(mesh.tracked()? == 2, "only the first two");
+        Ok(())
+    })
+}
+
+#[test]
+fn what_others_remove_is_restored() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        let (listener, host) = (mesh.listen()?, mesh.tasks_host().ns.path());
+        let connections = mesh.connect(&listener)?;
+        sh(&host, "ip link del rn-ingress")?;
+        mesh.wait_filter(|filter| filter.contains("bpf"))?;
+        all_work(&connections)?;
+        sh(&host, "tc qdisc del dev $(ip -br link show master rn_gwbridge | cut -d@ -f1) clsact")?;
+        sh(&mesh.task, "ip route del local 169.254.64.0/18 dev eth0")?;
+        mesh.cluster.wait_answers(8080)?;
+        all_work(&connections)
+    })
+}
+
+#[test]
+fn a_server_that_listens_on_its_interfaces_address_is_reached() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        let own = sh(&mesh.task, "hostname -I")?;
+        for (addr, to) in own.split_whitespace().zip(mesh.cluster.hosts[0].at(PORT)) {
+            Connection::open(&mesh.cluster.client.path(), 0, to, &mesh.listen_at(addr.parse()?)?)?.works()?;
+        }
+        ensure!(mesh.tracked()? == 2);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_task_that_administers_its_network_is_reached_at_its_interfaces_address() -> Result<()> {
+    with_mesh(&["--cap-add", "net_admin"], |mesh| {
+        let own = sh(&mesh.task, "hostname -I")?;
+        for connection in mesh.connect(&mesh.listen()?)? {
+            let at = connection.server.local_addr()?.ip().to_canonical();
+            ensure!(own.contains(&at.to_string()), "{at} is not in {own}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_task_cannot_open_connections_from_an_entry_address() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        let entry = mesh.cluster.hosts[0].ns.path();
+        let count = "type filter hook prerouting priority -500; tcp dport 7 counter";
+        sh(&entry, &format!("nft 'table ip t {{ chain c {{ {count}; }}; }}'"))?;
+        let connection = mesh.connect(&mesh.listen()?)?.remove(0);
+        let socket = enter(&mesh.task, || Socket::new(Domain::IPV4, Type::STREAM, None))??;
+        socket.bind(&SocketAddr::new(connection.server.local_addr()?.ip().to_canonical(), 0).into())?;
+        let to = SocketAddr::new(mesh.cluster.hosts[0].v4(), 7);
+        ensure!(socket.connect_timeout(&to.into(), Duration::from_millis(10)).is_err());
+        // What was sent after the SYN has arrived.
+        connection.works()?;
+        let counted = sh(&entry, "nft list table ip t")?;
+        ensure!(counted.contains("packets 0 "), "{counted}");
+        Ok(())
+    })
+}

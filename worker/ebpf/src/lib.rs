@@ -1,0 +1,12 @@
+//! The eBPF programs (`bpf/`) and their maps.
+//!
+//! * [`sockets`]: translates addresses when a container's program connects, sends or receives.
+//! * [`mesh`]: the routing mesh's fast path on a task's node.
+
+// Tests write and damage files directly.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod address;
+mod error;
+pub mod mesh;
+pub mod sockets;

@@ -1,0 +1,183 @@
+//! The programs of the routing mesh's fast path, which `bpf/mesh.bpf.c` explains.
+//!
+//! They know tasks but no connections, so nothing is pinned or adopted. The devices to which they are attached keep them and
+//! their maps while no daemon runs. The next daemon fills maps of its own, and attaches its programs in their place.
+
+use std::{
+    error::Error,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    os::fd::{AsFd, OwnedFd},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use aya::{
+    Ebpf, EbpfLoader, Pod, VerifierLogLevel, include_bytes_aligned,
+    maps::{HashMap, MapData},
+    programs::SchedClassifier,
+};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
+pub use crate::error::MeshError;
+use crate::{
+    address::{RawAddr, raw},
+    error::reason,
+};
+
+static PROGRAMS: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/mesh.o"));
+
+/// The entry addresses, one per node and family. They never leave a task's interface. For IPv4 they are link-local (RFC 3927),
+/// and apart from those of clouds' metadata services.
+pub const ENTRY_SUBNETS: [IpNet; 2] = [
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd72, 0x6e65, 0x6e74, 0, 0, 0, 0, 0), 114)),
+];
+
+/// This node's mesh device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MeshDevice {
+    /// Its interface index.
+    pub index: u32,
+    /// Its MAC.
+    pub mac: [u8; 6],
+    /// Its MTU in bytes.
+    pub mtu: u16,
+}
+
+/// One address family of a task on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Task {
+    /// Its address on `ingress`.
+    pub ingress: IpAddr,
+    /// Its address on the gateway bridge.
+    pub gateway: IpAddr,
+    /// The MAC of its interface there.
+    pub mac: [u8; 6],
+    /// The interface index of that interface's other end.
+    pub port: u32,
+    /// The id that its network namespace has in the host's.
+    pub netns: u32,
+    /// The device by which its replies leave.
+    pub mesh: MeshDevice,
+}
+
+#[repr(C)]
+#[derive(Debug, Clone, Copy)]
+struct RawTask {
+    ingress: RawAddr,
+    gateway: RawAddr,
+    port: u32,
+    netns: u32,
+    mesh: u32,
+    mesh_mac: [u8; 6],
+    mesh_mtu: u16,
+    mac: [u8; 6],
+    unused: u16,
+}
+
+// SAFETY: only integers, in C's layout and without padding.
+unsafe impl Pod for RawTask {}
+
+impl Task {
+    fn raw(&self) -> RawTask {
+        RawTask {
+            ingress: raw(self.ingress),
+            gateway: raw(self.gateway),
+            port: self.port,
+            netns: self.netns,
+            mesh: self.mesh.index,
+            mesh_mac: self.mesh.mac,
+            mesh_mtu: self.mesh.mtu,
+            mac: self.mac,
+            unused: 0,
+        }
+    }
+
+    fn port_key(&self) -> [u32; 2] {
+        [self.port, self.ingress.is_ipv4().into()]
+    }
+}
+
+/// A loaded program for a device's ingress hook.
+#[derive(Debug)]
+pub struct Program {
+    /// The kernel's number for it.
+    pub id: u32,
+    /// Its descriptor, by which it is attached.
+    pub fd: OwnedFd,
+}
+
+impl Program {
+    fn load(object: &mut Ebpf, name: &str) -> Result<Self, Box<dyn Error>> {
+        let program: &mut SchedClassifier = object.program_mut(name).ok_or(name)?.try_into()?;
+        program.load()?;
+        Ok(Self { id: program.info()?.id(), fd: program.fd()?.as_fd().try_clone_to_owned()? })
+    }
+}
+
+/// Both programs, and the maps that they share.
+#[derive(Debug)]
+pub struct MeshPrograms {
+    /// For the mesh device.
+    pub to_task: Program,
+    /// For each task's port on the gateway bridge.
+    pub from_task: Program,
+    maps: Mutex<Maps>,
+}
+
+#[derive(Debug)]
+struct Maps {
+    by_address: HashMap<MapData, RawAddr, RawTask>,
+    by_port: HashMap<MapData, [u32; 2], RawTask>,
+}
+
+impl MeshPrograms {
+    /// Loads the programs, with empty maps.
+    ///
+    /// # Errors
+    /// The kernel rejects them.
+    pub fn load() -> Result<Self, MeshError> {
+        let load = || -> Result<Self, Box<dyn Error>> {
+            let mut object =
+                EbpfLoader::new().btf(None).verifier_log_level(VerifierLogLevel::DISABLE).load(PROGRAMS)?;
+            let to_task = Program::load(&mut object, "rn_to_task")?;
+            let from_task = Program::load(&mut object, "rn_from_task")?;
+            let mut map = |name: &'static str| object.take_map(name).ok_or(name);
+            let maps = Maps {
+                by_address: map("rn_by_address")?.try_into()?,
+                by_port: map("rn_by_port")?.try_into()?,
+            };
+            Ok(Self { to_task, from_task, maps: Mutex::new(maps) })
+        };
+        load().map_err(|error| MeshError::Load(reason(&*error)))
+    }
+
+    fn maps(&self) -> MutexGuard<'_, Maps> {
+        self.maps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets `from_task` pass the task's replies. Until then it drops them.
+    ///
+    /// # Errors
+    /// The kernel has no memory for the element.
+    pub fn pass_replies(&self, task: &Task) -> Result<(), MeshError> {
+        let done = self.maps().by_port.insert(task.port_key(), task.raw(), 0);
+        done.map_err(|error| MeshError::Map(reason(&error)))
+    }
+
+    /// Lets `to_task` take connections to the task. Until then it leaves them to conntrack.
+    ///
+    /// # Errors
+    /// The kernel has no memory for the element.
+    pub fn pass_requests(&self, task: &Task) -> Result<(), MeshError> {
+        let done = self.maps().by_address.insert(raw(task.ingress), task.raw(), 0);
+        done.map_err(|error| MeshError::Map(reason(&error)))
+    }
+
+    /// Removes the task from both maps.
+    pub fn forget(&self, task: &Task) {
+        let mut maps = self.maps();
+        // These only fail if the element is not there.
+        let _ = maps.by_address.remove(&raw(task.ingress));
+        let _ = maps.by_port.remove(&task.port_key());
+    }
+}

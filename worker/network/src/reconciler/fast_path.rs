@@ -1,0 +1,119 @@
+//! Keeps the programs of the mesh's fast path attached to the mesh device and to the tasks' ports, and their maps up to date.
+
+use std::{collections::BTreeMap, os::fd::AsFd, sync::Arc};
+
+use ebpf::mesh::{MeshDevice, MeshPrograms, Program, Task};
+use kernel::{
+    Cause, KernelError, Ns,
+    filters::{Filters, Hook},
+    netns::Scratch,
+};
+
+use crate::{
+    desired::{NodeDesired, Sandbox},
+    error::UnitError,
+    plan::{Focus, UnitKey, fast_path::tasks},
+    workload::WorkloadId,
+};
+
+/// Loads the programs, and makes sure that this kernel can attach them. Blocks for some milliseconds.
+///
+/// # Errors
+/// What the kernel has refused.
+pub fn load_fast_path() -> Result<Arc<MeshPrograms>, UnitError> {
+    let programs = MeshPrograms::load()?;
+    let scratch = Scratch::new().map_err(|error| KernelError {
+        command: "unshare --net".into(),
+        cause: Cause::System { what: "make the namespace", error },
+    })?;
+    let filters = Filters::open(&scratch.ns())?;
+    attach(&filters, &filters.observe("lo")?, &programs.to_task)?;
+    Ok(Arc::new(programs))
+}
+
+/// The reconciler's state of the programs.
+pub(super) struct FastPath {
+    /// None if the fast path is not used.
+    programs: Option<Arc<MeshPrograms>>,
+    /// Opened on first use.
+    filters: Option<Arc<Filters>>,
+    /// The content of the maps, which only this process can write.
+    tasks: BTreeMap<WorkloadId, Vec<Task>>,
+}
+
+impl FastPath {
+    pub(super) fn new(programs: Option<Arc<MeshPrograms>>) -> Self {
+        Self { programs, filters: None, tasks: BTreeMap::new() }
+    }
+
+    /// Follows a pass that has looked at `focus`, and may have replaced devices there. Sandboxes for which `is_whole` is false
+    /// stay as they are. Returns how many filters were changed.
+    pub(super) fn follow(
+        &mut self,
+        desired: &NodeDesired,
+        focus: &Focus,
+        is_whole: impl Fn(&UnitKey) -> bool,
+    ) -> Result<u64, UnitError> {
+        let Some(mesh) = desired.mesh.as_ref().filter(|_| is_whole(&UnitKey::Mesh)) else { return Ok(0) };
+        let filters = match &self.filters {
+            Some(filters) => Arc::clone(filters),
+            None => Arc::clone(self.filters.insert(Arc::new(Filters::open(&Ns::Host)?))),
+        };
+        let hook = filters.observe(&desired.names.mesh_device)?;
+        let Some(programs) = self.programs.clone() else {
+            // An earlier daemon's. Those on the ports have nothing to do without it, and go with their tasks.
+            return Ok(hook.program.map_or(Ok(0), |_| filters.detach(&hook).map(|()| 1))?);
+        };
+        let mtu = u16::try_from(mesh.mtu).unwrap_or(u16::MAX);
+        let device = MeshDevice { index: hook.index, mac: mesh.mac.0, mtu };
+
+        // First, because a new task may have the address of one that has gone.
+        let is_gone = |id: &WorkloadId| desired.sandboxes.get(id).is_none_or(|s| s.fast_path.is_empty());
+        for (_, gone) in self.tasks.extract_if(.., |id, _| is_gone(id)) {
+            gone.iter().for_each(|task| programs.forget(task));
+        }
+        let mut changed = Vec::new();
+        for (id, sandbox) in desired.sandboxes.iter().filter(|(_, s)| !s.fast_path.is_empty()) {
+            let unit = UnitKey::Sandbox(id.clone());
+            let known = self.tasks.entry(id.clone()).or_default();
+            let is_current = known.first().is_some_and(|task| task.mesh == device);
+            if (!is_current || focus.includes(&unit) || focus.includes(&UnitKey::FastPath)) && is_whole(&unit)
+            {
+                changed.push(connect(&programs, &filters, device, sandbox, known));
+            }
+        }
+        // Last: an earlier daemon's program serves the open connections until our maps are complete.
+        changed.push(attach(&filters, &hook, &programs.to_task));
+        changed.into_iter().sum()
+    }
+}
+
+/// Puts a task on the fast path, the way back first. `known`: its elements in the maps.
+fn connect(
+    programs: &MeshPrograms,
+    filters: &Filters,
+    device: MeshDevice,
+    sandbox: &Sandbox,
+    known: &mut Vec<Task>,
+) -> Result<u64, UnitError> {
+    let Some((_, port)) = sandbox.gateway.as_ref().map(|gateway| gateway.link.peer()) else { return Ok(0) };
+    let port = filters.observe(port)?;
+    let wanted: Vec<Task> = tasks(sandbox, &port, device).collect();
+    let is_overwritten =
+        |old: &Task| wanted.iter().any(|new| (new.ingress, new.port) == (old.ingress, old.port));
+    known.iter().filter(|old| !is_overwritten(old)).for_each(|old| programs.forget(old));
+    *known = wanted;
+    known.iter().try_for_each(|task| programs.pass_replies(task))?;
+    let changed = attach(filters, &port, &programs.from_task)?;
+    known.iter().try_for_each(|task| programs.pass_requests(task))?;
+    Ok(changed)
+}
+
+/// Returns 1 if the device did not have the program yet.
+fn attach(filters: &Filters, hook: &Hook, program: &Program) -> Result<u64, UnitError> {
+    if hook.program == Some(program.id) {
+        return Ok(0);
+    }
+    filters.attach(hook, program.fd.as_fd())?;
+    Ok(1)
+}
