@@ -7,7 +7,7 @@ use super::{
     linux::Namespace,
     netlink::{
         abi::*,
-        wire::{Message, addr, attrs},
+        wire::{Message, addr, attrs, be32},
     },
     routing,
     step::{ConntrackFilter, IpFamily},
@@ -55,6 +55,9 @@ pub(super) fn read_any(payload: &[u8]) {
 
 /// Deletes all connections that match one of the filters.
 pub(super) fn flush(ns: &Namespace, filters: &[ConntrackFilter]) -> Result<(), Cause> {
+    if is_empty(ns)? {
+        return Ok(());
+    }
     let mut to_list = Vec::new();
     for filter in filters {
         if filters.len() > MOST_REQUESTS || !flush_by_kernel(ns, filter)? {
@@ -62,6 +65,17 @@ pub(super) fn flush(ns: &Namespace, filters: &[ConntrackFilter]) -> Result<(), C
         }
     }
     if to_list.is_empty() { Ok(()) } else { one_by_one(ns, &to_list) }
+}
+
+/// Whether a namespace has no connections. All namespaces share one table, so finding that out by a list takes milliseconds.
+fn is_empty(ns: &Namespace) -> Result<bool, Cause> {
+    let mut is_empty = false;
+    ns.netfilter().get(Message::new(IPCTNL_MSG_CT_GET_STATS, 0, &[0; 4]), |m| {
+        is_empty =
+            attrs(m.payload, 4).any(|(kind, count)| kind == CTA_STATS_GLOBAL_ENTRIES && be32(count) == 0);
+        Ok(())
+    })?;
+    Ok(is_empty)
 }
 
 /// Lets the kernel delete all matching connections; false if it cannot match them. By IPv6 address, it deletes exactly
