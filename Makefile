@@ -76,9 +76,9 @@ test-clients: deps ## run the test suites of docker-py and bollard against rnd (
 	@scripts/test-clients.sh $(BIN)
 
 # Each simulation runs a whole cluster in one process, on a simulated network, disk and clock. The same seed gives the same run.
-sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace
-	cargo build --workspace --bin rn-sim
-	$(BIN)/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
+sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands
+	cargo build --workspace $(if $(OPTIMISED),--profile bench) --bin rn-sim
+	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
 
 # Without a sanitizer, since that would need the nightly toolchain. fuzz/ is a workspace of its own.
 fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the targets
@@ -89,7 +89,7 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
-BENCHES := containers published docker_api convergence throughput names footprint readiness scale failover starved updates \
+BENCHES := containers published docker_api convergence throughput round_trips names footprint readiness scale failover starved updates \
            sandbox backends kernel raft_writes control_plane
 
 bench: deps ## run all benchmarks, each with a baseline (needs root; about twenty minutes)
