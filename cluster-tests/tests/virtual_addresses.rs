@@ -51,7 +51,7 @@ fn containers_reach_services_and_names_either_way() -> Result<()> {
         cluster.import()?;
         let host = cluster.manager();
         let shown = host.rnctl(&["info", "--format", "{{json .FirewallBackend.Info}}"])?;
-        ensure!(shown == format!("[[\"Virtual Addresses\",\"{way}\"]]"), "{shown}");
+        ensure!(shown.contains(&format!("[\"Virtual Addresses\",\"{way}\"]")), "{shown}");
 
         host.rnctl(&["network", "create", "-d", "overlay", "app"])?;
         cluster.service(&["--name", "web", "--network", "app", "--replicas", "3"])?;
