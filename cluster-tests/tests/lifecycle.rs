@@ -2,10 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs,
+    io::ErrorKind,
+    net::{TcpListener, TcpStream},
+};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Host, image::IMAGE, wait};
+use cluster_tests::{Cluster, Host, image::IMAGE, probe::Http, wait};
 use nix::sys::signal::Signal;
 
 fn is(host: &Host, state: &str) -> Result<()> {
@@ -214,5 +218,23 @@ fn containers_may_use_huge_pages_although_the_daemon_does_not() -> Result<()> {
     let line =
         cluster.manager().rnctl(&["run", "--rm", IMAGE, "grep", "THP_enabled", "/proc/self/status"])?;
     ensure!(!line.is_empty() && fs::read_to_string("/proc/self/status")?.contains(&line), "{line}");
+    Ok(())
+}
+
+#[test]
+fn a_task_without_ipv6_is_adopted_and_its_port_refuses_that_family() -> Result<()> {
+    let mut cluster = Cluster::with_image(2)?;
+    let web =
+        "--name web -p 8080:80 --constraint node.hostname==host2 --sysctl net.ipv6.conf.all.disable_ipv6=1";
+    cluster.service(&web.split(' ').collect::<Vec<_>>())?;
+    cluster.wait_running("web", 1)?;
+    let [v4, v6] = cluster.manager().at(8080);
+    let mut connection = cluster.client.enter(|| Http::connect(v4))??;
+    cluster.hosts[1].stop(Signal::SIGTERM)?;
+    cluster.hosts[1].start()?;
+    cluster.manager().rnctl(&["wait", "--converged", "--timeout", "60s"])?;
+    connection.get("/", true)?;
+    let answer = cluster.client.enter(|| TcpStream::connect_timeout(&v6, wait::SHORT))?;
+    ensure!(answer.as_ref().is_err_and(|e| e.kind() == ErrorKind::ConnectionRefused), "{answer:?}");
     Ok(())
 }

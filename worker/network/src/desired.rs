@@ -466,8 +466,9 @@ impl LocalFacts {
     }
 
     fn gateway_addrs(&self, sandbox: &LocalSandbox) -> impl Iterator<Item = SubnetAddr> + use<> {
-        let gateway = self.gateway;
-        sandbox.gateway_host.into_iter().flat_map(move |n| gateway.host(n))
+        let (gateway, has_v6) = (self.gateway, !sandbox.workload.spec.disables_ipv6());
+        let both = sandbox.gateway_host.into_iter().flat_map(move |n| gateway.host(n));
+        both.filter(move |a| a.addr.is_ipv4() || has_v6)
     }
 }
 

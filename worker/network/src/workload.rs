@@ -277,7 +277,11 @@ impl Workload {
             limits: task.spec.limits,
             host_network: task.spec.is_on_host_network(),
             endpoints: (0..).zip(allocation.attachments).map(endpoint).collect(),
-            ingress_addrs: allocation.ingress_addrs,
+            ingress_addrs: allocation
+                .ingress_addrs
+                .into_iter()
+                .filter(|a| a.is_ipv4() || !disabled)
+                .collect(),
             ports: allocation.ports,
             desired: task.desired,
             status: task.status.clone(),

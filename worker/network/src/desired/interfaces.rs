@@ -171,6 +171,7 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         Owner::Runtime { netns, .. } => Some(netns.clone()),
     };
     let hops = local.gateway.host(local.gateway_settings.own).map(|a| a.addr).into_iter();
+    let hops = hops.filter(|hop| gateway_addrs.iter().any(|a| a.addr.is_ipv4() == hop.is_ipv4()));
     let (answers_via, default_via): (Vec<_>, Vec<_>) =
         hops.partition(|hop| ways[usize::from(hop.is_ipv6())].is_some());
     let gateway = Mac::of_any(gateway_addrs.iter().map(|a| a.addr)).map(|mac| Interface {
