@@ -123,7 +123,7 @@ pub(super) fn with_all_subnets<'a>(s: &'a LocalSandbox, swarm: Option<Swarm<'_>>
 fn fast_path(workload: &Workload, gateway: &Interface) -> Vec<IpAddr> {
     let administers =
         |name: &String| matches!(&*name.to_ascii_uppercase(), "ALL" | "NET_ADMIN" | "CAP_NET_ADMIN");
-    if workload.spec.cap_add.iter().any(administers) {
+    if workload.spec.machine.privileged || workload.spec.cap_add.iter().any(administers) {
         return Vec::new();
     }
     let has_default = |addr: &IpAddr| gateway.default_via.iter().any(|via| via.is_ipv4() == addr.is_ipv4());

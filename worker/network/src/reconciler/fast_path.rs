@@ -46,8 +46,8 @@ impl FastPath {
         Self { programs, filters: None, tasks: BTreeMap::new() }
     }
 
-    /// Follows a pass that has looked at `focus`, and may have replaced devices there. Sandboxes for which `is_whole` is false
-    /// stay as they are. Returns how many filters were changed.
+    /// Follows a pass that has looked at `focus`, and may have replaced devices there. `is_whole`: whether a unit is as
+    /// desired. Returns how many filters were changed.
     pub(super) fn follow(
         &mut self,
         desired: &NodeDesired,
@@ -77,9 +77,8 @@ impl FastPath {
             let unit = UnitKey::Sandbox(id.clone());
             let known = self.tasks.entry(id.clone()).or_default();
             let is_current = known.first().is_some_and(|task| task.mesh == device);
-            if (!is_current || focus.includes(&unit) || focus.includes(&UnitKey::FastPath)) && is_whole(&unit)
-            {
-                changed.push(connect(&programs, &filters, device, sandbox, known));
+            if !is_current || focus.includes(&unit) || focus.includes(&UnitKey::FastPath) {
+                changed.push(connect(&programs, &filters, device, sandbox, is_whole(&unit), known));
             }
         }
         // Last: an earlier daemon's program serves the open connections until our maps are complete.
@@ -89,15 +88,22 @@ impl FastPath {
 }
 
 /// Puts a task on the fast path, the way back first. `known`: its elements in the maps.
+///
+/// A sandbox that is not whole may lack the routes for it. But if it has been on the fast path, its connections depend on that.
 fn connect(
     programs: &MeshPrograms,
     filters: &Filters,
     device: MeshDevice,
     sandbox: &Sandbox,
+    is_whole: bool,
     known: &mut Vec<Task>,
 ) -> Result<u64, UnitError> {
     let Some((_, port)) = sandbox.gateway.as_ref().map(|gateway| gateway.link.peer()) else { return Ok(0) };
-    let port = filters.observe(port)?;
+    let port = match filters.observe(port) {
+        Ok(port) if is_whole || port.program.is_some() => port,
+        Err(error) if is_whole => return Err(error.into()),
+        Ok(_) | Err(_) => return Ok(0),
+    };
     let wanted: Vec<Task> = tasks(sandbox, &port, device).collect();
     let is_overwritten =
         |old: &Task| wanted.iter().any(|new| (new.ingress, new.port) == (old.ingress, old.port));
