@@ -255,20 +255,35 @@ fn a_task_that_administers_its_network_is_reached_at_its_interfaces_address() ->
 }
 
 #[test]
-fn a_task_cannot_open_connections_from_an_entry_address() -> Result<()> {
+fn a_task_reaches_neither_other_tasks_nor_nodes_from_an_entry_address() -> Result<()> {
     with_mesh(&[], |mesh| {
-        let entry = mesh.cluster.hosts[0].ns.path();
-        let count = "type filter hook prerouting priority -500; tcp dport 7 counter";
-        sh(&entry, &format!("nft 'table ip t {{ chain c {{ {count}; }}; }}'"))?;
+        let (cluster, entry) = (&mesh.cluster, &mesh.cluster.hosts[0]);
+        let other =
+            "--name other -p 8081:81 -p mode=host,published=8082,target=80 --constraint node.hostname==host1";
+        cluster.service(&other.split(' ').collect::<Vec<_>>())?;
+        cluster.wait_running("other", 1)?;
+        let other = Task::of(cluster, entry, "other", "ingress")?;
+        entry.wait_served(&other.name)?;
+        let its_addr = sh(&entry.ns.path(), r"nft list map inet rn-mesh task4 | grep -o '10\.0\.0\.[0-9]*'")?;
+        let victims = [other.netns, entry.ns.path()];
+        for ns in &victims {
+            sh(
+                ns,
+                "nft 'table ip t { chain c { type filter hook input priority 0; tcp sport 7 counter; }; }'",
+            )?;
+        }
         let connection = mesh.connect(&mesh.listen()?)?.remove(0);
-        let socket = enter(&mesh.task, || Socket::new(Domain::IPV4, Type::STREAM, None))??;
-        socket.bind(&SocketAddr::new(connection.server.local_addr()?.ip().to_canonical(), 0).into())?;
-        let to = SocketAddr::new(mesh.cluster.hosts[0].v4(), 7);
-        ensure!(socket.connect_timeout(&to.into(), Duration::from_millis(10)).is_err());
-        // What was sent after the SYN has arrived.
+        for to in [(its_addr.trim().parse()?, 80), (entry.v4(), 2377), (entry.v4(), 8082)] {
+            let socket = enter(&mesh.task, || Socket::new(Domain::IPV4, Type::STREAM, None))??;
+            socket.bind(&SocketAddr::new(connection.server.local_addr()?.ip().to_canonical(), 7).into())?;
+            ensure!(socket.connect_timeout(&SocketAddr::from(to).into(), Duration::from_millis(10)).is_err());
+        }
+        // What was sent after the SYNs has arrived.
         connection.works()?;
-        let counted = sh(&entry, "nft list table ip t")?;
-        ensure!(counted.contains("packets 0 "), "{counted}");
+        for ns in &victims {
+            let counted = sh(ns, "nft list table ip t")?;
+            ensure!(counted.contains("packets 0 "), "{counted}");
+        }
         Ok(())
     })
 }

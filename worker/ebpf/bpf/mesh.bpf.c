@@ -15,6 +15,10 @@
 #define ENTRY4 mapped(htonl(0xa9fe4000))                                // 169.254.64.0/18
 #define ENTRY6 (struct address){{htonl(0xfd726e65), htonl(0x6e740000)}} // fd72:6e65:6e74::/114
 
+// The source of replies. A task can send anything from an entry address. As no node has this MAC, the other node neither
+// takes such a frame for a request here, nor lets it begin a flow in conntrack.
+#define REPLY_MAC (struct mac){{htons(0x0272), htons(0x6e00)}}
+
 // One family of a task.
 struct task {
     struct address ingress, gateway; // its addresses on `ingress` and on the gateway bridge
@@ -170,7 +174,7 @@ static __always_inline int to_task(struct __sk_buff *skb, int v4)
     if (!task || bpf_skb_load_bytes(skb, 0, &frame, sizeof frame))
         return TC_ACT_UNSPEC;
     __u32 node = htons(frame.src.word[2]) & NODE_BITS;
-    // A node in another part of a huge ingress network has no entry address here.
+    // A reply, or from a node in another part of a huge ingress network, which has no entry address here.
     if (!same_mac(frame.src, node_mac(task, node)))
         return TC_ACT_UNSPEC;
     if (ip.protocol == TCP)
@@ -191,10 +195,7 @@ static __always_inline int from_task(struct __sk_buff *skb, int v4)
     const struct task *task = bpf_map_lookup_elem(&rn_by_port, &port);
     if (!task || ip.protocol != TCP || ip.is_fragment || bpf_skb_load_bytes(skb, ip.payload, &tcp, sizeof tcp))
         return TC_ACT_SHOT;
-    // A task can bind to an entry address, but must not open connections into the mesh from it.
-    if (!(tcp.flags & (ACK | RST)))
-        return TC_ACT_SHOT;
-    struct mac macs[] = {node_mac(task, node), task->mesh_mac};
+    struct mac macs[] = {node_mac(task, node), REPLY_MAC};
     if (clamp_mss(skb, &ip, &tcp, task->mesh_mtu) || set_tcp_address(skb, &ip, SRC, task->ingress) ||
         bpf_skb_store_bytes(skb, 0, macs, sizeof macs, 0))
         return TC_ACT_SHOT;

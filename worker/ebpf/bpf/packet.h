@@ -30,8 +30,6 @@ static long (*bpf_csum_diff)(const void *from, __u32 from_size, const void *to, 
 #define ICMP6 58
 
 #define SYN 0x02
-#define RST 0x04
-#define ACK 0x10
 
 // IPv4 as ::ffff:a.b.c.d.
 struct address {

@@ -296,6 +296,7 @@ pub fn mesh(
     // `prerouting_filter`: firewalls with a reverse path check look up the route with the packet's mark (firewalld for IPv6,
     // on `prerouting` at priority 10). So packets from other nodes lose our mark only after such a check, and packets that
     // enter the mesh here get it only then.
+    // `prerouting_early_nat`: before other tables', since a flow meets no further chain of this type once it is translated.
     // `prerouting_nat`, first rule: see [`HOST_PORTS`].
     let _ = write!(
         body,
@@ -321,6 +322,10 @@ pub fn mesh(
   meta l4proto {{ 1, 58 }} fib daddr type local accept
   drop
  }}
+ chain prerouting_early_nat {{
+  type nat hook prerouting priority mangle
+  iifname \"{dev}\" goto new_from_node
+ }}
  chain prerouting_filter {{
   type filter hook prerouting priority filter + 20
   iifname \"{dev}\" meta mark set meta mark & {others:#010x} accept
@@ -340,8 +345,7 @@ pub fn mesh(
  chain prerouting_nat {{
   type nat hook prerouting priority dstnat
   ip daddr 127.0.0.0/8 return
-  iifname \"{dev}\" goto new_from_node
-  jump published_ports
+  iifname != \"{dev}\" jump published_ports
  }}
  chain output_nat {{
   type nat hook output priority -100
