@@ -94,7 +94,8 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
 /// `loopback`.
 ///
 /// `loopback`: `route_localnet` is enabled on bridges to make 127.0.0.1:PORT work, but containers must not reach the host's
-/// loopback addresses that way. Not on `prerouting`, where every forwarded packet would pay for it.
+/// loopback addresses that way. New flows are checked before another program's DNAT can hide that address, the rest on
+/// `input`. A filter on `prerouting` would do both, at a cost for every forwarded packet.
 ///
 /// `strays`: packets of translated connections that conntrack rejects, for instance because they are far outside of the TCP
 /// window. They are not translated back, so this machine receives them, and would answer with a reset that ends the
@@ -104,6 +105,10 @@ fn input(bridges: &str, unruled: &str) -> String {
         " chain loopback {{
 {unruled}  ct status snat,dnat return
   drop
+ }}
+ chain prerouting_early_nat {{
+  type nat hook prerouting priority mangle
+  ip daddr 127.0.0.0/8 iifname {bridges} jump loopback
  }}
  chain strays {{
   socket transparent <= 1 return
