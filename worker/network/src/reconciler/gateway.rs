@@ -63,6 +63,10 @@ fn failed(path: &Path, error: impl ToString) -> NetworkError {
 }
 
 impl Stored {
+    fn empty(subnets: GatewaySubnets) -> Self {
+        Self { subnets, last: 1, numbers: BTreeMap::new() }
+    }
+
     fn load(path: &Path) -> Result<Option<Self>, NetworkError> {
         let kept = durable::load_or_set_aside(path, |text| serde_json::from_slice(text));
         let kept = kept.map_err(|e| failed(path, e))?;
@@ -87,13 +91,16 @@ impl GatewayStore {
         let path = current(config);
         let latest = Stored::load(&path)?;
         let kept = Stored::load(&lasting(config))?;
+        // From a version that had only this file. They would come back after each reboot.
+        let has_numbers = kept.as_ref().is_some_and(|kept| !kept.numbers.is_empty());
         let kept = kept.map(|kept| latest.filter(|latest| latest.subnets == kept.subnets).unwrap_or(kept));
         let stands = |stored: &Stored| match &chosen {
             Some(chosen) => chosen.subnets == stored.subnets,
             None => !stored.numbers.is_empty() || is_of(pools, stored.subnets.v4),
         };
         if let Some(stored) = kept.filter(stands) {
-            return Ok(Self::new(path, stored, chosen));
+            let store = Self::new(path, stored, chosen);
+            return if has_numbers { store.saved(config) } else { Ok(store) };
         }
         let subnets = match &chosen {
             Some(chosen) => chosen.subnets,
@@ -105,9 +112,14 @@ impl GatewayStore {
                 GatewaySubnets { v4, v6: unique_local() }
             }
         };
-        let store = Self::new(path, Stored { subnets, last: 1, numbers: BTreeMap::new() }, chosen);
-        store.stored.save(&lasting(config))?;
-        Ok(store)
+        Self::new(path, Stored::empty(subnets), chosen).saved(config)
+    }
+
+    /// Writes both files, the lasting one without numbers.
+    fn saved(self, config: &Config) -> Result<Self, NetworkError> {
+        self.stored.save(&self.path)?;
+        Stored::empty(self.stored.subnets).save(&lasting(config))?;
+        Ok(self)
     }
 
     fn new(path: PathBuf, stored: Stored, chosen: Option<ChosenGateway>) -> Self {
