@@ -260,6 +260,11 @@ async fn managers_leave_as_long_as_the_rest_can_decide() {
 async fn a_change_of_the_voters_outlives_the_leader_that_began_it() {
     let three = Three::new(ClusterSpec::default(), &[1, 2]).await;
     three.stores[0].propose_one(create(1)).await.unwrap();
+    // Or the slower follower's disk would be held with this entry, and never get to the next.
+    eventually("all have applied it", || async {
+        three.stores.iter().all(|store| !store.read().networks.is_empty())
+    })
+    .await;
     let raft = three.stores[0].inner.raft.clone();
     let others: BTreeSet<u64> = three.stores[1..].iter().map(Store::raft_id).collect();
     let log_end = |store: &Store| store.inner.server.log.last_log_id().unwrap();
