@@ -8,5 +8,6 @@
 
 mod address;
 mod error;
+mod map;
 pub mod mesh;
 pub mod sockets;

@@ -21,6 +21,7 @@ pub use crate::error::MeshError;
 use crate::{
     address::{RawAddr, raw},
     error::reason,
+    map::insert,
 };
 
 static PROGRAMS: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/mesh.o"));
@@ -160,7 +161,7 @@ impl MeshPrograms {
     /// # Errors
     /// The kernel has no memory for the element.
     pub fn pass_replies(&self, task: &Task) -> Result<(), MeshError> {
-        let done = self.maps().by_port.insert(task.port_key(), task.raw(), 0);
+        let done = insert(&mut self.maps().by_port, &task.port_key(), task.raw());
         done.map_err(|error| MeshError::Map(reason(&error)))
     }
 
@@ -169,7 +170,7 @@ impl MeshPrograms {
     /// # Errors
     /// The kernel has no memory for the element.
     pub fn pass_requests(&self, task: &Task) -> Result<(), MeshError> {
-        let done = self.maps().by_address.insert(raw(task.ingress), task.raw(), 0);
+        let done = insert(&mut self.maps().by_address, &raw(task.ingress), task.raw());
         done.map_err(|error| MeshError::Map(reason(&error)))
     }
 

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     address::{RawAddr, raw, read},
     error::{SocketsError, reason},
+    map::{errno, insert},
 };
 
 static PROGRAMS: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/translate.o"));
@@ -241,20 +242,13 @@ fn set<K: Pod, V: Pod>(
     value: Option<V>,
 ) -> Result<(), SocketsError> {
     let done = match value {
-        Some(value) => map.insert(key, value, 0),
+        Some(value) => insert(map, key, value),
         None => map.remove(key),
     };
     match done {
         Err(error) if errno(&error) == Some(libc::E2BIG) => Err(SocketsError::Full(name)),
         Err(error) if value.is_none() && errno(&error) == Some(libc::ENOENT) => Ok(()),
         done => done.map_err(of_map(name)),
-    }
-}
-
-fn errno(error: &MapError) -> Option<i32> {
-    match error {
-        MapError::SyscallError(error) => error.io_error.raw_os_error(),
-        _ => None,
     }
 }
 
