@@ -104,6 +104,10 @@ fn an_association_keeps_the_clients_address() -> Result<()> {
     let (running, list) = cluster.running("m3ua")?;
     let task = running[0].0.rsplit('.').next().context(list)?;
     let netns = cluster.hosts[0].exec_root().join("netns").join(task);
+    // A kernel that has SCTP sockets finds none for the port, and would answer first, with an ABORT chunk (type 6).
+    let silence =
+        "table inet t { chain c { type filter hook output priority 0; meta l4proto 132 @th,96,8 6 drop; }; }";
+    lan::run(lan::command(&netns, "nft").arg(silence))?;
     let (client, done) = (cluster.client.path(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let servers = [true, false].map(|v4| {
