@@ -14,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use manager::bootstrap::InitOptions;
 use proto::{
     model::Availability,
@@ -30,6 +31,8 @@ use etcd::Etcd;
 use support::{Host, Worker, eventually, service};
 
 const ROUND: Duration = Duration::from_secs(3);
+/// etcd and rn take turns within a round, because the machine's speed varies by more than they differ.
+const TURNS: u32 = 6;
 /// Numbers of concurrent clients; each sends its next write when the previous one is answered.
 const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 /// Size of a key's value and of a config.
@@ -73,26 +76,12 @@ fn disk() {
 }
 
 async fn writes() {
-    // etcd has stopped before our measurement begins.
-    let etcd = match Etcd::start().await {
-        Ok(etcd) => {
-            let leader = etcd.leader();
-            measure("etcd, 3 members: put", &[], move |name| {
-                let leader = leader.clone();
-                async move { etcd::put(leader, name, vec![7; VALUE]).await.unwrap() }
-            })
-            .await
-        }
-        Err(why) => {
-            println!("etcd cannot be measured: {why}");
-            Vec::new()
-        }
-    };
+    let etcd = Etcd::start().await.inspect_err(|why| println!("etcd cannot be measured: {why}")).ok();
     let mut first = Host::init(InitOptions::default()).await;
     let others = [Host::join(&mut first).await, Host::join(&mut first).await];
     let control = over_loopback(&first);
     let configs = control.clone();
-    measure("rn, 3 managers: config create", &etcd, move |name| {
+    measure("rn, 3 managers: config create", etcd.as_ref(), move |name| {
         let mut control = configs.clone();
         let spec = pb::FileSpec { name, data: vec![7; VALUE], ..Default::default() };
         async move {
@@ -100,7 +89,7 @@ async fn writes() {
         }
     })
     .await;
-    measure("rn, 3 managers: service create", &etcd, move |name| {
+    measure("rn, 3 managers: service create", etcd.as_ref(), move |name| {
         let mut control = control.clone();
         let spec = service(&name, 0, &[], &[]);
         async move {
@@ -123,24 +112,46 @@ fn over_loopback(host: &Host) -> ControlClient<Channel> {
     ControlClient::new(Endpoint::from_shared(format!("http://{addr}")).unwrap().connect_lazy())
 }
 
-/// Creates objects with ever new names, with more and more clients; returns writes per second, next to `etcd`'s.
-async fn measure<F>(
-    what: &str,
-    etcd: &[f64],
-    write: impl Fn(String) -> F + Clone + Send + 'static,
-) -> Vec<f64>
+/// Creates objects with more and more clients, in turn with keys in etcd.
+async fn measure<F>(what: &str, etcd: Option<&Etcd>, write: impl Fn(String) -> F + Clone + Send + 'static)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let mut rates = Vec::new();
-    for (round, clients) in CLIENTS.into_iter().enumerate() {
+    for clients in CLIENTS {
+        let (mut ours, mut theirs) = (Writes::default(), Writes::default());
+        for _ in 0..TURNS {
+            if let Some(leader) = etcd.map(Etcd::leader) {
+                let put = move |name| etcd::put(leader.clone(), name, vec![7; VALUE]).map(Result::unwrap);
+                theirs.turn(clients, put).await;
+            }
+            ours.turn(clients, write.clone()).await;
+        }
+        let put = format!("etcd, 3 members: put, {clients} at once");
+        let beside = etcd.map(|_| report(&put, theirs.elapsed, theirs.times, None));
+        report(&format!("{what}, {clients} at once"), ours.elapsed, ours.times, beside);
+    }
+}
+
+/// The writes of several turns.
+#[derive(Default)]
+struct Writes {
+    elapsed: Duration,
+    times: Vec<Duration>,
+}
+
+impl Writes {
+    /// Writes with ever new names.
+    async fn turn<F>(&mut self, clients: usize, write: impl Fn(String) -> F + Clone + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
         let (start, mut at_work) = (Instant::now(), JoinSet::new());
         for _ in 0..clients {
             let write = write.clone();
             at_work.spawn(async move {
                 let mut times = Vec::new();
-                while start.elapsed() < ROUND {
+                while start.elapsed() < ROUND / TURNS {
                     let name = format!("n{}", NEXT.fetch_add(1, Ordering::Relaxed));
                     let begun = Instant::now();
                     write(name).await;
@@ -149,11 +160,9 @@ where
                 times
             });
         }
-        let times = at_work.join_all().await.concat();
-        let what = format!("{what}, {clients} at once");
-        rates.push(report(&what, start.elapsed(), times, etcd.get(round).copied()));
+        self.times.extend(at_work.join_all().await.concat());
+        self.elapsed += start.elapsed();
     }
-    rates
 }
 
 /// Resident memory of this process, in bytes.
