@@ -41,11 +41,12 @@ const SERVICES: usize = 1000;
 const REPLICAS: u64 = 10;
 const NODES: usize = 10;
 
-/// As in `rnd`.
+/// As in `rnd`, like its setting in `main`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     disk();
     // A runtime for each, so that leftovers of one are not charged to the other. Memory first.
     Runtime::new().unwrap().block_on(memory());

@@ -74,7 +74,7 @@ fn start_log(format: LogFormat, level: &str) -> LogFilter {
 }
 
 fn main() -> ExitCode {
-    memory::two_heaps();
+    memory::configure();
     let flags = Flags::parse();
     if let Some(dir) = &flags.man {
         let written = clap_mangen::Man::new(Flags::command()).section("8").generate_to(dir);
@@ -107,7 +107,6 @@ fn main() -> ExitCode {
             return ExitCode::from(1);
         }
     };
-    runtime.spawn(memory::give_back());
     let code = match runtime.block_on(daemon::run(settings, log)) {
         Ok(()) => 0,
         Err(error) => {
