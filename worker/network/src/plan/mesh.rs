@@ -25,12 +25,12 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{Family, IpFamily, Link, LinkKind, Ns, Route, Rule, Step, Table, Vxlan, alias};
+use kernel::{Family, IpFamily, Link, LinkKind, Ns, Observed, Route, Rule, Step, Table, Vxlan, alias};
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
-    DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Planner, Unit, UnitKey, diff::Diff, elements, known,
-    names::MESH_RULE_PREF, rulesets,
+    DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Plan, Planner, Unit, UnitKey, diff::Diff, elements,
+    known, names::MESH_RULE_PREF, rulesets,
 };
 use crate::{
     cursor::Cursor,
@@ -240,6 +240,24 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     unit.known.tables.extend([egress, table]);
     unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
     unit
+}
+
+impl Plan {
+    /// The plan without replacements of the mesh's tables, for a daemon that has just started and finds an earlier version's
+    /// rules. It does not know all backends yet, so its own tables would refuse connections that those still serve.
+    pub fn keeping_mesh_tables(mut self, observed: &Observed) -> Self {
+        let replaces = |step: &Step| {
+            let Step::ApplyRuleset { ns, ruleset } = step else { return false };
+            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&(ruleset.family, ruleset.table.clone())));
+            seen.and_then(|table| table.digest.as_ref()).is_some_and(|digest| *digest != ruleset.digest())
+        };
+        // The old tables are of no use to a new device.
+        let mesh = self.units.iter_mut().find(|unit| unit.key == UnitKey::Mesh);
+        if let Some(mesh) = mesh.filter(|mesh| !mesh.steps.iter().any(Step::makes_link)) {
+            mesh.steps.retain(|step| !replaces(step));
+        }
+        self
+    }
 }
 
 fn remove(d: &mut Diff<'_>, desired: &NodeDesired) {

@@ -1,4 +1,4 @@
-//! Ingress networks that users have created.
+//! The routing mesh with a user's ingress network, and after an upgrade.
 
 use super::*;
 
@@ -25,4 +25,27 @@ fn a_mesh_without_ipv6_asks_nothing_of_it() {
         assert!(!asks, "{step}");
     }
     assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+}
+
+#[test]
+fn a_daemon_that_has_just_started_keeps_older_tables_and_creates_missing_ones() {
+    let (kernel, desired, all) = (kernel(), desired(&World::new()), Focus::All(true));
+    pass(&kernel, &desired, &mut Known::new(), &all);
+    kernel.tamper(|namespaces| {
+        let tables = &mut namespaces.get_mut(&Ns::Host).unwrap().tables;
+        tables.get_mut(&(Family::Inet, desired.names.mesh_table.clone())).unwrap().digest =
+            Some("older".into());
+        tables.remove(&(Family::Netdev, desired.names.mesh_table.clone()));
+    });
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &all)).unwrap();
+    let applied = |plan: &Plan| -> Vec<Family> {
+        let family = |step: &Step| match step {
+            Step::ApplyRuleset { ruleset, .. } => Some(ruleset.family),
+            _ => None,
+        };
+        plan.steps().filter_map(family).collect()
+    };
+    let plan = plan(&desired, &observed, &Known::new(), &all);
+    assert_eq!(applied(&plan), [Family::Netdev, Family::Inet]);
+    assert_eq!(applied(&plan.keeping_mesh_tables(&observed)), [Family::Netdev]);
 }

@@ -126,7 +126,7 @@ impl Engine {
         may_remove: bool,
     ) -> u64 {
         let plan = plan::plan(desired, observed, &self.known, focus);
-        self.execute(if may_remove { plan } else { plan.without_removals() })
+        self.execute(if may_remove { plan } else { plan.without_removals().keeping_mesh_tables(observed) })
     }
 
     /// Forgets tables and failures of what is no longer desired.
