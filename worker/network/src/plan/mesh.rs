@@ -249,6 +249,9 @@ impl Plan {
         let replaces = |step: &Step| {
             let Step::ApplyRuleset { ns, ruleset } = step else { return false };
             let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&(ruleset.family, ruleset.table.clone())));
+            // Rules also change with the first and the last port that needs ranges, which a user is waiting for.
+            let ranges = rulesets::range_chain(true, 1);
+            let seen = seen.filter(|table| table.chains.contains(&ranges) == ruleset.body.contains(&ranges));
             seen.and_then(|table| table.digest.as_ref()).is_some_and(|digest| *digest != ruleset.digest())
         };
         // The old tables are of no use to a new device.
