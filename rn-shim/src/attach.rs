@@ -48,31 +48,28 @@ impl Client {
         !self.pending.is_empty()
     }
 
-    /// Sends a frame, as far as possible without blocking; false if the client has disconnected.
-    pub fn send(&mut self, kind: FrameKind, content: &[u8]) -> bool {
+    /// Sends a frame, as far as possible without blocking.
+    pub fn send(&mut self, kind: FrameKind, content: &[u8]) {
         self.pending.extend(header(kind, content.len()));
         self.pending.extend_from_slice(content);
-        self.flush()
+        self.flush();
     }
 
-    /// Sends the rest, as far as possible without blocking; false if the client has disconnected.
-    pub fn flush(&mut self) -> bool {
-        let mut sent = 0;
-        let open = loop {
-            let rest = self.pending.get(sent..).unwrap_or_default();
-            if rest.is_empty() {
-                break true;
-            }
+    /// Sends the rest, as far as possible without blocking.
+    ///
+    /// Output for a client that has disconnected is discarded. Only [`Client::receive`] reports that, because the client's last
+    /// frames may still be unread.
+    pub fn flush(&mut self) {
+        let mut done = 0;
+        while let Some(rest @ [_, ..]) = self.pending.get(done..) {
             match self.stream.write(rest) {
-                Ok(0) => break false,
-                Ok(count) => sent += count,
+                Ok(count @ 1..) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break true,
-                Err(_) => break false,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(0) | Err(_) => done = self.pending.len(),
             }
-        };
-        self.pending.drain(..sent);
-        open
+        }
+        self.pending.drain(..done);
     }
 
     /// The frames that have arrived; `None` if the client has disconnected.
@@ -92,7 +89,8 @@ impl Client {
 /// Sends the remaining output to all clients; returns when each has received it or disconnected.
 pub fn deliver(mut clients: Vec<Client>) {
     loop {
-        clients.retain_mut(|client| client.flush() && client.is_behind());
+        clients.iter_mut().for_each(Client::flush);
+        clients.retain(Client::is_behind);
         if clients.is_empty() {
             return;
         }
@@ -192,10 +190,10 @@ mod tests {
         let content = vec![7; 60_000];
         let mut sent = 0;
         while !client.is_behind() {
-            assert!(client.send(FrameKind::Stdout, &content));
+            client.send(FrameKind::Stdout, &content);
             sent += 1;
         }
-        assert!(client.send(FrameKind::End, &[]));
+        client.send(FrameKind::End, &[]);
         let reader = std::thread::spawn(move || {
             let mut all = Vec::new();
             far.read_to_end(&mut all).unwrap();
@@ -216,11 +214,12 @@ mod tests {
         near.set_nonblocking(true).unwrap();
         let mut client = Client::new(near, false);
         while !client.is_behind() {
-            assert!(client.send(FrameKind::Stdout, &[0; 4096]));
+            client.send(FrameKind::Stdout, &[0; 4096]);
         }
         drop(far);
-        assert!(!client.send(FrameKind::Stdout, b"more"));
-        deliver(vec![client]);
+        client.send(FrameKind::Stdout, b"more");
+        assert!(!client.is_behind());
+        assert_eq!(client.receive(), None);
     }
 
     #[test]

@@ -69,14 +69,14 @@ impl Source {
     }
 
     /// Reads the available output for the log and the attached clients; false at the end of the stream.
-    fn read(&mut self, log: &mut LogFile, clients: &mut Vec<Client>) -> bool {
+    fn read(&mut self, log: &mut LogFile, clients: &mut [Client]) -> bool {
         let mut chunk = [0; 32 * 1024];
         let open = loop {
             match self.file.read(&mut chunk) {
                 Ok(0) => break false,
                 Ok(count) => {
                     let bytes = chunk.get(..count).unwrap_or_default();
-                    clients.retain_mut(|client| client.send(self.kind, bytes));
+                    clients.iter_mut().for_each(|client| client.send(self.kind, bytes));
                     self.lines.push(now_nanos(), bytes, |record| log.record(&record));
                     // One chunk per round, so that a container with much output cannot block requests of the daemon.
                     break true;
@@ -234,8 +234,8 @@ impl Monitor {
         let input = &mut self.input;
         self.clients.retain_mut(|client| {
             let Some(flags) = ready.next() else { return true };
-            if flags.contains(PollFlags::POLLOUT) && !client.flush() {
-                return false;
+            if flags.contains(PollFlags::POLLOUT) {
+                client.flush();
             }
             if !flags.contains(PollFlags::POLLIN) {
                 return !flags.intersects(PollFlags::POLLHUP | PollFlags::POLLERR);
@@ -402,7 +402,7 @@ impl Monitor {
             source.lines.finish(now_nanos(), |record| self.log.record(&record));
         }
         self.log.flush();
-        self.clients.retain_mut(|client| client.send(FrameKind::End, &[]));
+        self.clients.iter_mut().for_each(|client| client.send(FrameKind::End, &[]));
         let saved = save(&self.dir, &status);
         self.status = Status::Exited(status);
         self.tell();
