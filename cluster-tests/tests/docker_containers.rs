@@ -95,19 +95,19 @@ fn a_terminal_is_one() -> Result<()> {
     let host = cluster.manager();
     let args = ["run", "--rm", "-it", "--network", "host", "--name", "term", IMAGE, "sh"];
     let mut terminal = Terminal::start(terminal_command(host, &args), 33, 101)?;
-    let size = "busybox stty size; echo done\n";
-    wait::until("the terminal has the size of the user's", LIMIT, || {
-        terminal.send(size)?;
+    let has_size = |terminal: &mut Terminal, size: &str| {
+        // The terminal echoes the command, which must not look like its output.
+        terminal.send("busybox stty size; echo do''ne\n")?;
         let seen = terminal.read_until("done\r\n")?;
-        ensure!(seen.contains("33 101"), "{seen}");
+        ensure!(seen.contains(size), "{seen}");
         Ok(())
-    })?;
-    terminal.resize(20, 60)?;
+    };
+    wait::until("the terminal has the size of the user's", LIMIT, || has_size(&mut terminal, "33 101"))?;
     wait::until("and follows it", LIMIT, || {
-        terminal.send(size)?;
-        let seen = terminal.read_until("done\r\n")?;
-        ensure!(seen.contains("20 60"), "{seen}");
-        Ok(())
+        // The client only watches the window once it has sent the first size, so it can miss an early change.
+        terminal.resize(20, 59)?;
+        terminal.resize(20, 60)?;
+        has_size(&mut terminal, "20 60")
     })?;
     let args = ["exec", "-it", "term", "sh"];
     let mut second = Terminal::start(terminal_command(host, &args), 40, 90)?;
