@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use proto::model::{Availability, NodeId, NodeState, Task, TaskState};
+use proto::model::{Availability, Config, NodeId, NodeState, Secret, Task, TaskState};
 
-use crate::{scheduler::constraint, store::state::State};
+use crate::{
+    scheduler::constraint,
+    store::{apply::file::missing, state::State},
+};
 
 /// Identifies a slot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,14 +64,14 @@ pub(super) fn is_live(task: &Task) -> bool {
     task.desired <= TaskState::Running
 }
 
-/// Whether a task is running, has ended, or has to move to another node.
+/// Whether a task is running, has ended, or has to be replaced for no fault of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskCondition {
     /// Starting or running.
     Running,
     /// Ended; the restart policy decides what follows.
     Ended,
-    /// Cannot stay on its node, which is lost, drained, or no longer satisfies the task's constraints.
+    /// Cannot stay on its node, which is lost, drained, or no longer satisfies the task's constraints. Or it can never start.
     Misplaced,
 }
 
@@ -78,6 +81,9 @@ pub(super) fn condition_of(task: &Task, state: &State) -> TaskCondition {
     }
     if task.status.state.is_terminal() {
         return TaskCondition::Ended;
+    }
+    if has_lost_files(task, state) {
+        return TaskCondition::Misplaced;
     }
     let Some(id) = &task.node_id else { return TaskCondition::Running };
     let Some(node) = state.nodes.get(id).filter(|_| !is_node_gone(id, state)) else {
@@ -89,6 +95,14 @@ pub(super) fn condition_of(task: &Task, state: &State) -> TaskCondition {
         Availability::Drain => false,
     };
     if stays { TaskCondition::Running } else { TaskCondition::Misplaced }
+}
+
+/// Whether a task still needs a secret or config that was removed. Only the service's current spec prevents a removal, so this
+/// happens to tasks of an earlier one. Their node would wait for ever.
+fn has_lost_files(task: &Task, state: &State) -> bool {
+    let spec = &task.spec.container;
+    task.status.state < TaskState::Ready
+        && (missing::<Secret>(state, spec).is_some() || missing::<Config>(state, spec).is_some())
 }
 
 /// Whether a node was removed, is down, or has left.

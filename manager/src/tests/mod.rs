@@ -9,5 +9,6 @@ mod job;
 mod live;
 mod orchestration;
 mod placement;
+mod secrets;
 mod update;
 mod world;

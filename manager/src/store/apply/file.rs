@@ -1,6 +1,6 @@
 //! Commands for secrets and configs. Their content never changes, only their labels.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::collections::BTreeMap;
 
 use proto::model::{Config, ContainerSpec, FileReference, FileSpec, Revision, Secret};
 
@@ -58,6 +58,11 @@ pub fn holders<K: FileKind>(state: &State, id: &K::Id) -> Option<String> {
     (!services.is_empty()).then(|| format!("the following {word}: {}", services.join(", ")))
 }
 
+/// The first reference of a container's spec to an object that does not exist.
+pub fn missing<'a, K: FileKind>(state: &State, spec: &'a ContainerSpec) -> Option<&'a FileReference<K::Id>> {
+    K::references(spec).iter().find(|r| r.id.as_ref().is_none_or(|id| K::rows(state).get(id).is_none()))
+}
+
 impl Applying<'_> {
     pub(super) fn create_file<K: FileKind>(&mut self, object: &K) -> Outcome {
         if K::rows(self.state).get(object.id()).is_some() {
@@ -90,9 +95,8 @@ impl Applying<'_> {
     }
 
     /// Refuses a container's spec that refers to a missing secret or config.
-    pub(super) fn files_exist<K: FileKind<Id: Display>>(&self, spec: &ContainerSpec) -> Outcome {
-        let missing = |r: &&FileReference<K::Id>| r.id.as_ref().is_none_or(|id| self.found::<K>(id).is_err());
-        match K::references(spec).iter().find(missing) {
+    pub(super) fn files_exist<K: FileKind>(&self, spec: &ContainerSpec) -> Outcome {
+        match missing::<K>(self.state, spec) {
             Some(reference) => Err(Rejected::NotFound(format!("{} {}", K::NAME, reference.name))),
             None => Ok(()),
         }
