@@ -21,6 +21,8 @@ use rand::Rng;
 use tokio::{sync::watch, time::timeout};
 use worker::agent::Progress;
 
+use crate::{secrets, trace::Trace};
+
 /// The state of each task on a host. Like real containers, it outlives the agent.
 pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
 
@@ -49,7 +51,7 @@ impl TaskLogs for NoLogs {
 }
 
 /// The next state of a task, if it changes.
-fn next(task: &Task, now: TaskState, fails: bool) -> Option<TaskState> {
+fn next(task: &Task, assigned: &Assigned, now: TaskState, fails: bool) -> Option<TaskState> {
     use TaskState::{Accepted, Assigned, Complete, Failed, Preparing, Ready, Running, Shutdown, Starting};
     if now.is_terminal() {
         return None;
@@ -63,7 +65,7 @@ fn next(task: &Task, now: TaskState, fails: bool) -> Option<TaskState> {
         Running => task.job.then_some(Complete),
         Assigned => Some(Accepted),
         Accepted => Some(Preparing),
-        Preparing => Some(Ready),
+        Preparing => secrets::have_arrived(task, assigned).then_some(Ready),
         Ready => Some(Starting),
         _ => Some(Running),
     }
@@ -77,10 +79,14 @@ pub async fn run(
     reached: watch::Sender<Progress>,
     containers: Containers,
     failures: f64,
+    trace: Trace,
 ) {
     let mut said: BTreeMap<TaskId, TaskState> = BTreeMap::new();
     loop {
         let now = assigned.borrow_and_update().clone();
+        if let Err(broken) = secrets::check_assigned(&now) {
+            trace.fail(broken.to_string());
+        }
         let mut busy = false;
         let failures = if CALM.load(Ordering::Relaxed) { 0.0 } else { failures };
         {
@@ -98,10 +104,13 @@ pub async fn run(
                 };
                 let fails = failures > 0.0 && rand::rng().random_bool(failures);
                 let first = !said.contains_key(id);
-                let state = if first { state } else { next(task, state, fails).unwrap_or(state) };
+                let state = if first { state } else { next(task, &now, state, fails).unwrap_or(state) };
                 containers.insert(id.clone(), state);
                 if said.insert(id.clone(), state) != Some(state) {
                     busy = true;
+                    if state == TaskState::Ready && !task.spec.container.secrets.is_empty() {
+                        trace.count("tasks that got their secrets", 1);
+                    }
                     if state > TaskState::Assigned {
                         let err = if state == TaskState::Failed { "exit 1" } else { "" };
                         let at = Timestamp::now();

@@ -113,6 +113,11 @@ impl Disk {
         inner.log.clear();
     }
 
+    /// Whether `test` holds for any stored value.
+    pub fn has_value(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        self.inner().written.values().flat_map(BTreeMap::values).any(|value| test(value))
+    }
+
     /// Sets whether writes fail.
     pub fn set_full(&self, full: bool) {
         self.inner().full = full;

@@ -29,9 +29,10 @@ impl Effects {
         let twice = |what: &str| Err(format!("a change is carried out twice (invariant 14): {what}"));
         let networks = state.networks.values().map(|n| (n.spec.name.as_str(), n.id.as_str()));
         let services = state.services.values().map(|s| (s.spec.name.as_str(), s.id.as_str()));
+        let secrets = state.secrets.values().map(|s| (s.spec.name.as_str(), s.id.as_str()));
         let places = state.tasks.values();
         let places = places.filter_map(|t| Some((t.attached_container.as_ref()?.as_str(), t.id.as_str())));
-        for (name, id) in networks.chain(services).chain(places) {
+        for (name, id) in networks.chain(services).chain(secrets).chain(places) {
             let first = self.made.entry(name.to_owned()).or_insert_with(|| id.to_owned());
             if first != id {
                 return twice(&format!("{name} was {first} and is {id}"));
@@ -63,7 +64,11 @@ pub fn none_refused(state: &State, book: &LedgerEntries) -> Result<(), Broken> {
         let service = state.services.values().find(|s| s.spec.name == *name);
         let there = match update {
             Some(update) => service.is_some_and(|service| number(service) == *update),
-            None => service.is_some() || state.networks.values().any(|n| n.spec.name == *name),
+            None => {
+                service.is_some()
+                    || state.networks.values().any(|n| n.spec.name == *name)
+                    || state.secrets.values().any(|s| s.spec.name == *name)
+            }
         };
         if there {
             return Err(format!("a refused change is carried out (invariant 14): {name}, update {update:?}"));

@@ -8,7 +8,9 @@ use std::{
 };
 
 use manager::store::State;
-use proto::model::{Mac, NetworkId, NodeId, NodeState, Port, Protocol, PublishMode, Task, TaskId, TaskState};
+use proto::model::{
+    Mac, NetworkId, NodeId, NodeState, Port, Protocol, PublishMode, SecretId, Task, TaskId, TaskState,
+};
 
 use crate::{
     digests::Digests,
@@ -102,6 +104,7 @@ impl Invariants {
             }
         }
         owners(state)?;
+        references(state)?;
         self.history(state)?;
         self.given_up(state, around)?;
         kept(state, book)?;
@@ -249,6 +252,21 @@ fn owners(state: &State) -> Result<(), Broken> {
     Ok(())
 }
 
+/// Invariant 15: the secrets that a service uses exist.
+fn references(state: &State) -> Result<(), Broken> {
+    for service in state.services.values() {
+        let exists = |id: &SecretId| state.secrets.get(id).is_some();
+        let mut secrets = service.spec.task.container.secrets.iter();
+        if let Some(lost) = secrets.find(|secret| !secret.id.as_ref().is_some_and(exists)) {
+            return Err(format!(
+                "a secret in use is lost (invariant 15): {} of {}",
+                lost.name, service.spec.name
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Invariant 7, for one state: a change that was acknowledged at some entry exists in every state from that entry on.
 fn kept(state: &State, book: &LedgerEntries) -> Result<(), Broken> {
     for told in book.told.iter().filter(|t| t.version <= state.revision.0) {
@@ -279,6 +297,10 @@ fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Broken>
             Some(_) => Ok(()),
             None => lost("absent"),
         };
+    }
+    if told.kind == "secret" {
+        let is_there = state.secrets.get(told.id.as_str()).is_some();
+        return if is_there || book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };
     }
     let Some(service) = state.services.get(told.id.as_str()) else {
         return if book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };

@@ -3,7 +3,7 @@
 //! * [`world`]: one simulation, step by step. [`faults`]: what goes wrong. [`users`]: requests by users, and the answers.
 //! * [`host`], [`processes`]: machines and their processes. [`agent`]: containers.
 //! * [`net`], [`tcp`], [`disk`], [`clock_and_random`]: network, connections, disk, clock and random numbers.
-//! * [`invariants`], [`effects`]: what must hold after each step. [`trace`]: a log of all events. [`many`]: runs many seeds.
+//! * [`invariants`], [`effects`], [`secrets`]: what must hold. [`trace`]: a log of all events. [`many`]: runs many seeds.
 //!
 //! Each seed runs in its own process, so that no state carries over.
 
@@ -18,6 +18,7 @@ mod invariants;
 mod many;
 mod net;
 mod processes;
+mod secrets;
 mod tcp;
 mod trace;
 mod users;

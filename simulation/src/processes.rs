@@ -208,7 +208,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
     let attachments = agent.attachments();
     let (reached, progress) = watch::channel(Progress::default());
     let mut tasks = agent.start(Gossip::silent(), Arc::new(NoLogs), progress);
-    tasks.spawn(agent::run(assigned, reports, reached, containers, failures));
+    tasks.spawn(agent::run(assigned, reports, reached, containers, failures, ledger.trace().clone()));
     loop {
         let manager = status.borrow_and_update().manager;
         show(window, |shown| shown.in_session = manager.is_some());

@@ -20,7 +20,7 @@ struct Inner {
     lines: VecDeque<String>,
     loud: bool,
     counts: BTreeMap<&'static str, u64>,
-    panic: Option<String>,
+    failure: Option<String>,
 }
 
 impl Trace {
@@ -32,7 +32,7 @@ impl Trace {
             lines: VecDeque::new(),
             loud,
             counts: BTreeMap::new(),
-            panic: None,
+            failure: None,
         })))
     }
 
@@ -77,14 +77,19 @@ impl Trace {
         std::panic::set_hook(Box::new(move |info| {
             // The panicking code may hold the lock.
             if let Ok(mut inner) = trace.0.try_lock() {
-                inner.panic = Some(info.to_string().replace('\n', " "));
+                inner.failure = Some(format!("a panic: {info}").replace('\n', " "));
             }
         }));
     }
 
-    /// The last panic.
-    pub fn panic(&self) -> Option<String> {
-        self.inner().panic.clone()
+    /// Ends the simulation after this step. For checks within a process.
+    pub fn fail(&self, why: String) {
+        self.inner().failure = Some(why);
+    }
+
+    /// The last panic, or what [`Trace::fail`] was told.
+    pub fn failure(&self) -> Option<String> {
+        self.inner().failure.clone()
     }
 
     /// All counters.

@@ -15,7 +15,7 @@ use proto::{
 };
 use tokio::time::timeout;
 
-use crate::trace::Trace;
+use crate::{secrets, trace::Trace};
 
 /// The label with the number of a service's last update.
 pub const NUMBER: &str = "number";
@@ -27,6 +27,10 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub enum Op {
     /// Create a network with this name.
     Network(String),
+    /// Create a secret with this name.
+    Secret(String),
+    /// Remove the secret with this name.
+    RemoveSecret(String),
     /// Create a service.
     Service {
         /// Its name.
@@ -39,6 +43,8 @@ pub enum Op {
         networks: Vec<String>,
         /// Published ports (0 for any), and whether each is in host mode.
         ports: Vec<(u32, bool)>,
+        /// Its secrets.
+        secrets: Vec<String>,
     },
     /// Update a service and label it with this number.
     Update {
@@ -46,8 +52,8 @@ pub enum Op {
         name: String,
         /// The number.
         number: u64,
-        /// The new number of tasks; `None` to change the image instead.
-        replicas: Option<u64>,
+        /// What else changes.
+        change: Change,
     },
     /// Remove the service with this name.
     Remove(String),
@@ -62,10 +68,21 @@ pub enum Op {
     Run(String),
 }
 
+/// What an update changes.
+#[derive(Debug, Clone)]
+pub enum Change {
+    /// The number of tasks.
+    Replicas(u64),
+    /// The image.
+    Image,
+    /// The secrets.
+    Secrets(Vec<String>),
+}
+
 /// A request that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// `network` or `service`.
+    /// `network`, `secret` or `service`.
     pub kind: &'static str,
     /// Its name.
     pub name: String,
@@ -86,7 +103,7 @@ pub struct Ledger(Arc<Mutex<LedgerEntries>>, Trace);
 pub struct LedgerEntries {
     /// Acknowledged requests.
     pub told: Vec<Told>,
-    /// Services that somebody tried to remove, whether it succeeded or not.
+    /// Services and secrets that somebody tried to remove, whether it succeeded or not.
     pub removing: BTreeSet<String>,
     /// Refused requests: the name of the object, and for an update its number.
     pub refused: Vec<(String, Option<u64>)>,
@@ -96,6 +113,11 @@ impl Ledger {
     /// Without records.
     pub fn new(trace: Trace) -> Self {
         Self(Arc::default(), trace)
+    }
+
+    /// The trace to which answers are written.
+    pub fn trace(&self) -> &Trace {
+        &self.1
     }
 
     /// Locks the records.
@@ -118,9 +140,14 @@ impl Ledger {
             return;
         }
         let refused = match op {
-            Op::Network(name) | Op::Service { name, .. } => (name.clone(), None),
+            Op::Network(name) | Op::Secret(name) | Op::Service { name, .. } => (name.clone(), None),
             Op::Update { name, number, .. } => (name.clone(), Some(*number)),
-            Op::Remove(_) | Op::Drain(..) | Op::Role(_) | Op::Forget(_) | Op::Run(_) => return,
+            Op::Remove(_)
+            | Op::RemoveSecret(_)
+            | Op::Drain(..)
+            | Op::Role(_)
+            | Op::Forget(_)
+            | Op::Run(_) => return,
         };
         self.1.count("writes refused", 1);
         self.book().refused.push(refused);
@@ -136,7 +163,23 @@ fn mode(job: bool, tasks: u64) -> pb::ServiceMode {
     pb::ServiceMode { mode: Some(mode) }
 }
 
-fn service(name: &str, mode: pb::ServiceMode, networks: &[String], ports: &[(u32, bool)]) -> pb::ServiceSpec {
+fn references(secrets: &[String]) -> Vec<pb::FileReference> {
+    let by_name = |name: &String| pb::FileReference {
+        name: name.clone(),
+        uid: "0".into(),
+        gid: "0".into(),
+        ..Default::default()
+    };
+    secrets.iter().map(by_name).collect()
+}
+
+fn service(
+    name: &str,
+    mode: pb::ServiceMode,
+    networks: &[String],
+    ports: &[(u32, bool)],
+    secrets: &[String],
+) -> pb::ServiceSpec {
     let attachment = |n: &String| pb::NetworkAttachmentConfig { target: n.clone(), ..Default::default() };
     let port = |(published, host): &(u32, bool)| pb::PortConfig {
         protocol: pb::Protocol::Tcp.into(),
@@ -149,7 +192,11 @@ fn service(name: &str, mode: pb::ServiceMode, networks: &[String], ports: &[(u32
         name: name.into(),
         labels: [(NUMBER.to_owned(), "0".to_owned())].into(),
         task: Some(pb::TaskSpec {
-            container: Some(pb::ContainerSpec { image: "image:0".into(), ..Default::default() }),
+            container: Some(pb::ContainerSpec {
+                image: "image:0".into(),
+                secrets: references(secrets),
+                ..Default::default()
+            }),
             networks: networks.iter().map(attachment).collect(),
             ..Default::default()
         }),
@@ -165,7 +212,7 @@ fn service(name: &str, mode: pb::ServiceMode, networks: &[String], ports: &[(u32
 
 /// Sends a request and records the answer.
 pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
-    if let Op::Remove(name) = &op {
+    if let Op::Remove(name) | Op::RemoveSecret(name) = &op {
         ledger.book().removing.insert(name.clone());
     }
     let asked = timeout(PATIENCE, carry_out(&op, ControlClient::new(gate), &ledger)).await;
@@ -211,24 +258,37 @@ async fn carry_out(
             let version = version(made.meta.as_ref());
             ledger.tell("network", name, made.id, version, None);
         }
-        Op::Service { name, job, replicas, networks, ports } => {
-            let spec = Some(service(name, mode(*job, *replicas), networks, ports));
+        Op::Secret(name) => {
+            let spec =
+                pb::FileSpec { name: name.clone(), data: secrets::content(name), ..Default::default() };
+            let made = control.create_secret(pb::CreateFileRequest { spec: Some(spec) }).await?.into_inner();
+            let version = version(made.meta.as_ref());
+            ledger.tell("secret", name, made.id, version, None);
+        }
+        Op::RemoveSecret(name) => {
+            control.remove_secret(pb::RemoveRequest { key: name.clone(), force: false }).await?;
+            ledger.1.line(format_args!("acknowledged removal of {name}"));
+            ledger.1.count("secrets removed", 1);
+        }
+        Op::Service { name, job, replicas, networks, ports, secrets } => {
+            let spec = Some(service(name, mode(*job, *replicas), networks, ports, secrets));
             let made = control.create_service(pb::CreateServiceRequest { spec }).await?.into_inner();
             let version = version(made.meta.as_ref());
             ledger.tell("service", name, made.id, version, None);
         }
-        Op::Update { name, number, replicas } => {
+        Op::Update { name, number, change } => {
             let known = control.get_service(pb::GetRequest { key: name.clone() }).await?.into_inner();
             let Some(mut spec) = known.spec else { return Ok(()) };
             spec.labels.insert(NUMBER.into(), number.to_string());
-            match (replicas, spec.task.as_mut().and_then(|t| t.container.as_mut())) {
-                (Some(n), _) => {
+            match (change, spec.task.as_mut().and_then(|t| t.container.as_mut())) {
+                (Change::Replicas(n), _) => {
                     let is_job =
                         matches!(spec.mode, Some(pb::ServiceMode { mode: Some(Mode::ReplicatedJob(_)) }));
                     spec.mode = Some(mode(is_job, *n));
                 }
-                (None, Some(container)) => container.image = format!("image:{number}"),
-                (None, None) => {}
+                (Change::Image, Some(container)) => container.image = format!("image:{number}"),
+                (Change::Secrets(secrets), Some(container)) => container.secrets = references(secrets),
+                (_, None) => {}
             }
             let version_read = version(known.meta.as_ref());
             let request = pb::UpdateServiceRequest {

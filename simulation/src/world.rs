@@ -3,6 +3,7 @@
 
 mod fault_injection;
 mod replacement;
+mod requests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use manager::{
 use proto::model::{ClusterSpec, Millis, NodeState, Role, ServiceMode, TaskState};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
-use self::{fault_injection::End, replacement::Replacement};
+use self::{fault_injection::End, replacement::Replacement, requests::Named};
 use crate::{
     agent, clock_and_random,
     disk::Disk,
@@ -28,9 +29,10 @@ use crate::{
     invariants::{Circumstances, Invariants, complete},
     net::{Net, addr},
     processes::{self, AgentProcess, ManagerProcess, Origin},
+    secrets,
     tcp::Hosts,
     trace::Trace,
-    users::{Ledger, Op},
+    users::Ledger,
 };
 
 /// Length of a step in microseconds.
@@ -71,9 +73,7 @@ pub struct World {
     joins: Option<(String, String)>,
     failures: f64,
     now: u64,
-    names: u64,
-    services: Vec<String>,
-    networks: Vec<String>,
+    named: Named,
 }
 
 impl World {
@@ -110,9 +110,7 @@ impl World {
             joins: None,
             failures,
             now: 0,
-            names: 0,
-            services: Vec::new(),
-            networks: Vec::new(),
+            named: Named::default(),
             rng,
         })
     }
@@ -152,8 +150,8 @@ impl World {
         }
         clock_and_random::set_skew(0);
         self.trace.count("steps", 1);
-        if let Some(panic) = self.trace.panic() {
-            bail!("a panic: {panic}");
+        if let Some(failure) = self.trace.failure() {
+            bail!(failure);
         }
         self.look()
     }
@@ -312,80 +310,6 @@ impl World {
         }
     }
 
-    fn name(&mut self, kind: &str) -> String {
-        self.names += 1;
-        format!("{kind}{}", self.names)
-    }
-
-    fn ask(&mut self) {
-        let some = |rng: &mut StdRng, from: &[String]| -> Vec<String> {
-            let mut all = from.to_vec();
-            all.shuffle(rng);
-            all.truncate(rng.random_range(0..=2));
-            all
-        };
-        let any = |rng: &mut StdRng, from: &[String]| {
-            (!from.is_empty()).then(|| from[rng.random_range(0..from.len())].clone())
-        };
-        let service = any(&mut self.rng, &self.services);
-        // In a mild simulation, users do nothing that replaces tasks.
-        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..110 };
-        let op = match (self.rng.random_range(kinds), service) {
-            (0..25, _) => {
-                let name = self.name("net");
-                self.networks.push(name.clone());
-                Op::Network(name)
-            }
-            (25..50, None) | (25..40, _) => {
-                let name = self.name("svc");
-                self.services.push(name.clone());
-                let networks = some(&mut self.rng, &self.networks);
-                let ports = (0..self.rng.random_range(0..3))
-                    // Few different values, so that requests collide.
-                    .map(|_| {
-                        let port = [0, self.rng.random_range(8000..8010)][self.rng.random_range(0..2)];
-                        (port, port != 0 && self.rng.random_bool(0.3))
-                    })
-                    .collect();
-                Op::Service { name, job: false, replicas: self.rng.random_range(1..5), networks, ports }
-            }
-            (40..80, Some(name)) => {
-                self.names += 1;
-                let replicas = self.rng.random_bool(0.5).then(|| self.rng.random_range(0..6));
-                Op::Update { name, number: self.names, replicas }
-            }
-            (100.., _) => {
-                let name = self.name("job");
-                self.services.push(name.clone());
-                let networks = some(&mut self.rng, &self.networks);
-                Op::Service {
-                    name,
-                    job: true,
-                    replicas: self.rng.random_range(1..5),
-                    networks,
-                    ports: Vec::new(),
-                }
-            }
-            (80..90, Some(name)) => {
-                self.services.retain(|s| *s != name);
-                Op::Remove(name)
-            }
-            _ => {
-                let n = self.rng.random_range(self.managers..self.hosts.len());
-                Op::Drain(format!("host{n}"), self.rng.random_bool(0.3))
-            }
-        };
-        let n = self.rng.random_range(0..self.managers);
-        self.trace.count("writes asked", 1);
-        self.hosts[n].ask(op);
-        if self.rng.random_bool(0.1)
-            && let Some(network) = any(&mut self.rng, &self.networks)
-        {
-            let n = self.rng.random_range(self.managers..self.hosts.len());
-            self.hosts[n].ask(Op::Run(network));
-        }
-    }
-
     fn come_to_rest(&mut self) -> Result<()> {
         self.trace.line(format_args!("all faults end"));
         for (at, _) in &mut self.ends {
@@ -412,6 +336,13 @@ impl World {
         ensure!(stores.len() == self.managers, "a manager has ended");
         for store in stores {
             complete(&store.read(), &self.ledger.book()).map_err(anyhow::Error::msg)?;
+        }
+        for host in &self.hosts {
+            secrets::check_files(&host.dir)?;
+            ensure!(
+                !host.disk.has_value(secrets::is_in),
+                "a database has a secret in the clear (invariant 15)"
+            );
         }
         self.trace.count("revisions", self.stores().first().map_or(0, |s| s.read().revision.0));
         Ok(())

@@ -19,8 +19,14 @@ fn a_hundred_seeds_keep_the_rules() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let kinds =
         ["kill -9", "power", "partition", "delay", "loss", "reorder", "disk full", "clock skew", "freeze"];
-    let others =
-        ["mild seeds", "terms of a former leader", "managers demoted and back", "managers lost and replaced"];
+    let others = [
+        "mild seeds",
+        "terms of a former leader",
+        "managers demoted and back",
+        "managers lost and replaced",
+        "tasks that got their secrets",
+        "secrets removed",
+    ];
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");
     }

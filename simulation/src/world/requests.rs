@@ -1,0 +1,107 @@
+//! What users ask for, chosen at random.
+
+use rand::{
+    Rng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
+
+use super::World;
+use crate::{
+    faults::FaultLevel,
+    users::{Change, Op},
+};
+
+/// The objects that users have asked for, whether they were created or not.
+#[derive(Default)]
+pub(super) struct Named {
+    /// The last number that was used, for a name or an update.
+    last: u64,
+    networks: Vec<String>,
+    secrets: Vec<String>,
+    services: Vec<String>,
+}
+
+/// Adds a name that was never used before.
+fn add(names: &mut Vec<String>, kind: &str, number: u64) -> String {
+    let name = format!("{kind}{number}");
+    names.push(name.clone());
+    name
+}
+
+/// Up to two of them.
+fn some(rng: &mut StdRng, from: &[String]) -> Vec<String> {
+    let mut all = from.to_vec();
+    all.shuffle(rng);
+    all.truncate(rng.random_range(0..=2));
+    all
+}
+
+/// Few different values, so that requests collide.
+fn port(rng: &mut StdRng) -> (u32, bool) {
+    let port = if rng.random_bool(0.5) { 0 } else { rng.random_range(8000..8010) };
+    (port, port != 0 && rng.random_bool(0.3))
+}
+
+impl World {
+    /// Sends a request to a manager, and sometimes starts a container by hand.
+    pub(super) fn ask(&mut self) {
+        let op = self.next_request();
+        let n = self.rng.random_range(0..self.managers);
+        self.trace.count("writes asked", 1);
+        self.hosts[n].ask(op);
+        if self.rng.random_bool(0.1)
+            && let Some(network) = self.named.networks.choose(&mut self.rng)
+        {
+            let n = self.rng.random_range(self.managers..self.hosts.len());
+            self.hosts[n].ask(Op::Run(network.clone()));
+        }
+    }
+
+    fn next_request(&mut self) -> Op {
+        let (rng, named) = (&mut self.rng, &mut self.named);
+        named.last += 1;
+        let number = named.last;
+        let (service, secret) = (named.services.choose(rng).cloned(), named.secrets.choose(rng).cloned());
+        // In a mild simulation, users do nothing that replaces tasks.
+        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..120 };
+        match (rng.random_range(kinds), service, secret) {
+            (0..18, ..) => Op::Network(add(&mut named.networks, "net", number)),
+            (18..25, ..) => Op::Secret(add(&mut named.secrets, "secret", number)),
+            (25..40, ..) | (40..50, None, _) => Op::Service {
+                name: add(&mut named.services, "svc", number),
+                job: false,
+                replicas: rng.random_range(1..5),
+                networks: some(rng, &named.networks),
+                ports: (0..rng.random_range(0..3)).map(|_| port(rng)).collect(),
+                secrets: some(rng, &named.secrets),
+            },
+            (40..80, Some(name), _) => {
+                let change = match rng.random_range(0..4) {
+                    0 => Change::Image,
+                    1 => Change::Secrets(some(rng, &named.secrets)),
+                    _ => Change::Replicas(rng.random_range(0..6)),
+                };
+                Op::Update { name, number, change }
+            }
+            (80..90, Some(name), _) => {
+                named.services.retain(|other| *other != name);
+                Op::Remove(name)
+            }
+            (100..110, ..) => Op::Service {
+                name: add(&mut named.services, "job", number),
+                job: true,
+                replicas: rng.random_range(1..5),
+                networks: some(rng, &named.networks),
+                ports: Vec::new(),
+                secrets: some(rng, &named.secrets),
+            },
+            // The name stays, so that removals race with services that begin to use it.
+            (110.., _, Some(name)) => Op::RemoveSecret(name),
+            _ => {
+                let n = rng.random_range(self.managers..self.hosts.len());
+                Op::Drain(format!("host{n}"), rng.random_bool(0.3))
+            }
+        }
+    }
+}
