@@ -195,11 +195,11 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    /// Returns no data: openraft only keeps the metadata, and calls `get_current_snapshot` when a follower needs the rest.
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let snapshot = encode(self.meta.clone(), self.state.clone()).await?;
         *self.taken.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((self.meta.clone(), self.state.clone()));
-        Ok(snapshot)
+        Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::default() })
     }
 }
 
