@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .fold(tonic_prost_build::configure(), |builder, field| builder.boxed(field))
         .emit_rerun_if_changed(false)
         .btree_map(".")
+        .codec_path("crate::codec::Codec")
         .client_mod_attribute(".", RPC)
         .server_mod_attribute(".", RPC)
         .compile_fds(set)?;

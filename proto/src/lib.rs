@@ -9,6 +9,8 @@
 //! * [`error`]: [`error::ApiError`], the one error type that users see.
 //! * [`exit_code`]: exit codes of containers that did not start.
 
+#[cfg(feature = "rpc")]
+pub mod codec;
 pub mod convert;
 pub mod error;
 pub mod exit_code;

@@ -16,7 +16,7 @@ use tonic::{
     client::Grpc,
     transport::{Channel, Endpoint},
 };
-use tonic_prost::ProstCodec;
+use proto::codec::Codec;
 
 const MEMBERS: usize = 3;
 /// Time for the members to find each other and elect a leader.
@@ -107,7 +107,7 @@ where
     let mut client = Grpc::new(member);
     client.ready().await.map_err(|e| Status::unavailable(e.to_string()))?;
     let path = PathAndQuery::from_static(path);
-    Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+    Ok(client.unary(Request::new(request), path, Codec::default()).await?.into_inner())
 }
 
 /// Ports that are free at the moment.
