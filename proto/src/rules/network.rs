@@ -40,8 +40,9 @@ pub fn attachable(network: &Network) -> Result<(), ApiError> {
     let name = &network.spec.name;
     if network.spec.ingress {
         return Err(ApiError::denied(format!(
-            "containers cannot be attached to network {name}, which belongs to the routing mesh"
-        )));
+            "network {name} not manually attachable: it belongs to the routing mesh"
+        ))
+        .help("publish the container's ports on its own node with --publish, or run it as a service"));
     }
     if !network.spec.attachable {
         return Err(ApiError::denied(format!(
