@@ -4,7 +4,13 @@ use std::net::IpAddr;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{Host, docker::CLIENT, image::IMAGE, wait};
+use crate::{
+    Host,
+    docker::CLIENT,
+    host::{answered, success},
+    image::IMAGE,
+    wait,
+};
 
 /// A command-line client of Docker's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +38,16 @@ impl Client {
     /// Like [`Self::ask`], with arguments that contain no spaces.
     pub fn run(self, host: &Host, line: &str) -> Result<String> {
         self.ask(host, &line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Like [`Self::run`], for a command that asks a question, which is answered with yes.
+    pub fn confirm(self, host: &Host, line: &str) -> Result<String> {
+        let args: Vec<&str> = line.split_whitespace().collect();
+        let command = match self {
+            Self::Rnctl => host.rnctl_command(&args)?,
+            Self::Docker => host.docker_command(&args),
+        };
+        success(answered(command, "y")?).context(line.to_owned())
     }
 
     /// Starts the test server in a container with these flags, and waits until it listens.

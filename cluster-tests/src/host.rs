@@ -322,11 +322,7 @@ impl Host {
 
     /// Runs `rnctl` and types `answer` when it asks a question. Returns the output, even if it fails.
     pub fn answered(&self, args: &[&str], answer: &str) -> Result<Output> {
-        let mut command = self.rnctl_command(args)?;
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        writeln!(child.stdin.take().context("no input")?, "{answer}")?;
-        child.wait_with_output().context("rnctl")
+        answered(self.rnctl_command(args)?, answer)
     }
 
     /// Runs `rnctl`, which must fail with a message that contains all of `words`. Prints the message.
@@ -450,6 +446,13 @@ pub(crate) fn success(output: Output) -> Result<String> {
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+}
+
+/// Runs a command with one line as its input.
+pub(crate) fn answered(mut command: Command, answer: &str) -> Result<Output> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    writeln!(child.stdin.take().context("no input")?, "{answer}")?;
+    Ok(child.wait_with_output()?)
 }
 
 /// Resident memory of a process in bytes.
