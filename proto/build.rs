@@ -30,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     boxed
         .iter()
         .fold(tonic_prost_build::configure(), |builder, field| builder.boxed(field))
+        .boxed(".rn.v1.Service.previous_spec")
         .emit_rerun_if_changed(false)
         .btree_map(".")
         .codec_path("crate::codec::Codec")

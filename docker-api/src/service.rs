@@ -169,7 +169,7 @@ pub fn service(service: &model::Service, networks: &BTreeMap<NetworkId, Network>
     Service {
         id: service.id.to_string(),
         meta: ObjectMeta::from(&service.meta),
-        previous_spec: service.previous_spec.as_ref().map(ServiceSpec::from),
+        previous_spec: service.previous_spec.as_deref().map(ServiceSpec::from),
         endpoint: Endpoint {
             spec: EndpointSpec::from(&spec.endpoint),
             ports: allocation.map(|a| PortConfig::all(&a.ports)).unwrap_or_default(),

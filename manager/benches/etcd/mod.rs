@@ -10,13 +10,13 @@ use std::{
 
 use http::uri::PathAndQuery;
 use prost::Message;
+use proto::codec::Codec;
 use tempfile::TempDir;
 use tonic::{
     Request, Status,
     client::Grpc,
     transport::{Channel, Endpoint},
 };
-use proto::codec::Codec;
 
 const MEMBERS: usize = 3;
 /// Time for the members to find each other and elect a leader.

@@ -9,7 +9,7 @@ use proto::{
 /// A service without registry credentials.
 pub(super) fn service(service: &Service) -> pb::Service {
     let mut shown = pb::Service::from(service);
-    let specs = [&mut shown.spec, &mut shown.previous_spec];
+    let specs = [shown.spec.as_mut(), shown.previous_spec.as_deref_mut()];
     for task in specs.into_iter().flatten().filter_map(|spec| spec.task.as_mut()) {
         strip(task);
     }

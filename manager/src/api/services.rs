@@ -75,7 +75,7 @@ impl Api {
                 return Err(ApiError::invalid(format!("service {name}: jobs cannot be rolled back"))
                     .help(format!("to run it again, update it: rnctl service update {name}")));
             }
-            let Some(previous) = service.previous_spec.clone() else {
+            let Some(previous) = service.previous_spec.as_deref().cloned() else {
                 return Err(ApiError::precondition(format!("service {name} does not have a previous spec")));
             };
             // The previous spec was valid once, but something it refers to may have been removed since.

@@ -173,7 +173,7 @@ fn a_service_survives_the_wire() {
     let service = Service {
         id: ServiceId::random(),
         meta: meta(),
-        previous_spec: Some(ServiceSpec { mode: ServiceMode::Global, ..spec.clone() }),
+        previous_spec: Some(Box::new(ServiceSpec { mode: ServiceMode::Global, ..spec.clone() })),
         spec,
         spec_version: Revision(11),
         allocation: Some(ServiceAllocation {

@@ -277,8 +277,8 @@ pub struct Service {
     pub meta: Meta,
     /// What the user specified.
     pub spec: ServiceSpec,
-    /// The spec before the last update.
-    pub previous_spec: Option<ServiceSpec>,
+    /// The spec before the last update. Boxed, because it would be half of the size of each service, and workers never get it.
+    pub previous_spec: Option<Box<ServiceSpec>>,
     /// The log entry that last changed the spec.
     pub spec_version: Revision,
     /// None until the allocator has run; `conditions` says what is missing.

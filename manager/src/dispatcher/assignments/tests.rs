@@ -150,7 +150,7 @@ fn only_nodes_that_run_a_service_are_told_what_it_runs() {
     web.spec.task.container.pull_auth = Some(auth.clone());
     web.spec.task.container.env = vec!["PASSWORD=hush".into()];
     web.spec.as_written = "hush".into();
-    web.previous_spec = Some(web.spec.clone());
+    web.previous_spec = Some(Box::new(web.spec.clone()));
     web.spec_version = Revision(2);
     world.state.put(web.clone());
     assert!(world.set(0).since(&before).is_none(), "nothing that workers read of a service");

@@ -64,7 +64,7 @@ impl Applying<'_> {
             return Ok(());
         }
         self.spec_holds(id, spec)?;
-        let previous = service.previous_spec.as_ref().filter(|previous| {
+        let previous = service.previous_spec.as_deref().filter(|previous| {
             self.rules >= 4 && spec.task == service.spec.task && is_updating_from(&service, previous)
         });
         let previous = match previous {
@@ -72,7 +72,7 @@ impl Applying<'_> {
             None => service.spec.clone(),
         };
         self.update(service, |s| {
-            (s.previous_spec, s.spec) = (Some(previous), spec.clone());
+            (s.previous_spec, s.spec) = (Some(Box::new(previous)), spec.clone());
             s.spec_version = version;
             s.update_status = None;
             if job {
@@ -112,8 +112,8 @@ impl Applying<'_> {
             return Ok(());
         }
         self.update(service, |s| {
-            let failed = std::mem::replace(&mut s.spec, previous);
-            s.previous_spec = (!automatic).then_some(failed);
+            let failed = std::mem::replace(&mut s.spec, *previous);
+            s.previous_spec = (!automatic).then(|| Box::new(failed));
             s.spec_version = version;
             s.update_status = Some(UpdateStatus {
                 state: UpdateState::RollbackStarted,

@@ -246,7 +246,7 @@ fn an_answer_to_an_older_spec_is_refused() {
     };
     assert!(refused(&mut state, allocate(&stale)).contains("out of sequence"));
     let now = state.services.get("service1").unwrap().clone();
-    assert_eq!(now.previous_spec.as_ref(), Some(&before.spec));
+    assert_eq!(now.previous_spec.as_deref(), Some(&before.spec));
     accepted(&mut state, allocate(&ServiceAllocation { of_version: now.spec_version, ..stale }));
     // The allocator's change in between does not matter, another user's does.
     accepted(&mut state, set(now.meta.version, scaled(4)));
@@ -263,7 +263,7 @@ fn a_rollback_leads_to_the_last_spec_unless_an_update_is_under_way() {
         let mut spec = Box::new(before.spec.clone());
         edit(&mut spec);
         accepted(state, Command::SetServiceSpec { id: id("service", 1), expect: before.meta.version, spec });
-        assert_eq!(now(state).previous_spec.as_ref(), Some(&before.spec));
+        assert_eq!(now(state).previous_spec.as_deref(), Some(&before.spec));
     };
     change(&mut state, |s| s.task.force_update = 1);
     change(&mut state, |s| s.mode = ServiceMode::Replicated(7));
