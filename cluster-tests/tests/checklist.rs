@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::{collections::BTreeSet, fmt::Debug, net::SocketAddr};
+use std::{collections::BTreeSet, fmt::Debug, net::SocketAddr, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -65,9 +65,10 @@ impl Swarm {
     /// The tasks that answer an outside client at this port of a host, by TCP and by UDP.
     fn answering(&self, host: &Host, port: u16) -> Result<[usize; 2]> {
         let (from, to) = (self.cluster.client.path(), SocketAddr::new(host.v4(), port));
-        let count = |is_open: bool, many: fn(_, _, _) -> Result<probe::Tally>| -> Result<usize> {
-            Ok(if is_open { many(&*from, to, 60)?.by_task().len() } else { 0 })
-        };
+        let count =
+            |is_open: bool, many: fn(&Path, SocketAddr, usize) -> Result<probe::Tally>| -> Result<usize> {
+                Ok(if is_open { many(&from, to, 60)?.by_task().len() } else { 0 })
+            };
         let (tcp, udp) = (probe::is_open(&from, to), enter(&from, || probe::udp(to))?);
         Ok([count(tcp.is_ok(), probe::tcp_many)?, count(udp.is_ok(), probe::udp_many)?])
     }
