@@ -170,7 +170,9 @@ impl Control for Api {
         let (attempt, request) = change(request);
         let spec = FileSpec::try_from(given("spec", request.spec)?)?;
         let config = self.new_file::<Config>(&attempt, spec).await?;
-        Ok(Response::new(pb::Config::from((*config).clone())))
+        // Without the content, which the caller has just sent, and which may be a megabyte.
+        let spec = redact::content(&config.spec);
+        Ok(Response::new(Config { id: config.id.clone(), meta: config.meta, spec }.into()))
     }
 
     async fn list_configs(&self, request: Request<pb::ListFilesRequest>) -> Reply<pb::ListConfigsReply> {

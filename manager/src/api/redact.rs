@@ -27,8 +27,12 @@ pub(super) fn task(task: &Task) -> pb::Task {
 
 /// A secret without its content.
 pub(super) fn secret(secret: &Secret) -> pb::Secret {
-    let spec = FileSpec { data: Payload::default(), ..secret.spec.clone() };
-    Secret { spec, ..secret.clone() }.into()
+    Secret { id: secret.id.clone(), meta: secret.meta, spec: content(&secret.spec) }.into()
+}
+
+/// The spec of a secret or config without its content.
+pub(super) fn content(spec: &FileSpec) -> FileSpec {
+    FileSpec { data: Payload::default(), ..spec.clone() }
 }
 
 fn strip(task: &mut pb::TaskSpec) {
