@@ -30,9 +30,9 @@ mod support;
 use etcd::Etcd;
 use support::{Host, Worker, eventually, service};
 
-const ROUND: Duration = Duration::from_secs(3);
+const ROUND: Duration = Duration::from_secs(8);
 /// etcd and rn take turns within a round, because the machine's speed varies by more than they differ.
-const TURNS: u32 = 6;
+const TURNS: u32 = 16;
 /// Numbers of concurrent clients; each sends its next write when the previous one is answered.
 const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 /// Size of a key's value and of a config.
@@ -41,12 +41,8 @@ const SERVICES: usize = 1000;
 const REPLICAS: u64 = 10;
 const NODES: usize = 10;
 
-/// As in `rnd`, like its setting in `main`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+    heap::configure();
     disk();
     // A runtime for each, so that leftovers of one are not charged to the other. Memory first.
     Runtime::new().unwrap().block_on(memory());

@@ -21,12 +21,8 @@ use proto::model::{Meta, Network, NetworkId, NetworkSpec, NodeId};
 
 const ROUND: Duration = Duration::from_secs(3);
 
-/// As in `rnd`, like its setting in `main`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+    heap::configure();
     // cargo bench passes `--bench`.
     let base = std::env::args().skip(1).find(|a| !a.starts_with('-')).unwrap_or_else(|| "/var/tmp".into());
     let dir = tempfile::Builder::new().prefix("rn-bench").tempdir_in(base).unwrap();

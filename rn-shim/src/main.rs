@@ -31,7 +31,7 @@ use anyhow::{Result, bail};
 const USAGE: &str = "usage: rn-shim run <container directory> | rn-shim reap <container directory> | rn-shim exec <request file> | rn-shim version";
 
 fn main() -> ExitCode {
-    // The daemon's allocator turns transparent huge pages off for its process, which containers would inherit.
+    // The daemon turns transparent huge pages off for its process, which containers would inherit.
     let _ = nix::sys::prctl::set_thp_disable(false);
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     match dispatch(&args) {

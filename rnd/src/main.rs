@@ -7,7 +7,7 @@
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
-//! * [`metrics`]: metrics for Prometheus. [`memory`]: the allocators.
+//! * [`metrics`]: metrics for Prometheus.
 
 mod api;
 mod config;
@@ -18,7 +18,6 @@ mod kept_sockets;
 mod local;
 mod machine;
 mod managers;
-mod memory;
 mod metrics;
 mod paths;
 mod port;
@@ -74,7 +73,7 @@ fn start_log(format: LogFormat, level: &str) -> LogFilter {
 }
 
 fn main() -> ExitCode {
-    memory::configure();
+    heap::configure();
     let flags = Flags::parse();
     if let Some(dir) = &flags.man {
         let written = clap_mangen::Man::new(Flags::command()).section("8").generate_to(dir);

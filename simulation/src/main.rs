@@ -92,7 +92,7 @@ fn mode() -> Result<(Mode, Setting)> {
     Ok((mode, setting))
 }
 
-/// As in `rnd`.
+/// Faster than glibc's. The daemon's has a thread of its own and reads the clock, which this program replaces.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

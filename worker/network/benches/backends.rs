@@ -43,12 +43,8 @@ const ROUNDS: u32 = 30;
 /// For a service with a virtual IP.
 const AIM: Duration = Duration::from_millis(5);
 
-/// As in `rnd`, like its setting in `main`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+    heap::configure();
     if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
         return;
     }

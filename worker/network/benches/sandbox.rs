@@ -30,12 +30,8 @@ mod at_sockets;
 const ROUNDS: u32 = 30;
 const AIM: Duration = Duration::from_millis(5);
 
-/// As in `rnd`, like its setting in `main`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+    heap::configure();
     if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
         return;
     }
