@@ -17,7 +17,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 35] = [
+const MANAGERS: [&str; 36] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -49,6 +49,7 @@ const MANAGERS: [&str; 35] = [
     "Control/Convergence",
     "Logs/Subscribe",
     "Raft/AppendEntries",
+    "Raft/Replicate",
     "Raft/Vote",
     "Raft/InstallSnapshot",
     "Membership/Join",

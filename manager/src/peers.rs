@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -11,11 +11,14 @@ use certs::{
     Connector, SharedIdentity, Target,
     transport::{DialOptions, Lane, explain},
 };
+use futures::FutureExt;
 use proto::{
     error::Kind,
     pb::{self, raft_client::RaftClient},
 };
-use tonic::transport::Channel;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status, Streaming, transport::Channel};
 
 use crate::raft::{MAX_MESSAGE, Peer, PeerCall, PeerError, PeerTransport, Threads};
 
@@ -28,6 +31,28 @@ pub struct Peers {
     connector: Connector,
     threads: Threads,
     channels: Mutex<HashMap<(Peer, Lane), Channel>>,
+    /// Streams that wait for the next entries, by Raft id. A call takes its stream out, so a cancelled one closes it, and no
+    /// reply is ever taken for that to a later message.
+    idle: Mutex<HashMap<u64, (Peer, Replication)>>,
+}
+
+/// An open call of `rn.v1.Raft/Replicate`.
+struct Replication {
+    messages: mpsc::Sender<pb::RaftMessage>,
+    replies: Streaming<pb::RaftMessage>,
+}
+
+impl Replication {
+    async fn open(client: &mut RaftClient<Channel>) -> Result<Self, Status> {
+        let (messages, queued) = mpsc::channel(1);
+        Ok(Self { messages, replies: client.replicate(ReceiverStream::new(queued)).await?.into_inner() })
+    }
+
+    async fn ask(&mut self, message: pb::RaftMessage) -> Result<pb::RaftMessage, Status> {
+        // If the stream has ended, the replies say why.
+        let _ = self.messages.send(message).await;
+        self.replies.message().await?.ok_or_else(|| Status::unavailable("the manager is stopping"))
+    }
 }
 
 /// The channel for a kind of message.
@@ -46,6 +71,7 @@ impl Peers {
             connector: Connector::member(identity).with_options(options),
             threads,
             channels: Mutex::default(),
+            idle: Mutex::default(),
         }
     }
 
@@ -69,6 +95,34 @@ impl Peers {
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE)
     }
+
+    fn idle(&self) -> MutexGuard<'_, HashMap<u64, (Peer, Replication)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends entries on the stream to this peer, or on a new one.
+    async fn replicate(&self, to: &Peer, message: pb::RaftMessage) -> Result<pb::RaftMessage, Status> {
+        let mut open = self.idle().remove(&to.raft_id).filter(|(peer, _)| peer == to).map(|(_, open)| open);
+        // The peer may have restarted since the last entries. That is no failure of this message.
+        open.take_if(|open| open.replies.message().now_or_never().is_some());
+        let mut stream = match open {
+            Some(open) => open,
+            None => {
+                let mut client = self.client(to, Lane::Entries);
+                match Replication::open(&mut client).await {
+                    Ok(opened) => opened,
+                    // An older version refuses RPCs that it does not know.
+                    Err(refusal) if explain(&refusal).kind == Kind::Denied => {
+                        return client.append_entries(message).await.map(Response::into_inner);
+                    }
+                    Err(failure) => return Err(failure),
+                }
+            }
+        };
+        let reply = stream.ask(message).await?;
+        self.idle().insert(to.raft_id, (to.clone(), stream));
+        Ok(reply)
+    }
 }
 
 #[async_trait]
@@ -79,13 +133,14 @@ impl PeerTransport for Peers {
         call: PeerCall,
         message: pb::RaftMessage,
     ) -> Result<pb::RaftMessage, PeerError> {
-        let mut client = self.client(to, lane(call));
+        let client = || self.client(to, lane(call));
         let reply = match call {
-            PeerCall::AppendEntries | PeerCall::Heartbeat => client.append_entries(message).await,
-            PeerCall::Vote => client.vote(message).await,
-            PeerCall::InstallSnapshot => client.install_snapshot(message).await,
+            PeerCall::AppendEntries => self.replicate(to, message).await,
+            PeerCall::Heartbeat => client().append_entries(message).await.map(Response::into_inner),
+            PeerCall::Vote => client().vote(message).await.map(Response::into_inner),
+            PeerCall::InstallSnapshot => client().install_snapshot(message).await.map(Response::into_inner),
         };
-        reply.map(tonic::Response::into_inner).map_err(|status| {
+        reply.map_err(|status| {
             let error = explain(&status);
             match error.kind {
                 Kind::Unavailable | Kind::Timeout => PeerError::Unreachable(error.message),
@@ -95,3 +150,6 @@ impl PeerTransport for Peers {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

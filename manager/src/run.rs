@@ -18,7 +18,7 @@ use proto::{
     pb::{
         self, ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
         log_broker_server::LogBrokerServer, logs_server::LogsServer, membership_client::MembershipClient,
-        membership_server::MembershipServer, raft_server::RaftServer,
+        membership_server::MembershipServer,
     },
 };
 use tokio::task::JoinSet;
@@ -32,6 +32,7 @@ use crate::{
         Api,
         forward::{Exposure, LeaderProxy},
         membership::Members,
+        raft::RaftService,
         validate::cluster::Limits,
     },
     bootstrap::Bootstrap,
@@ -42,7 +43,7 @@ use crate::{
     loops::LoopSettings,
     peers::Peers,
     plugins::NetworkPlugins,
-    raft::{AddressLookup, MAX_MESSAGE, PeerServer, PeerTransport, Threads},
+    raft::{AddressLookup, PeerTransport, Threads},
     store::{CommandError, OpenDatabase, OpenError, Store, StoreConfig},
 };
 
@@ -224,7 +225,7 @@ impl Manager {
         });
         let sorted = lanes::sort(listener.incoming_until(cut.clone()));
         for (lane, connections) in sorted.lanes {
-            let raft = Routes::new(raft_server(&store));
+            let raft = Routes::new(RaftService::server(&store, &streams));
             let server = transport::server_builder()
                 .layer(gate.clone())
                 .add_routes(raft)
@@ -350,16 +351,9 @@ impl Services {
             .add_service(LogBrokerServer::new(logs.clone()))
             .add_service(MembershipServer::new(Members::new(store.clone())))
             // For older versions, which use a single connection for everything.
-            .add_service(raft_server(store));
+            .add_service(RaftService::server(store, streams));
         Self { dispatcher, logs, local, network }
     }
-}
-
-/// The gRPC service for Raft messages.
-fn raft_server(store: &Store) -> RaftServer<PeerServer> {
-    RaftServer::new(store.peer_server())
-        .max_decoding_message_size(MAX_MESSAGE)
-        .max_encoding_message_size(MAX_MESSAGE)
 }
 
 /// Deletes the data of an earlier membership.

@@ -8,9 +8,12 @@ use manager::bootstrap::InitOptions;
 use proto::{
     error::{ApiError, Kind},
     model::Role,
-    pb::{self, control_client::ControlClient, dispatcher_client::DispatcherClient},
+    pb::{self, control_client::ControlClient, dispatcher_client::DispatcherClient, raft_client::RaftClient},
 };
 use support::{Host, Worker, channel, join_as};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_decide_the_role_and_die_when_rotated() {
@@ -145,4 +148,33 @@ async fn a_further_manager_joins_and_passes_requests_to_the_leader() {
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
     second.manager.shutdown().await;
     first.manager.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_stream_of_entries_is_of_no_use_to_a_manager_that_was_removed() {
+    let mut host = Host::init(InitOptions::default()).await;
+    let token = host.tokens().await.1;
+    let identity = join_as(host.addr(), &token).await.unwrap();
+    let key = identity.node_id().to_string();
+    let client = RaftClient::new(channel(host.addr(), identity));
+    let open = async || {
+        let (messages, queued) = mpsc::channel(1);
+        (messages, client.clone().replicate(ReceiverStream::new(queued)).await.unwrap().into_inner())
+    };
+    let refusal = async |(messages, mut replies): (mpsc::Sender<_>, Streaming<pb::RaftMessage>)| {
+        messages.send(pb::RaftMessage::default()).await.unwrap();
+        ApiError::from_status(&replies.message().await.unwrap_err())
+    };
+    let (first, second) = (open().await, open().await);
+    let error = refusal(first).await;
+    assert!(error.message.contains("message for raft member 0"), "raft itself has seen it: {error}");
+
+    let node = host.control.get_node(pb::GetRequest { key: key.clone() }).await.unwrap().into_inner();
+    let spec = pb::NodeSpec { role: pb::Role::Worker.into(), ..node.spec.unwrap() };
+    let demotion =
+        pb::UpdateNodeRequest { key: key.clone(), version: node.meta.unwrap().version, spec: Some(spec) };
+    host.control.update_node(demotion).await.unwrap();
+    host.control.remove_node(pb::RemoveRequest { key, force: true }).await.unwrap();
+    assert_eq!(refusal(second).await.kind, Kind::Removed);
+    host.manager.shutdown().await;
 }

@@ -80,6 +80,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("LogBroker/Listen", Node),
         ("LogBroker/Publish", Node),
         ("Raft/AppendEntries", Manager),
+        ("Raft/Replicate", Manager),
         ("Raft/Vote", Manager),
         ("Raft/InstallSnapshot", Manager),
         ("Membership/Join", Manager),

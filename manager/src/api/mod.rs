@@ -13,6 +13,7 @@ mod idempotency;
 pub mod membership;
 mod networks;
 mod nodes;
+pub(crate) mod raft;
 mod redact;
 mod services;
 mod tasks;

@@ -193,6 +193,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         self.synced_as_leader().await?;
         self.settled.send_replace(committed);
+        if !self.leads {
+            // The commit came with further entries, and the leader waits for the reply to those. Let it leave before this
+            // thread is busy applying.
+            tokio::task::yield_now().await;
+        }
         Ok(())
     }
 

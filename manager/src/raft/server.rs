@@ -12,7 +12,6 @@ use proto::{
     model::{ClusterId, NodeId},
     pb,
 };
-use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     Raft, TypeConfig,
@@ -24,9 +23,8 @@ use super::{
     timing::RaftTiming,
     wire::{Ballot, Knows, Opinion, SnapshotReply, Wire},
 };
-use crate::api::auth::Caller;
 
-/// Implements the service `rn.v1.Raft`. Its callers have already been authorised as managers.
+/// Answers Raft's messages. Their senders have already been authorised as managers.
 #[derive(Clone)]
 pub struct PeerServer {
     pub(crate) raft: Raft,
@@ -128,7 +126,7 @@ impl PeerServer {
     }
 
     /// Checks that the Raft id belongs to the calling node, if this member is known.
-    fn is_from(&self, raft_id: u64, node: &NodeId) -> Result<(), ApiError> {
+    pub(crate) fn is_from(&self, raft_id: u64, node: &NodeId) -> Result<(), ApiError> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let member = metrics.membership_config.membership().get_node(&raft_id);
@@ -201,41 +199,5 @@ impl PeerServer {
         let metrics = metrics.borrow();
         let age = self.acknowledged.age(vote, metrics.membership_config.membership(), self.own_id);
         age.is_some_and(|age| age <= self.pace.election())
-    }
-
-    async fn serve(
-        &self,
-        call: PeerCall,
-        request: Request<pb::RaftMessage>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
-        let caller = Caller::of(&request)?;
-        let message = request.into_inner();
-        self.is_from(message.from, caller.node()?)?;
-        match self.answer(call, message).await {
-            Ok(reply) => Ok(Response::new(reply)),
-            Err(e @ PeerError::Superseded) => Err(ApiError::out_of_sequence(e.to_string()).into()),
-            Err(e) => Err(ApiError::precondition(e.to_string()).into()),
-        }
-    }
-}
-
-#[async_trait]
-impl pb::raft_server::Raft for PeerServer {
-    async fn append_entries(
-        &self,
-        request: Request<pb::RaftMessage>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
-        self.serve(PeerCall::AppendEntries, request).await
-    }
-
-    async fn vote(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
-        self.serve(PeerCall::Vote, request).await
-    }
-
-    async fn install_snapshot(
-        &self,
-        request: Request<pb::RaftMessage>,
-    ) -> Result<Response<pb::RaftMessage>, Status> {
-        self.serve(PeerCall::InstallSnapshot, request).await
     }
 }
