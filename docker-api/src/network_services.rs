@@ -109,21 +109,20 @@ pub fn endpoints(
 /// The services on a network by name; containers started by hand have an empty name.
 pub fn services_on<'a>(
     network: &NetworkInspect,
-    services: impl IntoIterator<Item = &'a model::Service>,
+    services: impl IntoIterator<Item = &'a model::ServiceOutline>,
     endpoints: Vec<NetworkEndpoint>,
 ) -> BTreeMap<String, ServiceInfo> {
     let mut names = BTreeMap::new();
     let mut all = BTreeMap::new();
     for service in services {
-        let is_meshed = network.ingress && service.spec.uses_ingress();
-        if !is_meshed && !service.spec.task.networks.iter().any(|n| n.target == network.id) {
+        let is_meshed = network.ingress && service.endpoint.uses_ingress();
+        if !is_meshed && !service.networks.iter().any(|n| n.target == network.id) {
             continue;
         }
-        names.insert(&service.id, &service.spec.name);
-        let allocation = service.allocation.as_ref();
-        let vip = allocation.into_iter().flat_map(|a| &a.vips).find(|v| v.network.as_str() == network.id);
-        let ports = allocation.into_iter().flat_map(|a| &a.ports);
-        let ports = ports.filter(|port| is_meshed && port.mode == PublishMode::Ingress).cloned();
+        names.insert(&service.id, &service.name);
+        let vip = service.vips.iter().find(|v| v.network.as_str() == network.id);
+        let ports =
+            service.ports.iter().filter(|port| is_meshed && port.mode == PublishMode::Ingress).cloned();
         let ports = PortConfig::all(&ports.collect::<Vec<_>>());
         let there = ServiceInfo {
             vip: vip.map(|vip| shown(&vip.addrs)).unwrap_or_default(),
@@ -133,7 +132,7 @@ pub fn services_on<'a>(
                 .collect(),
             ..ServiceInfo::default()
         };
-        all.insert(service.spec.name.clone(), there);
+        all.insert(service.name.clone(), there);
     }
     for endpoint in endpoints {
         let name = names.get(&endpoint.service).map(|name| name.as_str()).unwrap_or_default();

@@ -163,7 +163,7 @@ fn a_network_names_its_services_and_ports_on_the_mesh_alone() {
     let there = |network: &model::Network, tasks: &[model::Task]| {
         let network = crate::network::network(network, None);
         let endpoints = crate::network::endpoints(&network, tasks, &[]);
-        let there = crate::network::services_on(&network, [&service], endpoints);
+        let there = crate::network::services_on(&network, [&(&service).into()], endpoints);
         serde_json::to_value(there).unwrap()
     };
     let tasks = |name: &str, id: &str, addr: &str| json!([{"Name": name, "EndpointID": id, "EndpointIP": addr, "Info": {}}]);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::{
     model::{
         Config, ConfigId, EndpointDigest, Network, NetworkId, Node, NodeId, Revision, Secret, SecretId,
-        Service, ServiceAllocation, ServiceId, Task, TaskId, TaskSpec, TaskState,
+        Service, ServiceId, ServiceOutline, Task, TaskId, TaskState,
     },
     pb,
 };
@@ -123,24 +123,8 @@ impl AssignmentSet {
     }
 }
 
-/// What workers need to know of a service. What its tasks run may contain passwords, so a node only gets that with its own
-/// tasks.
 fn service(service: &Service) -> pb::Service {
-    let spec = &service.spec;
-    let task = TaskSpec { networks: spec.task.networks.clone(), ..TaskSpec::default() };
-    let allocation = service.allocation.clone();
-    pb::Service {
-        id: service.id.to_string(),
-        spec: Some(pb::ServiceSpec {
-            name: spec.name.clone(),
-            labels: spec.labels.clone(),
-            task: Some(task.into()),
-            endpoint: Some(spec.endpoint.clone().into()),
-            ..pb::ServiceSpec::default()
-        }),
-        allocation: allocation.map(|a| ServiceAllocation { of_version: Revision::default(), ..a }.into()),
-        ..pb::Service::default()
-    }
+    ServiceOutline::from(service).into()
 }
 
 /// The secrets or configs of tasks that have not ended.
@@ -179,7 +163,7 @@ fn same_network(a: &Network, b: &Network) -> bool {
 }
 
 fn same_service(a: &Service, b: &Service) -> bool {
-    service(a) == service(b)
+    ServiceOutline::from(a) == ServiceOutline::from(b)
 }
 
 /// Content is immutable, and labels do not matter to workers.

@@ -28,7 +28,8 @@ pub fn gaps(state: &State, service: &Service) -> Vec<Condition> {
         other.spec.task.networks.iter().any(|there| own.iter().any(|network| network.target == there.target))
     };
     for caller in endpoint.callers.iter().flatten() {
-        let meant: Vec<_> = state.services.values().filter(|other| caller.is(&other.spec)).collect();
+        let meant: Vec<_> =
+            state.services.values().filter(|other| caller.is(&other.spec.name, &other.spec.labels)).collect();
         let why = if meant.is_empty() {
             "there is no such service"
         } else if meant.iter().any(|other| meets(other)) {

@@ -247,6 +247,34 @@ impl From<model::Service> for pb::Service {
     }
 }
 
+/// On the wire, an outline is a service whose other fields are empty.
+impl From<model::ServiceOutline> for pb::Service {
+    fn from(m: model::ServiceOutline) -> Self {
+        let task = model::TaskSpec { networks: m.networks, ..model::TaskSpec::default() };
+        let allocation = model::ServiceAllocation { ports: m.ports, vips: m.vips, ..Default::default() };
+        Self {
+            id: m.id.to_string(),
+            spec: Some(pb::ServiceSpec {
+                name: m.name,
+                labels: m.labels,
+                task: Some(task.into()),
+                endpoint: Some(m.endpoint.into()),
+                ..pb::ServiceSpec::default()
+            }),
+            allocation: Some(allocation.into()),
+            ..Self::default()
+        }
+    }
+}
+
+impl TryFrom<pb::Service> for model::ServiceOutline {
+    type Error = Malformed;
+
+    fn try_from(p: pb::Service) -> Result<Self, Malformed> {
+        Ok(Self::from(&model::Service::try_from(p)?))
+    }
+}
+
 impl TryFrom<pb::Service> for model::Service {
     type Error = Malformed;
 

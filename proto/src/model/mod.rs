@@ -59,7 +59,8 @@ pub use node::{
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, PublishMode, ReplicatedJob, Service,
-    ServiceAllocation, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, Vip,
+    ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState,
+    UpdateStatus, Vip,
 };
 pub use task::{
     Attachment, BRIDGE_NETWORK, GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, NetworkAttachmentConfig,

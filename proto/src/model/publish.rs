@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr};
 
-use super::{PortConfig, PublishMode, ServiceSpec};
+use super::{PortConfig, PublishMode};
 use crate::rules::interface::is_name;
 
 /// A condition on a node's label, which decides whether that node answers on a port.
@@ -237,12 +237,12 @@ impl Caller {
     /// Prefix of a label.
     const LABEL: &str = "label=";
 
-    /// Whether a service with this spec matches. Names are compared regardless of case.
-    pub fn is(&self, spec: &ServiceSpec) -> bool {
+    /// Whether a service with this name and these labels matches. Names are compared regardless of case.
+    pub fn is(&self, service: &str, labels: &BTreeMap<String, String>) -> bool {
         match self {
-            Self::Service(name) => spec.name.eq_ignore_ascii_case(name),
+            Self::Service(name) => service.eq_ignore_ascii_case(name),
             Self::Label(key, value) => {
-                spec.labels.get(key).is_some_and(|has| value.as_ref().is_none_or(|value| has == value))
+                labels.get(key).is_some_and(|has| value.as_ref().is_none_or(|value| has == value))
             }
         }
     }

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::model::{EndpointSpec, Protocol, ServiceMode, TaskSpec};
+use crate::model::Protocol;
 
 fn port(published: u16, options: &str) -> PortConfig {
     let port = PortConfig { target: 80, published, ..PortConfig::default() };
@@ -96,16 +96,7 @@ fn ports_exclude_each_other_where_they_could_meet() {
 
 #[test]
 fn callers_are_services_by_name_or_label() {
-    let spec = ServiceSpec {
-        name: "Api".into(),
-        labels: BTreeMap::from([("tier".into(), "front".into())]),
-        task: TaskSpec::default(),
-        mode: ServiceMode::Global,
-        update: None,
-        rollback: None,
-        endpoint: EndpointSpec::default(),
-        as_written: String::new(),
-    };
+    let labels = BTreeMap::from([("tier".into(), "front".into())]);
     for (text, is) in [
         ("api", true),
         ("web", false),
@@ -115,7 +106,7 @@ fn callers_are_services_by_name_or_label() {
         ("label=other", false),
     ] {
         let caller: Caller = text.parse().unwrap();
-        assert_eq!((caller.to_string().as_str(), caller.is(&spec)), (text, is));
+        assert_eq!((caller.to_string().as_str(), caller.is("Api", &labels)), (text, is));
     }
     for bad in ["", "a b", "label=", "label==x", "label=a=b,c", "-x"] {
         assert!(bad.parse::<Caller>().is_err(), "{bad}");

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    Caller, Condition, MeshOptions, Meta, Millis, NetworkId, Port, Protocol, Revision, ServiceId, TaskSpec,
-    Timestamp,
+    Caller, Condition, MeshOptions, Meta, Millis, NetworkAttachmentConfig, NetworkId, Port, Protocol,
+    Revision, ServiceId, TaskSpec, Timestamp,
 };
 
 /// How a published port is reached.
@@ -243,7 +243,14 @@ pub struct ServiceSpec {
 impl ServiceSpec {
     /// Whether any port goes through the routing mesh.
     pub fn uses_ingress(&self) -> bool {
-        self.endpoint.ports.iter().any(|p| p.mode == PublishMode::Ingress)
+        self.endpoint.uses_ingress()
+    }
+}
+
+impl EndpointSpec {
+    /// Whether any port goes through the routing mesh.
+    pub fn uses_ingress(&self) -> bool {
+        self.ports.iter().any(|p| p.mode == PublishMode::Ingress)
     }
 }
 
@@ -277,7 +284,7 @@ pub struct Service {
     pub meta: Meta,
     /// What the user specified.
     pub spec: ServiceSpec,
-    /// The spec before the last update. Boxed, because it would be half of the size of each service, and workers never get it.
+    /// The spec before the last update. Boxed, because it would be half of the size of each service.
     pub previous_spec: Option<Box<ServiceSpec>>,
     /// The log entry that last changed the spec.
     pub spec_version: Revision,
@@ -289,4 +296,39 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     /// When the current run of a job was requested; 0 = not a job. The run itself is identified by `spec_version`.
     pub executed_at: Timestamp,
+}
+
+/// What nodes know of a service: how it is reached. What its tasks run may contain passwords, so a node only gets that with its
+/// own tasks.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ServiceOutline {
+    /// Its id.
+    pub id: ServiceId,
+    /// Its name.
+    pub name: String,
+    /// Its labels, for templates and for services that restrict their callers.
+    pub labels: BTreeMap<String, String>,
+    /// The networks of its tasks.
+    pub networks: Vec<NetworkAttachmentConfig>,
+    /// How it is reached, as the user specified.
+    pub endpoint: EndpointSpec,
+    /// Its allocated ports: see [`ServiceAllocation::ports`].
+    pub ports: Vec<PortConfig>,
+    /// Its virtual IPs: see [`ServiceAllocation::vips`].
+    pub vips: Vec<Vip>,
+}
+
+impl From<&Service> for ServiceOutline {
+    fn from(Service { id, spec, allocation, .. }: &Service) -> Self {
+        let ServiceAllocation { ports, vips, .. } = allocation.clone().unwrap_or_default();
+        Self {
+            id: id.clone(),
+            name: spec.name.clone(),
+            labels: spec.labels.clone(),
+            networks: spec.task.networks.clone(),
+            endpoint: spec.endpoint.clone(),
+            ports,
+            vips,
+        }
+    }
 }

@@ -95,8 +95,7 @@ async fn measure(translator: Translator, size: Size) -> [Vec<Duration>; 3] {
         let name = format!("s{n}");
         world.service(&name, &[&v4, &v6], port, &[]);
         // When a task with a UDP port goes, the kernel is also searched for flows that lead to it.
-        let allocation = world.service_mut(&name).allocation.as_mut().unwrap();
-        allocation.ports.retain(|port| port.protocol == Protocol::Tcp);
+        world.service_mut(&name).ports.retain(|port| port.protocol == Protocol::Tcp);
         for slot in (0..2).filter(|_| n < RUNNING) {
             world.task(
                 &format!("s{n}"),

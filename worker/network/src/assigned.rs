@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use proto::model::{
-    Config, ConfigId, EndpointDigest, Network, NetworkId, Node, Secret, SecretId, Service, ServiceId, Task,
-    TaskId,
+    Config, ConfigId, EndpointDigest, Network, NetworkId, Node, Secret, SecretId, ServiceId, ServiceOutline,
+    Task, TaskId,
 };
 
 /// Orders assignments by age.
@@ -38,8 +38,8 @@ pub struct Assigned {
     pub tasks: BTreeMap<TaskId, Arc<Task>>,
     /// The networks of its tasks, and `ingress`.
     pub networks: BTreeMap<NetworkId, Arc<Network>>,
-    /// Services on those networks, and all with mesh ports.
-    pub services: BTreeMap<ServiceId, Arc<Service>>,
+    /// Services on those networks, and all with mesh ports. There may be thousands, so they are shared while only tasks change.
+    pub services: Arc<BTreeMap<ServiceId, Arc<ServiceOutline>>>,
     /// Secrets of its tasks; never stored on disk.
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
     /// Configs of its tasks; never stored on disk.

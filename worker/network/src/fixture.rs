@@ -283,52 +283,32 @@ impl World {
         } else {
             vec![port.clone(), PortConfig { protocol: Protocol::Udp, ..port }]
         };
-        let service = Service {
-            id: id(name),
-            meta: Meta::default(),
-            spec: ServiceSpec {
-                name: name.into(),
-                labels: BTreeMap::new(),
-                task: TaskSpec {
-                    networks: vec![NetworkAttachmentConfig {
-                        target: "app".into(),
-                        aliases: aliases.iter().map(|a| (*a).into()).collect(),
-                        driver_opts: BTreeMap::new(),
-                    }],
-                    ..TaskSpec::default()
-                },
-                mode: ServiceMode::Replicated(1),
-                update: None,
-                rollback: None,
-                endpoint: EndpointSpec { mode, ports: ports.clone(), callers: None },
-                as_written: String::new(),
-            },
-            previous_spec: None,
-            spec_version: Revision(1),
-            allocation: Some(ServiceAllocation {
-                ports,
-                vips: if vips.is_empty() {
-                    vec![]
-                } else {
-                    vec![Vip { network: id("app"), addrs: vips.iter().map(|a| ip(a)).collect() }]
-                },
-                of_version: Revision(1),
-            }),
-            conditions: vec![],
-            update_status: None,
-            executed_at: Default::default(),
+        let attachment = NetworkAttachmentConfig {
+            target: "app".into(),
+            aliases: aliases.iter().map(|a| (*a).into()).collect(),
+            driver_opts: BTreeMap::new(),
         };
-        self.assigned.services.insert(id(name), Arc::new(service));
+        let vip = Vip { network: id("app"), addrs: vips.iter().map(|a| ip(a)).collect() };
+        let service = ServiceOutline {
+            id: id(name),
+            name: name.into(),
+            labels: BTreeMap::new(),
+            networks: vec![attachment],
+            endpoint: EndpointSpec { mode, ports: ports.clone(), callers: None },
+            ports,
+            vips: if vips.is_empty() { vec![] } else { vec![vip] },
+        };
+        Arc::make_mut(&mut self.assigned.services).insert(id(name), Arc::new(service));
     }
 
     /// An existing service, to be modified.
-    pub fn service_mut(&mut self, name: &str) -> &mut Service {
-        Arc::make_mut(self.assigned.services.get_mut(&id::<ServiceId>(name)).unwrap())
+    pub fn service_mut(&mut self, name: &str) -> &mut ServiceOutline {
+        Arc::make_mut(Arc::make_mut(&mut self.assigned.services).get_mut(&id::<ServiceId>(name)).unwrap())
     }
 
     /// Names the service's first port.
     pub fn name_port(&mut self, service: &str, name: &str) {
-        self.service_mut(service).spec.endpoint.ports[0].name = name.into();
+        self.service_mut(service).endpoint.ports[0].name = name.into();
     }
 
     /// Adds task `service.slot` on `node`, with host number `host` on `app` and on `ingress`.

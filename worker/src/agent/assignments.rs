@@ -5,7 +5,7 @@ use std::sync::Arc;
 use network::assigned::{Assigned, Fence};
 use proto::{
     convert::Malformed,
-    model::{Config, EndpointDigest, InvalidId, Network, NetworkId, Secret, Service, Task},
+    model::{Config, EndpointDigest, InvalidId, Network, NetworkId, Secret, ServiceOutline, Task},
     pb::{self, assignments_message::Kind},
 };
 
@@ -92,7 +92,7 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
         base.digests.remove(id.as_str());
     }
     for id in &message.removed_services {
-        base.services.remove(id.as_str());
+        Arc::make_mut(&mut base.services).remove(id.as_str());
     }
     for id in &message.removed_secrets {
         base.secrets.remove(id.as_str());
@@ -117,8 +117,8 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
         base.networks.insert(network.id.clone(), Arc::new(network));
     }
     for service in message.services {
-        let service = Service::try_from(service)?;
-        base.services.insert(service.id.clone(), Arc::new(service));
+        let service = ServiceOutline::try_from(service)?;
+        Arc::make_mut(&mut base.services).insert(service.id.clone(), Arc::new(service));
     }
     for digest in message.digests {
         base.digests
@@ -140,7 +140,7 @@ pub fn to_message(assigned: &Assigned) -> pb::AssignmentsMessage {
         generation: assigned.generation,
         tasks: assigned.tasks.values().map(|t| pb::Task::from(&**t)).collect(),
         networks: assigned.networks.values().map(|n| pb::Network::from(&**n)).collect(),
-        services: assigned.services.values().map(|s| pb::Service::from(&**s)).collect(),
+        services: assigned.services.values().map(|s| ServiceOutline::clone(s).into()).collect(),
         node: assigned.node.as_ref().map(|n| pb::Node::from(&**n)),
         digests: assigned.digests.iter().map(digest).collect(),
         ..pb::AssignmentsMessage::default()

@@ -87,13 +87,12 @@ pub(super) fn records(
     let read = |e: pb::Endpoint| -> Option<ListedEndpoint> {
         let service = e.service_id.parse().ok()?;
         let known = assigned.services.get(&service);
-        let attachment =
-            known.and_then(|s| s.spec.task.networks.iter().find(|n| n.target == network.as_str()));
+        let attachment = known.and_then(|s| s.networks.iter().find(|n| n.target == network.as_str()));
         let record = EndpointRecord {
             network: network.clone(),
             task: e.task_id.parse().ok()?,
             node: e.node_id.parse().ok()?,
-            service_name: known.map(|s| s.spec.name.clone()).unwrap_or_default(),
+            service_name: known.map(|s| s.name.clone()).unwrap_or_default(),
             service,
             task_name: e.name,
             slot: 0,

@@ -7,6 +7,8 @@ use proto::model::{
     RegistryAuth, Role, TaskAllocation, TaskState, TaskStatus, Timestamp, Vni, endpoint_digest,
 };
 
+use proto::model::TaskSpec;
+
 use super::*;
 use crate::{
     api::validate::service::tests::service,

@@ -211,7 +211,8 @@ pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> An
         found.services = Some(match api.services().await {
             Ok(services) => {
                 let endpoints = network::endpoints(&found, &api.attached().await?, &api.nodes().await?);
-                network::services_on(&found, services.iter().map(|(service, _)| service), endpoints)
+                let services: Vec<_> = services.iter().map(|(service, _)| service.into()).collect();
+                network::services_on(&found, &services, endpoints)
             }
             // A worker knows who is on its own networks.
             Err(_) => {

@@ -40,11 +40,12 @@ impl<'a> CallerLists<'a> {
         let Some((swarm, task)) = self.swarm.zip(sandbox.workload.task()) else { return Callers::Unsaid };
         // The service may be removed before its tasks.
         let Some(service) = swarm.assigned.services.get(&task.service_id) else { return Callers::Unsaid };
-        let Some(callers) = &service.spec.endpoint.callers else { return Callers::All };
+        let Some(callers) = &service.endpoint.callers else { return Callers::All };
         let lets_in = |other: &ServiceId| {
             // Uses the managers' data about the other service, since nodes could claim any name for theirs.
-            let spec = swarm.assigned.services.get(other).map(|other| &other.spec);
-            *other == service.id || spec.is_some_and(|spec| callers.iter().any(|caller| caller.is(spec)))
+            let known = swarm.assigned.services.get(other);
+            *other == service.id
+                || known.is_some_and(|s| callers.iter().any(|caller| caller.is(&s.name, &s.labels)))
         };
         let networks: Vec<NetworkId> = sandbox.networks.iter().map(|network| network.id.clone()).collect();
         let known = self.known.entry((service.id.clone(), networks.clone()));
@@ -118,23 +119,23 @@ mod tests {
         assert_eq!(of(&w), Callers::All);
         let list = |w: &mut World, callers: &[&str]| {
             let callers = callers.iter().map(|caller| caller.parse().unwrap()).collect();
-            w.service_mut("db").spec.endpoint.callers = Some(callers);
+            w.service_mut("db").endpoint.callers = Some(callers);
         };
         list(&mut w, &[]);
         assert_eq!(let_in(&w, &task), [(30, true), (31, true), (40, false), (50, false)]);
         list(&mut w, &["api"]);
         assert_eq!(let_in(&w, &task), [(30, true), (31, true), (40, true), (50, false)]);
         list(&mut w, &["label=tier=front"]);
-        w.service_mut("other").spec.labels.insert("tier".into(), "front".into());
+        w.service_mut("other").labels.insert("tier".into(), "front".into());
         assert_eq!(let_in(&w, &task), [(30, true), (31, true), (40, false), (50, true)]);
-        w.assigned.services.remove(&id::<ServiceId>("db"));
+        Arc::make_mut(&mut w.assigned.services).remove(&id::<ServiceId>("db"));
         assert_eq!(of(&w), Callers::Unsaid);
     }
 
     #[test]
     fn an_address_between_two_owners_waits() {
         let (mut w, task) = world();
-        w.service_mut("db").spec.endpoint.callers = Some(vec!["api".parse().unwrap()]);
+        w.service_mut("db").endpoint.callers = Some(vec!["api".parse().unwrap()]);
         w.task("other", 2, "b", 40, EndpointState::Ready);
         assert_eq!(let_in(&w, &task), [(30, true), (31, true), (50, false)]);
     }

@@ -161,6 +161,11 @@ fn ports(
     let mut ports = Vec::with_capacity(table.published.len());
     for ((range, at), published) in &*table.published {
         let to = targets(published, &table.mesh_backends, local_tasks, remote_tasks);
+        // The usual case, which needs no copies.
+        if *at == PublishedAt::Everywhere && local.port_conflicts.is_empty() {
+            ports.push(((*range, None), to));
+            continue;
+        }
         for addr in local.addrs(at) {
             let of_others =
                 local.port_conflicts.iter().filter(|p| (p.protocol, p.addr) == (range.protocol, addr));

@@ -76,8 +76,7 @@ fn published_ports_are_shared_while_nothing_changes_them() {
     before.local.interfaces = [("eth1".to_owned(), [ip("10.78.0.1")].into())].into();
     let options: PortOptions = "interface=eth1".parse().unwrap();
     let port = PortConfig { target: 80, published: 80, ..PortConfig::default() };
-    let allocation = before.service_mut("web").allocation.as_mut().unwrap();
-    allocation.ports.extend(options.apply(&port).unwrap());
+    before.service_mut("web").ports.extend(options.apply(&port).unwrap());
     let earlier = desired(&before);
     let is_shared = |change: &dyn Fn(&mut World)| {
         let mut w = before.clone();
@@ -107,7 +106,7 @@ fn a_port_is_where_and_by_whom_its_options_say() {
         let service = w.service_mut("web");
         let options: PortOptions = options.parse().unwrap();
         let port = PortConfig { target: 80, published: 80, ..PortConfig::default() };
-        service.allocation.as_mut().unwrap().ports = options.apply(&port).unwrap();
+        service.ports = options.apply(&port).unwrap();
         desired(&w).mesh.unwrap()
     };
     let places = |mesh: &Mesh| mesh.ports.keys().map(|(_, addr)| *addr).collect::<Vec<_>>();

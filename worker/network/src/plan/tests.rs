@@ -185,9 +185,9 @@ fn any_world() -> impl Strategy<Value = World> {
             w.service("api", &["10.0.1.3", "fd00:2::3"], 9090, &[]);
             w.service("db", &[], 0, &[]);
             let web = w.service_mut("web");
-            web.spec.endpoint.callers = guarded.then(|| vec!["api".parse().unwrap()]);
+            web.endpoint.callers = guarded.then(|| vec!["api".parse().unwrap()]);
             let port = |port| PortConfig { published: port, target: port, ..PortConfig::default() };
-            web.allocation.as_mut().unwrap().ports.extend((7000..7000 + range).map(port));
+            web.ports.extend((7000..7000 + range).map(port));
             for t in tasks {
                 let host = 20 + t.service as u32 * 10 + t.slot as u32;
                 let task = w.task(services[t.service], t.slot, ["a", "b", "c"][t.node], host, t.state);

@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(forgotten(&w, &dead), [of_there, unanswered].concat());
 
         let mut only_tcp = w.clone();
-        let ports = &mut only_tcp.service_mut("web").allocation.as_mut().unwrap().ports;
+        let ports = &mut only_tcp.service_mut("web").ports;
         ports.retain(|port| port.protocol == Protocol::Tcp);
         let port = [IpFamily::V4, IpFamily::V6].map(|family| to_port(family, 8080));
         assert_eq!(forgotten(&w, &only_tcp), port, "the port is closed");

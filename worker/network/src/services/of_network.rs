@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use proto::model::{EndpointMode, Network, NetworkId, Service, ServiceId};
+use proto::model::{EndpointMode, Network, NetworkId, ServiceId, ServiceOutline};
 
 use super::{names::NameIndex, ports::NamedPort};
 use crate::assigned::Assigned;
@@ -55,9 +55,9 @@ pub type ServicesByNetwork = BTreeMap<NetworkId, Arc<NetworkServices>>;
 
 /// Groups the services by network. `ingress` has no names.
 pub fn services_by_network(assigned: &Assigned) -> ServicesByNetwork {
-    let mut by_network: HashMap<&str, Vec<&Service>> = HashMap::new();
+    let mut by_network: HashMap<&str, Vec<&ServiceOutline>> = HashMap::new();
     for service in assigned.services.values() {
-        for attachment in &service.spec.task.networks {
+        for attachment in &service.networks {
             by_network.entry(&attachment.target).or_default().push(service);
         }
     }
@@ -74,10 +74,11 @@ pub fn has_same_services(old: &Assigned, new: &Assigned) -> bool {
     fn same<K, V>(old: &BTreeMap<K, Arc<V>>, new: &BTreeMap<K, Arc<V>>) -> bool {
         old.len() == new.len() && old.values().zip(new.values()).all(|(old, new)| Arc::ptr_eq(old, new))
     }
-    std::ptr::eq(old, new) || same(&old.services, &new.services) && same(&old.networks, &new.networks)
+    (Arc::ptr_eq(&old.services, &new.services) || same(&old.services, &new.services))
+        && same(&old.networks, &new.networks)
 }
 
-fn services_of(network: &Network, services: &[&Service]) -> NetworkServices {
+fn services_of(network: &Network, services: &[&ServiceOutline]) -> NetworkServices {
     let (mut all, mut names) = (BTreeMap::new(), NameIndex::default());
     for service in services {
         let entry = entry(network, service);
@@ -102,12 +103,12 @@ fn services_of(network: &Network, services: &[&Service]) -> NetworkServices {
     NetworkServices { all, vips, answered, names }
 }
 
-fn entry(network: &Network, service: &Service) -> ServiceEntry {
-    let allocated = service.allocation.iter().flat_map(|a| &a.vips).filter(|v| v.network == network.id);
-    let attachments = service.spec.task.networks.iter().filter(|a| a.target == network.id.as_str());
-    let named = service.spec.endpoint.ports.iter().filter(|port| !port.name.is_empty());
+fn entry(network: &Network, service: &ServiceOutline) -> ServiceEntry {
+    let allocated = service.vips.iter().filter(|v| v.network == network.id);
+    let attachments = service.networks.iter().filter(|a| a.target == network.id.as_str());
+    let named = service.endpoint.ports.iter().filter(|port| !port.name.is_empty());
     ServiceEntry {
-        name: service.spec.name.clone(),
+        name: service.name.clone(),
         aliases: attachments.flat_map(|a| &a.aliases).map(|a| a.to_ascii_lowercase().into()).collect(),
         ports: named
             .map(|port| NamedPort {
@@ -116,7 +117,7 @@ fn entry(network: &Network, service: &Service) -> ServiceEntry {
                 port: port.target,
             })
             .collect(),
-        vips: match service.spec.endpoint.mode {
+        vips: match service.endpoint.mode {
             EndpointMode::Vip => allocated.flat_map(|v| v.addrs.iter().copied()).collect(),
             EndpointMode::DnsRr => Vec::new(),
         },

@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
 };
 
-use proto::model::{Node, Port, PortConfig, Protocol, PublishMode, Service, ServiceId};
+use proto::model::{Node, Port, PortConfig, Protocol, PublishMode, ServiceId, ServiceOutline};
 
 /// From this length on, consecutive ports are handled as one range. Shorter ones are cheaper as single ports, see
 /// `plan/rulesets/ranges.rs`.
@@ -126,7 +126,10 @@ impl PublishedPort {
 pub type Published = BTreeMap<(PortRange, PublishedAt), PublishedPort>;
 
 /// The ports that `node` has to answer. If services conflict, which the managers prevent, the first one gets the port.
-pub(super) fn compute<'a>(services: impl Iterator<Item = &'a Service>, node: Option<&Node>) -> Published {
+pub(super) fn compute<'a>(
+    services: impl Iterator<Item = &'a ServiceOutline>,
+    node: Option<&Node>,
+) -> Published {
     let is_here = |port: &PortConfig| {
         port.mesh
             .constraint
@@ -135,11 +138,11 @@ pub(super) fn compute<'a>(services: impl Iterator<Item = &'a Service>, node: Opt
     };
     let mut single: BTreeMap<(Protocol, PublishedAt), BTreeMap<Port, PublishedPort>> = BTreeMap::new();
     for service in services {
-        let allocated = service.allocation.iter().flat_map(|a| &a.ports);
+        let allocated = service.ports.iter();
         for port in allocated.filter(|p| p.mode == PublishMode::Ingress && p.published != 0 && is_here(p)) {
             let share = Share {
                 service: service.id.clone(),
-                service_name: service.spec.name.clone(),
+                service_name: service.name.clone(),
                 weight: port.mesh.weight,
                 target: port.target,
             };
@@ -187,8 +190,7 @@ mod tests {
         let service = w.service_mut(name);
         let options: PortOptions = options.parse().unwrap();
         let config = |(published, target)| PortConfig { published, target, ..PortConfig::default() };
-        service.allocation.as_mut().unwrap().ports =
-            ports.flat_map(|port| options.apply(&config(port)).unwrap()).collect();
+        service.ports = ports.flat_map(|port| options.apply(&config(port)).unwrap()).collect();
     }
 
     fn published(w: &World) -> Published {

@@ -333,7 +333,7 @@ impl Actor {
             return Ok(spec.clone());
         };
         let service = assigned.services.get(&task.service_id);
-        let labels = service.map(|s| s.spec.labels.clone()).unwrap_or_default();
+        let labels = service.map(|s| s.labels.clone()).unwrap_or_default();
         Context::of(task, node, labels).container(spec)
     }
 

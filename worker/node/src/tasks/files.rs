@@ -93,7 +93,7 @@ fn context<S, C>(
         let text = |file: &FileSpec| String::from_utf8_lossy(&file.data.0).into_owned();
         found.iter().map(|(reference, file)| (reference.target.clone(), text(file))).collect()
     }
-    let labels = assigned.services.get(&task.service_id).map(|s| s.spec.labels.clone()).unwrap_or_default();
+    let labels = assigned.services.get(&task.service_id).map(|s| s.labels.clone()).unwrap_or_default();
     let context = match &assigned.node {
         Some(node) => Context::of(task, node, labels),
         None => Context::example(&task.service_name, &labels),

@@ -9,7 +9,7 @@ fn publish(w: &mut World, name: &str, ports: impl Iterator<Item = (u16, u16)>, o
     let options: PortOptions = options.parse().unwrap();
     let config = |(published, target)| PortConfig { published, target, ..PortConfig::default() };
     let made = ports.flat_map(|port| options.apply(&config(port)).unwrap());
-    w.service_mut(name).allocation.as_mut().unwrap().ports.extend(made);
+    w.service_mut(name).ports.extend(made);
 }
 
 fn published(node: &str) -> World {
@@ -136,7 +136,7 @@ fn only_callers_reach_a_task(way: Way) {
     let stream = in_ns(&other, || TcpStream::connect("10.0.1.11:80").unwrap());
     let mut open = stream.unwrap();
     for host in [&mut a, &mut b] {
-        host.world.service_mut("web").spec.endpoint.callers = Some(vec!["cli".parse().unwrap()]);
+        host.world.service_mut("web").endpoint.callers = Some(vec!["cli".parse().unwrap()]);
         host.pass(Depth::Changes);
     }
     both("a caller", "10.0.1.13", || tcp(&cli, "10.0.1.2:80"));
@@ -152,7 +152,7 @@ fn only_callers_reach_a_task(way: Way) {
     assert_eq!(ended, io::ErrorKind::ConnectionReset, "what was open is not any more");
     a.has_nothing_to_do();
 
-    a.world.service_mut("web").spec.endpoint.callers = None;
+    a.world.service_mut("web").endpoint.callers = None;
     a.pass(Depth::Changes);
     assert_eq!(tcp(&other, "10.0.1.11:80").unwrap(), "web1 10.0.1.15");
     a.has_nothing_to_do();

@@ -97,8 +97,8 @@ fn a_name_means_another_service_on_each_network() {
     for (name, network, vip) in [("oneweb", "app", "10.0.1.5"), ("twoweb", "back", "10.0.2.5")] {
         w.service(name, &[vip], 0, &["store"]);
         let service = w.service_mut(name);
-        service.spec.task.networks[0].target = network.into();
-        service.allocation.as_mut().unwrap().vips[0].network = id(network);
+        service.networks[0].target = network.into();
+        service.vips[0].network = id(network);
     }
     let t = table(&w);
     let resolve = |networks: &[&str], name: &str| {
