@@ -1,7 +1,7 @@
 //! Raft's log on disk.
 //!
 //! `append` writes without a sync, so that the entries can be read immediately, and passes openraft's callback to the
-//! database's flush. So no async thread waits for the disk.
+//! database's flush. A follower's thread waits for it, since openraft does nothing else until then. A leader's goes on.
 //!
 //! The leader's disk syncs in parallel with its followers' disks. Openraft only sends entries after their local flush has
 //! been reported. So a leader reports it before the flush is complete, and openraft counts the leader's own copy too
@@ -27,7 +27,10 @@ use tokio::sync::{oneshot, watch};
 use super::{Entry, LogId, StorageError, TypeConfig, Vote, entry_cache::EntryCache, wire::Wire};
 use crate::{
     blocking,
-    store::disk::{Disk, DiskError, Fact, Family},
+    store::{
+        database::Flushed,
+        disk::{Disk, DiskError, Fact, Family},
+    },
 };
 
 /// Maximum size in bytes of the entries that are read at once for replication. At least one entry is returned, whatever
@@ -226,9 +229,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.syncing = Some(syncing.shared());
             self.disk.flush(Box::new(move |result| drop(done.send(result))));
             callback.log_io_completed(Ok(()));
-        } else {
-            self.disk
-                .flush(Box::new(move |result| callback.log_io_completed(result.map_err(io::Error::other))));
+            return Ok(());
+        }
+        let done: Flushed = Box::new(|result| callback.log_io_completed(result.map_err(io::Error::other)));
+        match self.leads {
+            true => self.disk.flush(done),
+            false => self.disk.flush_in_place(done),
         }
         Ok(())
     }

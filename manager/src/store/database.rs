@@ -64,6 +64,11 @@ pub trait Database: Send + Sync + 'static {
 
     /// Syncs everything written so far, then calls `done`. Returns immediately.
     fn flush(&self, done: Flushed);
+
+    /// Like [`Self::flush`], but may block. For a caller that has nothing else to do, this saves waking two threads.
+    fn flush_in_place(&self, done: Flushed) {
+        self.flush(done);
+    }
 }
 
 /// Opens a manager's database.

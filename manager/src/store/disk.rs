@@ -170,6 +170,11 @@ impl Disk {
         self.db.flush(done);
     }
 
+    /// The same, but it may block.
+    pub(crate) fn flush_in_place(&self, done: Flushed) {
+        self.db.flush_in_place(done);
+    }
+
     /// The Raft id of this store: the stored one, or else `wanted`, or else a random one. Raft ids are 63 random bits and
     /// are never reused.
     pub(crate) fn identity(&self, node: &NodeId, wanted: Option<u64>) -> Result<u64, OpenError> {

@@ -1,7 +1,6 @@
 //! The manager's database in production: RocksDB, with one write-ahead log for all families.
 //!
-//! A separate thread syncs the log. It answers all callers that are waiting with a single sync, so no async thread waits
-//! for the disk.
+//! A separate thread syncs the log for callers that must not wait for the disk. It answers all of them with a single sync.
 
 use std::{
     path::{Path, PathBuf},
@@ -119,6 +118,10 @@ impl Database for Rocks {
     fn flush(&self, done: Flushed) {
         // This only fails if the thread has panicked. The caller then notices that `done` was dropped.
         let _ = self.flush.as_ref().map(|flush| flush.send(done));
+    }
+
+    fn flush_in_place(&self, done: Flushed) {
+        done(self.db.flush_wal(true).map_err(|e| e.to_string()));
     }
 }
 
