@@ -171,7 +171,7 @@ impl Control for Api {
         let spec = FileSpec::try_from(given("spec", request.spec)?)?;
         let config = self.new_file::<Config>(&attempt, spec).await?;
         // Without the content, which the caller has just sent, and which may be a megabyte.
-        let spec = redact::content(&config.spec);
+        let spec = redact::without_content(&config.spec);
         Ok(Response::new(Config { id: config.id.clone(), meta: config.meta, spec }.into()))
     }
 

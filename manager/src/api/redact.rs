@@ -27,11 +27,11 @@ pub(super) fn task(task: &Task) -> pb::Task {
 
 /// A secret without its content.
 pub(super) fn secret(secret: &Secret) -> pb::Secret {
-    Secret { id: secret.id.clone(), meta: secret.meta, spec: content(&secret.spec) }.into()
+    Secret { id: secret.id.clone(), meta: secret.meta, spec: without_content(&secret.spec) }.into()
 }
 
 /// The spec of a secret or config without its content.
-pub(super) fn content(spec: &FileSpec) -> FileSpec {
+pub(super) fn without_content(spec: &FileSpec) -> FileSpec {
     FileSpec { data: Payload::default(), ..spec.clone() }
 }
 

@@ -71,11 +71,10 @@ pub fn services_by_network(assigned: &Assigned) -> ServicesByNetwork {
 
 /// Whether both have the same services and networks, which is the case if only tasks have changed.
 pub fn has_same_services(old: &Assigned, new: &Assigned) -> bool {
-    fn same<K, V>(old: &BTreeMap<K, Arc<V>>, new: &BTreeMap<K, Arc<V>>) -> bool {
-        old.len() == new.len() && old.values().zip(new.values()).all(|(old, new)| Arc::ptr_eq(old, new))
-    }
-    (Arc::ptr_eq(&old.services, &new.services) || same(&old.services, &new.services))
-        && same(&old.networks, &new.networks)
+    let mut networks = old.networks.values().zip(new.networks.values());
+    Arc::ptr_eq(&old.services, &new.services)
+        && old.networks.len() == new.networks.len()
+        && networks.all(|(old, new)| Arc::ptr_eq(old, new))
 }
 
 fn services_of(network: &Network, services: &[&ServiceOutline]) -> NetworkServices {

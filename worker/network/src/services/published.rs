@@ -138,8 +138,8 @@ pub(super) fn compute<'a>(
     };
     let mut single: BTreeMap<(Protocol, PublishedAt), BTreeMap<Port, PublishedPort>> = BTreeMap::new();
     for service in services {
-        let allocated = service.ports.iter();
-        for port in allocated.filter(|p| p.mode == PublishMode::Ingress && p.published != 0 && is_here(p)) {
+        let is_served = |p: &&PortConfig| p.mode == PublishMode::Ingress && p.published != 0 && is_here(p);
+        for port in service.ports.iter().filter(is_served) {
             let share = Share {
                 service: service.id.clone(),
                 service_name: service.name.clone(),
