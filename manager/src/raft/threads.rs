@@ -3,6 +3,7 @@
 //!
 //! * `core` runs openraft, and sends entries and snapshots: one thread with a lower nice value. Handling an entry takes
 //!   many short steps, one after the other. A second thread would be woken for most of them and find nothing to do.
+//!   On a follower it also waits for the disk's sync of new entries.
 //! * `pulse` runs heartbeats, votes and the election timer: one thread, with real-time priority if permitted. Nothing may
 //!   run there that waits for a disk or computes for long.
 
