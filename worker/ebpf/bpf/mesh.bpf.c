@@ -63,6 +63,7 @@ struct socket {
 static long (*bpf_redirect)(__u32 ifindex, __u64 flags) = (void *)23;
 static long (*bpf_sk_release)(struct socket *socket) = (void *)86;
 static struct socket *(*bpf_skc_lookup_tcp)(void *skb, void *tuple, __u32 size, __u64 netns, __u64 flags) = (void *)99;
+static long (*bpf_redirect_peer)(__u32 ifindex, __u64 flags) = (void *)155;
 
 enum receiver { NOBODY, LISTENER, CONNECTION };
 
@@ -120,7 +121,8 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct task *tas
 {
     if (bpf_skb_store_bytes(skb, offsetof(struct ethernet, dst), &task->mac, sizeof task->mac, 0))
         return TC_ACT_SHOT;
-    return bpf_redirect(task->port, 0);
+    // Straight to the task's end of the pair, without another turn in the CPU's queue.
+    return bpf_redirect_peer(task->port, 0);
 }
 
 static __always_inline int segment_to_task(struct __sk_buff *skb, const struct task *task, const struct ip *ip,

@@ -127,8 +127,10 @@ fn input(bridges: &str, unruled: &str) -> String {
 
 /// The gateway bridge: host-mode ports, masquerading, and isolation of the tasks from each other. `settings` may allow
 /// direct traffic between them, or disable masquerading.
+///
+/// `forward` also has the rules for the mesh device, because each base chain costs a forwarded packet about a percent.
 pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySettings) -> Ruleset {
-    let (gw, v4, v6) = (&names.gateway_bridge, subnets.v4, subnets.v6);
+    let (gw, mesh, v4, v6) = (&names.gateway_bridge, &names.mesh_device, subnets.v4, subnets.v6);
     let from_beyond = if settings.icc { format!("iifname != \"{gw}\" ") } else { String::new() };
     let (leaving, untranslated) = match settings.masquerade {
         true => (
@@ -141,9 +143,15 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
     };
     let input = input(&format!("\"{gw}\""), "");
     let body = format!(
-        "{HOST_PORTS}{input} chain isolate {{
+        "{HOST_PORTS}{input} chain clamp {{
+  oifname \"{mesh}\" tcp option maxseg size set rt mtu
+  iifname \"{mesh}\" tcp option maxseg size set rt mtu
+ }}
+ chain forward {{
   type filter hook forward priority 0
+  tcp flags & (syn | rst) == syn jump clamp
   ct state established,related accept
+  ct state invalid iifname \"{mesh}\" drop
 {untranslated}  ct state new {from_beyond}oifname \"{gw}\" ct status & dnat == 0 drop
  }}
  chain redirects {{
@@ -366,15 +374,6 @@ pub fn mesh(
   meta nfproto ipv4 meta l4proto . th dport @no_backend4 ct status & dnat == 0 jump refuse
   meta nfproto ipv6 meta l4proto . th dport @no_backend6 ct status & dnat == 0 jump refuse
 {range_refusals} }}
- chain clamp {{
-  oifname \"{dev}\" tcp option maxseg size set rt mtu
-  iifname \"{dev}\" tcp option maxseg size set rt mtu
- }}
- chain forward {{
-  type filter hook forward priority mangle
-  ct state invalid iifname \"{dev}\" drop
-  tcp flags & (syn | rst) == syn jump clamp
- }}
  chain postrouting {{
   type nat hook postrouting priority srcnat
 {snat} }}
