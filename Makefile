@@ -59,7 +59,7 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	cargo build --workspace $(STARTED) --tests
 	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::)
-	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted ipvlan macvlan)) \
+	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted flowtable ipvlan macvlan)) \
 		-- --test-threads=1 $(if $(ONLY),--include-ignored $(ONLY))
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, packages.

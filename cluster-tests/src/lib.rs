@@ -21,6 +21,7 @@
 //! Measuring and checking:
 //!
 //! * [`probe`]: connections and queries from inside a namespace, without a process for each.
+//! * [`connection`]: a TCP connection of which the test holds both ends.
 //! * [`http_load`]: many clients at once; every request is accounted for. [`updates`]: updates a service under such a load.
 //! * [`stray`]: packets of a connection that connection tracking rejects.
 //! * [`translated`]: makes connections of this process behave like those of a container.
@@ -37,6 +38,7 @@ pub mod bench;
 pub mod cgroup;
 pub mod client;
 pub mod cluster;
+pub mod connection;
 pub mod docker;
 pub mod encrypted;
 pub mod external_ca;

@@ -2,10 +2,8 @@
 //! connection, the server's in the task's namespace.
 
 use std::{
-    io::{Read, Write},
-    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    thread,
     time::Duration,
 };
 
@@ -13,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Host,
     bench::task::Task,
+    connection::{Connection, PATIENCE, all_work},
     lan::{command, enter, run},
     wait,
 };
@@ -23,18 +22,11 @@ use socket2::{Domain, SockRef, Socket, Type};
 /// Published, and not used by the task's own server.
 const PORT: u16 = 9000;
 const FLAGS: [&str; 2] = ["--listen-timeout", "0s"];
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Three hosts, with one task on the last.
 struct Mesh {
     cluster: Cluster,
     task: PathBuf,
-}
-
-/// Both ends of a connection.
-struct Connection {
-    client: TcpStream,
-    server: TcpStream,
 }
 
 fn sh(ns: &Path, script: &str) -> Result<String> {
@@ -101,39 +93,6 @@ impl Mesh {
             Ok(())
         })
     }
-}
-
-impl Connection {
-    /// `port`: the client's, or 0 for any.
-    fn open(from: &Path, port: u16, to: SocketAddr, listener: &TcpListener) -> Result<Self> {
-        let client = enter(from, || Socket::new(Domain::for_address(to), Type::STREAM, None))??;
-        let any = if to.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
-        client.set_reuse_address(true)?;
-        client.bind(&SocketAddr::new(any, port).into())?;
-        client.connect_timeout(&to.into(), PATIENCE).with_context(|| format!("connect to {to}"))?;
-        Ok(Self { client: client.into(), server: listener.accept()?.0 })
-    }
-
-    /// Sends many full segments in each direction, the server first.
-    fn works(&self) -> Result<()> {
-        let data: Vec<u8> = (0..=250).cycle().take(300_000).collect();
-        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
-            from.set_write_timeout(Some(PATIENCE))?;
-            to.set_read_timeout(Some(PATIENCE))?;
-            let mut received = vec![0; data.len()];
-            let read = thread::scope(|scope| {
-                scope.spawn(|| from.write_all(&data));
-                to.read_exact(&mut received)
-            });
-            read.with_context(|| format!("{to:?}"))?;
-            ensure!(received == data);
-        }
-        Ok(())
-    }
-}
-
-fn all_work(connections: &[Connection]) -> Result<()> {
-    connections.iter().try_for_each(Connection::works)
 }
 
 #[test]

@@ -349,6 +349,8 @@ pub struct Facts {
     pub virtual_addresses: String,
     /// Whether the routing mesh has its fast path: `on`, or `off` and possibly why.
     pub mesh_fast_path: String,
+    /// The same for its flowtable.
+    pub mesh_flowtable: String,
     /// Warnings for the administrator.
     pub warnings: Vec<String>,
     /// Its membership in a swarm.
@@ -425,6 +427,7 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
             info: vec![
                 ("Virtual Addresses".into(), facts.virtual_addresses),
                 ("Mesh Fast Path".into(), facts.mesh_fast_path),
+                ("Mesh Flowtable".into(), facts.mesh_flowtable),
             ],
         }),
         warnings: facts.warnings,

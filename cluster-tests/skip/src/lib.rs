@@ -63,6 +63,8 @@ pub enum Need<'a> {
     Esp,
     /// The kernel can delay and drop packets (`tc … netem`).
     Netem,
+    /// The kernel has flowtables.
+    Flowtables,
 }
 
 impl Need<'_> {
@@ -87,6 +89,7 @@ impl Need<'_> {
             Self::Device(kind) => makes_device(kind),
             Self::Esp => encrypts(),
             Self::Netem => delays(),
+            Self::Flowtables => has_flowtables(),
             Self::Ipv6 => fs::read_to_string("/proc/net/if_inet6").is_ok_and(|all| {
                 all.lines().any(|line| line.starts_with("00000000000000000000000000000001 "))
             }),
@@ -120,6 +123,7 @@ impl Display for Need<'_> {
             }
             Self::Esp => f.write_str("this kernel has no ESP, and no module for it (esp4)"),
             Self::Netem => f.write_str("this kernel has no netem, and no module for it (sch_netem)"),
+            Self::Flowtables => f.write_str("this kernel has no flowtables, and no module for them (nf_flow_table)"),
         }
     }
 }
@@ -209,6 +213,13 @@ fn encrypts() -> bool {
 fn delays() -> bool {
     let line = "--net tc qdisc add dev lo root netem delay 1ms";
     let tried = Command::new("unshare").args(line.split(' ')).output();
+    tried.is_ok_and(|output| output.status.success())
+}
+
+/// Tries to add a flowtable in a temporary namespace.
+fn has_flowtables() -> bool {
+    let table = "table inet t { flowtable f { hook ingress priority 0; }; chain c { flow add @f; }; }";
+    let tried = Command::new("unshare").args(["--net", "nft", table]).output();
     tried.is_ok_and(|output| output.status.success())
 }
 

@@ -40,6 +40,7 @@ pub struct File {
     pub firewall_compat: Option<bool>,
     pub vxlan_members_only: Option<bool>,
     pub mesh_fast_path: Option<bool>,
+    pub mesh_flowtable: Option<bool>,
     pub virtual_addresses: Option<VirtualAddresses>,
     pub gossip_port: Option<u16>,
     pub wireguard_port: Option<u16>,
@@ -61,7 +62,7 @@ const OWN_ADDRESS: &str = "an address with the length of its subnet, like 192.16
 const SUBNET: &str = "a subnet, like 192.168.1.0/25";
 
 /// The keys of [`File`], with a description of their values.
-const KEYS: [(&str, &str); 65] = [
+const KEYS: [(&str, &str); 66] = [
     ("data-root", PATH),
     ("exec-root", PATH),
     ("hosts", LIST),
@@ -90,6 +91,7 @@ const KEYS: [(&str, &str); 65] = [
     ("firewall-compat", BOOLEAN),
     ("vxlan-members-only", BOOLEAN),
     ("mesh-fast-path", BOOLEAN),
+    ("mesh-flowtable", BOOLEAN),
     ("virtual-addresses", "auto, sockets or nftables"),
     ("gossip-port", "a port"),
     ("wireguard-port", "a port"),

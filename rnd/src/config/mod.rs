@@ -115,6 +115,8 @@ pub struct Config {
     pub vxlan_members_only: bool,
     /// Use the mesh's fast path if the kernel supports it.
     pub mesh_fast_path: bool,
+    /// Let the mesh use a flowtable if the kernel supports it.
+    pub mesh_flowtable: bool,
     /// How virtual IPs are translated.
     pub virtual_addresses: VirtualAddresses,
     /// The default network; none = disabled.
@@ -241,7 +243,7 @@ impl Config {
             network_key_rotation "network-key-rotation", unpack_limit "unpack-limit", metrics_addr "metrics-addr",
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
             firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only",
-            mesh_fast_path "mesh-fast-path", virtual_addresses "virtual-addresses"
+            mesh_fast_path "mesh-fast-path", mesh_flowtable "mesh-flowtable", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
         let containers = ContainerKeys::merge(flags.containers, file.containers, &mut twice);
@@ -323,6 +325,7 @@ impl Config {
             firewall_compat: firewall_compat.unwrap_or(true),
             vxlan_members_only: vxlan_members_only.unwrap_or(true),
             mesh_fast_path: mesh_fast_path.unwrap_or(true),
+            mesh_flowtable: mesh_flowtable.unwrap_or(true),
             virtual_addresses: virtual_addresses.unwrap_or_default(),
             default_bridge: network.default_bridge()?,
             bridge_settings: network.bridge_settings()?,

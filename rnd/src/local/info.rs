@@ -93,6 +93,7 @@ impl Local {
             ipv4_forwarding: machine::forwards(true),
             virtual_addresses: context.translation.to_string(),
             mesh_fast_path: context.fast_path.to_string(),
+            mesh_flowtable: network.flowtable.to_string(),
             warnings,
             swarm: self.swarm_info(network.senders).await,
         }

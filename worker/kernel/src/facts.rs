@@ -222,6 +222,13 @@ pub fn bridge_netfilter() -> BridgeNetfilter {
     }
 }
 
+/// Whether the calling thread's network namespace has tables of `iptables-legacy`, of which nftables shows nothing.
+pub fn has_legacy_iptables() -> bool {
+    ["ip_tables_names", "ip6_tables_names"].into_iter().any(|list| {
+        fs::read(Path::new("/proc/thread-self/net").join(list)).is_ok_and(|names| !names.is_empty())
+    })
+}
+
 /// Whether the kernel can track SCTP connections; without that, SCTP ports cannot be published. If connection tracking is
 /// not in use yet, assume that it can.
 pub fn tracks_sctp() -> bool {

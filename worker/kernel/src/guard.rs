@@ -13,6 +13,7 @@ use super::{
         socket::{Socket, nfgen},
         wire::Message,
     },
+    nft,
     ruleset::Family,
 };
 
@@ -35,8 +36,6 @@ impl TranslationGuard {
         let mut socket =
             Socket::open(libc::NETLINK_NETFILTER).map_err(Cause::system("open a netlink socket"))?;
         let head = nfgen(Family::Inet.number(), 0);
-        let mut owned = Message::new(NFT_MSG_NEWTABLE, NLM_F_CREATE, &head);
-        owned.text(NFTA_TABLE_NAME, table).be32(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER);
         let mut chain = Message::new(NFT_MSG_NEWCHAIN, NLM_F_CREATE, &head);
         chain
             .text(NFTA_CHAIN_TABLE, table)
@@ -56,7 +55,7 @@ impl TranslationGuard {
                 });
             },
         );
-        socket.transaction(vec![owned, chain, rule])?;
+        socket.transaction(vec![nft::owned_table(Family::Inet, table), chain, rule])?;
         Ok(Self(socket))
     }
 }

@@ -27,6 +27,7 @@ pub mod facts;
 mod fake;
 pub mod features;
 pub mod filters;
+pub mod flowtable;
 mod forwarding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -120,6 +120,7 @@ async fn measure(translator: Translator, size: Size) -> [Vec<Duration>; 3] {
         networks: Default::default(),
         translator,
         fast_path: load_fast_path().ok(),
+        flowtable: true,
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

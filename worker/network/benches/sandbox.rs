@@ -92,6 +92,7 @@ async fn ours(translator: Translator) -> [Vec<Duration>; 3] {
         networks: Default::default(),
         translator,
         fast_path: load_fast_path().ok(),
+        flowtable: true,
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

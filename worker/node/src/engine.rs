@@ -67,6 +67,8 @@ pub struct EngineConfig {
     pub translator: Translator,
     /// The programs of the mesh's fast path, if it is used.
     pub fast_path: Option<Arc<MeshPrograms>>,
+    /// The mesh may use a flowtable.
+    pub flowtable: bool,
     /// Limits how many tasks start at the same time.
     pub starts: StartLimiter,
     /// How long to wait for a task without a health check to listen. After that it counts as ready. Zero = do not wait.
@@ -159,6 +161,7 @@ impl Engine {
                 pools: defaults.borrow().pools.clone(),
                 vxlan_members_only: config.vxlan_members_only,
                 fast_path: config.fast_path.clone(),
+                flowtable: config.flowtable,
                 networks: stored.with_subnets(),
                 translator: config.translator.clone(),
             },

@@ -41,6 +41,7 @@ pub(in super::super) fn look(
         for chain in table.base_chains.iter_mut().filter(forward) {
             let rules = rules(ns, *family, name, &chain.name)?;
             chain.drops |= rules.last().is_some_and(|rule| rule.drops_all);
+            chain.is_idle = rules.is_empty() && !chain.drops;
             for mark in rules.into_iter().filter_map(|rule| rule.comment) {
                 *chain.marks.entry(mark).or_default() += 1;
             }

@@ -52,6 +52,13 @@ pub(super) fn run(ns: &Namespace, script: &str) -> Result<(), Cause> {
     Err(Cause::Nft(said.trim().to_owned()))
 }
 
+/// Creates a table that only the sending socket can change, and that the kernel deletes when that closes (Linux 5.12).
+pub(super) fn owned_table(family: Family, table: &str) -> Message {
+    let mut m = Message::new(NFT_MSG_NEWTABLE, NLM_F_CREATE, &nfgen(family.number(), 0));
+    m.text(NFTA_TABLE_NAME, table).be32(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER);
+    m
+}
+
 /// Deletes a table.
 pub(super) fn delete_table(ns: &Namespace, family: Family, table: &str) -> Result<(), Cause> {
     let mut m = Message::new(NFT_MSG_DELTABLE, 0, &nfgen(family.number(), 0));

@@ -132,6 +132,12 @@ impl Template {
         Ok(Some(Self { chains, sets, elements, rules }))
     }
 
+    /// The messages that fill an empty table.
+    pub(in super::super) fn contents(&self) -> impl Iterator<Item = Message> {
+        // Order matters: a set that a rule already uses takes no more elements, and a rule may jump to any chain.
+        [&self.chains, &self.sets, &self.elements, &self.rules].into_iter().flatten().cloned()
+    }
+
     /// Replaces the table, with its initial elements, in one transaction.
     pub(in super::super) fn apply(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
         let table = |kind, flags| {
@@ -144,10 +150,7 @@ impl Template {
             table(NFT_MSG_DELTABLE, 0),
             table(NFT_MSG_NEWTABLE, NLM_F_CREATE),
         ];
-        // Order matters: a set that a rule already uses takes no more elements, and a rule may jump to any chain.
-        for part in [&self.chains, &self.sets, &self.elements, &self.rules] {
-            all.extend(part.iter().cloned());
-        }
+        all.extend(self.contents());
         let start: Vec<ElementChange> = ruleset
             .elements
             .iter()

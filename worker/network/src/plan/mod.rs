@@ -7,7 +7,7 @@
 //! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
 //! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `sandbox`, `callers`, `firewall`: one planner per kind of
 //!   object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
-//!   those of the mesh.
+//!   those of the mesh. [`flowtable`]: the mesh's short cut for open connections.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
 //!
 //! The elements of tables and the forwarding entries of devices are compared with what was last written ([`Known`]). They
@@ -38,6 +38,7 @@ pub mod elements;
 mod encryption;
 pub(crate) mod fast_path;
 pub mod firewall;
+pub mod flowtable;
 pub(crate) mod gateway;
 mod known;
 mod lan;

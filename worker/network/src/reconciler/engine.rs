@@ -16,8 +16,8 @@ use kernel::{Kernel, Ns, Observed, Scope, facts::bridge_netfilter, guard::Transl
 use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd};
 
 use super::{
-    Config, WARM_UP, fast_path::FastPath, gateway::GatewayStore, pairs::Pairs, ports::Ports,
-    table::TableCache, translation::AtSockets,
+    Config, WARM_UP, fast_path::FastPath, flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs,
+    ports::Ports, table::TableCache, translation::AtSockets,
 };
 use crate::{
     desired::{GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member, NodeDesired},
@@ -65,6 +65,7 @@ pub(super) struct Engine {
     reserved: Arc<Published>,
     at_sockets: AtSockets,
     fast_path: FastPath,
+    flowtable: MeshFlowtable,
     known: Known,
     /// The last desired state, and the gossip view from which it was computed.
     last: Option<(NodeDesired, Arc<PeerView>)>,
@@ -114,6 +115,7 @@ impl Engine {
             kernel,
             at_sockets: AtSockets::new(config.translator.clone()),
             fast_path: FastPath::new(config.fast_path.clone()),
+            flowtable: MeshFlowtable::new(config.flowtable),
             ports: Ports::open(&config.state_dir),
             config,
             local,

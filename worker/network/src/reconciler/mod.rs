@@ -45,6 +45,7 @@ mod engine;
 mod fast_path;
 mod firewall_watch;
 mod flows;
+mod flowtable;
 mod gateway;
 mod membership;
 mod pairs;
@@ -58,6 +59,7 @@ use control_loop::ControlLoop;
 pub use ebpf::mesh::MeshPrograms;
 use engine::Engine;
 pub use fast_path::load_fast_path;
+pub use flowtable::FlowtableStatus;
 pub use gateway::{subnets_in_use, unique_local};
 pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
@@ -92,6 +94,8 @@ pub struct Config {
     pub translator: Translator,
     /// The programs of the mesh's fast path ([`load_fast_path`]); none = conntrack carries all connections.
     pub fast_path: Option<Arc<MeshPrograms>>,
+    /// The mesh may use a flowtable.
+    pub flowtable: bool,
 }
 
 /// A request for a workload's sandbox.
@@ -155,6 +159,8 @@ pub struct Status {
     pub port_conflicts: Vec<PortConflict>,
     /// Other firewalls' forward chains that drop unknown traffic.
     pub dropping: Vec<DroppingChain>,
+    /// Whether the mesh has a flowtable.
+    pub flowtable: FlowtableStatus,
     /// Number of addresses from which VXLAN is accepted; none = from anywhere, or this node uses none.
     pub senders: Option<usize>,
     /// Nodes for which frames are encrypted, and when something from them was last decrypted.
@@ -216,7 +222,7 @@ impl Reconciler {
         let engine = Engine::new(config, kernel);
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
-        let (status_out, status) = watch::channel(Arc::default());
+        let (status_out, status) = watch::channel(Arc::new(engine.status()));
         let control_loop = ControlLoop::new(engine, inbox, Arc::clone(&table), status_out);
         tokio::spawn(control_loop.run(shutdown));
         Self { requests, table, status }

@@ -155,6 +155,7 @@ impl Host {
             pools: Vec::new(),
             vxlan_members_only: true,
             fast_path: load_fast_path().ok(),
+            flowtable: true,
             networks: host.world.local.networks.clone(),
             translator,
         };

@@ -97,6 +97,9 @@ impl Engine {
         };
         if let Some(host) = observed.ns(&Ns::Host).filter(|_| focus.includes(&UnitKey::Firewall)) {
             self.dropping = firewall::dropping(desired, host);
+            if focus.includes(&UnitKey::Mesh) {
+                self.flowtable.follow(desired, host, depth == Depth::Elements);
+            }
         }
         self.pairs.update(desired, &observed, (Instant::now(), Timestamp::now()));
         let steps = self.plan_and_execute(desired, &observed, &focus, may_remove);

@@ -86,6 +86,7 @@ impl Engine {
             failed: failed.collect(),
             port_conflicts: self.ports.conflicts(),
             dropping: self.dropping.clone(),
+            flowtable: self.flowtable.status.clone(),
             pairs: self.pairs.verified(),
             worn_key: self.pairs.is_worn(),
             senders: self.last.as_ref().and_then(|(desired, _)| desired.senders.as_ref()).map(BTreeSet::len),

@@ -19,6 +19,7 @@ fn failed_steps_and_those_after_them_do_not_count() {
         pools: Vec::new(),
         vxlan_members_only: false,
         fast_path: None,
+        flowtable: false,
         networks: BTreeMap::new(),
         translator: Translator::Tables(None),
     };
