@@ -10,8 +10,8 @@ pub fn measured<T>(measure: impl FnOnce(Translator) -> T) -> Option<T> {
     if skip::unless(&[skip::Need::SocketPrograms]) {
         return None;
     }
-    let group = skip::group::hierarchy()?.join(format!("rn-bench-{}", std::process::id()));
     let dir = tempfile::tempdir().unwrap();
+    let group = skip::group::hierarchy()?.join(format!("rn-bench{}", dir.path().file_name()?.display()));
     let paths = BpfPaths { group, pins: dir.path().join("bpf") };
     let found = measure(Translator::Sockets(Arc::new(Sockets::open(paths.clone()).unwrap())));
     paths.clear().unwrap();
