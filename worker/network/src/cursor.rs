@@ -20,6 +20,24 @@ impl<'a, K: Ord, V> Cursor<'a, K, V> {
     }
 }
 
+/// The entries of `map` whose keys `other` lacks.
+pub(crate) fn only_in<'a, K: Ord, V>(
+    map: &'a BTreeMap<K, V>,
+    other: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    let mut other = Cursor::new(other);
+    map.iter().filter(move |(key, _)| other.get(key).is_none())
+}
+
+/// The entries of `map` that `other` lacks, or has with another value.
+pub(crate) fn differing<'a, K: Ord, V: PartialEq>(
+    map: &'a BTreeMap<K, V>,
+    other: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    let mut other = Cursor::new(other);
+    map.iter().filter(move |(key, value)| other.get(key) != Some(value))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

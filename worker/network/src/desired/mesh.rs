@@ -206,13 +206,14 @@ pub(super) fn mesh(
             local_tasks.extend(to.map(|to| (*mesh_addr, to.addr)));
         }
     }
-    let mut remote_tasks = BTreeMap::new();
+    let mut remote_tasks = Vec::new();
     for record in view.endpoints_of(&network.id) {
         if let Some(peer) = peers.get(&record.node) {
             let here = record.addrs.iter().filter(|addr| !local_tasks.contains_key(addr));
             remote_tasks.extend(here.map(|addr| (*addr, peer.mac)));
         }
     }
+    let remote_tasks = BTreeMap::from_iter(remote_tasks);
 
     let sources = PortSources {
         published: Arc::clone(&table.published),

@@ -18,7 +18,7 @@ use super::{
     gateway::FORWARDING6,
     known::whole,
 };
-use crate::cursor::Cursor;
+use crate::cursor::{Cursor, differing, only_in};
 
 /// Collects the steps of one unit in one namespace.
 pub(super) struct Diff<'a> {
@@ -83,20 +83,19 @@ impl<'a> Diff<'a> {
     pub fn forwarding(&mut self, name: &str, have: &Forwarding, want: &Forwarding) {
         let at = || (self.ns.clone(), name.to_owned());
         let entry = |mac: &Mac, dst: &IpAddr| FdbEntry { mac: *mac, dst: *dst };
-        let gone = have.fdb.iter().filter(|(mac, _)| !want.fdb.contains_key(mac)).map(|(mac, dst)| {
+        let gone = only_in(&have.fdb, &want.fdb).map(|(mac, dst)| {
             let ((ns, link), entry) = (at(), entry(mac, dst));
             Step::DelFdb { ns, link, entry }
         });
-        let new = want.fdb.iter().filter(|(mac, dst)| have.fdb.get(mac) != Some(dst)).map(|(mac, dst)| {
+        let new = differing(&want.fdb, &have.fdb).map(|(mac, dst)| {
             let ((ns, link), entry) = (at(), entry(mac, dst));
             Step::ReplaceFdb { ns, link, entry }
         });
-        let (old, now) = (&have.neighbours, &want.neighbours);
-        let unknown = old.keys().filter(|addr| !now.contains_key(addr)).map(|addr| {
+        let unknown = only_in(&have.neighbours, &want.neighbours).map(|(addr, _)| {
             let (ns, link) = at();
             Step::DelNeigh { ns, link, addr: *addr }
         });
-        let known = now.iter().filter(|(addr, mac)| old.get(addr) != Some(mac)).map(|(addr, mac)| {
+        let known = differing(&want.neighbours, &have.neighbours).map(|(addr, mac)| {
             let ((ns, link), neigh) = (at(), Neigh { addr: *addr, mac: *mac });
             Step::ReplaceNeigh { ns, link, neigh }
         });

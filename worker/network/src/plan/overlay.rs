@@ -61,7 +61,7 @@ fn network(
     // and on a live node.
     let mut records: Vec<_> = view.endpoints_of(&network.id).filter(|r| r.node != member.me).collect();
     records.sort_by_cached_key(|r| (view.is_alive(&r.node), r.state != EndpointState::Draining));
-    let mut peers = BTreeMap::new();
+    let mut peers = Vec::new();
     for record in records {
         let (Some(node), Some(mac)) =
             (view.nodes.get(&record.node), Mac::of_any(record.addrs.iter().copied()))
@@ -70,6 +70,7 @@ fn network(
         };
         peers.extend(record.addrs.iter().map(|addr| (*addr, Peer { mac, vtep: node.vtep })));
     }
+    let mut peers = BTreeMap::from_iter(peers);
     // An address that was just assigned here may still be in a record of its previous node.
     for s in local.sandboxes.values() {
         for addr in s.workload.endpoints.iter().filter(|e| e.network == network.id).flat_map(|e| &e.addrs) {

@@ -52,10 +52,12 @@ impl NameIndex {
 
     /// What an alias stands for, which may begin with `*.`.
     pub(super) fn get(&self, alias: &str) -> Option<&Addresses> {
-        let alias = alias.to_ascii_lowercase();
+        if alias.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            return self.get(&alias.to_ascii_lowercase());
+        }
         match alias.strip_prefix("*.") {
             Some(suffix) => self.wildcards.get(suffix),
-            None => self.exact.get(alias.as_str()),
+            None => self.exact.get(alias),
         }
     }
 }

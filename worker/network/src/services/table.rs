@@ -10,11 +10,7 @@
 //! * Names are per network, in lower case and without a trailing dot. `ingress` has no names. An alias `*.example` matches
 //!   every name with that ending that has no better match.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use gossip::{EndpointRecord, EndpointState, NodeFact, PeerView};
 use proto::model::{Network, NetworkDriver, NetworkId, NodeId, ServiceId, TaskId};
@@ -95,10 +91,12 @@ fn records<'a>(assigned: &Assigned, view: &'a PeerView, me: &NodeId) -> Records<
     let mut records = Records::new();
     // A bridge network connects containers of one machine, even if it exists on all nodes under one name.
     let is_bridge = |n: &Arc<Network>| matches!(n.spec.driver, NetworkDriver::Bridge(_));
-    for ((network, _), record) in &view.endpoints {
-        if record.node == *me || !assigned.networks.get(network).is_some_and(is_bridge) {
-            records.entry(network).or_default().push(record);
-        }
+    let all: Vec<_> = view.endpoints.iter().map(|((network, _), record)| (network, record)).collect();
+    for same in all.chunk_by(|a, b| a.0 == b.0) {
+        let network = same[0].0;
+        let only_own = assigned.networks.get(network).is_some_and(is_bridge);
+        let needed = same.iter().map(|(_, record)| *record).filter(|record| !only_own || record.node == *me);
+        records.insert(network, needed.collect());
     }
     records
 }
@@ -301,7 +299,7 @@ fn network_table(
         backends: endpoints.backends(|id| services.all.contains_key(id)),
         ..NetworkTable::default()
     };
-    table.names.exact.reserve(endpoints.live.len() + endpoints.all.len());
+    table.names.exact.reserve(endpoints.live.len() + 2 * endpoints.all.len());
     table.names.reverse.reserve(2 * endpoints.all.len());
     for (id, live) in &endpoints.live {
         let Some(service) = services.all.get(*id) else { continue };
@@ -317,15 +315,11 @@ fn network_table(
     }
 
     // Names of single tasks. They never hide a service's name, whatever host name the user has chosen.
-    let mut tasks: HashMap<Box<str>, Addresses> = HashMap::with_capacity(endpoints.all.len());
     for record in endpoints.live.values().flatten() {
-        for alias in std::iter::once(&record.task_name).chain(&record.task_aliases).filter(|a| !a.is_empty())
-        {
-            tasks.entry(alias.to_ascii_lowercase().into()).or_default().add(&record.addrs);
+        let aliases = std::iter::once(&record.task_name).chain(&record.task_aliases);
+        for alias in aliases.filter(|alias| !alias.is_empty() && services.names.get(alias).is_none()) {
+            table.names.entry(alias).or_default().add(&record.addrs);
         }
-    }
-    for (task, addrs) in tasks.into_iter().filter(|(task, _)| services.names.get(task).is_none()) {
-        table.names.entry(&task).or_insert(addrs);
     }
     for record in endpoints.all.iter().filter(|r| !r.task_name.is_empty()) {
         let full: Box<str> = format!("{}.{}", record.task_name, table.name).into();
