@@ -123,6 +123,25 @@ fn it_ends_with_the_daemon_and_the_connections_go_on() -> Result<()> {
 }
 
 #[test]
+fn idle_connections_return_to_conntrack_and_stay_open() -> Result<()> {
+    with_connections(|cluster, connections| {
+        for host in &cluster.hosts {
+            sh(host, "sysctl -w net.netfilter.nf_flowtable_tcp_timeout=2")?;
+        }
+        all_work(connections)?;
+        for host in &cluster.hosts {
+            wait::until("conntrack keeps them for a day", wait::LONG, || {
+                let list = sh(host, &format!("conntrack -L -p tcp --dport {PORT}"))?;
+                let seconds = |line: &str| line.split_whitespace().nth(2)?.parse::<u32>().ok();
+                ensure!(list.lines().all(|line| seconds(line) > Some(86_400)), "{list}");
+                Ok(())
+            })?;
+        }
+        wait_bypassed(cluster, connections)
+    })
+}
+
+#[test]
 fn connections_follow_new_devices_and_narrower_paths() -> Result<()> {
     with_connections(|cluster, connections| {
         // Otherwise no checksum is ever computed or checked between namespaces.
