@@ -103,6 +103,7 @@ impl ControlLoop {
                 // Earlier requests are obsolete: whoever made them is gone.
                 if let Some(Request::Suspend(reply)) = waiting.drain(..=asked).next_back() {
                     self.inputs = Inputs::Undecided;
+                    self.engine.iter_mut().for_each(|engine| engine.set_undecided(true));
                     _ = reply.send(());
                 }
             }

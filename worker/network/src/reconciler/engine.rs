@@ -196,6 +196,10 @@ impl Engine {
 
     pub fn set_undecided(&mut self, undecided: bool) {
         self.undecided = undecided;
+        // There are no periodic checks then.
+        if undecided {
+            self.flowtable.close();
+        }
     }
 
     pub fn set_vxlan_port(&mut self, port: Port) {

@@ -75,6 +75,13 @@ impl MeshFlowtable {
         (self.status, self.asked) = (status, wanted.ok());
     }
 
+    /// Closes it until the next look. For times in which nobody looks at the firewall.
+    pub(super) fn close(&mut self) {
+        if self.open.take().is_some() {
+            (self.status, self.asked) = (FlowtableStatus::Unwanted(Unwanted::NoPorts), None);
+        }
+    }
+
     fn open(&mut self, wanted: &Wanted) -> FlowtableStatus {
         let links: Vec<&str> = wanted.links.keys().map(String::as_str).collect();
         match Flowtable::open(&wanted.ruleset, &links) {

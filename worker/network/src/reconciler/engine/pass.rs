@@ -97,7 +97,7 @@ impl Engine {
         };
         if let Some(host) = observed.ns(&Ns::Host).filter(|_| focus.includes(&UnitKey::Firewall)) {
             self.dropping = firewall::dropping(desired, host);
-            if focus.includes(&UnitKey::Mesh) {
+            if focus.includes(&UnitKey::Mesh) && !self.undecided {
                 self.flowtable.follow(desired, host, depth == Depth::Elements);
             }
         }
