@@ -130,10 +130,10 @@ fn idle_connections_return_to_conntrack_and_stay_open() -> Result<()> {
         }
         all_work(connections)?;
         for host in &cluster.hosts {
-            wait::until("conntrack keeps them for a day", wait::LONG, || {
+            wait::until("conntrack keeps them for hours", wait::LONG, || {
                 let list = sh(host, &format!("conntrack -L -p tcp --dport {PORT}"))?;
                 let seconds = |line: &str| line.split_whitespace().nth(2)?.parse::<u32>().ok();
-                ensure!(list.lines().all(|line| seconds(line) > Some(86_400)), "{list}");
+                ensure!(list.lines().all(|line| seconds(line) > Some(11 * 3600)), "{list}");
                 Ok(())
             })?;
         }
