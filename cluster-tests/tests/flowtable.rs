@@ -20,13 +20,15 @@ use socket2::SockRef;
 
 /// Published, and not used by the task's own server.
 const PORT: u16 = 9000;
+const ON: &str = "--mesh-flowtable";
 
 /// Runs a test with two hosts, a task on the second, and a connection to it through each host in each family.
 fn with_connections(test: impl FnOnce(&mut Cluster, &[Connection]) -> Result<()>) -> Result<()> {
     if skip::unless(&[Need::Root, Need::Namespaces, Need::Flowtables]) {
         return Ok(());
     }
-    let mut cluster = Cluster::managed_with(1, 2, &["--listen-timeout", "0s"])?;
+    let mut cluster = Cluster::managed_with(1, 2, &["--listen-timeout", "0s", ON])?;
+    cluster.hosts.iter().try_for_each(without_bridge_netfilter)?;
     cluster.import()?;
     let ports = format!("{PORT}:{PORT}");
     cluster.service(&[
@@ -52,6 +54,12 @@ fn with_connections(test: impl FnOnce(&mut Cluster, &[Connection]) -> Result<()>
 
 fn sh(host: &Host, script: &str) -> Result<String> {
     Ok(String::from_utf8(run(host.ns.command("sh").args(["-ec", script]))?.stdout)?)
+}
+
+/// If the kernel has it, it is on in every new namespace.
+fn without_bridge_netfilter(host: &Host) -> Result<()> {
+    sh(host, "sysctl -ew net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0")
+        .map(drop)
 }
 
 /// Waits until the connections work although no host's IP stack forwards a packet.
@@ -115,7 +123,7 @@ fn it_ends_with_the_daemon_and_the_connections_go_on() -> Result<()> {
         wait_bypassed(cluster, connections)?;
         let host = &mut cluster.hosts[1];
         host.stop(Signal::SIGTERM)?;
-        host.flags.push("--mesh-flowtable=false".into());
+        host.flags.retain(|flag| flag != ON);
         host.start()?;
         wait_info(host, "off")?;
         all_work(connections)
@@ -164,10 +172,14 @@ fn info_says_why_there_is_none() -> Result<()> {
     if skip::unless(&[Need::Root, Need::Namespaces]) {
         return Ok(());
     }
-    let cluster = Cluster::managed_with(1, 1, &[])?;
+    let cluster = Cluster::managed_with(1, 1, &[ON])?;
     wait_info(&cluster.hosts[0], "off (no ports are published)")?;
     cluster.import()?;
     cluster.service(&["--name", "web", "-p", "8080:80"])?;
+    if sh(&cluster.hosts[0], "sysctl -en net.bridge.bridge-nf-call-iptables")?.trim() == "1" {
+        wait_info(&cluster.hosts[0], "off (br_netfilter is on)")?;
+        without_bridge_netfilter(&cluster.hosts[0])?;
+    }
     let state = if Need::Flowtables.met() { "on" } else { "off (the kernel has no flowtables)" };
     wait_info(&cluster.hosts[0], state)
 }

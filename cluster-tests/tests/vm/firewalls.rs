@@ -25,15 +25,6 @@ fn keeps_out(machines: &Machines) -> Result<()> {
     Ok(())
 }
 
-/// Waits until `info` has this state of the mesh's flowtable.
-fn flowtable_is(machines: &Machines, state: &str) -> Result<()> {
-    wait::until("info has the flowtable's state", wait::SHORT, || {
-        let info = machines.cluster.manager().rnctl(&["info"])?;
-        ensure!(info.contains(&format!("Mesh Flowtable: {state}")), "{info}");
-        Ok(())
-    })
-}
-
 #[test]
 #[ignore = "boots machines: make test-vm"]
 fn published_ports_answer_behind_firewalld_and_ufw() -> Result<()> {
@@ -47,13 +38,11 @@ fn published_ports_answer_behind_firewalld_and_ufw() -> Result<()> {
             host.rnctl(&["swarm", "init", "--advertise-addr", &host.v4().to_string()])?;
             machines.cluster.service(&["--name", "web", "--publish", "8081:80"])?;
             ensure!(keeps_out(machines).is_err(), "there is no firewall yet");
-            flowtable_is(machines, "on")?;
             answers(machines)
         })?;
         step("firewalld starts", || {
             machine(machines, "systemctl enable --now firewalld")?;
             wait::until("it has its rules", wait::SHORT, || keeps_out(machines))?;
-            flowtable_is(machines, "off (it would bypass chain inet firewalld")?;
             answers(machines)
         })?;
         step("firewalld reloads", || {
@@ -68,7 +57,6 @@ fn published_ports_answer_behind_firewalld_and_ufw() -> Result<()> {
         step("ufw in its place", || {
             machine(machines, "systemctl disable --now firewalld; ufw --force enable; systemctl enable ufw")?;
             wait::until("it has its rules", wait::SHORT, || keeps_out(machines))?;
-            flowtable_is(machines, "off (it would bypass chain ip filter FORWARD)")?;
             answers(machines)
         })?;
         step("reboot with ufw", || {

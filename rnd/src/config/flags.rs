@@ -121,7 +121,7 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub mesh_fast_path: Option<bool>,
     /// Forward open TCP connections of the routing mesh by a flowtable, while no firewall rule would be bypassed
-    /// [default: true, if the kernel supports it]
+    /// [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub mesh_flowtable: Option<bool>,
     /// Where connections to virtual IPs and DNS queries of containers are redirected: at their sockets (eBPF), or by

@@ -325,7 +325,7 @@ impl Config {
             firewall_compat: firewall_compat.unwrap_or(true),
             vxlan_members_only: vxlan_members_only.unwrap_or(true),
             mesh_fast_path: mesh_fast_path.unwrap_or(true),
-            mesh_flowtable: mesh_flowtable.unwrap_or(true),
+            mesh_flowtable: mesh_flowtable.unwrap_or(false),
             virtual_addresses: virtual_addresses.unwrap_or_default(),
             default_bridge: network.default_bridge()?,
             bridge_settings: network.bridge_settings()?,

@@ -211,15 +211,21 @@ pub enum BridgeNetfilter {
 
 /// The setting of `br_netfilter` in this namespace. In new namespaces it is always on.
 pub fn bridge_netfilter() -> BridgeNetfilter {
-    let on = |name: &str| {
-        let text = fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{name}")).ok()?;
-        Some(text.trim() == "1")
-    };
-    match (on("iptables"), on("ip6tables")) {
+    match (bridges_call("iptables"), bridges_call("ip6tables")) {
         (None, None) => BridgeNetfilter::Absent,
         (Some(true), Some(true)) => BridgeNetfilter::On,
         _ => BridgeNetfilter::Off,
     }
+}
+
+/// Whether `br_netfilter` is on for at least one family.
+pub fn has_bridge_netfilter() -> bool {
+    ["iptables", "ip6tables"].into_iter().any(|firewall| bridges_call(firewall) == Some(true))
+}
+
+fn bridges_call(firewall: &str) -> Option<bool> {
+    let text = fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{firewall}")).ok()?;
+    Some(text.trim() == "1")
 }
 
 /// Whether the calling thread's network namespace has tables of `iptables-legacy`, of which nftables shows nothing.

@@ -40,6 +40,18 @@ pub enum Unwanted {
     },
     /// There are tables of the old iptables, whose rules we cannot read.
     LegacyIptables,
+    /// Conntrack would see a task's replies on the bridge, but not their acknowledgements. It forgets such a connection after
+    /// five idle minutes (`nf_conntrack_tcp_timeout_unacknowledged`).
+    BridgeNetfilter,
+}
+
+/// The parts of a machine's firewall that nftables does not show.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Unlisted {
+    /// There are tables of `iptables-legacy`.
+    pub legacy_iptables: bool,
+    /// `br_netfilter` is on for a family.
+    pub bridge_netfilter: bool,
 }
 
 impl fmt::Display for Unwanted {
@@ -50,6 +62,7 @@ impl fmt::Display for Unwanted {
                 write!(f, "it would bypass chain {family} {table} {chain}")
             }
             Self::LegacyIptables => f.write_str("it would bypass iptables-legacy"),
+            Self::BridgeNetfilter => f.write_str("br_netfilter is on"),
         }
     }
 }
@@ -58,11 +71,14 @@ impl fmt::Display for Unwanted {
 ///
 /// # Errors
 /// It should have none.
-pub fn wanted(desired: &NodeDesired, host: &NsObserved, legacy_iptables: bool) -> Result<Wanted, Unwanted> {
+pub fn wanted(desired: &NodeDesired, host: &NsObserved, unlisted: Unlisted) -> Result<Wanted, Unwanted> {
     if desired.mesh.as_ref().is_none_or(|mesh| mesh.ports.is_empty()) {
         return Err(Unwanted::NoPorts);
     }
-    if legacy_iptables {
+    if unlisted.bridge_netfilter {
+        return Err(Unwanted::BridgeNetfilter);
+    }
+    if unlisted.legacy_iptables {
         return Err(Unwanted::LegacyIptables);
     }
     for ((family, table), seen) in host.tables.iter().filter(|(_, seen)| seen.digest.is_none()) {

@@ -2,12 +2,16 @@
 
 use std::fmt;
 
-use kernel::{NsObserved, facts::has_legacy_iptables, flowtable::Flowtable};
+use kernel::{
+    NsObserved,
+    facts::{has_bridge_netfilter, has_legacy_iptables},
+    flowtable::Flowtable,
+};
 
 use crate::{
     desired::NodeDesired,
     error::UnitError,
-    plan::flowtable::{Unwanted, Wanted, wanted},
+    plan::flowtable::{Unlisted, Unwanted, Wanted, wanted},
 };
 
 /// Whether the mesh has a flowtable on this node.
@@ -15,7 +19,7 @@ use crate::{
 pub enum FlowtableStatus {
     /// It has.
     On,
-    /// The user has turned it off.
+    /// The user has not turned it on.
     #[default]
     Off,
     /// Not at the moment.
@@ -58,7 +62,9 @@ impl MeshFlowtable {
         if matches!(self.status, FlowtableStatus::Off | FlowtableStatus::Unsupported) {
             return;
         }
-        let wanted = wanted(desired, host, has_legacy_iptables());
+        let unlisted =
+            Unlisted { legacy_iptables: has_legacy_iptables(), bridge_netfilter: has_bridge_netfilter() };
+        let wanted = wanted(desired, host, unlisted);
         let is_unchanged = wanted.as_ref().is_ok_and(|wanted| self.asked.as_ref() == Some(wanted));
         if is_unchanged && (self.open.is_some() || !again) {
             return;

@@ -3,7 +3,7 @@
 use kernel::observed::{POSTROUTING, PREROUTING};
 
 use super::*;
-use crate::plan::flowtable::{Unwanted, wanted};
+use crate::plan::flowtable::{Unlisted, Unwanted, wanted};
 
 #[test]
 fn another_firewall_is_opened_again_for_a_bridge_with_a_new_name() {
@@ -39,7 +39,7 @@ fn a_flowtable_is_only_wanted_where_it_bypasses_nobody() {
         let chain = BaseChain { name, kind, hook, priority: 0, drops: false, is_idle, marks };
         let table = Table { base_chains: vec![chain], ..Table::default() };
         let host = NsObserved { tables: [((family, "t".into()), table)].into(), ..NsObserved::default() };
-        wanted(&desired, &host, false).is_ok()
+        wanted(&desired, &host, Unlisted::default()).is_ok()
     };
     for hook in [PREROUTING, FORWARD, POSTROUTING] {
         assert!(!beside(Family::Ip6, "filter", hook, false));
@@ -49,5 +49,6 @@ fn a_flowtable_is_only_wanted_where_it_bypasses_nobody() {
     assert!(beside(Family::Inet, "filter", INPUT, false));
     assert!(!beside(Family::Bridge, "filter", INPUT, false));
     assert!(beside(Family::Netdev, "filter", 0, false));
-    assert_eq!(wanted(&desired, &NsObserved::default(), true), Err(Unwanted::LegacyIptables));
+    let legacy = Unlisted { legacy_iptables: true, ..Unlisted::default() };
+    assert_eq!(wanted(&desired, &NsObserved::default(), legacy), Err(Unwanted::LegacyIptables));
 }
