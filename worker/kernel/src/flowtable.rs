@@ -40,7 +40,7 @@ impl Flowtable {
             let mut socket =
                 Socket::open(libc::NETLINK_NETFILTER).map_err(Cause::system("open a netlink socket"))?;
             let mut all = vec![nft::owned_table(ruleset.family, &ruleset.table), flowtable(ruleset, links)];
-            all.extend(compile(ruleset)?.iter().flat_map(Template::contents));
+            all.extend(compile(ruleset)?.contents());
             socket.transaction(all)?;
             Ok(Self(socket))
         };
@@ -56,12 +56,12 @@ impl Flowtable {
 }
 
 /// Only its owner can fill an owned table, so `nft` creates the rules elsewhere, to be copied.
-fn compile(ruleset: &Ruleset) -> Result<Option<Template>, Cause> {
+fn compile(ruleset: &Ruleset) -> Result<Template, Cause> {
     let scratch = Scratch::new().map_err(Cause::system("make a namespace"))?;
     let ns = Namespace::open(&scratch.ns())?;
     let body = format!("flowtable {NAME} {{ hook ingress priority 0; }}\n{}", ruleset.body);
     nft::run(&ns, &Ruleset { body, ..ruleset.clone() }.script())?;
-    Template::of(&ns, ruleset)
+    Template::of(&ns, ruleset)?.ok_or_else(|| Cause::Nft("rules with elements cannot be copied".into()))
 }
 
 fn flowtable(ruleset: &Ruleset, links: &[&str]) -> Message {

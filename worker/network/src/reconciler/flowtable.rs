@@ -59,7 +59,7 @@ impl MeshFlowtable {
 
     /// Follows a look at all links and tables of the host. `again`: repeat what the kernel has refused.
     pub(super) fn follow(&mut self, desired: &NodeDesired, host: &NsObserved, again: bool) {
-        if matches!(self.status, FlowtableStatus::Off | FlowtableStatus::Unsupported) {
+        if self.status == FlowtableStatus::Off {
             return;
         }
         let unlisted =
