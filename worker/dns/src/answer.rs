@@ -37,7 +37,7 @@ pub fn answer(table: &ServiceTable, networks: &[NetworkId], query: &Query, turn:
         return ports(&served, turn);
     }
     let found = table.resolve(networks, &name);
-    found.map_or(Answer::Forward, |addrs| addresses(addrs, query.query_type(), turn))
+    found.map_or(Answer::Forward, |addrs| addresses(&addrs, query.query_type(), turn))
 }
 
 /// The addresses of the requested type.

@@ -38,7 +38,7 @@ pub fn answer(table: &ServiceTable, links: &[LinkedName], query: &Query, turn: u
     let found = meant.find_map(|linked| {
         table.resolve(std::slice::from_ref(&linked.network), &linked.link.container.to_ascii_lowercase())
     });
-    Some(found.map_or(Answer::Forward, |addrs| addresses(addrs, query.query_type(), turn)))
+    Some(found.map_or(Answer::Forward, |addrs| addresses(&addrs, query.query_type(), turn)))
 }
 
 #[cfg(test)]

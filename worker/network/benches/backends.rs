@@ -45,7 +45,6 @@ const PUBLISHED: u32 = 1000;
 /// Services that have tasks: two each on a fourth node.
 const RUNNING: u32 = 100;
 const ROUNDS: u32 = 30;
-/// For a service with a virtual IP.
 const AIM: Duration = Duration::from_millis(5);
 
 fn main() {
@@ -70,7 +69,7 @@ fn sh(line: &str) {
     assert!(Command::new("sh").args(["-ec", line]).status().unwrap().success(), "{line}");
 }
 
-/// Measures with each node in a network namespace of its own, and returns the median for a virtual IP. `with_translator`
+/// Measures with each node in a network namespace of its own, and returns the greater of the two medians. `with_translator`
 /// provides a node's translator.
 fn report(
     size: Size,
@@ -108,10 +107,10 @@ fn report(
     println!(
         "one backend of {services} services, {sandboxes} sandboxes on {nodes} node(s), translated {how}"
     );
-    print("  of a service with a published port", 0);
-    let median = print("  of a service with only a virtual IP", 1).unwrap();
+    let published = print("  of a service with a published port", 0).unwrap();
+    let virtual_ip = print("  of a service with only a virtual IP", 1).unwrap();
     print("  for comparison: one element of one table by the nft command", 2);
-    median
+    published.max(virtual_ip)
 }
 
 /// Runs one node. Each change begins when all nodes have reached the barrier.

@@ -1,10 +1,13 @@
 //! The desired state of the routing mesh on this node.
 
 use super::*;
-use crate::services::{
-    PortRange, PublishedAt, PublishedPort,
-    published::{Published, Share},
-    table::Backends,
+use crate::{
+    plan::names::fnv1a,
+    services::{
+        Backend, PortRange, PublishedAt, PublishedPort,
+        published::{Published, Share},
+        table::Backends,
+    },
 };
 
 /// Another node in the mesh.
@@ -72,7 +75,7 @@ impl Mesh {
 /// The backends of a port.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MeshTargets {
-    /// One entry per service that publishes the port, with its weight; usually there is only one.
+    /// One entry per service that publishes the port and has ready tasks, with its weight; usually there is only one.
     pub shares: Vec<(u16, Vec<MeshBackend>)>,
     /// The client's address determines the backend.
     pub client_affinity: bool,
@@ -88,7 +91,7 @@ impl MeshTargets {
 /// A task that accepts connections to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MeshBackend {
-    /// See [`Backend::replica_key`](crate::services::Backend::replica_key).
+    /// Identifies its slot, or its node for a global service. A replacement task gets the same number.
     pub replica_key: u64,
     /// Its address, as reachable from this node.
     pub addr: IpAddr,
@@ -124,6 +127,13 @@ impl LocalFacts {
     }
 }
 
+fn replica_key(task: &Backend) -> u64 {
+    match task.slot {
+        0 => fnv1a(&[task.service.as_str(), task.node.as_str()]),
+        slot => fnv1a(&[task.service.as_str(), &slot.to_string()]),
+    }
+}
+
 /// The backends of a port. Each counts once per family, and only if a packet for it would arrive.
 fn targets(
     published: &PublishedPort,
@@ -132,24 +142,25 @@ fn targets(
     remote_tasks: &BTreeMap<IpAddr, Mac>,
 ) -> MeshTargets {
     let share = |share: &Share| {
-        let at = |replica_key, addr| MeshBackend { replica_key, addr, port: share.target };
         let (mut here, mut there) = (Vec::new(), Vec::new());
-        for backend in backends.get(&share.service).into_iter().flatten() {
+        for backend in backends.get(&share.service)? {
+            let replica_key = replica_key(backend);
+            let at = |addr| MeshBackend { replica_key, addr, port: share.target };
             for addr in &backend.addrs {
                 if let Some(gateway) = local_tasks.get(addr) {
-                    here.push(at(backend.replica_key, *gateway));
+                    here.push(at(*gateway));
                 } else if remote_tasks.contains_key(addr) {
-                    there.push(at(backend.replica_key, *addr));
+                    there.push(at(*addr));
                 }
             }
         }
         if !published.prefer_local || here.is_empty() {
             here.append(&mut there);
         }
-        (share.weight, here)
+        Some((share.weight, here))
     };
     let client_affinity = published.client_affinity;
-    MeshTargets { shares: published.shares.iter().map(share).collect(), client_affinity }
+    MeshTargets { shares: published.shares.iter().filter_map(share).collect(), client_affinity }
 }
 
 fn ports(

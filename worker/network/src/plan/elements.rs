@@ -231,21 +231,26 @@ mod tests {
     use std::{net::Ipv4Addr, sync::Arc};
 
     use proptest::prelude::*;
-    use proto::model::{ServiceId, TaskId};
+    use proto::model::ServiceId;
 
     use super::*;
-    use crate::services::{Backend, NetworkServices, ServiceEntry};
+    use crate::{
+        fixture::{self, World},
+        services::{NetworkServices, ServiceEntry},
+    };
+    use gossip::{EndpointRecord, EndpointState};
     use kernel::Value;
 
     const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 2));
 
     /// The elements of a service with these backends.
     fn table(backends: &BTreeSet<u8>) -> Elements {
-        let backend = |n: &u8| Backend {
-            task: TaskId::random(),
-            node: "n".parse().unwrap(),
-            replica_key: 0,
-            addrs: vec![Ipv4Addr::new(10, 0, 2, *n).into()],
+        let backend = |n: &u8| {
+            let mut w = World::new();
+            w.service("web", &["10.0.1.2"], 0, &[]);
+            let task = w.task("web", 1, "a", 11, EndpointState::Ready);
+            let record = EndpointRecord::clone(&w.view.endpoints[&(fixture::id("app"), task)]);
+            Arc::new(EndpointRecord { addrs: vec![Ipv4Addr::new(10, 0, 2, *n).into()], ..record })
         };
         let id: ServiceId = "s".parse().unwrap();
         let entry = ServiceEntry { name: "web".into(), vips: vec![VIP], ..ServiceEntry::default() };

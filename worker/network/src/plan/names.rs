@@ -97,7 +97,11 @@ impl Names {
 
 /// FNV-1a, 64 bits, over the parts with separators.
 pub(crate) fn fnv1a(parts: &[&str]) -> u64 {
-    let bytes = parts.iter().flat_map(|p| p.bytes().chain(std::iter::once(0xff)));
+    fnv1a_of(parts.iter().flat_map(|p| p.bytes().chain(std::iter::once(0xff))))
+}
+
+/// FNV-1a, 64 bits.
+pub(crate) fn fnv1a_of(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3))
 }
 

@@ -7,6 +7,7 @@ pub mod of_network;
 pub mod ports;
 pub mod published;
 pub mod table;
+pub mod task_names;
 
 pub use names::{Addresses, NameIndex};
 pub use of_network::{NetworkServices, ServiceEntry};

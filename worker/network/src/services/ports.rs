@@ -50,7 +50,7 @@ impl ServiceTable {
         }
         let named = |addrs: &[IpAddr]| addrs.iter().find_map(|addr| table.reverse(*addr));
         let tasks = table.backends_of(id).iter().filter_map(|task| named(&task.addrs));
-        Some(tasks.map(|host| ServedPort { port, host: host.to_string() }).collect())
+        Some(tasks.map(|host| ServedPort { port, host }).collect())
     }
 
     /// Finds the service that a name refers to, and whether it refers to single tasks.

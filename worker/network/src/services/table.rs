@@ -10,30 +10,21 @@
 //! * Names are per network, in lower case and without a trailing dot. `ingress` has no names. An alias `*.example` matches
 //!   every name with that ending that has no better match.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use gossip::{EndpointRecord, EndpointState, NodeFact, PeerView};
-use proto::model::{Network, NetworkDriver, NetworkId, NodeId, ServiceId, TaskId};
+use proto::model::{Network, NetworkDriver, NetworkId, NodeId, ServiceId};
 
 use super::{
     names::{Addresses, NameIndex},
-    of_network::{NetworkServices, ServicesByNetwork, has_same_services, services_by_network},
+    of_network::{NetworkServices, ServiceEntry, ServicesByNetwork, has_same_services, services_by_network},
     published::{self, Published},
+    task_names::{self, TaskNames},
 };
-use crate::{assigned::Assigned, plan::names::fnv1a};
+use crate::assigned::Assigned;
 
 /// A task that accepts new connections.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Backend {
-    /// The task.
-    pub task: TaskId,
-    /// Its node.
-    pub node: NodeId,
-    /// Identifies its slot, or its node for a global service. A replacement task gets the same number.
-    pub replica_key: u64,
-    /// Its addresses on this network, at most one per family.
-    pub addrs: Vec<IpAddr>,
-}
+pub type Backend = Arc<EndpointRecord>;
 
 /// The ready tasks of each service that has any, ordered by id.
 pub type Backends = BTreeMap<ServiceId, Vec<Backend>>;
@@ -49,8 +40,10 @@ pub struct NetworkTable {
     pub services: Arc<NetworkServices>,
     /// Its services' ready tasks.
     pub backends: Backends,
-    /// Names of tasks and containers, and of services that have tasks' addresses. They precede those in `services`.
+    /// Names of services that have tasks' addresses, and of containers on a local network. They precede those in `services`.
     pub names: NameIndex,
+    /// Names of single tasks. They never hide a service's name, whatever host name the user has chosen.
+    pub tasks: TaskNames,
 }
 
 /// Everything that load balancing and DNS need.
@@ -126,10 +119,7 @@ impl ServiceTable {
             let (table, before) = earlier.as_ref()?;
             (of(before, id) == of(&records, id)).then_some(*table)
         };
-        let endpoints = |id: &NetworkId| {
-            let here = records.get(id).into_iter().flatten().map(|record| &***record);
-            Endpoints::new(here.collect(), view, me)
-        };
+        let endpoints = |id: &NetworkId| records.get(id).map_or(&[][..], Vec::as_slice);
 
         let mut table = Self::default();
         for (id, network) in &assigned.networks {
@@ -140,13 +130,18 @@ impl ServiceTable {
                     let services = assigned.services.values().map(|service| &**service);
                     Arc::new(published::compute(services, assigned.node.as_deref()))
                 });
-                let backends = same.map(|earlier| Arc::clone(&earlier.mesh_backends));
-                table.mesh_backends = backends.unwrap_or_else(|| Arc::new(endpoints(id).backends(|_| true)));
+                let same = same.map(|earlier| Arc::clone(&earlier.mesh_backends));
+                table.mesh_backends = same.unwrap_or_else(|| Arc::new(backends(endpoints(id), view, me)));
             } else {
                 let same = same.and_then(|earlier| earlier.networks.get(id)).cloned();
                 let here = same.unwrap_or_else(|| {
                     let services = services.get(id).cloned().unwrap_or_default();
-                    Arc::new(network_table(network, services, &endpoints(id)))
+                    Arc::new(network_table(
+                        network,
+                        services,
+                        endpoints(id),
+                        backends(endpoints(id), view, me),
+                    ))
                 });
                 table.networks.insert(id.clone(), here);
             }
@@ -177,11 +172,11 @@ impl ServiceTable {
     }
 
     /// Resolves `name` (lower case, without a trailing dot) as seen from `networks`; wildcard aliases come last.
-    pub fn resolve(&self, networks: &[NetworkId], name: &str) -> Option<&Addresses> {
+    pub fn resolve(&self, networks: &[NetworkId], name: &str) -> Option<Cow<'_, Addresses>> {
         let exact = self.look_up(networks, name, NetworkTable::addresses);
         // Usually there are none, and this is called for every external name.
         let mut with_wildcards = self.tables(networks).filter(|t| t.has_wildcards());
-        exact.or_else(|| with_wildcards.find_map(|t| t.by_wildcard(name)))
+        exact.or_else(|| with_wildcards.find_map(|t| t.by_wildcard(name)).map(Cow::Borrowed))
     }
 
     /// The backend at `addr`, as seen from `networks`. For a virtual IP it is one of the tasks behind it, a different one
@@ -197,7 +192,7 @@ impl ServiceTable {
     }
 
     /// The PTR name of `addr`, as seen from `networks`.
-    pub fn reverse(&self, networks: &[NetworkId], addr: IpAddr) -> Option<&str> {
+    pub fn reverse(&self, networks: &[NetworkId], addr: IpAddr) -> Option<String> {
         self.tables(networks).find_map(|table| table.reverse(addr))
     }
 }
@@ -215,25 +210,40 @@ impl NetworkTable {
     }
 
     /// What a name (lower case) stands for, without wildcards.
-    fn addresses(&self, name: &str) -> Option<&Addresses> {
-        self.names.exact.get(name).or_else(|| self.services.names.exact.get(name))
+    fn addresses(&self, name: &str) -> Option<Cow<'_, Addresses>> {
+        let found = self.names.exact.get(name).or_else(|| self.services.names.exact.get(name));
+        found.map(Cow::Borrowed).or_else(|| self.tasks.addresses(name).map(Cow::Owned))
     }
 
     /// The PTR name of an address.
-    pub(super) fn reverse(&self, addr: IpAddr) -> Option<&str> {
+    pub(super) fn reverse(&self, addr: IpAddr) -> Option<String> {
+        if let Some(task) = self.tasks.name(addr) {
+            return Some(format!("{task}.{}", self.name));
+        }
         let found = self.names.reverse.get(&addr).or_else(|| self.services.names.reverse.get(&addr));
-        found.map(|name| &**name)
+        found.map(ToString::to_string)
     }
 
     fn has_wildcards(&self) -> bool {
         !self.names.wildcards.is_empty() || !self.services.names.wildcards.is_empty()
     }
 
-    /// Adds addresses of tasks to a name, which may stand for a virtual IP too.
-    fn add(&mut self, name: &str, addrs: &[&[IpAddr]]) {
-        let of_services = self.services.names.get(name);
-        let entry = self.names.entry(name).or_insert_with(|| of_services.cloned().unwrap_or_default());
-        addrs.iter().for_each(|addrs| entry.add(addrs));
+    /// Adds those names of a service that stand for its tasks.
+    fn add_service(&mut self, service: &ServiceEntry, tasks: &[Backend]) {
+        let mut add = |name: &str| {
+            // Another service with this alias may have a virtual IP.
+            let of_services = self.services.names.get(name);
+            let entry = self.names.entry(name).or_insert_with(|| of_services.cloned().unwrap_or_default());
+            tasks.iter().for_each(|task| entry.add(&task.addrs));
+        };
+        for called in service.called() {
+            if !called.starts_with('*') {
+                add(&["tasks.", called].concat());
+            }
+            if service.vips.is_empty() {
+                add(called);
+            }
+        }
     }
 
     /// Matches wildcard aliases, longest first, also with the network's name appended.
@@ -250,82 +260,46 @@ impl NetworkTable {
     }
 }
 
-/// The endpoint records of one network, by service.
-struct Endpoints<'a> {
-    all: Vec<&'a EndpointRecord>,
-    live: BTreeMap<&'a ServiceId, Vec<&'a EndpointRecord>>,
-}
-
-impl<'a> Endpoints<'a> {
-    fn new(all: Vec<&'a EndpointRecord>, view: &PeerView, me: &NodeId) -> Self {
-        let mut live: BTreeMap<&ServiceId, Vec<&EndpointRecord>> = BTreeMap::new();
-        for record in all.iter().filter(|r| r.state == EndpointState::Ready) {
-            live.entry(&record.service).or_default().push(record);
-        }
-        for ready in live.values_mut() {
-            let alive = |r: &&EndpointRecord| r.node == *me || view.is_alive(&r.node);
-            if ready.iter().any(alive) {
-                ready.retain(alive);
-            }
-        }
-        Self { all, live }
-    }
-
-    /// The backends of services for which `counts` is true.
-    fn backends(&self, counts: impl Fn(&ServiceId) -> bool) -> Backends {
-        let backend = |r: &&EndpointRecord| Backend {
-            task: r.task.clone(),
-            node: r.node.clone(),
-            replica_key: match r.slot {
-                0 => fnv1a(&[r.service.as_str(), r.node.as_str()]),
-                slot => fnv1a(&[r.service.as_str(), &slot.to_string()]),
-            },
-            addrs: r.addrs.clone(),
-        };
-        let live = self.live.iter().filter(|(id, _)| counts(id));
-        live.map(|(id, live)| ((*id).clone(), live.iter().map(backend).collect())).collect()
-    }
+/// The backends among the endpoints of one network.
+fn backends(endpoints: &[&Arc<EndpointRecord>], view: &PeerView, me: &NodeId) -> Backends {
+    let mut ready: Vec<_> = endpoints.iter().copied().filter(|r| r.state == EndpointState::Ready).collect();
+    ready.sort_by(|a, b| a.service.cmp(&b.service));
+    let dead: Vec<&NodeId> = view.nodes.keys().filter(|node| *node != me && !view.is_alive(node)).collect();
+    let is_alive = |task: &EndpointRecord| dead.binary_search(&&task.node).is_err();
+    let of_service = |tasks: &[&Arc<EndpointRecord>]| {
+        let are_all_dead = !tasks.iter().any(|task| is_alive(task));
+        let kept = tasks.iter().copied().filter(|task| are_all_dead || is_alive(task));
+        (tasks[0].service.clone(), kept.cloned().collect())
+    };
+    ready.chunk_by(|a, b| a.service == b.service).map(of_service).collect()
 }
 
 fn network_table(
     network: &Network,
     services: Arc<NetworkServices>,
-    endpoints: &Endpoints<'_>,
+    endpoints: &[&Arc<EndpointRecord>],
+    mut backends: Backends,
 ) -> NetworkTable {
+    let ready: Vec<Backend> = backends.values().flatten().cloned().collect();
     let mut table = NetworkTable {
         name: network.spec.name.clone(),
         internal: network.spec.internal,
         services: Arc::clone(&services),
-        backends: endpoints.backends(|id| services.all.contains_key(id)),
         ..NetworkTable::default()
     };
-    table.names.exact.reserve(endpoints.live.len() + 2 * endpoints.all.len());
-    table.names.reverse.reserve(2 * endpoints.all.len());
-    for (id, live) in &endpoints.live {
-        let Some(service) = services.all.get(*id) else { continue };
-        let tasks: Vec<&[IpAddr]> = live.iter().map(|r| r.addrs.as_slice()).collect();
-        for called in service.called() {
-            if !called.starts_with('*') {
-                table.add(&format!("tasks.{called}"), &tasks);
-            }
-            if service.vips.is_empty() {
-                table.add(called, &tasks);
-            }
+    table.names.exact.reserve(backends.len());
+    backends.retain(|id, tasks| {
+        let service = services.all.get(id);
+        service.inspect(|service| table.add_service(service, tasks)).is_some()
+    });
+    for task in &ready {
+        let wildcards = task_names::names(task).filter(|alias| alias.starts_with("*."));
+        for alias in wildcards.filter(|alias| services.names.get(alias).is_none()) {
+            table.names.entry(alias).or_default().add(&task.addrs);
         }
     }
-
-    // Names of single tasks. They never hide a service's name, whatever host name the user has chosen.
-    for record in endpoints.live.values().flatten() {
-        let aliases = std::iter::once(&record.task_name).chain(&record.task_aliases);
-        for alias in aliases.filter(|alias| !alias.is_empty() && services.names.get(alias).is_none()) {
-            table.names.entry(alias).or_default().add(&record.addrs);
-        }
-    }
-    for record in endpoints.all.iter().filter(|r| !r.task_name.is_empty()) {
-        let full: Box<str> = format!("{}.{}", record.task_name, table.name).into();
-        table.names.reverse.extend(record.addrs.iter().map(|addr| (*addr, full.clone())));
-    }
-    table
+    let tasks = TaskNames::new(ready, endpoints.iter().copied().cloned().collect());
+    NetworkTable { backends, tasks, ..table }
 }
 
 #[cfg(test)]

@@ -117,8 +117,8 @@ fn a_name_is_seen_on_its_own_networks_only() {
     let t = table(&world());
     assert_eq!(t.resolve(&[id("ingress"), id("other")], "web"), None);
     assert_eq!(t.reverse(&[id("other")], "10.0.1.11".parse().unwrap()), None);
-    assert_eq!(t.reverse(&[id("app")], "10.0.1.11".parse().unwrap()), Some("web.1.web1.app"));
-    assert_eq!(t.reverse(&[id("app")], "fd00:2::2".parse().unwrap()), Some("web.app"));
+    assert_eq!(t.reverse(&[id("app")], "10.0.1.11".parse().unwrap()), Some("web.1.web1.app".into()));
+    assert_eq!(t.reverse(&[id("app")], "fd00:2::2".parse().unwrap()), Some("web.app".into()));
 }
 
 #[test]
@@ -173,6 +173,18 @@ fn a_task_cannot_take_the_name_of_a_service() {
     let t = table(&w);
     assert_eq!(v4(&t, "web"), Some(vec!["10.0.1.2".into()]));
     assert_eq!(v4(&t, "mixed"), Some(vec!["10.0.1.21".into()]));
+}
+
+#[test]
+fn tasks_may_share_an_alias_and_have_wildcards() {
+    let mut w = world();
+    for (task, aliases) in [("web1", ["Cache", "*.cache"]), ("db1", ["cache", "CACHE"])] {
+        let record = w.view.endpoints.get_mut(&(id("app"), id(task))).unwrap();
+        Arc::make_mut(record).task_aliases = aliases.map(String::from).into();
+    }
+    let t = table(&w);
+    assert_eq!(v4(&t, "cache.app"), Some(vec!["10.0.1.21".into(), "10.0.1.11".into()]));
+    assert_eq!(v4(&t, "one.cache"), Some(vec!["10.0.1.11".into()]));
 }
 
 /// A change to the cluster: of a task, a node or a service.
