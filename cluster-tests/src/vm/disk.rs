@@ -32,8 +32,16 @@ pub fn package() -> Result<PathBuf> {
     Ok(target_dir()?.join("packages/rn.deb"))
 }
 
+/// The shared libraries of a program that are not Debian's, such as a RocksDB from `ROCKSDB_LIB_DIR`.
+fn foreign_libraries(program: &Path) -> Result<Vec<PathBuf>> {
+    let listed = String::from_utf8(run(Command::new("ldd").arg(program))?.stdout)?;
+    let paths = listed.split_whitespace().map(PathBuf::from).filter(|word| word.is_absolute());
+    let is_debians = |path: &Path| ["/lib", "/lib64", "/usr/lib"].iter().any(|dir| path.starts_with(dir));
+    Ok(paths.filter(|path| !is_debians(path)).collect())
+}
+
 /// Creates a disk at `path` that contains the files of `make install`, the directory `deploy`, the tests' programs in
-/// `bin`, and `rn.deb` if it exists.
+/// `bin`, what a machine's root lacks to run the daemon in `libraries`, and `rn.deb` if it exists.
 pub fn programs(path: &Path) -> Result<()> {
     let tree = path.with_extension("tree");
     let source = Path::new(SOURCE);
@@ -43,6 +51,11 @@ pub fn programs(path: &Path) -> Result<()> {
     fs::create_dir(tree.join("bin"))?;
     for name in ["rn-vm", "rn-testd"] {
         fs::copy(binary(name)?, tree.join("bin").join(name))?;
+    }
+    let libraries = tree.join("libraries");
+    fs::create_dir(&libraries)?;
+    for library in foreign_libraries(&built.join("rnd"))? {
+        run(Command::new("cp").arg("--parents").args([&library, &libraries]))?;
     }
     run(Command::new("cp").arg("-r").arg(source.join("deploy")).arg(&tree))?;
     if package()?.exists() {

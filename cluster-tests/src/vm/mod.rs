@@ -59,7 +59,8 @@ impl Machines {
 
     /// Installs rn on all machines, as `deploy/vagrant` does, and waits until the daemons answer.
     pub fn install(&self) -> Result<()> {
-        self.each(|machine| machine.run(&["sh", "/opt/rn/deploy/vagrant/provision.sh", "/opt/rn"]).map(drop))
+        let script = "cp -r /opt/rn/libraries/. / && sh /opt/rn/deploy/vagrant/provision.sh /opt/rn";
+        self.each(|machine| machine.sh(script).map(drop))
     }
 
     /// Calls `work` for all machines in parallel.
