@@ -23,8 +23,7 @@ pub fn configure() {
     unsafe {
         // A huge page is resident as a whole, however little of it is in use.
         libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64);
-        // glibc creates up to eight heaps per core, and short-lived threads for work in other namespaces would spread their
-        // memory over all of them.
+        // glibc creates up to eight heaps per core, and short-lived threads would spread their memory over all of them.
         libc::mallopt(libc::M_ARENA_MAX, 2);
     }
 }

@@ -91,7 +91,7 @@ impl Inside {
         Self { netns, enter: Arc::new(enter) }
     }
 
-    /// Opens a socket there. Blocks for about 50 µs.
+    /// Opens a socket there.
     fn open<T: Send>(&self, open: impl Fn() -> io::Result<T> + Send + Sync) -> io::Result<T> {
         let mut opened = None;
         (self.enter)(&mut || opened = Some(open()))?;

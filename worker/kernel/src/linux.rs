@@ -120,12 +120,8 @@ impl Namespace {
         ask(kept.insert(socket))
     }
 
-    /// Runs something on a thread in this namespace.
-    pub(super) fn run<T: Send>(
-        &self,
-        what: &'static str,
-        work: impl FnOnce() -> T + Send,
-    ) -> Result<T, Cause> {
+    /// Runs something in this namespace.
+    pub(super) fn run<T>(&self, what: &'static str, work: impl FnOnce() -> T) -> Result<T, Cause> {
         match &self.file {
             None => Ok(work()),
             Some(file) => netns::in_file(file, work).map_err(Cause::system(what)),

@@ -1,4 +1,5 @@
-//! Network namespaces: create, enter and delete them. Only short-lived threads ever change their namespace.
+//! Network namespaces: create, enter and delete them. Outside the functions here, every thread that lives on is in the
+//! daemon's namespace.
 
 use std::{
     fs::{self, File},
@@ -21,9 +22,12 @@ use super::{error::Cause, step::Ns};
 /// Magic number of the file system that namespaces live on (`linux/magic.h`).
 const NSFS_MAGIC: i64 = 0x6e73_6673;
 
-/// Runs `work` on a new thread in a namespace and returns its result. Sockets that it opens stay in that namespace; the
-/// calling thread stays in its own. Costs about 50 us besides the work itself.
-pub fn in_ns<T: Send>(ns: &Ns, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+/// The calling thread's namespace.
+const OWN: &str = "/proc/thread-self/ns/net";
+
+/// Runs `work` in a namespace, on the calling thread, and returns its result. Sockets that it opens stay in that namespace. So
+/// would threads that it starts: it must not hand anything to a thread pool.
+pub fn in_ns<T>(ns: &Ns, work: impl FnOnce() -> T) -> io::Result<T> {
     match ns {
         Ns::Host => Ok(work()),
         Ns::Path(path) => in_file(&open(path)?, work),
@@ -74,16 +78,36 @@ pub(super) fn identity(path: &Path) -> io::Result<NetnsId> {
 }
 
 /// Runs something in the namespace of an open file.
-pub(super) fn in_file<T: Send>(file: &File, work: impl FnOnce() -> T + Send) -> io::Result<T> {
-    on_thread(|| {
+pub(super) fn in_file<T>(file: &File, work: impl FnOnce() -> T) -> io::Result<T> {
+    and_return(|| {
         enter(file)?;
         Ok(work())
     })
 }
 
-/// Moves the calling thread into the namespace of an open file. The thread must end after its work.
+/// Moves the calling thread into the namespace of an open file. The thread must end after its work, or return.
 pub(super) fn enter(file: &File) -> io::Result<()> {
     Ok(setns(file, CloneFlags::CLONE_NEWNET)?)
+}
+
+/// Runs `work`, which may change the thread's namespace, and changes it back, also after a panic. A thread for each visit would
+/// be a fifth of the time that a sandbox takes.
+fn and_return<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    struct Home(File);
+    impl Drop for Home {
+        fn drop(&mut self) {
+            if let Err(error) = enter(&self.0) {
+                // What is meant for the host would hit a container. Containers outlive the daemon.
+                tracing::error!(%error, "cannot return to the daemon's network namespace");
+                std::process::abort();
+            }
+        }
+    }
+    let home = File::open(OWN)?;
+    // Never leave without the permission to return.
+    enter(&home)?;
+    let _home = Home(home);
+    work()
 }
 
 fn on_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
@@ -132,12 +156,12 @@ pub(super) fn bind(from: &Path, path: &Path) -> Result<(), Cause> {
 /// mounted on it.
 pub(super) fn create(path: &Path, of: Option<i32>) -> Result<(), Cause> {
     prepare(path)?;
-    let made = on_thread(|| {
+    let made = and_return(|| {
         match of.and_then(of_process) {
             Some(there) => setns(there, CloneFlags::CLONE_NEWNET)?,
             None => unshare(CloneFlags::CLONE_NEWNET)?,
         }
-        mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         Ok(())
     });
     made.map_err(|error| {
@@ -151,7 +175,7 @@ pub(super) fn create(path: &Path, of: Option<i32>) -> Result<(), Cause> {
 fn of_process(pid: i32) -> Option<File> {
     let there = File::open(format!("/proc/{pid}/ns/net")).ok()?;
     let seen = NetnsId::from(there.metadata().ok()?);
-    let own = identity(Path::new("/proc/thread-self/ns/net")).ok()?;
+    let own = identity(Path::new(OWN)).ok()?;
     (seen != own).then_some(there)
 }
 
@@ -179,7 +203,7 @@ impl Scratch {
     pub fn new() -> io::Result<Self> {
         on_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
-            File::open("/proc/thread-self/ns/net")
+            File::open(OWN)
         })
         .map(Self)
     }
@@ -189,8 +213,28 @@ impl Scratch {
         Ns::Path(format!("/proc/self/fd/{}", self.0.as_raw_fd()).into())
     }
 
-    /// Runs something in it.
+    /// Runs something in it, on a thread of its own.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
-        in_file(&self.0, work)
+        on_thread(|| enter(&self.0).map(|()| work()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_thread_returns_from_a_namespace_even_after_a_panic() {
+        if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
+            return;
+        }
+        let here = || identity(Path::new(OWN)).unwrap();
+        let (home, other) = (here(), Scratch::new().unwrap());
+        assert_ne!(in_ns(&other.ns(), here).unwrap(), home);
+        assert_eq!(here(), home);
+        let panics = || in_ns(&other.ns(), || std::panic::resume_unwind(Box::new(())));
+        assert!(std::panic::catch_unwind::<_, io::Result<()>>(panics).is_err());
+        assert_eq!(here(), home);
     }
 }

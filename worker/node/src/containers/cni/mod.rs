@@ -184,7 +184,7 @@ impl CniContainers {
                 .help("the daemon and the runtime must see the same files")
         };
         let netns_id = netns::id(&request.netns).map_err(|e| none(&e))?;
-        if netns::id(Path::new("/proc/self/ns/net")).is_ok_and(|own| own == netns_id) {
+        if netns::id(Path::new("/proc/thread-self/ns/net")).is_ok_and(|own| own == netns_id) {
             return Err(ApiError::invalid(format!(
                 "container {} uses the host's network",
                 request.container
