@@ -58,7 +58,7 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	@scripts/deps.sh flex bison bc
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	cargo build --workspace $(STARTED) --tests
-	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::)
+	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted:: the_flowtable_is_closed)
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted flowtable ipvlan macvlan)) \
 		-- --test-threads=1 $(if $(ONLY),--include-ignored $(ONLY))
 
