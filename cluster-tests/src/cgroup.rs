@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Write,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
@@ -166,6 +167,11 @@ pub(crate) fn remove_left(dir: &Path) {
     let mut left = Vec::new();
     for id in hosts.iter().filter_map(|host| daemon_id(host)) {
         left.extend(hierarchies.iter().map(|hierarchy| hierarchy.join("rn").join(&id)));
+    }
+    for group in &left {
+        // For kernels without `/proc/PID/task/PID/children`. Only cgroup v2 has this file.
+        let kill = fs::OpenOptions::new().write(true).open(group.join("cgroup.kill"));
+        _ = kill.and_then(|mut kill| kill.write_all(b"1"));
     }
     // Their processes have been killed, but may need a moment to end.
     for _ in 0..50 {

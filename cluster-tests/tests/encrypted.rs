@@ -96,7 +96,10 @@ fn is_sealed(method: Method, packets: u64) -> Result<()> {
     if skip::unless(&[method.need()]) {
         return Ok(());
     }
-    let mut cluster = Cluster::managed_with(1, 3, &["--network-key-rotation", "10s"])?;
+    // On user-mode Linux, a daemon may take 15 s to restart. Meanwhile its node must neither miss two changes of the keys, nor
+    // count as down, which would replace the tasks that answer the pings.
+    let mut cluster = Cluster::managed_with(1, 3, &["--network-key-rotation", "20s"])?;
+    cluster.manager().rnctl(&["swarm", "update", "--dispatcher-heartbeat", "20s"])?;
     cluster.import()?;
     let mut encrypted = Encrypted::on(&cluster, method)?;
     encrypted.is_used(&cluster)?;
