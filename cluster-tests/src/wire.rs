@@ -111,6 +111,16 @@ impl Pings {
         Ok(text.lines().filter_map(number).collect())
     }
 
+    /// Waits until so many more pings were answered.
+    pub fn wait_more(&self, host: &Host, more: usize) -> Result<()> {
+        let before = self.answered(host)?.len();
+        wait::until(&format!("{} gets {more} more answers", self.0), wait::LONG, || {
+            let since = self.answered(host)?.len() - before;
+            ensure!(since >= more, "only {since}");
+            Ok(())
+        })
+    }
+
     /// Checks that every ping was answered, from the first one to one that is answered during this call.
     pub fn lost_none(&self, host: &Host) -> Result<()> {
         let before = self.answered(host)?.len();

@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, probe::Load, wait};
+use cluster_tests::{Cluster, bench::task::Task, probe::Load, wait, wire::Pings};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -39,6 +39,22 @@ fn every_daemon_restarts_under_load_without_a_failed_request() -> Result<()> {
     let (_, list) = cluster.running("web")?;
     ensure!(list.lines().count() == 3, "no task was replaced:\n{list}");
     Ok(())
+}
+
+#[test]
+fn a_restarted_node_that_hears_nobody_still_reaches_their_tasks() -> Result<()> {
+    let mut cluster = Cluster::with_image(2)?;
+    cluster.manager().rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
+    cluster.service(&["--name", "web", "--network", "app", "--constraint", "node.hostname==host1"])?;
+    cluster.wait_running("web", 1)?;
+    let to = Task::of(&cluster, cluster.manager(), "web", "app")?.addrs[0].to_string();
+    let pings = Pings::start(&cluster.hosts[1], "pings", "app", &to)?;
+    cluster.manager().rnctl(&["wait", "--converged"])?;
+    cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGTERM))?;
+    cluster.hosts[1].start()?;
+    // Twice as long as gossip usually has to fill the view.
+    pings.wait_more(&cluster.hosts[1], 50)?;
+    pings.lost_none(&cluster.hosts[1])
 }
 
 #[test]

@@ -95,7 +95,8 @@ pub struct Timing {
     pub retry: (Duration, Duration),
     /// A notice is repeated for this long; then gossip has to deliver it. Also how long a drain waits.
     pub give_up: Duration,
-    /// How long records from before a node's restart stay valid, unless it reports earlier that it has settled.
+    /// How long records from before a node's restart stay valid, unless it reports earlier that it has settled. A busy
+    /// node may take many seconds to adopt its containers, which are unreachable once their records have expired.
     pub settle: Duration,
 }
 
@@ -107,7 +108,7 @@ impl Default for Timing {
             forget_after: Duration::from_secs(600),
             retry: (Duration::from_millis(50), Duration::from_millis(200)),
             give_up: Duration::from_secs(3),
-            settle: Duration::from_secs(5),
+            settle: Duration::from_secs(60),
         }
     }
 }

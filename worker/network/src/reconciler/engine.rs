@@ -16,8 +16,8 @@ use kernel::{Kernel, Ns, Observed, Scope, facts::bridge_netfilter, guard::Transl
 use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd};
 
 use super::{
-    Config, WARM_UP, fast_path::FastPath, flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs,
-    ports::Ports, table::TableCache, translation::AtSockets,
+    Config, fast_path::FastPath, flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs, ports::Ports,
+    table::TableCache, translation::AtSockets, warm_up::WarmUp,
 };
 use crate::{
     desired::{GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member, NodeDesired},
@@ -80,7 +80,8 @@ pub(super) struct Engine {
     /// What other nodes are told about this node's WireGuard device; none = its key has to be read.
     wireguard: Option<WireguardEnd>,
     pairs: Pairs,
-    additive_until: Option<Instant>,
+    /// While there is one, nothing is removed.
+    warm_up: Option<WarmUp>,
     /// Set while there may be translated connections. The inner value is none if the kernel does not support the guard.
     guard: Option<Option<TranslationGuard>>,
     /// It is not known yet whether the node is in a swarm, so nothing of a swarm is removed.
@@ -133,7 +134,7 @@ impl Engine {
             encrypts: BTreeSet::new(),
             wireguard: None,
             pairs: Pairs::default(),
-            additive_until: None,
+            warm_up: None,
             guard: None,
             undecided: false,
             blind: false,
@@ -151,7 +152,7 @@ impl Engine {
         self.encrypts.clear();
         let serving = |o: Observed| o.link(&Ns::Host, &self.local.names.mesh_device).is_some();
         let served = !keep.is_empty() || self.kernel.observe(&Scope::host()).is_ok_and(serving);
-        self.additive_until = served.then(|| Instant::now() + WARM_UP);
+        self.warm_up = served.then(|| WarmUp::since(Instant::now()));
         Ok(())
     }
 
@@ -160,7 +161,7 @@ impl Engine {
         self.forget(&[]);
         self.member = None;
         self.members = RecentMembers::default();
-        self.additive_until = None;
+        self.warm_up = None;
     }
 
     /// Resets the state that belongs to another membership, or to none.

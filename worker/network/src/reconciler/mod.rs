@@ -9,8 +9,8 @@
 //!
 //! The reconciler lives as long as the daemon, while memberships in a swarm come and go: [`Reconciler::enter`],
 //! [`Reconciler::suspend`], [`Reconciler::stand_alone`]. Before the first of these, nothing is removed, and only containers
-//! on local networks get sandboxes. In a swarm that this node has served before, removals wait a few more seconds
-//! ([`WARM_UP`]), because gossip does not know all other nodes yet.
+//! on local networks get sandboxes. In a swarm that this node has served before, removals wait until gossip has
+//! filled the view (`warm_up`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,6 +54,7 @@ mod ports;
 mod request;
 mod table;
 mod translation;
+mod warm_up;
 
 use control_loop::ControlLoop;
 pub use ebpf::mesh::MeshPrograms;
@@ -65,9 +66,7 @@ pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
 use request::Request;
 pub use translation::Translator;
-
-/// After a start with adopted sandboxes, nothing is removed from the kernel for this long: a few gossip rounds.
-pub const WARM_UP: Duration = Duration::from_secs(5);
+pub use warm_up::WARM_UP;
 
 /// Configuration of the reconciler.
 #[derive(Debug, Clone)]

@@ -22,8 +22,9 @@ use tokio::{
 use super::{Network, NodeName, actor::Actor, start_limit::StartLimiter};
 use crate::{defaults::CurrentDefaults, managers::AgentStatus, managers::Reports, tasks::StatusSink};
 
-/// Shorter than the time after which other nodes stop waiting by themselves ([`gossip::Timing::settle`]).
-const SETTLE: Duration = Duration::from_secs(4);
+/// How long adopted tasks have to publish their endpoints again. Meanwhile other nodes also keep those of tasks that have ended
+/// without the daemon. Shorter than the time after which they stop waiting by themselves ([`gossip::Timing::settle`]).
+const SETTLE: Duration = Duration::from_secs(15);
 
 /// Configuration of the supervisor.
 pub struct SupervisorConfig {

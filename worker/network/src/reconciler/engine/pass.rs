@@ -33,7 +33,8 @@ impl Engine {
         let earlier = self.last.as_ref().map(|(desired, _)| desired);
         let desired = NodeDesired::following(earlier, swarm, &self.local, Arc::clone(&table));
 
-        let may_remove = !self.undecided && self.additive_until.is_none_or(|until| Instant::now() >= until);
+        self.warm_up.take_if(|warm_up| swarm.is_some_and(|swarm| warm_up.is_over(swarm, Instant::now())));
+        let may_remove = !self.undecided && self.warm_up.is_none();
         self.apply(&desired, depth, may_remove);
         self.update_socket_maps(&desired, depth, may_remove);
         self.forget_removed(&desired);

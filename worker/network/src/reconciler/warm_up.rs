@@ -1,0 +1,71 @@
+//! After a restart, the kernel knows more about other nodes than the gossip view does. Removing what the view lacks would cut
+//! containers off from tasks that still run.
+
+use std::time::{Duration, Instant};
+
+use gossip::EndpointState;
+use proto::model::endpoint_digest;
+
+use crate::desired::Swarm;
+
+/// After a start with adopted sandboxes, nothing is removed from the kernel for at least this long: a few gossip rounds.
+pub const WARM_UP: Duration = Duration::from_secs(5);
+/// How long missing endpoints are awaited once another node was heard. Without managers, nobody would say that they are gone.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The time in which nothing is removed.
+pub(super) struct WarmUp {
+    began: Instant,
+    /// When the view first had another node.
+    heard: Option<Instant>,
+}
+
+impl WarmUp {
+    pub(super) fn since(began: Instant) -> Self {
+        Self { began, heard: None }
+    }
+
+    /// Whether the view can be trusted now: it has the endpoints that the managers have counted last, or has had its chance.
+    pub(super) fn is_over(&mut self, Swarm { member, assigned, view }: Swarm<'_>, now: Instant) -> bool {
+        if view.nodes.keys().any(|node| *node != member.me) {
+            self.heard.get_or_insert(now);
+        }
+        let is_full = assigned.digests.iter().all(|(network, theirs)| {
+            let counted = view.endpoints_of(network).filter(|r| r.state != EndpointState::Starting);
+            let ours = endpoint_digest(counted.map(|r| &r.task));
+            // While tasks come and go, the hashes rarely agree. But this node's own new tasks must not make up for the others'.
+            ours == *theirs || (self.heard.is_some() && ours.count >= theirs.count)
+        });
+        now >= self.began + WARM_UP && (is_full || self.heard.is_some_and(|heard| now >= heard + PATIENCE))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{World, id};
+
+    /// The second in which it ends, if the view is empty until second `from`, and then has so many of two endpoints.
+    fn end(from: u64, endpoints: usize) -> Option<u64> {
+        let mut w = World::seen_by("a");
+        w.service("web", &["10.0.1.2"], 0, &[]);
+        let tasks = [11, 12].map(|host| w.task("web", host.into(), "b", host, EndpointState::Ready));
+        w.assigned.digests.insert(id("app"), endpoint_digest(&tasks));
+        w.view.endpoints.retain(|(_, task), _| tasks[..endpoints].contains(task));
+        let alone = World { view: Default::default(), ..w.clone() };
+        let began = Instant::now();
+        let mut warm_up = WarmUp::since(began);
+        (0..1000).find(|second| {
+            let world = if *second < from { &alone } else { &w };
+            warm_up.is_over(world.swarm(), began + Duration::from_secs(*second))
+        })
+    }
+
+    #[test]
+    fn it_lasts_until_the_view_is_full_or_others_have_had_time_to_fill_it() {
+        assert_eq!(end(1, 2), Some(5));
+        assert_eq!(end(100, 2), Some(100));
+        assert_eq!(end(100, 1), Some(130));
+        assert_eq!(end(u64::MAX, 2), None);
+    }
+}
