@@ -44,11 +44,15 @@ fn is_sealed(method: Method) -> Result<()> {
             encrypted.lost_none(&machines.cluster)
         })?;
         step("the daemons restart, one after the other", || {
+            // An emulated machine may take so long that it would count as down, and lose the task that answers the pings.
+            let manager = machines.cluster.manager();
+            manager.rnctl(&["swarm", "update", "--dispatcher-heartbeat", "20s"])?;
             for (k, machine) in machines.all.iter().enumerate() {
                 machine.sh("systemctl restart rnd")?;
                 machines.wait_daemon(k)?;
             }
             machines.cluster.wait_ready(3)?;
+            manager.rnctl(&["swarm", "update", "--dispatcher-heartbeat", "5s"])?;
             encrypted.lost_none(&machines.cluster)
         })?;
         step("a machine loses its power, and comes back", || {

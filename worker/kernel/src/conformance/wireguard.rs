@@ -100,6 +100,8 @@ fn what_has_its_socket_behind_a_device_goes_through_it_alone() {
                     mtu: 1390,
                     alias: None,
                 },
+                // The kernel opens the socket only then.
+                up(&net, "vx0"),
             ]);
             let listening = || text("ss", &["-lunH", "sport", "=", ":4789"]);
             assert!(!netns::in_ns(&ns, listening).unwrap().is_empty());
