@@ -47,7 +47,7 @@ fn what_has_converged_answers_at_the_first_try() -> Result<()> {
     // A node that is cut off but not yet down is waited for, and named in the error.
     let lost = &cluster.hosts[2];
     cluster.lan.cut(&lost.port)?;
-    manager.rnctl(&["service", "scale", "-d", "web=2"])?;
+    manager.rnctl(&["node", "update", "--label-add", "concerns=it", "host3"])?;
     let (code, text) = manager.rnctl_fails(&["wait", "--converged", "--timeout", "5s"])?;
     ensure!(code == 1 && text.contains("not converged after 5") && text.contains("node host3: "), "{text}");
     cluster.lan.heal(&lost.port)?;

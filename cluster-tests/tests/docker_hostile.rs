@@ -90,7 +90,11 @@ fn ask(host: &Host, method: &str, path: &str, body: Option<&str>) -> Result<(u16
     let mut answer = Vec::new();
     let mut piece = [0; 4096];
     loop {
-        let n = stream.read(&mut piece).with_context(|| format!("{method} {path} hangs: {body:?}"))?;
+        let n = match stream.read(&mut piece) {
+            // The daemon may answer and close the connection before it has read the body.
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
+            read => read.with_context(|| format!("{method} {path} hangs: {body:?}"))?,
+        };
         answer.extend_from_slice(&piece[..n]);
         let text = String::from_utf8_lossy(&answer);
         let Some((head, rest)) = text.split_once("\r\n\r\n") else {
