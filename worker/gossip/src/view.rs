@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{NetworkId, NodeId, TaskId};
+use proto::model::{EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
 
-use super::record::{EndpointRecord, NodeFact};
+use super::record::{EndpointRecord, EndpointState, NodeFact};
 
 /// A snapshot of the gossip state. Includes this node's own records, so that local and remote endpoints are handled alike.
 ///
@@ -32,5 +32,11 @@ impl PeerView {
         network: &'a NetworkId,
     ) -> impl Iterator<Item = &'a Arc<EndpointRecord>> {
         self.endpoints.iter().filter(move |((n, _), _)| n == network).map(|(_, record)| record)
+    }
+
+    /// The digest of a network's endpoints that the managers count too: those that are ready or draining.
+    pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
+        let counted = self.endpoints_of(network).filter(|record| record.state != EndpointState::Starting);
+        endpoint_digest(counted.map(|record| &record.task))
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use gossip::{EndpointRecord, EndpointState, ListedEndpoint, PeerView};
 use network::assigned::Assigned;
 use proto::{
-    model::{EndpointDigest, NetworkId, endpoint_digest},
+    model::{EndpointDigest, NetworkId},
     pb,
 };
 
@@ -67,10 +67,7 @@ fn compare<'a>(
     assigned: &'a Assigned,
     view: &'a PeerView,
 ) -> impl Iterator<Item = (&'a NetworkId, [EndpointDigest; 2])> {
-    assigned.digests.iter().map(|(network, theirs)| {
-        let counted = view.endpoints_of(network).filter(|r| r.state != EndpointState::Starting);
-        (network, [endpoint_digest(counted.map(|r| &r.task)), *theirs])
-    })
+    assigned.digests.iter().map(|(network, theirs)| (network, [view.digest_of(network), *theirs]))
 }
 
 /// The first network whose digests differ.
@@ -112,6 +109,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
     use network::fixture::World;
+    use proto::model::endpoint_digest;
 
     #[test]
     fn what_keeps_changing_is_asked_for_late() {

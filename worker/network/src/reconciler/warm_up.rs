@@ -3,9 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use gossip::EndpointState;
-use proto::model::endpoint_digest;
-
 use crate::desired::Swarm;
 
 /// After a start with adopted sandboxes, nothing is removed from the kernel for at least this long: a few gossip rounds.
@@ -31,8 +28,7 @@ impl WarmUp {
             self.heard.get_or_insert(now);
         }
         let is_full = assigned.digests.iter().all(|(network, theirs)| {
-            let counted = view.endpoints_of(network).filter(|r| r.state != EndpointState::Starting);
-            let ours = endpoint_digest(counted.map(|r| &r.task));
+            let ours = view.digest_of(network);
             // While tasks come and go, the hashes rarely agree. But this node's own new tasks must not make up for the others'.
             ours == *theirs || (self.heard.is_some() && ours.count >= theirs.count)
         });
@@ -42,6 +38,9 @@ impl WarmUp {
 
 #[cfg(test)]
 mod tests {
+    use gossip::EndpointState;
+    use proto::model::endpoint_digest;
+
     use super::*;
     use crate::fixture::{World, id};
 
