@@ -243,14 +243,21 @@ fn down() -> Result<()> {
         return Ok(());
     };
     let left: Left = serde_json::from_slice(&text)?;
-    for pid in &left.daemons {
-        // The pid may belong to another process by now. So only a process is killed whose command line contains our directory.
+    // A pid may belong to another process by now. Ours have our directory in their command line.
+    let is_running = |pid: &&u32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        if String::from_utf8_lossy(&line).contains(&left.dir.display().to_string()) {
-            let pid = nix::unistd::Pid::from_raw(i32::try_from(*pid)?);
-            nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM)?;
-        }
+        String::from_utf8_lossy(&line).contains(&left.dir.display().to_string())
+    };
+    for pid in left.daemons.iter().filter(is_running) {
+        let pid = nix::unistd::Pid::from_raw(i32::try_from(*pid)?);
+        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM)?;
     }
+    // A daemon that still runs would restore the mounts and containers that are removed next.
+    wait::until("the daemons have stopped", wait::LONG, || {
+        let running: Vec<_> = left.daemons.iter().filter(is_running).collect();
+        ensure!(running.is_empty(), "processes {running:?} still run");
+        Ok(())
+    })?;
     cluster_tests::host::sweep(&left.dir);
     for name in &left.namespaces {
         Command::new("ip").args(["netns", "del", name]).status()?;
