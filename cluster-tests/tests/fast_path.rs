@@ -1,5 +1,5 @@
-//! The mesh's fast path: on the task's node, TCP from other nodes needs no conntrack. The tests hold both ends of each
-//! connection, the server's in the task's namespace.
+//! The mesh's fast path: on the task's node, TCP from other nodes needs no conntrack, and replies to its own clients no switching. The
+//! tests hold both ends of each connection, the server's in the task's namespace.
 
 use std::{
     net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener},
@@ -65,8 +65,12 @@ impl Mesh {
 
     /// One connection per family, from the client outside through the first host.
     fn connect(&self, listener: &TcpListener) -> Result<Vec<Connection>> {
+        self.connect_to(&self.cluster.hosts[0], listener)
+    }
+
+    fn connect_to(&self, host: &Host, listener: &TcpListener) -> Result<Vec<Connection>> {
         let open = |to| Connection::open(&self.cluster.client.path(), 0, to, listener);
-        self.cluster.hosts[0].at(PORT).into_iter().map(open).collect()
+        host.at(PORT).into_iter().map(open).collect()
     }
 
     /// How many connections to the port conntrack knows on the task's host.
@@ -185,6 +189,50 @@ fn what_others_remove_is_restored() -> Result<()> {
         sh(&host, "tc qdisc del dev $(ip -br link show master rn_gwbridge | cut -d@ -f1) clsact")?;
         sh(&mesh.task, "ip route del local 169.254.64.0/18 dev eth0")?;
         mesh.cluster.wait_answers(8080)?;
+        all_work(&connections)
+    })
+}
+
+#[test]
+fn replies_to_clients_of_the_tasks_own_node_skip_the_bridge_but_not_the_rules_that_name_it() -> Result<()> {
+    with_mesh(&[], |mesh| {
+        let (listener, host) = (mesh.listen()?, mesh.tasks_host().ns.path());
+        let rules = format!(
+            "add table bridge t
+             add chain bridge t c {{ type filter hook input priority 0; tcp sport {PORT} counter; }}
+             add rule inet rn-user RN-USER iifname rn_gwbridge tcp sport {PORT} counter"
+        );
+        sh(&host, &format!("nft '{rules}'"))?;
+        let counted = |table: &str| -> Result<u64> {
+            let script = format!("nft list table {table} | grep -o 'packets [0-9]*' | cut -d' ' -f2");
+            Ok(sh(&host, &script)?.trim().parse()?)
+        };
+        let connections = mesh.connect_to(mesh.tasks_host(), &listener)?;
+        (0..10).try_for_each(|_| all_work(&connections))?;
+        let (switched, forwarded) = (counted("bridge t")?, counted("inet rn-user")?);
+        ensure!(2 * switched < forwarded, "{switched} of {forwarded}");
+
+        // With the node's neighbour entries permanent, only TCP can tell the bridge where the task is.
+        let port = "$(ip -br link show master rn_gwbridge | cut -d@ -f1)";
+        sh(
+            &host,
+            "ip neigh show dev rn_gwbridge | while read addr _ mac _; do
+                     ip neigh replace $addr lladdr $mac dev rn_gwbridge nud permanent; done",
+        )?;
+        sh(&host, &format!("ip link set {port} type bridge_slave fdb_flush"))?;
+        wait::until("the bridge knows the task again", wait::LONG, || {
+            all_work(&connections)?;
+            ensure!(counted("bridge t")? > switched);
+            sh(&host, &format!("bridge fdb show brport {port} dynamic | grep 02:42"))
+        })?;
+
+        // A new bridge has another index, whether the programs are in use or not.
+        sh(&host, "ip link del rn_gwbridge")?;
+        all_work(&connections)?;
+        mesh.restart(&["--mesh-fast-path=false"])?;
+        mesh.wait_filter(str::is_empty)?;
+        ensure!(sh(&host, &format!("tc filter show dev {port} ingress"))?.is_empty());
+        sh(&host, "ip link del rn_gwbridge")?;
         all_work(&connections)
     })
 }

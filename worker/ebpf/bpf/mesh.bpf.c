@@ -8,6 +8,9 @@
 //     from the task:        169.254.64.2 > client     becomes   task's ingress address > client, sent to node 2
 //
 // Whatever `rn_to_task` does not take goes on to the mesh's nftables rules.
+//
+// The task's other TCP for the node, such as replies to clients that have connected here, is routed and translated as usual. It is
+// only handed to the gateway bridge's own device without being switched there, so firewall rules that name the bridge still match.
 #include "packet.h"
 
 // src/mesh.rs has the same subnets, and the same types.
@@ -24,11 +27,12 @@ struct task {
     struct address ingress, gateway; // its addresses on `ingress` and on the gateway bridge
     __u32 port;                      // the host's end of its interface on that bridge
     __u32 netns;                     // the id of its network namespace (`ip netns list-id`)
-    __u32 mesh;                      // the mesh device
-    struct mac mesh_mac;
+    __u32 mesh, bridge;              // the mesh device, the gateway bridge
+    struct mac mesh_mac, bridge_mac;
     __u16 mesh_mtu;
-    struct mac mac; // of its interface
-    __u16 unused;
+    struct mac mac;    // of its interface
+    __u32 unused;
+    __u64 switched_at; // when the bridge was last given one of its segments
 };
 
 struct port {
@@ -60,6 +64,10 @@ struct socket {
 
 #define TCP_LISTEN 10
 
+// A bridge forgets a MAC that it has not seen for five minutes, and then floods frames for it to the other tasks.
+#define REMIND_BRIDGE_NS 1000000000
+
+static __u64 (*bpf_ktime_get_ns)(void) = (void *)5;
 static long (*bpf_redirect)(__u32 ifindex, __u64 flags) = (void *)23;
 static long (*bpf_sk_release)(struct socket *socket) = (void *)86;
 static struct socket *(*bpf_skc_lookup_tcp)(void *skb, void *tuple, __u32 size, __u64 netns, __u64 flags) = (void *)99;
@@ -184,17 +192,30 @@ static __always_inline int to_task(struct __sk_buff *skb, int v4)
     return is_icmp_error(skb, &ip) ? error_to_task(skb, task, &ip, entry_address(v4, node)) : TC_ACT_UNSPEC;
 }
 
+static __always_inline int to_bridge(struct __sk_buff *skb, struct task *task, const struct ip *ip)
+{
+    struct mac dst;
+    if (!task || ip->protocol != TCP || bpf_skb_load_bytes(skb, 0, &dst, sizeof dst) || !same_mac(dst, task->bridge_mac))
+        return TC_ACT_UNSPEC;
+    __u64 now = bpf_ktime_get_ns();
+    if (now - task->switched_at > REMIND_BRIDGE_NS) {
+        task->switched_at = now;
+        return TC_ACT_UNSPEC;
+    }
+    return bpf_redirect(task->bridge, BPF_F_INGRESS);
+}
+
 static __always_inline int from_task(struct __sk_buff *skb, int v4)
 {
     struct ip ip;
     struct tcp tcp;
     if (!read_ip(skb, v4, sizeof(struct ethernet), &ip))
         return TC_ACT_UNSPEC;
+    struct port port = {skb->ifindex, v4};
+    struct task *task = bpf_map_lookup_elem(&rn_by_port, &port);
     __u32 node = htonl(ip.src.word[3]) & NODE_BITS;
     if (!same_address(ip.src, entry_address(v4, node)))
-        return TC_ACT_UNSPEC;
-    struct port port = {skb->ifindex, v4};
-    const struct task *task = bpf_map_lookup_elem(&rn_by_port, &port);
+        return to_bridge(skb, task, &ip);
     if (!task || ip.protocol != TCP || ip.is_fragment || bpf_skb_load_bytes(skb, ip.payload, &tcp, sizeof tcp))
         return TC_ACT_SHOT;
     struct mac macs[] = {node_mac(task, node), REPLY_MAC};

@@ -10,6 +10,7 @@ struct __sk_buff {
 #define TC_ACT_UNSPEC (-1) // on to other filters, then to the IP stack
 #define TC_ACT_SHOT 2
 
+#define BPF_F_INGRESS 1
 #define BPF_F_RECOMPUTE_CSUM 1
 #define BPF_F_PSEUDO_HDR 16
 

@@ -33,15 +33,24 @@ pub const ENTRY_SUBNETS: [IpNet; 2] = [
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd72, 0x6e65, 0x6e74, 0, 0, 0, 0, 0), 114)),
 ];
 
-/// This node's mesh device.
+/// The node's devices between which and the tasks the programs pass packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MeshDevice {
+pub struct Devices {
+    /// The mesh device.
+    pub mesh: Device,
+    /// Its MTU in bytes.
+    pub mesh_mtu: u16,
+    /// The gateway bridge.
+    pub bridge: Device,
+}
+
+/// One of these devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Device {
     /// Its interface index.
     pub index: u32,
     /// Its MAC.
     pub mac: [u8; 6],
-    /// Its MTU in bytes.
-    pub mtu: u16,
 }
 
 /// One address family of a task on this node.
@@ -57,8 +66,8 @@ pub struct Task {
     pub port: u32,
     /// The id that its network namespace has in the host's.
     pub netns: u32,
-    /// The device by which its replies leave.
-    pub mesh: MeshDevice,
+    /// The devices to which its packets go.
+    pub devices: Devices,
 }
 
 #[repr(C)]
@@ -69,10 +78,13 @@ struct RawTask {
     port: u32,
     netns: u32,
     mesh: u32,
+    bridge: u32,
     mesh_mac: [u8; 6],
+    bridge_mac: [u8; 6],
     mesh_mtu: u16,
     mac: [u8; 6],
-    unused: u16,
+    unused: u32,
+    switched_at: u64,
 }
 
 // SAFETY: only integers, in C's layout and without padding.
@@ -80,16 +92,20 @@ unsafe impl Pod for RawTask {}
 
 impl Task {
     fn raw(&self) -> RawTask {
+        let Devices { mesh, mesh_mtu, bridge } = self.devices;
         RawTask {
             ingress: raw(self.ingress),
             gateway: raw(self.gateway),
             port: self.port,
             netns: self.netns,
-            mesh: self.mesh.index,
-            mesh_mac: self.mesh.mac,
-            mesh_mtu: self.mesh.mtu,
+            mesh: mesh.index,
+            bridge: bridge.index,
+            mesh_mac: mesh.mac,
+            bridge_mac: bridge.mac,
+            mesh_mtu,
             mac: self.mac,
             unused: 0,
+            switched_at: 0,
         }
     }
 

@@ -1,6 +1,6 @@
 //! What the mesh's fast path (`worker/ebpf/bpf/mesh.bpf.c`) needs in a task's sandbox, and in the programs' maps.
 
-use ebpf::mesh::{ENTRY_SUBNETS, MeshDevice, Task};
+use ebpf::mesh::{Devices, ENTRY_SUBNETS, Task};
 use kernel::{Neigh, Route, filters::Hook};
 use proto::model::Mac;
 
@@ -25,7 +25,7 @@ pub(super) fn neighbours(sandbox: &Sandbox) -> impl Iterator<Item = (&str, Neigh
 }
 
 /// The task's elements of the maps. `port`: the other end of its interface on the gateway bridge.
-pub(crate) fn tasks(sandbox: &Sandbox, port: &Hook, mesh: MeshDevice) -> impl Iterator<Item = Task> {
+pub(crate) fn tasks(sandbox: &Sandbox, port: &Hook, devices: Devices) -> impl Iterator<Item = Task> {
     sandbox.fast_path.iter().filter_map(move |&ingress| {
         let interface = sandbox.gateway.as_ref()?;
         let gateway = interface.addrs.iter().find(|a| a.addr.is_ipv4() == ingress.is_ipv4())?.addr;
@@ -35,7 +35,7 @@ pub(crate) fn tasks(sandbox: &Sandbox, port: &Hook, mesh: MeshDevice) -> impl It
             mac: interface.mac?.0,
             port: port.index,
             netns: port.peer_netns?,
-            mesh,
+            devices,
         })
     })
 }

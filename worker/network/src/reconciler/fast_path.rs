@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, os::fd::AsFd, sync::Arc};
 
-use ebpf::mesh::{MeshDevice, MeshPrograms, Program, Task};
+use ebpf::mesh::{Device, Devices, MeshPrograms, Program, Task};
 use kernel::{
     Cause, KernelError, Ns,
     filters::{Filters, Hook},
     netns::Scratch,
 };
+use proto::model::Mac;
 
 use crate::{
     desired::{NodeDesired, Sandbox},
@@ -60,12 +61,14 @@ impl FastPath {
             None => Arc::clone(self.filters.insert(Arc::new(Filters::open(&Ns::Host)?))),
         };
         let hook = filters.observe(&desired.names.mesh_device)?;
-        let Some(programs) = self.programs.clone() else {
-            // An earlier daemon's. Those on the ports have nothing to do without it, and go with their tasks.
-            return Ok(hook.program.map_or(Ok(0), |_| filters.detach(&hook).map(|()| 1))?);
+        let Some(programs) = self.programs.clone() else { return remove(&filters, desired, hook) };
+        let [gateway, _] = desired.gateway.host(desired.gateway_settings.own);
+        let bridge = filters.observe(&desired.names.gateway_bridge)?;
+        let devices = Devices {
+            mesh: Device { index: hook.index, mac: mesh.mac.0 },
+            mesh_mtu: u16::try_from(mesh.mtu).unwrap_or(u16::MAX),
+            bridge: Device { index: bridge.index, mac: Mac::of(gateway.addr).0 },
         };
-        let mtu = u16::try_from(mesh.mtu).unwrap_or(u16::MAX);
-        let device = MeshDevice { index: hook.index, mac: mesh.mac.0, mtu };
 
         // First, because a new task may have the address of one that has gone.
         let is_gone = |id: &WorkloadId| desired.sandboxes.get(id).is_none_or(|s| s.fast_path.is_empty());
@@ -76,9 +79,9 @@ impl FastPath {
         for (id, sandbox) in desired.sandboxes.iter().filter(|(_, s)| !s.fast_path.is_empty()) {
             let unit = UnitKey::Sandbox(id.clone());
             let known = self.tasks.entry(id.clone()).or_default();
-            let is_current = known.first().is_some_and(|task| task.mesh == device);
+            let is_current = known.first().is_some_and(|task| task.devices == devices);
             if !is_current || focus.includes(&unit) || focus.includes(&UnitKey::FastPath) {
-                changed.push(connect(&programs, &filters, device, sandbox, is_whole(&unit), known));
+                changed.push(connect(&programs, &filters, devices, sandbox, is_whole(&unit), known));
             }
         }
         // Last: an earlier daemon's program serves the open connections until our maps are complete.
@@ -93,7 +96,7 @@ impl FastPath {
 fn connect(
     programs: &MeshPrograms,
     filters: &Filters,
-    device: MeshDevice,
+    devices: Devices,
     sandbox: &Sandbox,
     is_whole: bool,
     known: &mut Vec<Task>,
@@ -104,7 +107,7 @@ fn connect(
         Err(error) if is_whole => return Err(error.into()),
         Ok(_) | Err(_) => return Ok(0),
     };
-    let wanted: Vec<Task> = tasks(sandbox, &port, device).collect();
+    let wanted: Vec<Task> = tasks(sandbox, &port, devices).collect();
     let is_overwritten =
         |old: &Task| wanted.iter().any(|new| (new.ingress, new.port) == (old.ingress, old.port));
     known.iter().filter(|old| !is_overwritten(old)).for_each(|old| programs.forget(old));
@@ -113,6 +116,19 @@ fn connect(
     let changed = attach(filters, &port, &programs.from_task)?;
     known.iter().try_for_each(|task| programs.pass_requests(task))?;
     Ok(changed)
+}
+
+/// Removes an earlier daemon's programs, whose maps nobody keeps up to date. Returns how many there were.
+fn remove(filters: &Filters, desired: &NodeDesired, mesh: Hook) -> Result<u64, UnitError> {
+    if mesh.program.is_none() {
+        return Ok(0);
+    }
+    let gateways = desired.sandboxes.values().filter_map(|sandbox| sandbox.gateway.as_ref());
+    // A port that is missing has no program either.
+    let ports = gateways.filter_map(|gateway| filters.observe(gateway.link.peer().1).ok());
+    // The mesh device's goes last, so that the others are tried again if one fails.
+    let hooks = ports.filter(|port| port.program.is_some()).chain([mesh]);
+    hooks.map(|hook| Ok(filters.detach(&hook).map(|()| 1)?)).sum()
 }
 
 /// Returns 1 if the device did not have the program yet.
