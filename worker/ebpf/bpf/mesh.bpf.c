@@ -30,7 +30,7 @@ struct task {
     __u32 mesh, bridge;              // the mesh device, the gateway bridge
     struct mac mesh_mac, bridge_mac;
     __u16 mesh_mtu;
-    struct mac mac;    // of its interface
+    struct mac mac; // of its interface
     __u32 unused;
     __u64 switched_at; // when the bridge was last given one of its segments
 };

@@ -33,7 +33,7 @@ pub const ENTRY_SUBNETS: [IpNet; 2] = [
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd72, 0x6e65, 0x6e74, 0, 0, 0, 0, 0), 114)),
 ];
 
-/// The node's devices between which and the tasks the programs pass packets.
+/// The node's devices to which the programs send a task's packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Devices {
     /// The mesh device.
