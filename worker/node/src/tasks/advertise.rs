@@ -14,7 +14,7 @@ use proto::model::{NetworkId, NodeId};
 pub(super) const ACKNOWLEDGED: Duration = Duration::from_secs(3);
 
 /// The endpoint records of a workload in a given state; none if it is on no network of a swarm.
-pub(crate) fn records(
+pub fn records(
     workload: &Workload,
     node: &NodeId,
     assigned: &Assigned,

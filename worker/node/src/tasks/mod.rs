@@ -32,7 +32,8 @@ use proto::model::{ContainerId, NodeId, PortConfig, TaskStatus};
 use runtime::{NameServers, SharedNetwork};
 use tokio::sync::mpsc;
 
-pub(crate) use advertise::{publish, records};
+pub(crate) use advertise::publish;
+pub use advertise::records;
 pub use listening::{LISTEN_TIMEOUT, Sockets};
 pub use logs::RuntimeLogs;
 pub use start_limit::StartLimiter;
