@@ -236,8 +236,9 @@ fn shown(
     if record.netns.is_none() && networks.is_empty() {
         networks.push(ContainerNetwork { name: HOST_NETWORK.into(), ..Default::default() });
     }
-    let id = record.task.as_ref().map_or(WorkloadId::from(&record.id), |t| WorkloadId::from(&t.task));
-    let bound = network.host_ports.get(&id);
+    let of_task = record.task.as_ref().map(|t| WorkloadId::from(&t.task));
+    let id = of_task.or_else(|| Some(by_hand?.workload.as_ref()?.id.clone()));
+    let bound = network.host_ports.get(&id.unwrap_or_else(|| WorkloadId::from(&record.id)));
     let bound = bound.filter(|_| matches!(state, ContainerState::Running { .. }));
     let mut ports: Vec<pb::PortConfig> =
         bound.map(|ports| ports.iter().map(Into::into).collect()).unwrap_or_default();

@@ -19,11 +19,12 @@ use kernel::{
 };
 use network::{
     assigned::Assigned,
+    desired::netns_file,
     reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest},
     workload::{Workload, WorkloadId},
 };
 use proto::model::{ContainerId, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol};
-use runtime::{NameServers, Runtime};
+use runtime::{Container, NameServers, Runtime};
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
@@ -113,12 +114,20 @@ impl DataPlane {
     /// The sandboxes to keep when a membership begins or when there is none: those of running containers whose tasks are in
     /// the stored assignments, and those of `others`.
     pub fn kept(&self, known: &Assigned, others: Vec<Arc<Workload>>) -> Vec<SandboxRequest> {
-        let alive = self.runtime.list().into_iter().filter(|c| c.state.pid().is_some());
-        let tasks = alive.filter_map(|c| known.tasks.get(&c.record.task?.task).cloned());
+        let alive: Vec<_> = self.runtime.list().into_iter().filter(|c| c.state.pid().is_some()).collect();
+        // If a sandbox's file is gone, its container is still in the namespace, and a new one would be of no use to it.
+        let inside = |c: &Container| {
+            Some((c.record.netns.as_ref()?.file_name()?.to_str()?.to_owned(), c.state.pid()?))
+        };
+        let guests: HashMap<String, i32> = alive.iter().filter_map(inside).collect();
+        let tasks = alive.into_iter().filter_map(|c| known.tasks.get(&c.record.task?.task).cloned());
         let workloads = tasks.map(|task| Arc::new(Workload::of_task(&task))).chain(others);
         let workloads: Vec<_> = workloads.filter(|workload| !workload.host_network).collect();
         self.networks.recover_addresses(&workloads);
-        let requests = workloads.iter().filter_map(|workload| self.request(workload, known).ok());
+        let requests = workloads.iter().filter_map(|workload| {
+            let guest = guests.get(&netns_file(workload)).copied();
+            Some(SandboxRequest { guest, ..self.request(workload, known).ok()? })
+        });
         requests.map(|request| self.plugins.known(request)).collect()
     }
 
@@ -332,7 +341,10 @@ impl tasks::Network for DataPlane {
         let adopted = locked(&self.adopted).remove(&workload.id);
         let mut info = match adopted {
             Some(result) => result?,
-            None => self.wire(workload, None).await?,
+            None => {
+                let pid = self.runtime.watch(container).ok().and_then(|state| state.borrow().pid());
+                self.wire(workload, pid).await?
+            }
         };
         if let Some(ports) = self.plugins.published(&workload.id).await {
             self.note_ports(&workload.id, &mut info, ports).await?;

@@ -27,7 +27,7 @@ use super::{
     is_alive,
     live::Rejoin,
     policy,
-    run::{Run, ended, exit_code, void, workload},
+    run::{Run, ended, exit_code, running, void, workload},
 };
 
 type Answer = oneshot::Sender<Result<(), ApiError>>;
@@ -392,8 +392,7 @@ impl ContainerController {
 
     /// Supervises a running container that is not on the swarm's networks.
     fn adopt_here(&mut self, container: Container) {
-        let mut workload = workload(&self.definition, None);
-        workload.status.state = TaskState::Running;
+        let workload = running(&self.definition, None, &container.record);
         self.supervise(Arc::new(workload), None, Some(container));
     }
 

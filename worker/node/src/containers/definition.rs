@@ -276,7 +276,17 @@ impl Definitions {
 
 fn read(bytes: &[u8]) -> Result<Definition, ApiError> {
     let message = pb::ContainerDefinition::decode(bytes).map_err(internal)?;
-    Definition::try_from(message)
+    let mut definition = Definition::try_from(message)?;
+    // Format 1 has no list of interfaces: a container with a task has one on each of its networks.
+    if definition.task.is_some() && definition.interfaces.is_empty() {
+        let interface = |(number, on): (u32, &EndpointSettings)| ContainerInterface {
+            number,
+            network: on.network.clone(),
+            local: None,
+        };
+        definition.interfaces = (0..).zip(&definition.networks).map(interface).collect();
+    }
+    Ok(definition)
 }
 
 #[cfg(test)]

@@ -363,19 +363,11 @@ impl Containers {
     /// The workloads of running containers that are on local networks, or whose attachments are among `assigned`. Their
     /// sandboxes are kept when a membership begins or when there is none.
     pub fn returning(&self, assigned: &Assigned) -> Vec<Arc<Workload>> {
-        let alive: Vec<_> = self
-            .0
-            .runtime
-            .list()
-            .into_iter()
-            .filter(|c| c.state.pid().is_some())
-            .map(|c| c.record.id)
-            .collect();
-        let seen = self.list();
-        let running = seen.iter().map(|s| &s.definition).filter(|d| alive.contains(&d.id));
-        let known = running.map(|d| {
-            let task = d.task.as_ref().and_then(|task| assigned.tasks.get(task));
-            Arc::new(run::workload(d, task.map(|task| &**task)))
+        let alive = self.0.runtime.list().into_iter().filter(|c| is_alive(&c.state));
+        let known = alive.filter_map(|container| {
+            let seen = self.watch(&container.record.id)?.borrow().clone();
+            let task = seen.definition.task.as_ref().and_then(|task| assigned.tasks.get(task));
+            Some(Arc::new(run::running(&seen.definition, task.map(|task| &**task), &container.record)))
         });
         let known = known.filter(|workload| !workload.endpoints.is_empty());
         known.chain(self.0.cni.returning(assigned)).collect()

@@ -11,7 +11,7 @@ use proto::{
     },
     rules,
 };
-use runtime::{Container, ContainerState};
+use runtime::{Container, ContainerRecord, ContainerState};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, timeout},
@@ -146,6 +146,18 @@ pub(super) fn workload(definition: &Definition, task: Option<&Task>) -> Workload
     }
 }
 
+/// The workload of a container that runs already. It has the id by which its sandbox and interfaces are named in the kernel: a
+/// daemon of format 1 has named them after the task, and that lasts until the container ends.
+pub(super) fn running(definition: &Definition, task: Option<&Task>, record: &ContainerRecord) -> Workload {
+    let mut workload = workload(definition, task);
+    let sandbox = record.netns.as_ref().filter(|_| definition.has_sandbox());
+    if let Some(id) = sandbox.and_then(|path| path.file_name()?.to_str()?.parse().ok()) {
+        workload.id = id;
+    }
+    workload.status.state = TaskState::Running;
+    workload
+}
+
 /// Its endpoints. The task's attachments are in the order of the definition's swarm networks.
 fn endpoints(definition: &Definition, of_swarm: Vec<Attachment>) -> Vec<Endpoint> {
     let mut of_swarm = of_swarm.into_iter();
@@ -159,9 +171,6 @@ fn endpoints(definition: &Definition, of_swarm: Vec<Attachment>) -> Vec<Endpoint
         };
         endpoints.extend(made.map(|made| with_settings(made, &settings, &definition.spec)));
     }
-    // Older versions did not store this list.
-    let next = (0..).skip(endpoints.len());
-    endpoints.extend(next.zip(of_swarm).map(|(n, a)| Endpoint::of_swarm(n, a)));
     endpoints
 }
 

@@ -2,14 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use proto::model::TaskState;
 use runtime::Container;
 use tokio::time::Instant;
 
 use super::{
     super::{
         SwarmAccess, is_alive,
-        run::{void, workload},
+        run::{running, void},
     },
     ContainerController,
 };
@@ -38,8 +37,7 @@ impl ContainerController {
                 let task = self.definition.task.as_ref().and_then(|id| assigned.tasks.get(id)).cloned();
                 match (alive, task) {
                     (Some(container), Some(task)) => {
-                        let mut workload = workload(&self.definition, Some(&task));
-                        workload.status.state = TaskState::Running;
+                        let workload = running(&self.definition, Some(&task), &container.record);
                         self.supervise(Arc::new(workload), Some(swarm), Some(container));
                     }
                     (Some(container), None) => self.unplug(Some(container)).await,

@@ -14,7 +14,7 @@ use super::{
         definition::Definition,
         is_alive,
         live::Rejoin,
-        run::{Run, void, with_settings, workload},
+        run::{Run, running, void, with_settings},
     },
     ContainerController,
 };
@@ -87,8 +87,7 @@ impl ContainerController {
         let Definition { networks, interfaces, .. } = after;
         let task = attachment.as_ref().map(|task| task.id.clone());
         let after = Definition { networks, interfaces, task, ..self.definition.clone() };
-        let mut workload = workload(&after, attachment.as_deref());
-        workload.status.state = TaskState::Running;
+        let workload = running(&after, attachment.as_deref(), &container.record);
         let stays = |e: &Endpoint| workload.endpoints.iter().any(|new| new.network == e.network);
         let left = old.endpoints.iter().filter(|e| !stays(e)).map(|e| e.network.clone());
         let left: Vec<NetworkId> = left.collect();
