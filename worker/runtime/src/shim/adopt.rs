@@ -1,5 +1,7 @@
 //! Takes over existing containers when the daemon starts, and follows the state of each container.
 
+mod format_1;
+
 use std::{fs, path::Path, sync::Arc};
 
 use futures::future::join_all;
@@ -19,7 +21,7 @@ impl ShimRuntime {
             if dir.extension().is_some_and(|ext| ext == "damaged") {
                 continue;
             }
-            let record = durable::load_as(&dir.join(RECORD_FILE), |text| serde_json::from_slice(text));
+            let record = durable::load_as(&dir.join(RECORD_FILE), |text| format_1::record(text, &dir));
             let record: ContainerRecord = match record {
                 Ok(Some(record)) => record,
                 Ok(None) if let Some((id, image)) = prepare::prepared(&dir) => {
