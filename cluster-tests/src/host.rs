@@ -65,6 +65,8 @@ pub struct Host {
     pub group: Option<PathBuf>,
     /// Seconds by which the host's clock is ahead of this machine's.
     pub clock: i64,
+    /// The directory with the programs of a released version, which the host runs instead of this build's.
+    pub release: Option<PathBuf>,
     dir: PathBuf,
     daemon: Option<Child>,
     id: OnceLock<String>,
@@ -99,6 +101,7 @@ impl Host {
             flags: Vec::new(),
             group: None,
             clock: 0,
+            release: None,
             dir,
             daemon: None,
             id: OnceLock::new(),
@@ -195,7 +198,7 @@ impl Host {
         let mut command = self.ns.command("unshare");
         command
             .args(["--uts", "sh", "-c", &script, "sh"])
-            .arg(binary("rnd")?)
+            .arg(self.program("rnd")?)
             .arg("--data-root")
             .arg(self.data_root())
             .arg("--exec-root")
@@ -211,6 +214,11 @@ impl Host {
         self.set_clock(&mut command)?;
         self.daemon = Some(command.spawn().context("rnd")?);
         Ok(())
+    }
+
+    /// The path of one of the host's programs.
+    fn program(&self, name: &str) -> Result<PathBuf> {
+        self.release.as_ref().map_or_else(|| binary(name), |dir| Ok(dir.join(name)))
     }
 
     /// Gives a command and its children the host's clock, by libfaketime. The monotonic clock is not changed.
@@ -287,7 +295,7 @@ impl Host {
 
     /// `rnctl` with these arguments, ready to run.
     pub fn rnctl_command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = self.ns.command(binary("rnctl")?);
+        let mut command = self.ns.command(self.program("rnctl")?);
         command.args(["-H", &self.socket()]).args(args).stdin(Stdio::null());
         self.set_clock(&mut command)?;
         Ok(command)

@@ -21,11 +21,12 @@ use crate::{
     api,
     config::{Config, Live, Settings},
     fast_path::FastPathChoice,
+    format,
     host::{self, Listen},
     kept_sockets::KeptSockets,
     local::Local,
     machine::Machine,
-    metrics,
+    metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
     swarm::NodeContext,
@@ -202,8 +203,10 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     // Before anything else: from here on this signal ends nobody.
     let hangup = signal(SignalKind::hangup())?;
     let config = settings.config.clone();
+    format::check(&config.data_root)?;
     let paths = Paths::create(&config.data_root, &config.exec_root)?;
     let _lock = paths.lock()?;
+    format::mark(&paths.data_root);
     let daemon_id = paths.daemon_id()?;
     if let Some(pidfile) = &config.pidfile {
         durable::save_unsynced(pidfile, format!("{}\n", std::process::id()).as_bytes(), durable::PUBLIC)
@@ -211,12 +214,16 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     }
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
 
+    // Before any container starts: one that mounts a socket would find none, and `-v` would create a directory in its place.
+    let listeners = api::http::listen(&config.hosts, &mut kept)?;
+
     let live = watch::Sender::new(Arc::new(config.live.clone()));
     let defaults = watch::Sender::new(reload::defaults(&config.live));
     let started = Daemon::start(config, paths, daemon_id, live.subscribe(), defaults.subscribe());
     let daemon = Arc::new(started.await?);
     let config = &daemon.context.config;
-    let serving = api::http::serve(&daemon, &mut kept)?;
+    mounted_sockets::renew(&config.hosts, &*daemon.runtime).await;
+    let serving = api::http::serve(&daemon, listeners);
     let moving = tokio::spawn(daemon.clone().follow_addresses());
     let joining = tokio::spawn(Local::new(daemon.clone()).keep_joining());
     let reloading = tokio::spawn(Reloader { settings, log, live, defaults }.run(hangup, daemon.clone()));

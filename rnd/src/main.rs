@@ -5,7 +5,8 @@
 //!   to the swarm's managers.
 //! * [`swarm`], [`swarm_state`]: this node's membership: init, join, leave, and its certificate and role.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
-//!   files.
+//!   files. [`format`]: the data root's version.
+//! * [`kept_sockets`], [`mounted_sockets`]: the API's sockets from one daemon to the next.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
 //! * [`metrics`]: metrics for Prometheus.
 
@@ -13,12 +14,14 @@ mod api;
 mod config;
 mod daemon;
 mod fast_path;
+mod format;
 mod host;
 mod kept_sockets;
 mod local;
 mod machine;
 mod managers;
 mod metrics;
+mod mounted_sockets;
 mod paths;
 mod port;
 mod reload;
@@ -72,6 +75,21 @@ fn start_log(format: LogFormat, level: &str) -> LogFilter {
     }
 }
 
+fn revert_format(settings: &Settings) -> ExitCode {
+    let config = &settings.config;
+    let paths = paths::Paths { data_root: config.data_root.clone(), exec_root: config.exec_root.clone() };
+    match format::revert(&paths) {
+        Ok(()) => {
+            eprintln!("{} has format 1: install the older version, then reboot", paths.data_root.display());
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("rnd: {error:#}");
+            ExitCode::from(1)
+        }
+    }
+}
+
 fn main() -> ExitCode {
     heap::configure();
     let flags = Flags::parse();
@@ -85,13 +103,14 @@ fn main() -> ExitCode {
             }
         };
     }
-    let validate = flags.validate;
+    let (validate, revert) = (flags.validate, flags.revert_to_format_1);
     let settings = match Settings::load(flags) {
         // Docker's message.
         Ok(_) if validate => {
             eprintln!("configuration OK");
             return ExitCode::SUCCESS;
         }
+        Ok(settings) if revert => return revert_format(&settings),
         Ok(settings) => settings,
         Err(error) => {
             eprintln!("rnd: {error:#}");

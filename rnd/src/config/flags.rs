@@ -18,6 +18,9 @@ pub struct Flags {
     /// Check the settings and exit
     #[arg(long)]
     pub validate: bool,
+    /// Convert the data root for a version of rn that only reads format 1, and exit; reboot before starting that version
+    #[arg(long)]
+    pub revert_to_format_1: bool,
     /// Write the manual page to a directory and exit; for packagers
     #[arg(long, value_name = "DIR", hide = true)]
     pub man: Option<PathBuf>,

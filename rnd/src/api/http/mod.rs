@@ -48,17 +48,16 @@ use proto::{
     pb::{control_client::ControlClient, logs_client::LogsClient},
 };
 
-use crate::{daemon::Daemon, kept_sockets::KeptSockets, local::Local, managers::Managers};
+use crate::{daemon::Daemon, host::Listen, kept_sockets::KeptSockets, local::Local, managers::Managers};
 
-/// Opens all sockets. The returned future serves them until one fails.
+/// The API's open sockets. Clients that connect wait until they are served.
+pub struct Listeners(Vec<listener::Listener>);
+
+/// Opens all sockets.
 ///
 /// # Errors
 /// One of the sockets cannot be had.
-pub fn serve(
-    daemon: &Arc<Daemon>,
-    kept: &mut KeptSockets,
-) -> anyhow::Result<impl Future<Output = ()> + use<>> {
-    let hosts = &daemon.context.config.hosts;
+pub fn listen(hosts: &[Listen], kept: &mut KeptSockets) -> anyhow::Result<Listeners> {
     let open = |listen| listener::open(listen, kept);
     let listeners: Vec<_> = hosts.iter().map(open).collect::<anyhow::Result<_>>()?;
     let in_files = listeners.iter().filter_map(|listener| match listener {
@@ -66,12 +65,16 @@ pub fn serve(
         listener::Listener::Tcp(..) => None,
     });
     if let Err(error) = kept.keep(&in_files.collect::<Vec<_>>()) {
-        tracing::warn!(%error, "cannot keep the API's socket open: containers that have it mounted lose it \
-                                when this daemon ends");
+        tracing::warn!(%error, "cannot keep the API's socket open: clients are refused while the daemon restarts");
     }
+    Ok(Listeners(listeners))
+}
+
+/// Serves the sockets until one fails.
+pub fn serve(daemon: &Arc<Daemon>, Listeners(listeners): Listeners) -> impl Future<Output = ()> + use<> {
     let router = routes::router(Api::new(daemon.clone()));
     let all = listeners.into_iter().map(move |listener| connection::serve(listener, router.clone()));
-    Ok(futures::future::join_all(all).map(drop))
+    futures::future::join_all(all).map(drop)
 }
 
 /// Ten thousand tasks take about 20 MB; tonic's default limit is 4 MiB.
