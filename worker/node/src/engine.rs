@@ -386,10 +386,18 @@ impl Engine {
         }
         work.supervisor.shutdown().await;
         drop(work);
-        self.stand_alone().await;
+        let mut status = self.0.reconciler.status();
+        let gone = async {
+            self.stand_alone().await;
+            let _ = status.wait_for(|status| status.failed.is_empty()).await;
+        };
+        if tokio::time::timeout(LEAVE, gone).await.is_err() {
+            tracing::warn!("cannot remove all of the swarm's networks");
+        }
     }
 
-    /// There is no swarm: removes everything that a membership has created in the kernel.
+    /// There is no swarm: removes everything that a membership has created in the kernel. Returns after one pass of the
+    /// reconciler, whose later passes retry what has failed: a network that cannot work must not delay the daemon's start.
     pub async fn stand_alone(&self) {
         self.0.containers.cni().unplug().await;
         self.0.assigned.send_replace(Arc::default());
@@ -397,16 +405,8 @@ impl Engine {
         let kept = self.0.network.kept(&none, self.0.containers.returning(&none));
         self.0.network.release_all_but(&kept);
         let alive: Vec<_> = kept.iter().map(|request| request.workload.clone()).collect();
-        let gone = async {
-            let mut status = self.0.reconciler.status();
-            self.0.network.adopted(self.0.reconciler.stand_alone(kept).await);
-            self.0.networks.release_all_but(&alive).await;
-            // Later passes retry what could not be removed.
-            let _ = status.wait_for(|status| status.failed.is_empty()).await;
-        };
-        if tokio::time::timeout(LEAVE, gone).await.is_err() {
-            tracing::warn!("cannot remove all of the swarm's networks");
-        }
+        self.0.network.adopted(self.0.reconciler.stand_alone(kept).await);
+        self.0.networks.release_all_but(&alive).await;
         self.follow_settings().await;
     }
 
