@@ -30,6 +30,20 @@ groups:
         annotations:
           summary: "A manager is missing. More than half of them are needed for any change: rnctl node ls"
 
+      - alert: RnManagerStopped
+        expr: rn_manager_running == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the manager has stopped and keeps trying to start: rnctl info says why"
+
+      - alert: RnDiskAlmostFull
+        expr: rn_disk_pressure == 1 or rn_disk_free_bytes / rn_disk_size_bytes < 0.1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the data root's disk is almost full: rnctl system df, rnctl system prune"
+
       - alert: RnManagersUnreachable
         expr: sum by (instance, peer) (increase(rn_raft_rpc_failures[5m])) > 30
         for: 5m

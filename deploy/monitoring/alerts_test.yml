@@ -51,3 +51,24 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "The swarm has no leader: what runs goes on, and nothing can be changed. Start the missing managers"
+
+  - name: a manager's disk fills up
+    interval: 30s
+    input_series:
+      - {series: 'rn_disk_size_bytes{instance="a"}', values: '1000x20'}
+      - {series: 'rn_disk_free_bytes{instance="a"}', values: '500x3 50x7 0x8'}
+      - {series: 'rn_disk_pressure{instance="a"}', values: '0x11 1x8'}
+      - {series: 'rn_manager_running{instance="a"}', values: '1x11 0x8'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RnDiskAlmostFull, exp_alerts: []}
+      - eval_time: 4m
+        alertname: RnDiskAlmostFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "a: the data root's disk is almost full: rnctl system df, rnctl system prune"}
+      - {eval_time: 4m, alertname: RnManagerStopped, exp_alerts: []}
+      - eval_time: 9m
+        alertname: RnManagerStopped
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations: {summary: "a: the manager has stopped and keeps trying to start: rnctl info says why"}

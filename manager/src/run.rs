@@ -44,7 +44,7 @@ use crate::{
     peers::Peers,
     plugins::NetworkPlugins,
     raft::{AddressLookup, PeerTransport, Threads},
-    store::{CommandError, OpenDatabase, OpenError, Store, StoreConfig},
+    store::{CommandError, OpenDatabase, OpenError, ProposeError, Store, StoreConfig, error::Shortage},
 };
 
 /// How long a stopping manager waits for its connections to close. The whole stop takes at most 8 s.
@@ -120,6 +120,9 @@ pub enum ManagerError {
     /// The swarm's managers did not accept this one.
     #[error("{0}")]
     Join(ApiError),
+    /// Raft has stopped, after a failed write for example.
+    #[error(transparent)]
+    Stopped(ProposeError),
     /// The gRPC server failed.
     #[error("the manager's server stopped: {}", with_causes(.0))]
     Serve(#[from] tonic::transport::Error),
@@ -130,6 +133,12 @@ pub enum ManagerError {
 
 impl From<ManagerError> for ApiError {
     fn from(error: ManagerError) -> Self {
+        // A refused join is the other manager's error, and explained already.
+        if !matches!(error, ManagerError::Join(_))
+            && let Some(explained) = Shortage::explain(&error)
+        {
+            return explained;
+        }
         match error {
             ManagerError::Listen(_) => ApiError::precondition(error.to_string()).help(
                 "the port is in use by another program or another rnd; choose another one with \
@@ -137,19 +146,28 @@ impl From<ManagerError> for ApiError {
             ),
             ManagerError::Join(error) => error,
             ManagerError::Initialise(error) => error.into(),
-            ManagerError::Store(OpenError::Content(_) | OpenError::Database { .. }) => {
-                ApiError::internal(error.to_string()).help(
-                    "if there are other managers, let this node join again: rnctl swarm leave --force here, \
+            ManagerError::Stopped(error) => error.into(),
+            ManagerError::Store(cause) if is_damage(&cause) => ApiError::internal(cause.to_string()).help(
+                "if there are other managers, let this node join again: rnctl swarm leave --force here, \
                      rnctl node rm --force on another manager, then rnctl swarm join. If it is the only one, \
                      restore swarm/ in the data root from a backup",
-                )
-            }
+            ),
             ManagerError::Threads(_)
             | ManagerError::Store(_)
             | ManagerError::Serve(_)
             | ManagerError::Ended(_) => ApiError::internal(error.to_string()),
         }
     }
+}
+
+/// Whether the store is known to be damaged. Only then is it worth giving up: a lock, a missing permission or a disk that
+/// fails for a while all pass.
+fn is_damage(error: &OpenError) -> bool {
+    if let OpenError::Database { source, .. } = error {
+        return source.kind() == rocksdb::ErrorKind::Corruption;
+    }
+    let is_io = |text: &str| text.contains("IO error") || text.contains("os error");
+    matches!(error, OpenError::Content(text) if !is_io(text))
 }
 
 /// A running manager.
@@ -275,9 +293,19 @@ impl Manager {
         self.store.read().cluster.clone()
     }
 
-    /// Waits until the manager stops by itself, which only an error causes.
+    /// Waits until a part of the manager stops by itself, which only an error causes. The caller shuts it down then, and
+    /// starts another one.
     pub async fn failed(&mut self) -> ManagerError {
-        match self.work.join_next().await {
+        let ended = tokio::select! {
+            biased;
+            () = self.store.stopped() => None,
+            ended = self.work.join_next() => ended,
+        };
+        // The other parts end with the store, so its failure is the cause.
+        if let Some(failure) = self.store.failure() {
+            return ManagerError::Stopped(failure);
+        }
+        match ended {
             Some(Ok(Err(error))) => error,
             Some(Ok(Ok(()))) | None => ManagerError::Ended("the manager's work has ended".into()),
             Some(Err(panic)) => ManagerError::Ended(panic.to_string()),
@@ -300,7 +328,7 @@ impl Manager {
                 let reply = MembershipClient::new(channel).leave(request).await;
                 reply.map(|_| ()).map_err(|status| transport::explain(&status))
             }
-            None => Err(crate::api::forward::no_leader()),
+            None => Err(crate::api::forward::why_no_leader(&self.store)),
         }
     }
 
@@ -395,4 +423,27 @@ async fn join(managers: &[SocketAddr], addr: SocketAddr, identity: &SharedIdenti
         }
     }
     Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(content: &str) -> String {
+        ApiError::from(ManagerError::Store(OpenError::Content(content.into()))).to_string()
+    }
+
+    #[test]
+    fn leaving_is_advised_for_damage_only() {
+        assert!(told("malformed service row web: truncated").contains("leave --force"));
+        for (cause, words) in [
+            ("IO error: No space left on device: While appending to file: 000009.log", "disk full"),
+            ("read raft/key: Too many open files (os error 24)", "out of file descriptors"),
+            ("read raft/key: Permission denied (os error 13)", "Permission denied"),
+            ("IO error: While fdatasync: 000009.log: Input/output error", "Input/output error"),
+        ] {
+            let told = told(cause);
+            assert!(told.contains(words) && !told.contains("--force"), "{told}");
+        }
+    }
 }

@@ -25,7 +25,7 @@ use runtime::{ContainerState, Runtime};
 use tokio::net::TcpListener;
 use worker::worker::Worker;
 
-use crate::{daemon::Daemon, swarm_state::SwarmState};
+use crate::{daemon::Daemon, local::disk::Space, swarm_state::SwarmState};
 
 /// Media type that Prometheus expects.
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -138,10 +138,24 @@ async fn collect(daemon: &Daemon) -> Registry {
     numbers.many("containers", "Containers of this node", by("state", count(states)));
     let images = daemon.runtime.images().list();
     numbers.one("images", "Images of this node", images.len());
+    if let Some(space) = Space::of(&daemon.context.paths.data_root).await {
+        numbers.one("disk_size_bytes", "Size of the data root's file system", space.bytes);
+        numbers.one("disk_free_bytes", "Space that is left there", space.free_bytes);
+        let is_short = space.pressure().is_some();
+        numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
+    }
     match &*daemon.swarm_state.read().await {
         SwarmState::Active(member) => {
             worker_part(&mut numbers, &member.worker, &daemon.engine);
-            if let Some(store) = member.local_manager.store() {
+            let store = member.local_manager.store();
+            if member.is_manager() {
+                numbers.one(
+                    "manager_running",
+                    "Whether this node's manager runs",
+                    i64::from(store.is_some()),
+                );
+            }
+            if let Some(store) = store {
                 manager_part(&mut numbers, &store);
             }
         }

@@ -142,13 +142,15 @@ impl Refusal {
     }
 }
 
+const OUT_OF_DATE: &str = "it has expired or is not valid yet";
+
 /// What a server's alert means for our certificate.
 fn rejection(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             Some("it is from another swarm, or from a root CA that has been replaced")
         }
-        AlertDescription::CertificateExpired => Some("it has expired or is not valid yet"),
+        AlertDescription::CertificateExpired => Some(OUT_OF_DATE),
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateUnknown
@@ -172,8 +174,12 @@ impl From<&ConnectError> for ApiError {
             ConnectError::Foreign { .. } => {
                 ApiError::invalid(message).help("managers listen on port 2377/tcp by default")
             }
-            ConnectError::Rejected { .. } => ApiError::denied(message)
-                .help("to let this node join again: rnctl swarm leave --force, then rnctl swarm join"),
+            ConnectError::Rejected { reason: OUT_OF_DATE, .. } => ApiError::denied(message)
+                .help("compare the clocks of both machines: the node goes on by itself once they are right"),
+            ConnectError::Rejected { .. } => ApiError::denied(message).help(
+                "if every manager keeps refusing it, let this node join again: rnctl swarm leave --force, then \
+                 rnctl swarm join",
+            ),
             ConnectError::Refused { refusal, .. } => match refusal {
                 Refusal::OtherRole { .. } => ApiError::precondition(message)
                     .help("use the address of a manager: rnctl node ls on a manager lists them"),

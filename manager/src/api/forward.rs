@@ -31,7 +31,7 @@ use super::{
     idempotency::Attempt,
     unauthenticated::{self, UnauthenticatedLimits},
 };
-use crate::store::{Leadership, PROPOSE_TIMEOUT, Store};
+use crate::store::{Leadership, PROPOSE_TIMEOUT, ProposeError, Store};
 
 /// gRPC's status `Unavailable`, as in a header.
 const UNAVAILABLE: &str = "14";
@@ -150,7 +150,8 @@ impl LeaderProxy {
         if !is_unavailable(&response) {
             return response;
         }
-        self.without_leader(no_leader(), Request::from_parts(parts, Body::new(Full::new(body)))).await
+        let error = why_no_leader(&self.shared.store);
+        self.without_leader(error, Request::from_parts(parts, Body::new(Full::new(body)))).await
     }
 
     /// Answers reads from this manager's own state, and refuses everything else.
@@ -279,11 +280,13 @@ impl Shared {
                     }
                 }
                 Leadership::Follower { leader: Some(leader) } if over => break leader,
-                Leadership::Follower { .. } | Leadership::None if over => return Err(no_leader()),
+                Leadership::Follower { .. } | Leadership::None if over => {
+                    return Err(why_no_leader(&self.store));
+                }
                 Leadership::Follower { .. } | Leadership::None => {}
             }
             if let Ok(Err(_)) = timeout(LOOK_AGAIN, leadership.changed()).await {
-                return Err(no_leader());
+                return Err(why_no_leader(&self.store));
             }
         };
         if hops.0 >= MOST_HOPS {
@@ -338,12 +341,30 @@ impl Shared {
 
 /// The error while there is no leader, in Docker's words.
 pub fn no_leader() -> ApiError {
-    ApiError::unavailable(
-        "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.",
+    ApiError::from(ProposeError::no_quorum()).help(
+        "start the missing managers again, or see rnctl info on them: one whose disk is full goes on by itself \
+         when there is room. Meanwhile, running tasks keep running. Only if those managers are lost for good, \
+         continue with this one alone: rnctl swarm init --force-new-cluster",
     )
-    .help(
-        "start the missing managers again; meanwhile, running tasks keep running. If those managers are lost \
-         for good, continue with this one alone: rnctl swarm init --force-new-cluster")
+}
+
+/// [`no_leader`], unless a cause is known that passes: then it names that, and does not mention a new cluster.
+pub fn why_no_leader(store: &Store) -> ApiError {
+    if let Some(failure) = store.failure() {
+        return failure.into();
+    }
+    let state = store.read();
+    let others = state.nodes.values().filter(|node| node.raft_id != 0 && node.id != *store.node_id());
+    let short = others.filter(|node| node.conditions.iter().any(|c| c.kind == "disk"));
+    let short: Vec<&str> = short.map(|node| node.hostname()).collect();
+    if short.is_empty() {
+        return no_leader();
+    }
+    no_leader().help(format!(
+        "the disk of {} was full or nearly so: a manager goes on by itself when there is room. rnctl info on \
+         the missing managers says why they are away. Meanwhile, running tasks keep running",
+        short.join(", ")
+    ))
 }
 
 /// Answers a request on this manager. A user's change runs in a task of its own, so that it is completed even if the

@@ -18,7 +18,7 @@ pub enum ProposeError {
     /// There was no majority in time. The commands may still be applied later.
     #[error("{0}")]
     Unavailable(String),
-    /// Raft has stopped on this manager. Only a restart helps.
+    /// Raft has stopped on this manager. The store has to be opened again.
     #[error("raft has stopped: {0}")]
     Fatal(String),
 }
@@ -66,9 +66,50 @@ impl From<ProposeError> for ApiError {
                 .help("Try again in a second: another manager is becoming the leader."),
             ProposeError::Unavailable(_) => ApiError::unavailable(error.to_string()),
             // Unavailable rather than internal: another manager may be able to do it.
-            ProposeError::Fatal(_) => ApiError::unavailable(error.to_string())
-                .help("See the daemon's log on this manager, fix the cause, then restart the daemon."),
+            ProposeError::Fatal(_) => Shortage::explain(&error).unwrap_or_else(|| {
+                ApiError::unavailable(error.to_string())
+                    .help("the manager starts again by itself; rnctl info on its node says why if it cannot")
+            }),
         }
+    }
+}
+
+/// Something that the machine has run out of. That passes, and harms nothing that is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// Space or inodes of a file system.
+    Disk,
+    /// File descriptors of the daemon or of the machine.
+    Descriptors,
+    /// Memory or threads.
+    Memory,
+}
+
+impl Shortage {
+    /// The shortage behind an error. It goes by the C library's words, because RocksDB and openraft pass on nothing else.
+    pub fn of(error: &impl ToString) -> Option<Self> {
+        let text = error.to_string();
+        let words = [
+            ("No space left on device", Self::Disk),
+            ("Disk quota exceeded", Self::Disk),
+            ("Too many open files", Self::Descriptors),
+            ("Cannot allocate memory", Self::Memory),
+            ("Resource temporarily unavailable", Self::Memory),
+        ];
+        // RocksDB reports a lock that another process holds with EAGAIN, too.
+        let found = words.into_iter().find(|(words, _)| text.contains(words));
+        found.map(|(_, shortage)| shortage).filter(|s| *s != Self::Memory || !text.contains("lock file"))
+    }
+
+    /// The error for users, if a shortage is behind `error`.
+    pub fn explain(error: &impl ToString) -> Option<ApiError> {
+        let (what, remedy) = match Self::of(error)? {
+            Self::Disk => ("disk full", "free space in the data root (rnctl system df, rnctl system prune)"),
+            Self::Descriptors => ("out of file descriptors", "raise the daemon's limit (LimitNOFILE)"),
+            Self::Memory => ("out of memory or threads", "stop what uses them up"),
+        };
+        let error = ApiError::unavailable(format!("{what}: {}", error.to_string()));
+        Some(error.help(format!("{remedy}; the node goes on by itself then, and nothing stored is lost")))
     }
 }
 

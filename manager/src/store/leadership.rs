@@ -110,10 +110,9 @@ pub(crate) async fn run(
     let start = Instant::now();
     let mut heard = Heard { told: start, vote: start };
     let mut last_vote = None;
-    let mut told_of_failure = false;
     loop {
         let patience = pace.patience();
-        let (mut now, vote, running) = {
+        let (mut now, vote) = {
             let metrics = metrics.borrow_and_update();
             if metrics.has_changed() {
                 heard.told = Instant::now();
@@ -123,15 +122,8 @@ pub(crate) async fn run(
                 heard.vote = Instant::now();
             }
             let now = read(&metrics, heard, &peer_addresses, &acknowledged, patience);
-            (now, metrics.vote, metrics.running_state.clone())
+            (now, metrics.vote)
         };
-        if let Err(error) = running
-            && !told_of_failure
-            && !stop.is_cancelled()
-        {
-            tracing::error!(%error, "raft has stopped; restart the daemon to use this manager again");
-            told_of_failure = true;
-        }
         // Openraft's followers remember a leader until somebody else stands for election.
         if matches!(now, Leadership::Follower { .. }) && contact.silence() > patience {
             now = Leadership::None;

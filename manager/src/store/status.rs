@@ -76,6 +76,22 @@ impl From<&MemberStatus> for ManagerStatus {
 }
 
 impl Store {
+    /// Why this store has stopped, if it has: after a failed write, for example. It takes no further changes until it is
+    /// opened again, which recovers what the disk has.
+    pub fn failure(&self) -> Option<ProposeError> {
+        let metrics = self.inner.raft.metrics();
+        let has_ended = metrics.has_changed().is_err() || self.inner.stop.is_cancelled();
+        let why = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
+        why.or_else(|| has_ended.then(|| "one of its tasks has ended".into())).map(ProposeError::Fatal)
+    }
+
+    /// Waits until there is a [failure](Self::failure).
+    pub async fn stopped(&self) {
+        // These change rarely, unlike the other metrics, and their channel closes when Raft's core ends.
+        let mut metrics = self.inner.raft.server_metrics();
+        self.inner.stop.run_until_cancelled(async { while metrics.changed().await.is_ok() {} }).await;
+    }
+
     /// Term of the last applied entry.
     pub fn applied_term(&self) -> u64 {
         self.inner.raft.metrics().borrow().last_applied.map_or(0, |id| id.leader_id.term)

@@ -47,6 +47,8 @@ impl Local {
         let running = containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. }));
         let paused = running.clone().filter(|c| c.paused).count();
         let mut warnings = context.machine.missing.clone();
+        let disk = super::disk::warning(&context.paths.data_root).await;
+        warnings.extend(disk.map(|warning| format!("WARNING: {warning}")));
         let open = context.config.hosts.iter().filter(|l| l.is_open());
         warnings.extend(open.map(|l| format!("WARNING: {}", crate::host::warning(l))));
         let settings = &context.config.bridge_settings;

@@ -2,6 +2,7 @@
 
 mod container_networks;
 mod containers;
+pub mod disk;
 pub mod events;
 mod gateway;
 mod images;

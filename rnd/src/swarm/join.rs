@@ -125,7 +125,7 @@ impl NodeContext {
     pub fn kept_join(&self) -> Result<Option<JoinRequest>, ApiError> {
         let kept =
             durable::load_as(&self.paths.join_request(), |text| serde_json::from_slice::<JoinRequest>(text));
-        kept.map_err(|e| ApiError::internal(e.to_string()).help("rnctl swarm leave --force, then join again"))
+        kept.map_err(super::unreadable)
     }
 }
 

@@ -7,19 +7,23 @@ use std::{
 };
 
 use certs::{SharedIdentity, UnlockKey};
+use futures::FutureExt;
 use manager::{
     api::{forward::LeaderProxy, validate::cluster::Limits},
     loops::LoopSettings,
     raft::AddressLookup,
     run::{Environment, Manager, ManagerConfig, ManagerError, Start},
-    store::{Store, rewrap},
+    store::{Store, error::Shortage, rewrap},
 };
 use node::plugins::PluginNetworks;
 use proto::{error::ApiError, model::Protocol};
 use runtime::Events;
 
 use super::{Membership, plugins::LocalPlugins};
-use crate::{local, port};
+use crate::{
+    local::{self, disk::Reserve},
+    port,
+};
 
 /// This node's manager, running or not. Clones share it.
 #[derive(Clone)]
@@ -98,7 +102,7 @@ impl LocalManager {
         self.with_manager(|m| m.store().clone())
     }
 
-    /// Why the manager could not be started.
+    /// Why the manager has stopped, or could not be started.
     pub fn error(&self) -> Option<ApiError> {
         match &*self.state() {
             ManagerState::Failed(error) => Some(error.clone()),
@@ -106,9 +110,47 @@ impl LocalManager {
         }
     }
 
-    /// Whether there is a manager's state on disk.
+    /// Whether there is a manager's state on disk. In doubt there is, because joining again would delete it.
     pub fn has_state(&self) -> bool {
-        self.0.dir.join("db/CURRENT").exists()
+        self.0.dir.join("db/CURRENT").try_exists().unwrap_or(true)
+    }
+
+    /// Waits until the running manager's store has stopped; for ever if none runs.
+    pub async fn store_stopped(&self) {
+        match self.store() {
+            Some(store) => store.stopped().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Shuts the manager down if a part of it has failed, so that it can be started again. One that works gets its reserve
+    /// of disk space.
+    pub async fn supervise(&self) {
+        let _changing = self.0.changing.lock().await;
+        let failure = match &mut *self.state() {
+            ManagerState::Running(manager) => manager.failed().now_or_never(),
+            ManagerState::Stopped | ManagerState::Failed(_) => return,
+        };
+        match failure {
+            Some(failure) => {
+                tracing::error!(error = %failure, "this node's manager has stopped; starting it again");
+                self.fail(failure.into()).await;
+            }
+            None => Reserve::within(&self.0.dir).keep().await,
+        }
+    }
+
+    /// Records why no manager runs.
+    async fn fail(&self, error: ApiError) {
+        let is_full = Shortage::of(&error) == Some(Shortage::Disk);
+        let before = std::mem::replace(&mut *self.state(), ManagerState::Failed(error));
+        if let ManagerState::Running(manager) = before {
+            manager.shutdown().await;
+        }
+        // Last, so that the next start gets the space before whatever has filled the disk does.
+        if is_full {
+            Reserve::within(&self.0.dir).release().await;
+        }
     }
 
     /// Starts the manager, unless it runs.
@@ -233,7 +275,7 @@ impl LocalManager {
                     other => other,
                 };
                 let error = ApiError::from(error);
-                *self.state() = ManagerState::Failed(error.clone());
+                self.fail(error.clone()).await;
                 Err(error)
             }
         }

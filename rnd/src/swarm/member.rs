@@ -47,6 +47,11 @@ impl Member {
         self.identity.current().role() == Role::Manager
     }
 
+    /// Whether it is a manager that has not failed. One that has knows only what a worker knows.
+    pub fn is_working_manager(&self) -> bool {
+        self.is_manager() && self.local_manager.error().is_none()
+    }
+
     /// Stops the member; containers and their networks continue.
     pub async fn shutdown(self) {
         self.reconciler.end(STOP_TIMEOUT).await;

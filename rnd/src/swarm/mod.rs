@@ -25,7 +25,7 @@ use std::{
 use anyhow::Context;
 use certs::{CertificateDir, LockError, SharedIdentity, UnlockKey, disk::DiskError};
 use docker_api::membership::Init;
-use durable::PRIVATE;
+use durable::{PRIVATE, ReadError};
 use manager::{
     api::validate::cluster::Limits,
     bootstrap::{Bootstrap, InitOptions},
@@ -116,6 +116,18 @@ fn internal(error: anyhow::Error) -> ApiError {
     ApiError::internal(format!("{error:#}"))
 }
 
+/// The error for a file of the membership. Only damage is a reason to leave the swarm.
+fn unreadable(error: ReadError) -> ApiError {
+    let told = ApiError::internal(error.to_string());
+    match error {
+        ReadError::Io { .. } => told,
+        ReadError::Damaged { .. } => told.help(
+            "restore the file from a backup and restart rnd, or let the node join again: rnctl swarm leave \
+             --force, then rnctl swarm join",
+        ),
+    }
+}
+
 impl NodeContext {
     /// Whether the stored membership is locked by autolock.
     pub fn is_locked(&self) -> bool {
@@ -137,15 +149,7 @@ impl NodeContext {
     pub async fn resume(&self, unlock: Option<UnlockKey>) -> Result<Option<Member>, ApiError> {
         let kept =
             durable::load_as(&self.paths.membership(), |text| serde_json::from_slice::<Membership>(text));
-        let Some(membership) = kept.map_err(|e| {
-            ApiError::internal(e.to_string()).help(
-                "restore the file from a backup and restart rnd, or let the node join again: rnctl swarm \
-                 leave --force, then rnctl swarm join",
-            )
-        })?
-        else {
-            return Ok(None);
-        };
+        let Some(membership) = kept.map_err(unreadable)? else { return Ok(None) };
         let files = self.certificates().with_unlock(unlock);
         let identity = files.load()?;
         let Some(identity) = identity else {
@@ -159,7 +163,10 @@ impl NodeContext {
                     to = %moved.advertise_addr,
                     "this machine has a new address"
                 );
-                self.remember(&moved)?;
+                // The next start finds the new address in the same way.
+                if let Err(error) = self.remember(&moved) {
+                    tracing::warn!(%error, "cannot store the new address");
+                }
                 moved
             }
             None => membership,

@@ -75,6 +75,7 @@ impl RoleReconciler {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.keep(&mut memory);
+            self.local_manager.supervise().await;
             self.start_or_stop_manager(&mut memory).await;
             // Requesting a certificate can be aborted; starting or stopping the manager cannot.
             stop.run_until_cancelled(self.update_certificate(&mut memory)).await;
@@ -83,6 +84,7 @@ impl RoleReconciler {
                 biased;
                 () = stop.cancelled() => return,
                 _ = tick.tick() => {}
+                () = self.local_manager.store_stopped() => {}
                 Ok(()) = identity.changed() => {}
                 Ok(()) = self.session.changed() => {}
             }
@@ -174,10 +176,11 @@ impl RoleReconciler {
                 self.local_manager.restart(Start::Joining(self.manager_addresses.managers())).await
             }
         };
-        memory.manager_pause = None;
+        // Also after a start that has succeeded, since the manager may fail again at once.
+        let pauses = result.is_err() || me.role() == Role::Manager;
+        memory.manager_pause = pauses.then(|| Instant::now() + RETRY);
         if let Err(error) = result {
-            tracing::warn!(%error, "cannot change this node's role; trying again");
-            memory.manager_pause = Some(Instant::now() + RETRY);
+            tracing::warn!(%error, "cannot start or stop this node's manager; trying again");
         }
     }
 

@@ -35,7 +35,7 @@ impl Api {
     /// The swarm's networks: all on a manager, those in use here on a worker, none outside a swarm.
     async fn swarm_networks(&self) -> Result<BTreeMap<NetworkId, Network>, Refusal> {
         let assigned = match &*self.daemon.swarm_state.read().await {
-            SwarmState::Active(member) if member.is_manager() => None,
+            SwarmState::Active(member) if member.is_working_manager() => None,
             SwarmState::Active(_) => Some(self.daemon.engine.assigned()),
             SwarmState::Inactive
             | SwarmState::Pending(_)
@@ -404,7 +404,10 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
             deleted.push(n.spec.name.clone());
         }
     }
-    if api.local.membership_summary().await.is_manager {
+    // A manager that has stopped for a full disk must not keep `system prune` from the images, which come next.
+    let manages =
+        matches!(&*api.daemon.swarm_state.read().await, SwarmState::Active(m) if m.is_working_manager());
+    if manages {
         let used = api.used().await?;
         for (id, n) in api.networks().await? {
             if n.spec.ingress || used.contains(id.as_str()) || !is_meant(&n) {
