@@ -1,7 +1,7 @@
-//! The containers of a simulated host. Replaces the worker's task supervisor; there is no kernel.
+//! The containers of a simulated host. Replaces the worker's task supervisor and its reconciler; there is no kernel.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -11,10 +11,14 @@ use std::{
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use network::assigned::Assigned;
-use node::managers::{Reports, TaskLogOptions, TaskLogs};
+use gossip::{EndpointRecord, EndpointState, Gossip};
+use network::{assigned::Assigned, workload::Workload};
+use node::{
+    managers::{Reports, TaskLogOptions, TaskLogs},
+    tasks::records,
+};
 use proto::{
-    model::{Task, TaskId, TaskState, TaskStatus, Timestamp},
+    model::{NetworkId, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp},
     pb,
 };
 use rand::Rng;
@@ -71,63 +75,141 @@ fn next(task: &Task, assigned: &Assigned, now: TaskState, fails: bool) -> Option
     }
 }
 
-/// Runs the assigned tasks until the process ends. First reports the state of every task, since the last reports of the
-/// previous process may have been lost.
-pub async fn run(
+/// Applies each view and all assignments at once, and says so.
+pub async fn reconcile(
     mut assigned: watch::Receiver<Arc<Assigned>>,
-    reports: Reports,
+    gossip: Gossip,
     reached: watch::Sender<Progress>,
-    containers: Containers,
-    failures: f64,
-    trace: Trace,
 ) {
-    let mut said: BTreeMap<TaskId, TaskState> = BTreeMap::new();
+    let mut views = gossip.view();
     loop {
-        let now = assigned.borrow_and_update().clone();
-        if let Err(broken) = secrets::check_assigned(&now) {
-            trace.fail(broken.to_string());
+        let (now, view) = (assigned.borrow_and_update().clone(), views.borrow_and_update().clone());
+        gossip.applied(view.revision, BTreeSet::new());
+        reached.send_if_modified(|at| {
+            let next = at.clone().after(&now, &view, None, Vec::new());
+            std::mem::replace(at, next) != *at
+        });
+        tokio::select! {
+            Ok(()) = assigned.changed() => {}
+            Ok(()) = views.changed() => {}
+            else => return,
         }
-        let mut busy = false;
-        let failures = if CALM.load(Ordering::Relaxed) { 0.0 } else { failures };
-        {
-            let mut containers = containers.lock().unwrap_or_else(PoisonError::into_inner);
-            containers.retain(|id, _| now.tasks.contains_key(id));
-            said.retain(|id, _| now.tasks.contains_key(id));
-            for (id, task) in &now.tasks {
-                let state = match containers.get(id) {
-                    Some(state) => *state,
-                    // It was started before, and is gone.
-                    None if task.status.state >= TaskState::Starting && !task.status.state.is_terminal() => {
-                        TaskState::Failed
-                    }
-                    None => task.status.state.max(TaskState::Assigned),
-                };
-                let fails = failures > 0.0 && rand::rng().random_bool(failures);
-                let first = !said.contains_key(id);
-                let state = if first { state } else { next(task, &now, state, fails).unwrap_or(state) };
-                containers.insert(id.clone(), state);
-                if said.insert(id.clone(), state) != Some(state) {
-                    busy = true;
-                    if state == TaskState::Ready && !task.spec.container.secrets.is_empty() {
-                        trace.count("tasks that got their secrets", 1);
-                    }
-                    if state > TaskState::Assigned {
-                        let err = if state == TaskState::Failed { "exit 1" } else { "" };
-                        let at = Timestamp::now();
-                        reports.report(
-                            id.clone(),
-                            TaskStatus { state, at, err: err.into(), ..TaskStatus::default() },
-                        );
-                    }
+    }
+}
+
+/// Runs a host's tasks, and publishes their endpoints.
+pub struct Supervisor {
+    /// The host's node.
+    pub node: NodeId,
+    /// Its gossip.
+    pub gossip: Gossip,
+    /// Takes task statuses for the managers.
+    pub reports: Reports,
+    /// Its containers.
+    pub containers: Containers,
+    /// The probability that a container fails within a second.
+    pub failures: f64,
+    /// The trace.
+    pub trace: Trace,
+}
+
+impl Supervisor {
+    /// Runs the assigned tasks until the process ends. First reports the state of every task, since the last reports of the
+    /// previous process may have been lost.
+    pub async fn run(self, mut assigned: watch::Receiver<Arc<Assigned>>) {
+        let mut said: BTreeMap<TaskId, TaskState> = BTreeMap::new();
+        let mut published: BTreeMap<TaskId, Vec<EndpointRecord>> = BTreeMap::new();
+        let mut joined: BTreeSet<NetworkId> = BTreeSet::new();
+        loop {
+            let now = assigned.borrow_and_update().clone();
+            if let Err(broken) = secrets::check_assigned(&now) {
+                self.trace.fail(broken.to_string());
+            }
+            let networks: BTreeSet<_> = now.networks.keys().cloned().collect();
+            networks.difference(&joined).for_each(|network| self.gossip.join(network.clone()));
+            joined.difference(&networks).for_each(|network| self.gossip.leave(network.clone()));
+            joined = networks;
+            let changed = self.advance(&now, &mut said);
+            let ended = |id: &TaskId| said.get(id).is_none_or(|state| state.is_terminal());
+            let ended: Vec<_> =
+                published.extract_if(.., |id, _| ended(id)).flat_map(|(_, all)| all).collect();
+            for record in ended {
+                self.gossip.withdraw(record.network, record.task).await;
+            }
+            for (task, state) in &changed {
+                if let Some(records) = self.publish(task, *state, &now).await {
+                    published.insert(task.id.clone(), records);
                 }
+                self.report(task, *state);
+            }
+            self.gossip.settled();
+            if !changed.is_empty() {
+                let pause = rand::rng().random_range(5..60);
+                tokio::time::sleep(Duration::from_millis(pause)).await;
+            } else if let Ok(Err(_)) = timeout(LOOK, assigned.changed()).await {
+                return;
             }
         }
-        reached.send_replace(Progress { applied: now.fence(), ..Progress::default() });
-        if busy {
-            let pause = rand::rng().random_range(5..60);
-            tokio::time::sleep(Duration::from_millis(pause)).await;
-        } else if let Ok(Err(_)) = timeout(LOOK, assigned.changed()).await {
-            return;
+    }
+
+    /// Moves each container one step on. Returns the tasks whose state is not the one in `said`.
+    fn advance<'a>(
+        &self,
+        now: &'a Assigned,
+        said: &mut BTreeMap<TaskId, TaskState>,
+    ) -> Vec<(&'a Arc<Task>, TaskState)> {
+        let failures = if CALM.load(Ordering::Relaxed) { 0.0 } else { self.failures };
+        let mut containers = self.containers.lock().unwrap_or_else(PoisonError::into_inner);
+        containers.retain(|id, _| now.tasks.contains_key(id));
+        said.retain(|id, _| now.tasks.contains_key(id));
+        let mut changed = Vec::new();
+        for (id, task) in &now.tasks {
+            let state = match containers.get(id) {
+                Some(state) => *state,
+                // It was started before, and is gone.
+                None if task.status.state >= TaskState::Starting && !task.status.state.is_terminal() => {
+                    TaskState::Failed
+                }
+                None => task.status.state.max(TaskState::Assigned),
+            };
+            let fails = failures > 0.0 && rand::rng().random_bool(failures);
+            let state =
+                if said.contains_key(id) { next(task, now, state, fails).unwrap_or(state) } else { state };
+            containers.insert(id.clone(), state);
+            if said.insert(id.clone(), state) != Some(state) {
+                changed.push((task, state));
+            }
+        }
+        changed
+    }
+
+    /// Publishes the endpoints of a task, if it has any in this state.
+    async fn publish(
+        &self,
+        task: &Arc<Task>,
+        state: TaskState,
+        now: &Assigned,
+    ) -> Option<Vec<EndpointRecord>> {
+        let state = match state {
+            TaskState::Ready | TaskState::Starting => EndpointState::Starting,
+            TaskState::Running => EndpointState::Ready,
+            _ => return None,
+        };
+        let records = records(&Workload::of_task(task), &self.node, now, &[], state);
+        for record in &records {
+            self.gossip.publish(record.clone()).await;
+        }
+        Some(records)
+    }
+
+    fn report(&self, task: &Task, state: TaskState) {
+        if state == TaskState::Ready && !task.spec.container.secrets.is_empty() {
+            self.trace.count("tasks that got their secrets", 1);
+        }
+        if state > TaskState::Assigned {
+            let err = if state == TaskState::Failed { "exit 1" } else { "" };
+            let status = TaskStatus { state, at: Timestamp::now(), err: err.into(), ..TaskStatus::default() };
+            self.reports.report(task.id.clone(), status);
         }
     }
 }

@@ -34,6 +34,19 @@ pub enum Fault {
     Demote(usize),
     /// A manager's machine is lost with all data and replaced by a new one.
     Lose(usize),
+    /// A worker goes, and a new node joins on its machine.
+    Depart(usize, Departure),
+}
+
+/// How a worker goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// `swarm leave`, then `node rm`.
+    Leaves,
+    /// Its machine is lost; `node rm --force`.
+    Lost,
+    /// `node rm --force` while it runs.
+    Removed,
 }
 
 /// Which faults a simulation injects.
@@ -64,6 +77,9 @@ impl Fault {
             Fault::Freeze(_) => "fault: freeze",
             Fault::Demote(_) => "fault: manager demoted",
             Fault::Lose(_) => "fault: manager lost for good",
+            Fault::Depart(_, Departure::Leaves) => "fault: worker leaves",
+            Fault::Depart(_, Departure::Lost) => "fault: worker lost for good",
+            Fault::Depart(_, Departure::Removed) => "fault: worker removed",
         }
     }
 
@@ -73,7 +89,7 @@ impl Fault {
         let any = |rng: &mut StdRng| {
             if rng.random_bool(0.7) { rng.random_range(0..managers) } else { rng.random_range(0..hosts) }
         };
-        let fault = match rng.random_range(0..100) {
+        let fault = match rng.random_range(0..114) {
             0..16 => Fault::Kill(any(rng)),
             16..32 => Fault::Power(any(rng)),
             32..34 => Fault::Blackout,
@@ -93,7 +109,11 @@ impl Fault {
             90..93 => Fault::Skew(any(rng), rng.random_range(-600_000..600_000)),
             93..96 => Fault::Freeze(vec![any(rng)]),
             96..98 => Fault::Demote(rng.random_range(0..managers)),
-            _ => Fault::Lose(rng.random_range(0..managers)),
+            98..100 => Fault::Lose(rng.random_range(0..managers)),
+            100..105 => Fault::OneWay(rng.random_range(managers..hosts), rng.random_range(managers..hosts)),
+            105..108 => Fault::Depart(rng.random_range(managers..hosts), Departure::Leaves),
+            108..111 => Fault::Depart(rng.random_range(managers..hosts), Departure::Lost),
+            _ => Fault::Depart(rng.random_range(managers..hosts), Departure::Removed),
         };
         let lasts = match fault {
             Fault::Kill(_) | Fault::Power(_) | Fault::Blackout => rng.random_range(50_000..4_000_000),

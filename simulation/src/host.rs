@@ -9,12 +9,16 @@ use std::{
     time::Duration,
 };
 
+use gossip::PeerView;
 use manager::{api::forward::LeaderProxy, store::Store};
+use network::assigned::Assigned;
+use proto::model::NodeId;
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::Instant,
 };
+use worker::agent::Progress;
 
 use crate::{agent::Containers, clock_and_random, disk::Disk, net::Net, users::Op};
 
@@ -32,10 +36,24 @@ pub enum Kind {
 pub struct Shown {
     /// The store and the leader proxy of a manager that has started.
     pub manager: Option<(Store, LeaderProxy)>,
+    /// An agent that has joined.
+    pub worker: Option<ShownWorker>,
     /// Whether an agent has had a session since its start.
     pub in_session: bool,
     /// Why the process ended by itself.
     pub ended: Option<String>,
+}
+
+/// What an agent knows.
+pub struct ShownWorker {
+    /// Its node.
+    pub node: NodeId,
+    /// Its assignments.
+    pub assigned: watch::Receiver<Arc<Assigned>>,
+    /// Its gossip view.
+    pub view: watch::Receiver<Arc<PeerView>>,
+    /// What it tells the managers of its progress.
+    pub progress: watch::Receiver<Progress>,
 }
 
 /// See [`Shown`].

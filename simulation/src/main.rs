@@ -1,9 +1,10 @@
-//! `rn-sim` runs the real managers, dispatcher and agents on a simulated network, disk and clock, and injects faults.
+//! `rn-sim` runs the real managers, dispatcher, agents and gossip on a simulated network, disk and clock, and injects faults.
 //!
 //! * [`world`]: one simulation, step by step. [`faults`]: what goes wrong. [`users`]: requests by users, and the answers.
 //! * [`host`], [`processes`]: machines and their processes. [`agent`]: containers.
-//! * [`net`], [`tcp`], [`disk`], [`clock_and_random`]: network, connections, disk, clock and random numbers.
-//! * [`invariants`], [`effects`], [`secrets`]: what must hold. [`trace`]: a log of all events. [`many`]: runs many seeds.
+//! * [`net`], [`tcp`], [`udp`], [`disk`], [`clock_and_random`]: network, connections, datagrams, disk, clock and random numbers.
+//! * [`invariants`], [`effects`], [`secrets`], [`endpoints`]: what must hold. [`trace`]: a log of all events.
+//! * [`many`]: runs many seeds.
 //!
 //! Each seed runs in its own process, so that no state carries over.
 
@@ -12,6 +13,7 @@ mod clock_and_random;
 mod digests;
 mod disk;
 mod effects;
+mod endpoints;
 mod faults;
 mod host;
 mod invariants;
@@ -21,6 +23,7 @@ mod processes;
 mod secrets;
 mod tcp;
 mod trace;
+mod udp;
 mod users;
 mod world;
 

@@ -1,8 +1,8 @@
 //! The network: which hosts can reach each other, how long messages take, and which are lost. All random choices depend on
 //! the seed.
 //!
-//! Raft messages are sent individually, so they can be lost and overtake each other. Everything else uses connections
-//! ([`super::tcp`]), which can be slow or break, but keep the order of bytes.
+//! Raft's messages and gossip's datagrams ([`super::udp`]) are sent individually, so they can be lost and overtake each other.
+//! Everything else uses connections ([`super::tcp`]), which can be slow or break, but keep the order of bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +11,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use gossip::wire::ChitchatEnvelope;
 use manager::raft::{Peer, PeerCall, PeerError, PeerServer, PeerTransport};
 use proto::pb;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -19,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     tcp::{Connections, Dialled, End},
     trace::Trace,
+    udp::Datagram,
 };
 
 /// The port on which managers listen.
@@ -54,6 +56,8 @@ pub enum Event {
     Connected { from: usize, to: usize, end: std::io::Result<End>, dialled: Dialled },
     /// Data of a connection may have arrived at this side.
     Pump { conn: u64, side: usize },
+    /// A datagram of gossip.
+    Datagram { from: usize, to: usize, bytes: Vec<u8> },
     /// A message that was lost. The reply channel is kept open, so that the sender waits until its timeout.
     Nothing { reply: oneshot::Sender<Answer> },
 }
@@ -67,6 +71,8 @@ pub struct NetHost {
     pub raft: Option<mpsc::UnboundedSender<Arrived>>,
     /// Receives its connections.
     pub listener: Option<(SocketAddr, mpsc::UnboundedSender<(End, SocketAddr)>)>,
+    /// Receives its datagrams.
+    pub udp: Option<mpsc::Sender<Datagram>>,
     /// Additional delay of its messages, up to this many microseconds.
     pub slow: u64,
 }
@@ -83,6 +89,8 @@ pub struct Inner {
     pub rng: StdRng,
     pub places: Vec<NetHost>,
     pub connections: Connections,
+    /// chitchat's messages by number, until they are read.
+    pub envelopes: Vec<Option<ChitchatEnvelope>>,
     pub trace: Trace,
     /// Pairs of hosts (from, to) between which nothing is delivered.
     cut: BTreeSet<(usize, usize)>,
@@ -143,8 +151,8 @@ impl Inner {
         delay
     }
 
-    /// Sends a raft message or its answer.
-    fn send(&mut self, from: usize, to: usize, event: Event) {
+    /// Sends a raft message, its answer, or a datagram.
+    pub fn send(&mut self, from: usize, to: usize, event: Event) {
         let due = self.now + self.message_delay(from, to);
         if self.lost() {
             self.trace.count("messages lost", 1);
@@ -166,6 +174,7 @@ impl Net {
             rng: StdRng::seed_from_u64(seed),
             places: (0..hosts).map(|_| NetHost::default()).collect(),
             connections: Connections::default(),
+            envelopes: Vec::new(),
             trace,
             cut: BTreeSet::new(),
             loss: 0.0,
@@ -234,7 +243,7 @@ impl Net {
         let gone = {
             let mut inner = self.inner();
             let place = inner.places.get_mut(host);
-            place.map(|p| (p.raft.take(), p.listener.take()))
+            place.map(|p| (p.raft.take(), p.listener.take(), p.udp.take()))
         };
         drop(gone);
     }
@@ -304,6 +313,7 @@ impl Net {
                 drop(inner);
                 let _ = dialled.send(end);
             }
+            Event::Datagram { from, to, bytes } => self.datagram(from, to, bytes),
             Event::Pump { conn, side } => self.pump(conn, side),
         }
     }

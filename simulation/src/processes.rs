@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use certs::{CertificateDir, Identity, JoinToken, SharedIdentity, join::join, transport::DialOptions};
-use gossip::Gossip;
+use gossip::{Gossip, GossipConfig, Timing};
 use manager::{
     api::validate::cluster::Limits,
     bootstrap::Bootstrap,
@@ -23,15 +23,19 @@ use tokio::sync::{mpsc, watch};
 use worker::{agent::Agent, agent::AgentConfig, agent::Progress, agent::WorkerDir};
 
 use crate::{
-    agent::{self, Containers, NoLogs},
+    agent::{self, Containers, NoLogs, Supervisor},
     disk::Disk,
-    host::{Shown, Window},
+    endpoints::Ends,
+    host::{Shown, ShownWorker, Window},
     net::{self, Lines, Net},
+    udp,
     users::{self, Ledger, Op},
 };
 
 /// Pause between attempts to join.
 const AGAIN: Duration = Duration::from_millis(300);
+/// How long a worker that leaves tries to tell the managers.
+const LAST_WORDS: Duration = Duration::from_secs(2);
 /// Exists once a manager has stored its state. From then on it restarts with that state, as the daemon does.
 const STATE: &str = "raft/db/CURRENT";
 
@@ -162,6 +166,10 @@ pub struct AgentProcess {
     pub dir: PathBuf,
     /// The containers on its host.
     pub containers: Containers,
+    /// The network.
+    pub net: Net,
+    /// What the managers have declared to be over.
+    pub over: Ends,
     /// The manager through which it joins, and the token.
     pub joins: (SocketAddr, String),
     /// The probability that a container fails within a second.
@@ -178,7 +186,8 @@ pub async fn worker(process: AgentProcess, window: Window, ops: mpsc::UnboundedR
 }
 
 async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedReceiver<Op>) -> Result<()> {
-    let AgentProcess { host, dir, containers, joins: (manager, token), failures, ledger } = process;
+    let AgentProcess { host, dir, containers, net, over, joins: (manager, token), failures, ledger } =
+        process;
     let identity = joined(&dir, manager, &token, host).await?;
     let description = NodeDescription {
         hostname: format!("host{host}"),
@@ -196,27 +205,68 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         generic_resources: Default::default(),
         own_subnets: Vec::new(),
     };
+    let (node, cluster) = (identity.node_id().clone(), identity.cluster_id().clone());
+    let dir = WorkerDir::open(&dir)?;
+    let generation = dir.next_generation()?;
     let config = AgentConfig {
-        dir: WorkerDir::open(&dir)?,
+        dir,
         identity: SharedIdentity::new(identity),
         description,
         own_manager: None,
         given_managers: vec![manager],
     };
     let agent = Agent::open(config)?;
+    let config = GossipConfig {
+        cluster,
+        node: node.clone(),
+        hostname: format!("host{host}"),
+        ingress_addrs: agent.assigned().borrow().ingress_addrs(),
+        bind: udp::addr(host),
+        advertise: udp::addr(host),
+        vtep: udp::addr(host).ip(),
+        host_addrs: Vec::new(),
+        seeds: agent
+            .session()
+            .borrow()
+            .iter()
+            .flat_map(|s| &s.gossip_seeds)
+            .flat_map(|s| s.parse())
+            .collect(),
+        generation,
+        timing: Timing::default(),
+    };
+    let gossip = Gossip::start_on(Arc::new(udp::Socket::bind(net, host)), config, agent.keys()).await?;
     let (assigned, mut status, reports) = (agent.assigned(), agent.status(), agent.reports());
-    let attachments = agent.attachments();
+    let (attachments, leave_notice, trace) = (agent.attachments(), agent.leave_notice(), ledger.trace());
     let (reached, progress) = watch::channel(Progress::default());
-    let mut tasks = agent.start(Gossip::silent(), Arc::new(NoLogs), progress);
-    tasks.spawn(agent::run(assigned, reports, reached, containers, failures, ledger.trace().clone()));
+    let worker = ShownWorker {
+        node: node.clone(),
+        assigned: assigned.clone(),
+        view: gossip.view(),
+        progress: progress.clone(),
+    };
+    show(window, |shown| shown.worker = Some(worker));
+    let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress);
+    tasks.spawn(agent::reconcile(assigned.clone(), gossip.clone(), reached));
+    tasks.spawn(over.watch(host, assigned.clone(), gossip.clone(), trace.clone()));
+    let supervisor =
+        Supervisor { node, gossip: gossip.clone(), reports, containers, failures, trace: trace.clone() };
+    tasks.spawn(supervisor.run(assigned));
     loop {
         let manager = status.borrow_and_update().manager;
         show(window, |shown| shown.in_session = manager.is_some());
         tokio::select! {
             changed = status.changed() => changed?,
-            Some(Op::Run(network)) = ops.recv() => {
-                tokio::spawn(users::run(network, attachments.clone(), ledger.clone()));
-            }
+            Some(op) = ops.recv() => match op {
+                Op::Run(network) => drop(tokio::spawn(users::run(network, attachments.clone(), ledger.clone()))),
+                Op::Leave => {
+                    let _ = tokio::time::timeout(LAST_WORDS, leave_notice.send()).await;
+                    tasks.shutdown().await;
+                    gossip.leave_cluster().await;
+                    anyhow::bail!("it has left");
+                }
+                op => anyhow::bail!("{op:?} is for managers"),
+            },
             ended = tasks.join_next() => anyhow::bail!("a part of the agent ended: {ended:?}"),
         }
     }

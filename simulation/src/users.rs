@@ -66,6 +66,8 @@ pub enum Op {
     /// Attach a container that a user has started by hand to this network. This goes to a host with an agent, other
     /// requests go to managers.
     Run(String),
+    /// Leave the swarm. This goes to a host with an agent, too.
+    Leave,
 }
 
 /// What an update changes.
@@ -147,7 +149,8 @@ impl Ledger {
             | Op::Drain(..)
             | Op::Role(_)
             | Op::Forget(_)
-            | Op::Run(_) => return,
+            | Op::Run(_)
+            | Op::Leave => return,
         };
         self.1.count("writes refused", 1);
         self.book().refused.push(refused);
@@ -325,7 +328,7 @@ async fn carry_out(
             control.remove_node(pb::RemoveRequest { key: node.clone(), force: true }).await?;
             ledger.1.count("writes acknowledged", 1);
         }
-        Op::Run(_) => return Err(ApiError::unsupported("containers by hand are their host's")),
+        Op::Run(_) | Op::Leave => return Err(ApiError::unsupported("this is a request to a worker")),
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 mod fault_injection;
 mod replacement;
 mod requests;
+mod turnover;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +21,13 @@ use manager::{
 use proto::model::{ClusterSpec, Millis, NodeState, Role, ServiceMode, TaskState};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
-use self::{fault_injection::End, replacement::Replacement, requests::Named};
+use self::{fault_injection::End, replacement::Replacement, requests::Named, turnover::Turnover};
 use crate::{
     agent, clock_and_random,
     disk::Disk,
+    endpoints::{self, Ends},
     faults::FaultLevel,
-    host::{Host, Kind},
+    host::{Host, Kind, ShownWorker},
     invariants::{Circumstances, Invariants, complete},
     net::{Net, addr},
     processes::{self, AgentProcess, ManagerProcess, Origin},
@@ -39,6 +41,8 @@ use crate::{
 const STEP: u64 = 4_000;
 /// Time limit for the cluster to start, and to settle at the end, in microseconds.
 const PATIENCE: u64 = 90_000_000;
+/// Time that nodes get to agree with managers that are at rest, in microseconds.
+const CONVERGENCE: u64 = 20_000_000;
 
 /// The parameters of a simulation.
 pub struct Plan {
@@ -70,6 +74,8 @@ pub struct World {
     terms: BTreeMap<u64, (u64, usize)>,
     ends: Vec<(u64, End)>,
     replacement: Option<Replacement>,
+    turnover: Turnover,
+    over: Ends,
     joins: Option<(String, String)>,
     failures: f64,
     now: u64,
@@ -107,6 +113,8 @@ impl World {
             terms: BTreeMap::new(),
             ends: Vec::new(),
             replacement: None,
+            turnover: Turnover::default(),
+            over: Ends::default(),
             joins: None,
             failures,
             now: 0,
@@ -139,6 +147,7 @@ impl World {
 
     fn step(&mut self) -> Result<()> {
         self.follow_replacement()?;
+        self.follow_turnover();
         self.now += STEP;
         self.trace.at(self.now);
         self.net.deliver(self.now);
@@ -187,6 +196,7 @@ impl World {
                 leads_us: leads_since.map(|since| self.now - since),
                 mild: self.climate == FaultLevel::Mild,
             };
+            self.over.note(&state);
             let digest = self.invariants.look(host.n, &state, &self.ledger.book(), around);
             let digest = digest.map_err(anyhow::Error::msg)?;
             self.trace.numbers(&[9, host.n as u64, state.revision.0, digest]);
@@ -290,6 +300,8 @@ impl World {
             host: n,
             dir: host.dir.clone(),
             containers: host.containers.clone(),
+            net: self.net.clone(),
+            over: self.over.clone(),
             joins: (addr(0), token),
             failures: self.failures,
             ledger: self.ledger.clone(),
@@ -332,6 +344,7 @@ impl World {
             let stores = w.stores();
             agreed(&stores) && stores.iter().all(|s| served(&s.read()))
         })?;
+        self.converge()?;
         let stores = self.stores();
         ensure!(stores.len() == self.managers, "a manager has ended");
         for store in stores {
@@ -346,6 +359,34 @@ impl World {
         }
         self.trace.count("revisions", self.stores().first().map_or(0, |s| s.read().revision.0));
         Ok(())
+    }
+
+    /// Waits until every node sends traffic to the running tasks and to no others, and says that it has converged.
+    fn converge(&mut self) -> Result<()> {
+        let end = self.now + CONVERGENCE;
+        while let Err(broken) = self.check_workers() {
+            if self.now >= end {
+                self.describe();
+                bail!(broken);
+            }
+            (0..50).try_for_each(|_| self.step())?;
+        }
+        self.until("all managers agree", |w| agreed(&w.stores()))
+    }
+
+    fn check_workers(&self) -> Result<(), String> {
+        let state = self.stores().first().ok_or("no manager runs")?.read();
+        self.hosts[self.managers..].iter().try_for_each(|host| {
+            let check = |worker: &ShownWorker| {
+                endpoints::at_rest(&state, &worker.node, &worker.assigned.borrow(), &worker.view.borrow())?;
+                let lag = worker.progress.borrow().lag.clone();
+                lag.map_or(Ok(()), |lag| Err(format!("never converges (invariant 11): {lag}")))
+            };
+            let checked = host.seen(|shown| shown.worker.as_ref().map(check)).flatten();
+            checked
+                .unwrap_or_else(|| Err("it does not run".into()))
+                .map_err(|e| format!("host {}: {e}", host.n))
+        })
     }
 }
 

@@ -26,6 +26,11 @@ fn a_hundred_seeds_keep_the_rules() {
         "managers lost and replaced",
         "tasks that got their secrets",
         "secrets removed",
+        "worker leaves",
+        "worker lost for good",
+        "worker removed",
+        "datagrams delivered",
+        "views checked",
     ];
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");

@@ -12,6 +12,7 @@ use crate::faults::{Fault, FaultLevel};
 /// How a fault is ended.
 pub(super) enum End {
     Restart(usize),
+    Rejoin(usize),
     Mend,
     Quick(usize),
     Lossless,
@@ -121,6 +122,10 @@ impl World {
                 who.iter().for_each(|n| self.hosts[*n].freeze());
                 End::Thaw(who.clone())
             }
+            Fault::Depart(n, how) => {
+                self.depart(n, how);
+                End::Rejoin(n)
+            }
             Fault::Demote(n) | Fault::Lose(n) => {
                 let lost = matches!(fault, Fault::Lose(_));
                 self.replacement.get_or_insert_with(|| Replacement::planned(n, lost));
@@ -138,6 +143,7 @@ impl World {
         for (_, end) in due {
             match end {
                 End::Restart(n) => self.restart(n)?,
+                End::Rejoin(n) => self.rejoin(n)?,
                 End::Mend => self.net.mend(),
                 End::Quick(n) => self.net.set_slow(n, 0),
                 End::Lossless => self.net.set_loss(0.0),

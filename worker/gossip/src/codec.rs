@@ -7,11 +7,14 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use async_trait::async_trait;
 use chitchat::{
     ChitchatEnvelope,
     transport::{Socket as _, UdpSocket as ChitchatSocket},
 };
 use tokio::{net::UdpSocket, time::timeout};
+
+use super::wire::Serialiser;
 
 /// Timeout for a datagram between two sockets of this process: much longer than needed, but short enough not to stall a
 /// gossip round.
@@ -66,9 +69,9 @@ impl Pair {
     }
 }
 
-impl Codec {
-    /// Serialises a message.
-    pub(super) async fn encode(&mut self, envelope: ChitchatEnvelope) -> Option<Vec<u8>> {
+#[async_trait]
+impl Serialiser for Codec {
+    async fn encode(&mut self, envelope: ChitchatEnvelope) -> Option<Vec<u8>> {
         // The pair is taken out while it is in use. If the call fails, times out or is cancelled, a late answer may still
         // arrive there, and must not be mistaken for the next one.
         let mut pair = self.take().await?;
@@ -77,14 +80,15 @@ impl Codec {
         Some(bytes)
     }
 
-    /// Parses a message; none if the bytes are invalid.
-    pub(super) async fn decode(&mut self, bytes: &[u8]) -> Option<ChitchatEnvelope> {
+    async fn decode(&mut self, bytes: &[u8]) -> Option<ChitchatEnvelope> {
         let mut pair = self.take().await?;
         let envelope = timeout(HOP, pair.decode(bytes)).await.ok()?.map_err(report).ok()?;
         self.pair = Some(pair);
         Some(envelope)
     }
+}
 
+impl Codec {
     async fn take(&mut self) -> Option<Pair> {
         match self.pair.take() {
             Some(pair) => Some(pair),

@@ -27,6 +27,7 @@ use super::{
     record::{self, EndpointRecord, FACT_KEY, NodeFact, Seq, first_seq},
     transport::{DirectMessage, Mux},
     view::PeerView,
+    wire::Wire,
 };
 
 /// Interval at which dead nodes are detected, and chitchat is polled for changes that it does not announce.
@@ -75,12 +76,11 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) async fn start(
         config: GossipConfig,
+        wire: Arc<dyn Wire>,
         keys: watch::Receiver<KeyRing>,
         commands: mpsc::UnboundedReceiver<Command>,
     ) -> Result<(Self, watch::Receiver<Arc<PeerView>>, SocketAddr), GossipError> {
-        let (mux, direct) = Mux::bind(config.bind, config.node.clone(), config.generation, keys.clone())
-            .await
-            .map_err(|source| GossipError::Bind { addr: config.bind, source })?;
+        let (mux, direct) = Mux::start(wire, config.node.clone(), config.generation, keys.clone());
         let local = mux.local_addr();
         let record_changed = Arc::new(Notify::new());
         let fact = NodeFact {

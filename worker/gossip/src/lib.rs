@@ -4,8 +4,8 @@
 //!   received.
 //! * `notice`: changes sent directly to each member, and acknowledged. `liveness`: detects dead nodes. `engine`: the task
 //!   that runs everything.
-//! * `keyring`, `sealed`: encrypted datagrams. `transport`: the UDP socket. `codec`, `instance`: chitchat, which does the
-//!   background gossip.
+//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `codec`, `instance`:
+//!   chitchat, which does the background gossip.
 //!
 //! One chitchat instance spans all nodes (node facts). There is another one for each network that this node is on
 //! (endpoints), so only members of a network receive its endpoints.
@@ -29,6 +29,7 @@ mod sealed;
 mod tests;
 mod transport;
 pub mod view;
+pub mod wire;
 
 use std::{
     collections::BTreeSet,
@@ -150,13 +151,24 @@ pub struct Gossip {
 impl Gossip {
     /// Starts gossip. Nothing is sent or received until `keys` contains a key.
     pub async fn start(config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Result<Self, GossipError> {
+        let addr = config.bind;
+        let udp = wire::Udp::bind(addr).map_err(|source| GossipError::Bind { addr, source })?;
+        Self::start_on(Arc::new(udp), config, keys).await
+    }
+
+    /// The same on another wire than the kernel's UDP.
+    pub async fn start_on(
+        wire: Arc<dyn wire::Wire>,
+        config: GossipConfig,
+        keys: watch::Receiver<KeyRing>,
+    ) -> Result<Self, GossipError> {
         let (commands, rx) = mpsc::unbounded_channel();
-        let (engine, view, local) = Engine::start(config, keys, rx).await?;
+        let (engine, view, local) = Engine::start(config, wire, keys, rx).await?;
         let task = tokio::spawn(engine.run());
         Ok(Self { commands, view, local, task: Arc::new(std::sync::Mutex::new(Some(task))) })
     }
 
-    /// Gossip without other nodes, for an agent without a data plane, as in the simulation.
+    /// Gossip without other nodes, for containers outside a swarm.
     pub fn silent() -> Self {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());

@@ -1,9 +1,8 @@
-//! The UDP socket for all gossip of a node, which multiplexes encrypted channels.
+//! Multiplexes encrypted channels over the one socket that a node has for gossip.
 
 use std::{
     collections::{BTreeMap, HashMap},
-    io,
-    net::{IpAddr, Ipv6Addr, SocketAddr},
+    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Instant,
 };
@@ -16,16 +15,15 @@ use chitchat::{
 };
 use proto::model::NodeId;
 use tokio::{
-    net::UdpSocket,
     sync::{Mutex as AsyncMutex, mpsc, watch},
     task::JoinHandle,
 };
 
 use super::{
-    codec::Codec,
     keyring::KeyRing,
     record::Generation,
     sealed::{Channel, DatagramOpener, DropReason, Sealer},
+    wire::{Serialiser, Wire},
 };
 
 /// Messages buffered per chitchat instance. When full, they are dropped, which gossip tolerates.
@@ -47,11 +45,10 @@ type Channels = Mutex<HashMap<Channel, mpsc::Sender<RecvOutcome>>>;
 
 /// The socket and its channels. The receiving task ends with the last handle.
 pub(super) struct Mux {
-    socket: Arc<UdpSocket>,
-    local: SocketAddr,
+    socket: Arc<dyn Wire>,
     keys: watch::Receiver<KeyRing>,
     sealer: Mutex<Sealer>,
-    encoder: AsyncMutex<Codec>,
+    encoder: AsyncMutex<Box<dyn Serialiser>>,
     channels: Arc<Channels>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     last_heard: Arc<Mutex<LastHeard>>,
@@ -69,14 +66,13 @@ impl Drop for ReaderTask {
 }
 
 impl Mux {
-    /// Binds the socket. `0.0.0.0` includes IPv6 if the machine supports it.
-    pub(super) async fn bind(
-        bind: SocketAddr,
+    /// Begins to read from the socket.
+    pub(super) fn start(
+        socket: Arc<dyn Wire>,
         node: NodeId,
         generation: Generation,
         keys: watch::Receiver<KeyRing>,
-    ) -> io::Result<(Arc<Self>, mpsc::Receiver<DirectMessage>)> {
-        let socket = Arc::new(open_socket(bind)?);
+    ) -> (Arc<Self>, mpsc::Receiver<DirectMessage>) {
         let (direct, direct_rx) = mpsc::channel(4096);
         let channels = Arc::new(Channels::default());
         let dropped = Arc::new(Mutex::default());
@@ -91,22 +87,21 @@ impl Mux {
             last_heard: Arc::clone(&last_heard),
         };
         let mux = Self {
-            local: socket.local_addr()?,
+            encoder: AsyncMutex::new(socket.serialiser()),
             socket,
             keys,
             sealer: Mutex::new(Sealer::new(node, generation)),
-            encoder: AsyncMutex::default(),
             channels,
             dropped,
             last_heard,
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
-        Ok((Arc::new(mux), direct_rx))
+        (Arc::new(mux), direct_rx)
     }
 
     /// The local address, with the port that the kernel has chosen if none was given.
     pub(super) fn local_addr(&self) -> SocketAddr {
-        self.local
+        self.socket.local_addr()
     }
 
     /// Number of dropped datagrams by reason.
@@ -125,12 +120,6 @@ impl Mux {
             let keys = self.keys.borrow();
             self.sealer.lock().unwrap_or_else(PoisonError::into_inner).seal(&keys, channel, message)
         };
-        let to = match (self.local, to) {
-            (SocketAddr::V6(_), SocketAddr::V4(v4)) => {
-                SocketAddr::from((v4.ip().to_ipv6_mapped(), v4.port()))
-            }
-            _ => to,
-        };
         let mut sent = 0;
         for datagram in datagrams {
             match self.socket.send_to(&datagram, to).await {
@@ -147,30 +136,9 @@ impl Mux {
     }
 }
 
-fn open_socket(bind: SocketAddr) -> io::Result<UdpSocket> {
-    let open = |addr: SocketAddr| -> io::Result<UdpSocket> {
-        let domain = socket2::Domain::for_address(addr);
-        let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, Some(socket2::Protocol::UDP))?;
-        if addr.is_ipv6() {
-            socket.set_only_v6(false)?;
-        }
-        // Large enough for a burst of notices from a thousand nodes. The kernel limits it to net.core.rmem_max.
-        socket.set_recv_buffer_size(4 << 20)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&addr.into())?;
-        UdpSocket::from_std(socket.into())
-    };
-    match bind.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => {
-            open(SocketAddr::from((Ipv6Addr::UNSPECIFIED, bind.port()))).or_else(|_| open(bind))
-        }
-        _ => open(bind),
-    }
-}
-
 struct Reader {
     // Dropped before `direct`, whose end tells that the port is free.
-    socket: Arc<UdpSocket>,
+    socket: Arc<dyn Wire>,
     opener: DatagramOpener,
     keys: watch::Receiver<KeyRing>,
     channels: Arc<Channels>,
@@ -181,7 +149,7 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self) {
-        let mut decoder = Codec::default();
+        let mut decoder = self.socket.serialiser();
         let mut buffer = vec![0; 65_536];
         loop {
             let (n, from) = match self.socket.recv_from(&mut buffer).await {
@@ -193,7 +161,6 @@ impl Reader {
                     continue;
                 }
             };
-            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
             let received = {
                 let keys = self.keys.borrow();
                 self.opener.open(&keys, &mut buffer[..n], Instant::now())
@@ -258,7 +225,7 @@ struct ChannelSocket {
 #[async_trait]
 impl Socket for ChannelSocket {
     fn local_addr(&self) -> Result<SocketAddr, AnyError> {
-        Ok(self.mux.local)
+        Ok(self.mux.local_addr())
     }
 
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> Result<SendOutcome, AnyError> {
