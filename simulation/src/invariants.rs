@@ -127,7 +127,7 @@ impl Invariants {
             // Managers have no agents in this simulation, so they go down sooner or later.
             let worker = node.raft_id == 0;
             let breach = match around.leads_us {
-                _ if !news || node.status.message == "it has left the swarm" => continue,
+                _ if !news || node.status.message.starts_with("it has left") => continue,
                 _ if around.mild && worker => "though there was no reason to".to_owned(),
                 Some(us) if us < GRACE => format!("by a leader of {} ms", us / 1000),
                 Some(_) | None => continue,

@@ -141,7 +141,7 @@ async fn manage(
         environment: Environment {
             database: database(disk),
             peers: Some(Arc::new(Lines { net, host })),
-            plugins: None,
+            ..Environment::default()
         },
     };
     let mut manager = Manager::start(config, start).await?;
@@ -236,6 +236,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         timing: Timing::default(),
     };
     let gossip = Gossip::start_on(Arc::new(udp::Socket::bind(net, host)), config, agent.keys()).await?;
+    gossip.set_roster(agent.assigned().borrow().roster.clone());
     let (assigned, mut status, reports) = (agent.assigned(), agent.status(), agent.reports());
     let (attachments, leave_notice, trace) = (agent.attachments(), agent.leave_notice(), ledger.trace());
     let (reached, progress) = watch::channel(Progress::default());

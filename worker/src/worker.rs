@@ -98,6 +98,7 @@ pub struct Worker {
     status: watch::Receiver<AgentStatus>,
     session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     description: watch::Sender<NodeDescription>,
+    progress: watch::Sender<Progress>,
     agent: JoinSet<()>,
     work: JoinSet<()>,
 }
@@ -145,6 +146,8 @@ impl Worker {
             ApiError::precondition(e.to_string()).help("the port is in use by another program or another rnd")
         })?;
 
+        gossip.set_roster(agent.assigned().borrow().roster.clone());
+
         let device = facts.device_of(config.data_path_addr);
         let port = agent.session().borrow().as_ref().and_then(|s| Port::try_from(s.data_path_port).ok());
         let underlay = Underlay {
@@ -158,6 +161,7 @@ impl Worker {
         let keys = data_keys(agent.session().borrow().as_deref());
         let applied = gossip.clone();
         let (reached, progress) = watch::channel(Progress::default());
+        let own_progress = reached.clone();
         let membership = Membership {
             node: NodeName { id: node, hostname },
             underlay,
@@ -198,6 +202,7 @@ impl Worker {
             status,
             session,
             description,
+            progress: own_progress,
             agent,
             work,
         })
@@ -239,6 +244,19 @@ impl Worker {
         &self.gossip
     }
 
+    /// Sets the warning about this node's disk, which the managers show as a condition.
+    pub fn set_disk_warning(&self, warning: Option<String>) {
+        self.progress.send_if_modified(|at| std::mem::replace(&mut at.disk, warning) != at.disk);
+    }
+
+    /// Tells the managers that this node is down, so that they replace its tasks at once. The agent ends with that.
+    pub async fn sign_off(&mut self) {
+        if tokio::time::timeout(LAST_WORDS, self.leave_notice.send()).await.is_err() {
+            tracing::warn!("cannot tell the managers that this node goes; they will report it as down");
+        }
+        self.agent.shutdown().await;
+    }
+
     /// Stops the worker. Containers and their networks continue, and the next start adopts them.
     pub async fn shutdown(mut self) {
         self.engine.containers().pause().await;
@@ -253,10 +271,7 @@ impl Worker {
         self.engine.containers().unplug().await;
         // So that the managers release the addresses of containers, which they would keep for a node that is down.
         let _ = tokio::time::timeout(LAST_WORDS, self.reports.delivered(|_| true)).await;
-        if tokio::time::timeout(LAST_WORDS, self.leave_notice.send()).await.is_err() {
-            tracing::warn!("cannot tell the managers that this node leaves; they will report it as down");
-        }
-        self.agent.shutdown().await;
+        self.sign_off().await;
         self.work.shutdown().await;
         self.engine.leave().await;
         self.gossip.leave_cluster().await;

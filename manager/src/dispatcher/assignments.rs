@@ -10,7 +10,7 @@ use proto::{
     pb,
 };
 
-use super::view::View;
+use super::{roster::Roster, view::View};
 use crate::store::{apply::file::FileKind, state::State};
 
 /// Everything that a node needs to know.
@@ -35,6 +35,8 @@ pub struct AssignmentSet {
     pub configs: BTreeMap<ConfigId, Arc<Config>>,
     /// Digests of the running endpoints on those networks.
     pub digests: BTreeMap<NetworkId, EndpointDigest>,
+    /// The roster of those networks.
+    pub roster: Option<Roster>,
 }
 
 impl AssignmentSet {
@@ -60,7 +62,23 @@ impl AssignmentSet {
         let digests = networks.keys().map(|id| (id.clone(), digest(id))).collect();
         let epoch = state.cluster.as_ref().map_or(0, |c| c.epoch);
         let generation = state.revision;
-        Some(Self { epoch, generation, node, tasks, networks, services, secrets, configs, digests })
+        Some(Self {
+            epoch,
+            generation,
+            node,
+            tasks,
+            networks,
+            services,
+            secrets,
+            configs,
+            digests,
+            roster: None,
+        })
+    }
+
+    /// With a roster instead of the digests, which the node derives from it.
+    pub fn with_roster(self, view: &View) -> Self {
+        Self { roster: Some(view.roster.on(self.networks.keys())), digests: BTreeMap::new(), ..self }
     }
 
     /// The complete set, as the first message of a stream.
@@ -76,6 +94,7 @@ impl AssignmentSet {
             configs: self.configs.values().map(|c| (**c).clone().into()).collect(),
             node: Some(pb::Node::from(&*self.node)),
             digests: digests(self.digests.iter()),
+            roster: self.roster.as_ref().map(Roster::complete),
             ..pb::AssignmentsMessage::default()
         }
     }
@@ -87,6 +106,7 @@ impl AssignmentSet {
         let (services, removed_services) = diff(&before.services, &self.services, same_service);
         let (secrets, removed_secrets) = diff(&before.secrets, &self.secrets, same_file);
         let (configs, removed_configs) = diff(&before.configs, &self.configs, same_file);
+        let rosters = self.roster.as_ref().zip(before.roster.as_ref());
         let message = pb::AssignmentsMessage {
             kind: pb::assignments_message::Kind::Incremental.into(),
             epoch: self.epoch,
@@ -105,6 +125,7 @@ impl AssignmentSet {
             digests: digests(
                 self.digests.iter().filter(|(id, digest)| before.digests.get(*id) != Some(*digest)),
             ),
+            roster: rosters.and_then(|(roster, before)| roster.since(before, self.networks.keys())),
             ..pb::AssignmentsMessage::default()
         };
         let empty = message.tasks.is_empty()
@@ -118,7 +139,8 @@ impl AssignmentSet {
             && message.configs.is_empty()
             && message.removed_configs.is_empty()
             && message.node.is_none()
-            && message.digests.is_empty();
+            && message.digests.is_empty()
+            && message.roster.is_none();
         (!empty).then_some(message)
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! Nodes report in heartbeats what they have applied; the tasks' states tell the rest.
 
-use proto::model::{NodeId, NodeState, Revision, Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
+use proto::model::{
+    Node, NodeId, NodeState, Revision, Service, ServiceMode, Task, TaskId, TaskState, Timestamp,
+};
 
 use super::{faults, sessions::Progress};
 use crate::{orchestrator, scheduler, store::state::State};
@@ -45,12 +47,13 @@ pub fn unsettled(
         let reason = "the managers are still creating or placing tasks".to_owned();
         all.push(Unsettled::Service { name: "(all)".into(), reason });
     }
-    for node in state.nodes.values().filter(|n| n.status.state == NodeState::Ready) {
+    for node in state.nodes.values().filter(|n| may_run_tasks(n)) {
         let name = node.description.as_ref().map_or_else(|| node.id.to_string(), |d| d.hostname.clone());
         let reason = match progress(&node.id) {
             None => "has no session with the managers".to_owned(),
             Some(at) if faults::first(&at).is_some() => faults::first(&at).unwrap_or_default().to_owned(),
-            Some(at) if at.has(revision) => continue,
+            // A lag behind what was sent later does not count, but one that has arisen with nothing new does.
+            Some(at) if at.has(revision) && (at.lag.is_empty() || at.applied < at.sent) => continue,
             Some(at) if at.lag.is_empty() => {
                 format!("has applied changes up to {}, not {}", at.applied, at.sent.max(revision))
             }
@@ -59,6 +62,15 @@ pub fn unsettled(
         all.push(Unsettled::Node { name, reason });
     }
     all
+}
+
+/// Whether a node is ready, or was and has yet to find a new leader.
+fn may_run_tasks(node: &Node) -> bool {
+    match node.status.state {
+        NodeState::Ready => true,
+        NodeState::Unknown => node.description.is_some(),
+        NodeState::Down | NodeState::Disconnected => false,
+    }
 }
 
 fn of_service(state: &State, service: &Service) -> Option<String> {
@@ -88,7 +100,7 @@ fn of_service(state: &State, service: &Service) -> Option<String> {
     // The state of tasks on a lost node is unknown.
     let lives = |t: &Task| {
         let node = t.node_id.as_ref().and_then(|id| state.nodes.get(id));
-        node.is_some_and(|n| n.status.state == NodeState::Ready)
+        node.is_some_and(|n| may_run_tasks(n))
     };
     let stopping = tasks()
         .filter(|t| t.desired > TaskState::Running && !t.status.state.is_terminal())

@@ -18,6 +18,7 @@ use crate::store::{
 /// Prefix of conditions that nodes report; the managers' loops set the others.
 const PORT: &str = "port ";
 const FIREWALL: &str = "firewall";
+const DISK: &str = "disk";
 /// A key of the encrypted networks has been used for half of its lifetime on a node. The key manager then creates new ones
 /// early.
 pub const WORN_KEY: &str = "worn key";
@@ -26,7 +27,7 @@ const FAULTS: usize = 64;
 const TEXT: usize = 512;
 
 fn is_own(kind: &str) -> bool {
-    kind.starts_with(PORT) || kind == FIREWALL || kind == WORN_KEY
+    kind.starts_with(PORT) || [FIREWALL, DISK, WORN_KEY].contains(&kind)
 }
 
 /// The reported faults within those limits, with one per kind, since a node has one condition per kind. Two would replace

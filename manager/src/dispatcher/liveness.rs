@@ -154,7 +154,9 @@ fn plan(state: &State, known: impl Fn(&NodeId) -> NodeLiveness) -> Vec<Command> 
         let (wanted, message) = match (presence, node.status.state) {
             (Presence::Here, _) => (NodeState::Ready, remark.unwrap_or_else(|| clock.remark())),
             (Presence::Silent, _) => (NodeState::Down, "heartbeat failure".to_owned()),
-            (Presence::Left, _) => (NodeState::Down, "it has left the swarm".to_owned()),
+            (Presence::Left, _) => {
+                (NodeState::Down, "it has left the swarm, or its machine was shut down".to_owned())
+            }
             // Known to an earlier leader; this one cannot tell until the node registers.
             (Presence::Awaited, NodeState::Ready | NodeState::Disconnected) => {
                 let waits = || "waiting for the node to register with a new leader".to_owned();

@@ -5,6 +5,7 @@
 //! * [`sessions`]: which nodes have a session, and when each is declared down. Pure.
 //! * [`session`]: the content of a session's stream.
 //! * [`view`], [`assignments`]: the part of the state that one node needs, and changes to it. Pure.
+//! * [`roster`]: the part of it that gossip may not contradict. [`fragments`]: cuts large messages. Pure.
 //! * [`attach`]: attaches containers started by hand to networks. Pure.
 //! * [`endpoints`]: the list of a network's endpoints, for workers whose gossip view misses some. Pure.
 //! * [`clock`]: offsets between the nodes' clocks and the leader's. Pure.
@@ -24,9 +25,11 @@ pub mod clock;
 pub mod convergence;
 pub mod endpoints;
 pub mod faults;
+pub mod fragments;
 pub mod leader_pause;
 pub mod liveness;
 pub mod reach;
+pub mod roster;
 pub mod service;
 pub mod session;
 pub mod sessions;

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     BATCH, Dispatcher, GRACE_PERIODS, Nodes, assignments::AssignmentSet, attach, clock::ClockOffset,
-    endpoints, faults, grace, heartbeat, session,
+    endpoints, faults, fragments, grace, heartbeat, session,
 };
 use crate::{
     api::auth::Caller,
@@ -116,7 +116,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
         let caller = Caller::of(&request)?;
         let node = caller.node()?.clone();
-        let session = request.into_inner().session_id;
+        let pb::AssignmentsRequest { session_id: session, rosters, fragments } = request.into_inner();
         let term = self.terms.get().await?;
         let ended = term.sessions().check(&node, &session)?;
         let (tx, rx) = mpsc::channel(STREAM_BUFFER);
@@ -125,6 +125,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         tokio::spawn(stream(term, tx, ended, move |_, sent: &mut Option<AssignmentSet>| {
             let view = nodes.views.get(nodes.store.read());
             let set = AssignmentSet::of(&view, &node)?;
+            let set = if rosters { set.with_roster(&view) } else { set };
             let message = match sent {
                 None => Some(set.complete()),
                 Some(before) => set.since(before),
@@ -141,7 +142,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                 }
             });
             *sent = Some(set);
-            Some(message)
+            let cut = |message| if fragments { fragments::of(message) } else { vec![message] };
+            Some(message.map(cut).unwrap_or_default())
         }));
         Ok(Response::new(ReceiverStream::new(rx)))
     }
@@ -239,7 +241,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node = caller.node()?;
         term.sessions().check(node, &request.get_ref().session_id)?;
         let network = parse(&request.get_ref().network_id)?;
-        let endpoints = endpoints::told(&term.store.read(), node, &network);
+        let endpoints = endpoints::told(&term.views.get(term.store.read()), node, &network);
         Ok(Response::new(pb::ListEndpointsReply { endpoints }))
     }
 }
@@ -320,12 +322,12 @@ impl Nodes {
 }
 
 /// Sends what `next` derives from each new state, until the session ends or the worker disconnects. `next` returns `None` if
-/// the node no longer exists, and `Some(None)` if there is nothing new for it.
-async fn stream<T, S: Default>(
+/// the node no longer exists, and no messages if there is nothing new for it.
+async fn stream<T, S: Default, M: IntoIterator<Item = T>>(
     term: Arc<Term<Nodes>>,
     tx: mpsc::Sender<Result<T, Status>>,
     ended: CancellationToken,
-    mut next: impl FnMut(&State, &mut S) -> Option<Option<T>>,
+    mut next: impl FnMut(&State, &mut S) -> Option<M>,
 ) {
     let mut changed = term.store.watch();
     let mut sent = S::default();
@@ -333,8 +335,8 @@ async fn stream<T, S: Default>(
         changed.mark_unchanged();
         // Read before the state, so that if the session ended because the node was removed, the worker is told so.
         let over = ended.is_cancelled();
-        let message = match next(&term.store.read(), &mut sent) {
-            Some(message) if !over => message,
+        let messages = match next(&term.store.read(), &mut sent) {
+            Some(messages) if !over => messages,
             known => {
                 let why = if known.is_some() {
                     ApiError::unavailable("the session has ended").help("register again")
@@ -346,10 +348,10 @@ async fn stream<T, S: Default>(
                 return;
             }
         };
-        if let Some(message) = message
-            && tx.send(Ok(message)).await.is_err()
-        {
-            return;
+        for message in messages {
+            if tx.send(Ok(message)).await.is_err() {
+                return;
+            }
         }
         let pause = tokio::time::sleep(BATCH);
         tokio::select! {

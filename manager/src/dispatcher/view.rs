@@ -7,6 +7,7 @@ use std::{
 
 use proto::model::{EndpointDigest, NetworkId, Service, TaskState};
 
+use super::roster::Roster;
 use crate::store::state::State;
 
 /// The state, indexed for what each node would otherwise have to search.
@@ -18,8 +19,10 @@ pub struct View {
     pub services: BTreeMap<NetworkId, Vec<Arc<Service>>>,
     /// The services with mesh ports, which every node needs.
     pub meshed: Vec<Arc<Service>>,
-    /// Digests of the running endpoints on each network, including `ingress`.
+    /// Digests of the running endpoints on each network, including `ingress`, for nodes that know no rosters.
     pub digests: BTreeMap<NetworkId, EndpointDigest>,
+    /// The roster of all networks.
+    pub roster: Roster,
 }
 
 impl View {
@@ -46,6 +49,7 @@ impl View {
                 view.digests.entry(ingress.clone()).or_default().add(&task.id);
             }
         }
+        view.roster = Roster::of(&state);
         view.state = state;
         view
     }

@@ -208,7 +208,7 @@ impl Worker {
     }
 
     pub async fn assignments(&mut self) -> Assigned {
-        let request = pb::AssignmentsRequest { session_id: self.session.clone() };
+        let request = pb::AssignmentsRequest { session_id: self.session.clone(), ..Default::default() };
         let stream = self.dispatcher.assignments(request).await.unwrap().into_inner();
         let mut assigned = Assigned {
             stream,

@@ -1,6 +1,7 @@
 //! The task that owns the gossip state. Inputs are commands, datagrams and chitchat's updates; outputs are views and
 //! notices.
 
+mod networks;
 mod receive;
 mod send;
 
@@ -8,19 +9,21 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
     net::{IpAddr, SocketAddr},
+    panic::AssertUnwindSafe,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use proto::model::{NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
-    time::{MissedTickBehavior, interval, sleep_until},
+    time::{MissedTickBehavior, interval, sleep, sleep_until},
 };
 
 use super::{
-    GossipConfig, GossipError, KeyRing, ListedEndpoint,
-    instance::{ChitchatInstance, open_instance},
+    GossipConfig, GossipError, KeyRing, ListedEndpoint, RESTART, Roster,
+    instance::{ChitchatInstance, Resume, open_instance},
     liveness::{Limits, Liveness},
     notice::{ChangeHandle, Inbox, Outbox, Retry},
     peer_table::PeerTable,
@@ -45,6 +48,7 @@ pub(super) enum Command {
     Settled,
     Applied(u64, BTreeSet<NetworkId>),
     Seeds(Vec<SocketAddr>),
+    Roster(Option<Roster>),
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
     LeaveCluster(oneshot::Sender<()>),
     Shutdown,
@@ -60,6 +64,9 @@ pub(super) struct Engine {
     record_changed: Arc<Notify>,
     cluster: ChitchatInstance,
     networks: BTreeMap<NetworkId, ChitchatInstance>,
+    /// Networks on which this node stays even without endpoints.
+    wanted: BTreeSet<NetworkId>,
+    resume: Resume,
     peers: PeerTable,
     liveness: Liveness,
     outbox: Outbox,
@@ -101,8 +108,8 @@ impl Engine {
         let mut peers = PeerTable::new(config.node.clone());
         peers.fact(fact.clone());
         let first = vec![(FACT_KEY.to_owned(), record::encode(&fact))];
-        let cluster =
-            open_instance(&config, &mux, &record_changed, None, config.seeds.clone(), first).await?;
+        let (seeds, resume) = (config.seeds.clone(), Resume::default());
+        let cluster = open_instance(&config, &mux, &record_changed, None, seeds, first, resume).await?;
         let now = Instant::now();
         let limits = Limits {
             dead_after: config.timing.dead_after,
@@ -122,6 +129,8 @@ impl Engine {
             next_seed: 0,
             settling: BTreeMap::new(),
             networks: BTreeMap::new(),
+            wanted: BTreeSet::new(),
+            resume,
             config,
             commands,
             direct,
@@ -137,6 +146,19 @@ impl Engine {
     }
 
     pub(super) async fn run(mut self) {
+        while AssertUnwindSafe(self.serve()).catch_unwind().await.is_err() {
+            tracing::error!("gossip has failed; starting it again");
+            sleep(RESTART).await;
+        }
+        for chat in std::mem::take(&mut self.networks).into_values().chain([self.cluster]) {
+            chat.handle.abort();
+        }
+        // Who leaves a swarm may join the next at once, on the same port.
+        drop(self.mux);
+        while self.direct.recv().await.is_some() {}
+    }
+
+    async fn serve(&mut self) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut round = interval(self.config.timing.round);
@@ -179,12 +201,6 @@ impl Engine {
             self.post_due().await;
             self.publish_view();
         }
-        for chat in std::mem::take(&mut self.networks).into_values().chain([self.cluster]) {
-            chat.handle.abort();
-        }
-        // Who leaves a swarm may join the next at once, on the same port.
-        drop(self.mux);
-        while self.direct.recv().await.is_some() {}
     }
 
     fn publish_view(&self) {
@@ -208,14 +224,21 @@ impl Engine {
                     self.publish_fact().await;
                 }
             }
-            Command::Join(network) => self.join(network).await,
-            Command::Leave(network) => self.leave(&network).await,
+            Command::Join(network) => {
+                self.wanted.insert(network.clone());
+                self.join(network).await;
+            }
+            Command::Leave(network) => {
+                self.wanted.remove(&network);
+                self.release(&network).await;
+            }
             Command::Publish(record, reply) => {
                 self.join(record.network.clone()).await;
                 let _ = reply.send(self.publish(record).await);
             }
             Command::Withdraw(network, task, reply) => {
-                let _ = reply.send(self.withdraw(network, task).await);
+                let _ = reply.send(self.withdraw(&network, task).await);
+                self.release(&network).await;
             }
             Command::Settled => {
                 if !self.fact.settled {
@@ -235,6 +258,12 @@ impl Engine {
                 }
                 self.seeds.extend(fresh);
             }
+            Command::Roster(roster) => {
+                for node in self.peers.set_roster(roster) {
+                    tracing::info!(%node, "node was removed from the swarm");
+                    self.drop_node(&node);
+                }
+            }
             Command::ManagerListed(network, endpoints) => self.peers.listed(&network, endpoints),
             Command::LeaveCluster(done) => {
                 self.announce_departure().await;
@@ -243,35 +272,5 @@ impl Engine {
             Command::Shutdown => return false,
         }
         true
-    }
-
-    async fn join(&mut self, network: NetworkId) {
-        if self.networks.contains_key(&network) {
-            return;
-        }
-        let seeds =
-            self.peers.others().filter(|f| f.networks.contains(&network)).map(|f| f.gossip_addr).collect();
-        match open_instance(&self.config, &self.mux, &self.record_changed, Some(&network), seeds, Vec::new())
-            .await
-        {
-            Ok(chat) => {
-                self.peers.join(&network);
-                self.networks.insert(network.clone(), chat);
-                self.fact.networks.insert(network);
-                self.publish_fact().await;
-            }
-            Err(error) => tracing::error!(%network, %error, "no gossip on this network"),
-        }
-    }
-
-    async fn leave(&mut self, network: &NetworkId) {
-        let Some(chat) = self.networks.remove(network) else { return };
-        chat.handle.abort();
-        self.peers.leave(network);
-        for (node, id) in self.inbox.left(network) {
-            self.answer(&node, id, None).await;
-        }
-        self.fact.networks.remove(network);
-        self.publish_fact().await;
     }
 }

@@ -3,13 +3,24 @@
 use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 
 use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ListenerHandle,
-    ProtocolVersion, spawn_chitchat,
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, Heartbeat, ListenerHandle,
+    ProtocolVersion, Version, spawn_chitchat,
 };
+use futures::FutureExt;
 use proto::model::{NetworkId, NodeId};
 use tokio::sync::Notify;
 
 use super::{GossipConfig, GossipError, sealed::Channel, transport::Mux};
+
+/// The highest counters that this node has had in any closed instance.
+///
+/// A node that returns to a network has the same id there as before, and its peers still hold its earlier state. If its counters
+/// began anew, they would take that state for the newer one, and even hand it back to the node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Resume {
+    version: Version,
+    heartbeat: Heartbeat,
+}
 
 /// A chitchat instance, and how much of its data was read.
 pub(super) struct ChitchatInstance {
@@ -21,6 +32,20 @@ pub(super) struct ChitchatInstance {
 }
 
 impl ChitchatInstance {
+    /// Whether its task has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.handle.termination_watcher().now_or_never().is_some()
+    }
+
+    /// Ends its task, and notes where later instances have to continue.
+    pub(super) async fn close(&self, resume: &mut Resume) {
+        self.handle.abort();
+        let counters =
+            |chat: &mut Chitchat| (chat.self_node_state().max_version(), chat.self_node_state().heartbeat());
+        let (version, heartbeat) = self.handle.with_chitchat(counters).await;
+        *resume = Resume { version: resume.version.max(version), heartbeat: resume.heartbeat.max(heartbeat) };
+    }
+
     /// Nodes with changes, considering only the latest start of each. Returns whether the heartbeat has changed, and the
     /// result of `read` if the state has.
     pub(super) async fn news<T>(
@@ -64,6 +89,7 @@ pub(super) async fn open_instance(
     network: Option<&NetworkId>,
     seeds: Vec<SocketAddr>,
     first: Vec<(String, String)>,
+    resume: Resume,
 ) -> Result<ChitchatInstance, GossipError> {
     let (cluster_id, channel) = match network {
         None => (config.cluster.to_string(), Channel::Cluster),
@@ -87,13 +113,20 @@ pub(super) async fn open_instance(
         // Compresses digests, so that a thousand nodes fit into one message.
         protocol_version: ProtocolVersion::V1,
     };
-    let handle = spawn_chitchat(chitchat, first, &mux.transport(channel))
+    let handle = spawn_chitchat(chitchat, Vec::new(), &mux.transport(channel))
         .await
         .map_err(|e| GossipError::Start(format!("{e:#}")))?;
     let record_changed = record_changed.clone();
     // Deletions are not announced, but the sequence number written after them is.
     let listener = handle
         .with_chitchat(|c| {
+            if resume.version > 0 {
+                // As if all earlier keys had been deleted long ago, which makes peers drop what they hold.
+                let (me, version) = (c.self_chitchat_id().clone(), resume.version + 1);
+                c.reset_node_state_if_update(&me, std::iter::empty(), version, version);
+                c.self_node_state().try_set_heartbeat(resume.heartbeat);
+            }
+            first.iter().for_each(|(key, value)| c.self_node_state().set(key, value));
             c.subscribe_event("", {
                 let record_changed = record_changed.clone();
                 move |_| record_changed.notify_one()
@@ -101,4 +134,61 @@ pub(super) async fn open_instance(
         })
         .await;
     Ok(ChitchatInstance { handle, read: HashMap::new(), _listener: listener })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+
+    use tokio::{sync::watch, time::timeout};
+
+    use super::*;
+    use crate::{
+        tests::{PATIENCE, config, free_addr, keys, quick},
+        wire::Udp,
+    };
+
+    struct Member(GossipConfig, Arc<Mux>);
+
+    impl Member {
+        fn new(name: &str) -> Self {
+            let config = config(name, free_addr(), 1, &[], quick());
+            let (udp, keys) = (Arc::new(Udp::bind(config.bind).unwrap()), watch::channel(keys(&[(1, 1)])).1);
+            let (mux, _) = Mux::start(udp, config.node.clone(), 1, keys);
+            Self(config, mux)
+        }
+
+        async fn open(&self, seed: &Self, keys: &[&str], resume: Resume) -> ChitchatInstance {
+            let state = keys.iter().map(|key| ((*key).to_owned(), String::new())).collect();
+            let seeds = vec![seed.0.advertise];
+            open_instance(&self.0, &self.1, &Arc::default(), None, seeds, state, resume).await.unwrap()
+        }
+    }
+
+    /// Waits until the instance has exactly these keys of the other node.
+    async fn holds(chat: &mut ChitchatInstance, me: &Member, keys: &[&str]) {
+        let read =
+            |state: &chitchat::NodeState| state.key_values().map(|(key, _)| key).eq(keys.iter().copied());
+        let wait = async {
+            while !chat.news(&me.0.node, read).await.iter().any(|(.., same)| *same == Some(true)) {
+                tokio::time::sleep(quick().round / 10).await;
+            }
+        };
+        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never had {keys:?}"));
+    }
+
+    #[tokio::test]
+    async fn a_reopened_instance_replaces_its_earlier_state_at_its_peers() {
+        let (a, b, mut resume) = (Member::new("a"), Member::new("b"), Resume::default());
+        let mut peer = b.open(&a, &[], resume).await;
+        let first = a.open(&b, &["old1", "old2", "old3"], resume).await;
+        holds(&mut peer, &b, &["old1", "old2", "old3"]).await;
+        first.close(&mut resume).await;
+        let second = a.open(&b, &["new"], resume).await;
+        holds(&mut peer, &b, &["new"]).await;
+        assert!(!second.has_ended());
+        second.handle.initiate_shutdown().unwrap();
+        second.handle.termination_watcher().await.unwrap();
+        assert!(second.has_ended());
+    }
 }

@@ -1,7 +1,7 @@
 //! Gossip: nodes tell each other directly where endpoints are and which nodes are alive, without involving the managers.
 //!
 //! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
-//!   received.
+//!   received. `roster`: the managers' word, which outranks it.
 //! * `notice`: changes sent directly to each member, and acknowledged. `liveness`: detects dead nodes. `engine`: the task
 //!   that runs everything.
 //! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `codec`, `instance`:
@@ -15,6 +15,8 @@
 
 mod codec;
 mod engine;
+#[cfg(test)]
+mod frozen;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod instance;
@@ -24,6 +26,7 @@ mod notice;
 mod peer_table;
 pub mod record;
 mod replay;
+mod roster;
 mod sealed;
 #[cfg(test)]
 mod tests;
@@ -48,9 +51,13 @@ use tokio::{
 pub use keyring::KeyRing;
 pub use notice::{AckReport, ChangeHandle};
 pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
+pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
 
 use engine::{Command, Engine};
+
+/// Pause before a task that has panicked continues. Without gossip the node would keep its last view for ever.
+const RESTART: Duration = Duration::from_millis(100);
 
 /// Default UDP port of gossip (as in Swarm).
 pub const GOSSIP_PORT: u16 = 7946;
@@ -206,13 +213,13 @@ impl Gossip {
         self.send(Command::Join(network));
     }
 
-    /// Leaves a network, whose endpoints disappear from the view.
+    /// Leaves a network once this node's endpoints there are withdrawn. The others' then disappear from the view.
     pub fn leave(&self, network: NetworkId) {
         self.send(Command::Leave(network));
     }
 
-    /// Publishes an endpoint to every live member of its network. Node and sequence number are filled in here. Joins the
-    /// network if necessary.
+    /// Publishes an endpoint to every live member of its network. Node, sequence number and `as_of` are filled in here.
+    /// This node is a member until it is withdrawn.
     pub async fn publish(&self, record: EndpointRecord) -> ChangeHandle {
         let (tx, rx) = oneshot::channel();
         self.send(Command::Publish(record, tx));
@@ -239,6 +246,11 @@ impl Gossip {
     /// Adds nodes through which to find all others.
     pub fn add_seeds(&self, seeds: Vec<SocketAddr>) {
         self.send(Command::Seeds(seeds));
+    }
+
+    /// Sets what the managers say about tasks and nodes; none if they are too old to say it.
+    pub fn set_roster(&self, roster: Option<Roster>) {
+        self.send(Command::Roster(roster));
     }
 
     /// Adds the managers' list of a network's running endpoints, which is used until their nodes report about them.

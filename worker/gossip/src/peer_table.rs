@@ -4,6 +4,9 @@
 //! higher number wins, no matter whether it arrived by notice or by gossip, late or twice. The managers' list, requested
 //! when the digests differ, is only used for an endpoint until its owner reports about it, or the owner's complete state
 //! arrives without it.
+//!
+//! What is stored only ever moves forward. Whether it is believed is decided for each view anew: by the owner's latest fact and by
+//! the roster, in whatever order the three have arrived.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +19,7 @@ use proto::model::{NetworkId, NodeId, TaskId};
 use super::{
     GOSSIP_PORT, ListedEndpoint,
     record::{EndpointRecord, Generation, NodeFact, Seq, first_seq},
+    roster::{Fence, Roster},
     view::PeerView,
 };
 
@@ -30,9 +34,19 @@ struct VersionedRecord {
 struct Peer {
     fact: Option<Arc<NodeFact>>,
     alive: bool,
+    /// A datagram of its own has arrived, not only word of it from others.
+    met: bool,
     /// Changes up to this number are invalid, because the node has restarted since.
     floor: Seq,
     networks: BTreeMap<NetworkId, NetworkRecords>,
+}
+
+impl Peer {
+    /// Its records on the networks that it is on. After a restart, until it has settled, it may still join the others again.
+    fn current(&self) -> impl Iterator<Item = (&NetworkId, &NetworkRecords)> {
+        let is_on = |network| self.fact.as_ref().is_none_or(|f| !f.settled || f.networks.contains(network));
+        self.networks.iter().filter(move |(network, _)| is_on(*network))
+    }
 }
 
 /// A node's records on one network.
@@ -51,6 +65,7 @@ pub(super) struct PeerTable {
     joined: BTreeSet<NetworkId>,
     /// Endpoints from the managers' lists.
     listed: BTreeMap<NetworkId, BTreeMap<TaskId, ManagerListed>>,
+    roster: Option<Roster>,
     revision: u64,
     changed_at: BTreeMap<NetworkId, u64>,
 }
@@ -76,6 +91,7 @@ impl PeerTable {
             peers: BTreeMap::new(),
             joined: BTreeSet::new(),
             listed: BTreeMap::new(),
+            roster: None,
             revision: 0,
             changed_at: BTreeMap::new(),
         }
@@ -99,6 +115,9 @@ impl PeerTable {
     /// Processes a node's facts about itself.
     pub(super) fn fact(&mut self, mut fact: NodeFact) -> FactChanges {
         let node = fact.node.clone();
+        if self.is_removed(&node) {
+            return FactChanges::default();
+        }
         let peer = self.peers.entry(node.clone()).or_default();
         let known = peer.fact.as_deref().map(|f| (f.generation, f.version));
         if known.is_some_and(|known| known >= (fact.generation, fact.version)) {
@@ -114,18 +133,9 @@ impl PeerTable {
         }
         fact.alive = peer.alive;
         let (settled, left, generation) = (fact.settled, fact.left, fact.generation);
-        // When a node leaves a network, its records there are deleted. But a node that has not settled after a restart may
-        // still join it again.
-        let gone: Vec<_> = if left {
-            peer.networks.keys().cloned().collect()
-        } else if settled {
-            peer.networks.keys().filter(|n| !fact.networks.contains(*n)).cloned().collect()
-        } else {
-            Vec::new()
-        };
         peer.fact = Some(Arc::new(fact));
-        for network in gone {
-            self.drop_network(&node, &network);
+        if left {
+            peer.networks.clear();
         }
         self.revision += 1;
         if settled {
@@ -164,7 +174,7 @@ impl PeerTable {
         seq: Seq,
         record: Option<EndpointRecord>,
     ) -> bool {
-        if !self.joined.contains(network) {
+        if !self.joined.contains(network) || self.is_removed(owner) {
             return false;
         }
         let peer = self.peers.entry(owner.clone()).or_default();
@@ -208,7 +218,7 @@ impl PeerTable {
             let (task, seq) = (record.task.clone(), record.seq);
             self.change(owner, network, &task, seq, Some(record));
         }
-        if !self.joined.contains(network) {
+        if !self.joined.contains(network) || self.is_removed(owner) {
             return;
         }
         let peer = self.peers.entry(owner.clone()).or_default();
@@ -245,6 +255,59 @@ impl PeerTable {
         if self.listed.get(network) != Some(&listed) {
             self.listed.insert(network.clone(), listed);
             self.touch(network);
+        }
+    }
+
+    /// Replaces the roster. Returns the nodes that it has removed.
+    pub(super) fn set_roster(&mut self, roster: Option<Roster>) -> Vec<NodeId> {
+        let before = std::mem::replace(&mut self.roster, roster);
+        let removed: Vec<_> = self.peers.keys().filter(|node| self.is_removed(node)).cloned().collect();
+        removed.iter().for_each(|node| self.forget(node));
+        // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
+        let changed = self.joined.iter().filter(|network| match (&before, &self.roster) {
+            (None, None) => false,
+            (Some(old), Some(new)) if old.down == new.down => {
+                let [was, is] = [old, new].map(|roster| roster.networks.get(*network).map(Arc::as_ptr));
+                let mut doubtful =
+                    self.records(network).filter(|record| was != is || record.as_of > old.as_of);
+                doubtful.any(|record| old.admits(record) != new.admits(record))
+            }
+            _ => true,
+        });
+        for network in changed.cloned().collect::<Vec<_>>() {
+            self.touch(&network);
+        }
+        removed
+    }
+
+    /// All records of a network, whether they are believed or not.
+    fn records<'a>(&'a self, network: &'a NetworkId) -> impl Iterator<Item = &'a Arc<EndpointRecord>> {
+        let slots =
+            self.peers.values().filter_map(|peer| peer.networks.get(network)).flat_map(|r| r.slots.values());
+        let listed = self.listed.get(network).into_iter().flatten().map(|(_, (record, _))| record);
+        slots.filter_map(|slot| slot.record.as_ref()).chain(listed)
+    }
+
+    /// Whether the managers have removed another node.
+    pub(super) fn is_removed(&self, node: &NodeId) -> bool {
+        *node != self.me && self.roster.as_ref().is_some_and(|roster| roster.removed.contains(node))
+    }
+
+    /// [`EndpointRecord::as_of`] for a record of this node.
+    pub(super) fn as_of(&self, record: &EndpointRecord) -> Fence {
+        self.roster
+            .as_ref()
+            .filter(|roster| roster.has(record))
+            .map(|roster| roster.as_of)
+            .unwrap_or_default()
+    }
+
+    /// A datagram has arrived from the node itself.
+    pub(super) fn met(&mut self, node: &NodeId) {
+        let Some(peer) = self.peers.get_mut(node).filter(|peer| !peer.met) else { return };
+        peer.met = true;
+        if self.roster.as_ref().is_some_and(|roster| roster.down.contains(node)) {
+            self.revision += 1;
         }
     }
 
@@ -290,12 +353,6 @@ impl PeerTable {
         }
     }
 
-    fn drop_network(&mut self, node: &NodeId, network: &NetworkId) {
-        if self.peers.get_mut(node).is_some_and(|p| p.networks.remove(network).is_some()) {
-            self.touch(network);
-        }
-    }
-
     /// Facts about a node.
     pub(super) fn fact_of(&self, node: &NodeId) -> Option<&Arc<NodeFact>> {
         self.peers.get(node)?.fact.as_ref()
@@ -325,12 +382,22 @@ impl PeerTable {
     /// The current state as one value.
     pub(super) fn view(&self) -> PeerView {
         let mut view = PeerView { revision: self.revision, ..PeerView::default() };
+        view.down = self.roster.as_ref().map(|roster| roster.down.clone()).unwrap_or_default();
+        let admits =
+            |record: &EndpointRecord| self.roster.as_ref().is_none_or(|roster| roster.admits(record));
         for (node, peer) in &self.peers {
-            let Some(fact) = peer.fact.as_ref().filter(|f| !f.left) else { continue };
-            view.nodes.insert(node.clone(), fact.clone());
+            let Some(mut fact) = peer.fact.clone().filter(|f| !f.left) else { continue };
+            // Others keep speaking of a dead node, which makes it look alive to a newcomer.
+            if fact.alive && !peer.met && *node != self.me && view.down.contains(node) {
+                Arc::make_mut(&mut fact).alive = false;
+            }
+            view.nodes.insert(node.clone(), fact);
         }
         for (network, tasks) in &self.listed {
             for (task, (record, vtep)) in tasks {
+                if !admits(record) || view.down.contains(&record.node) {
+                    continue;
+                }
                 view.endpoints.insert((network.clone(), task.clone()), record.clone());
                 // Gossip has never met this node, but its endpoints have to be reachable nevertheless.
                 if let Some(vtep) = vtep.filter(|_| !self.peers.contains_key(&record.node)) {
@@ -342,18 +409,41 @@ impl PeerTable {
                 }
             }
         }
-        for peer in self.peers.values() {
-            for (network, records) in &peer.networks {
-                for (task, slot) in &records.slots {
-                    let key = (network.clone(), task.clone());
-                    match &slot.record {
-                        Some(record) => view.endpoints.insert(key, record.clone()),
-                        None => view.endpoints.remove(&key),
-                    };
+        let mut ahead = Vec::new();
+        for (network, records) in self.peers.values().flat_map(Peer::current) {
+            for (task, slot) in &records.slots {
+                let key = (network.clone(), task.clone());
+                match &slot.record {
+                    Some(record) if admits(record) => {
+                        ahead.extend(self.roster.as_ref().filter(|r| record.as_of > r.as_of).map(|_| record));
+                        view.endpoints.insert(key, record.clone());
+                    }
+                    Some(_) => {}
+                    None => drop(view.endpoints.remove(&key)),
                 }
             }
         }
+        supersede(&mut view, &ahead);
         view
+    }
+}
+
+/// Removes endpoints whose address a later roster has given to another task. `ahead`: the records that are newer than this node's
+/// roster. A node that is cut off from the managers learns it this way.
+fn supersede(view: &mut PeerView, ahead: &[&Arc<EndpointRecord>]) {
+    let mut taken: BTreeMap<(&NetworkId, IpAddr), Fence> = BTreeMap::new();
+    for record in ahead {
+        for addr in &record.addrs {
+            let since = taken.entry((&record.network, *addr)).or_default();
+            *since = record.as_of.max(*since);
+        }
+    }
+    if !taken.is_empty() {
+        view.endpoints.retain(|_, record| {
+            let is_taken =
+                |addr: &IpAddr| taken.get(&(&record.network, *addr)).is_some_and(|s| *s > record.as_of);
+            !record.addrs.iter().any(is_taken)
+        });
     }
 }
 

@@ -12,6 +12,8 @@ use std::{
 use proto::model::{NetworkId, NodeId, ServiceId, TaskId, WireguardEnd};
 use serde::{Deserialize, Serialize};
 
+use super::roster::Fence;
+
 /// Number of a daemon's start: higher with each start of the same node (milliseconds since the epoch, or one more than the
 /// last if the clock was set back).
 pub type Generation = u64;
@@ -78,6 +80,12 @@ pub struct EndpointRecord {
     /// Number of the change that last wrote this record. Set when it is published.
     #[serde(default)]
     pub seq: Seq,
+    /// Age of a roster in which its node has seen the task with these addresses. Set when it is published; zero if there is none.
+    #[serde(default)]
+    pub as_of: Fence,
+    /// The task listens on IPv4 only, so its IPv6 address is neither a backend nor in DNS answers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv4_only: bool,
 }
 
 /// What a node tells all others about itself.

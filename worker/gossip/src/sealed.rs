@@ -5,6 +5,9 @@
 //!
 //! Datagrams are dropped, and counted by reason, if they are malformed, encrypted with an unknown key (another cluster),
 //! forged, replayed, or from an earlier start of their sender.
+//!
+//! A release that brings a new version reads both, and sends the new one only from the cluster level that came with it
+//! (`SessionMessage.level`). By then every node reads it, and no older one can join.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -68,6 +71,8 @@ impl Channel {
 pub(super) enum DropReason {
     #[error("malformed")]
     Malformed,
+    #[error("in a format that this release does not know")]
+    UnknownFormat,
     #[error("sealed with a key that is not in the ring")]
     UnknownKey,
     #[error("its seal is broken")]
@@ -197,6 +202,9 @@ impl DatagramOpener {
         datagram: &mut [u8],
         now: Instant,
     ) -> Result<Option<Received>, DropReason> {
+        if datagram.first().is_some_and(|version| *version > VERSION) {
+            return Err(DropReason::UnknownFormat);
+        }
         let header = Header::parse(datagram).ok_or(DropReason::Malformed)?;
         let Header { node, lamport, generation, boot, counter, len } = header;
         if node == self.me {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 
-fn keys(list: &[(u64, u8)]) -> KeyRing {
+pub(crate) fn keys(list: &[(u64, u8)]) -> KeyRing {
     let key = |&(lamport, byte): &(u64, u8)| NetworkKey {
         subsystem: KeySubsystem::Gossip,
         lamport,
@@ -18,7 +18,7 @@ fn keys(list: &[(u64, u8)]) -> KeyRing {
 }
 
 /// Time limit for conditions that must become true, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 struct TestNode {
     id: NodeId,
@@ -26,7 +26,7 @@ struct TestNode {
     keys: watch::Sender<KeyRing>,
 }
 
-fn quick() -> Timing {
+pub(crate) fn quick() -> Timing {
     Timing {
         round: Duration::from_millis(200),
         dead_after: Duration::from_millis(1500),
@@ -56,10 +56,20 @@ async fn node_with(
     timing: Timing,
 ) -> TestNode {
     let (tx, rx) = watch::channel(ring);
-    let id: NodeId = name.parse().unwrap();
-    let config = GossipConfig {
+    let config = config(name, addr, generation, seeds, timing);
+    TestNode { id: config.node.clone(), gossip: Gossip::start(config, rx).await.unwrap(), keys: tx }
+}
+
+pub(crate) fn config(
+    name: &str,
+    addr: SocketAddr,
+    generation: u64,
+    seeds: &[SocketAddr],
+    timing: Timing,
+) -> GossipConfig {
+    GossipConfig {
         cluster: "c1".parse().unwrap(),
-        node: id.clone(),
+        node: name.parse().unwrap(),
         hostname: name.into(),
         ingress_addrs: Vec::new(),
         bind: addr,
@@ -69,12 +79,11 @@ async fn node_with(
         seeds: seeds.to_vec(),
         generation,
         timing,
-    };
-    TestNode { id, gossip: Gossip::start(config, rx).await.unwrap(), keys: tx }
+    }
 }
 
 /// A free address for a node of this process. The port is outside of the range that the kernel assigns by itself.
-fn free_addr() -> SocketAddr {
+pub(crate) fn free_addr() -> SocketAddr {
     static NODES: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
     SocketAddr::from(([127, high, low, NODES.fetch_add(1, Ordering::Relaxed)], 17_946))
@@ -126,6 +135,8 @@ fn record(task: &str, state: EndpointState) -> EndpointRecord {
         task_aliases: Vec::new(),
         state,
         seq: 0,
+        as_of: Default::default(),
+        ipv4_only: false,
     }
 }
 
@@ -316,4 +327,17 @@ async fn who_has_ended_needs_its_port_no_more() {
     let addr = node.gossip.local_addr();
     node.gossip.shutdown().await;
     std::net::UdpSocket::bind(addr).unwrap();
+}
+
+#[tokio::test]
+async fn a_node_is_on_a_network_until_its_last_endpoint_is_withdrawn() {
+    let node = start("a", &[]).await;
+    let is_on = |view: &PeerView| view.nodes[&node.id].networks.contains(&net());
+    node.gossip.join(net());
+    node.gossip.publish(record("t1", EndpointState::Ready)).await;
+    node.gossip.leave(net());
+    node.gossip.publish(record("t1", EndpointState::Draining)).await;
+    assert!(is_on(&until(&node, "draining", |v| state_of(v, "t1") == Some(EndpointState::Draining)).await));
+    node.gossip.withdraw(net(), "t1".parse().unwrap()).await;
+    until(&node, "departure", |v| !is_on(v)).await;
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::SocketAddr,
+    panic::AssertUnwindSafe,
     sync::{Arc, Mutex, PoisonError},
     time::Instant,
 };
@@ -13,6 +14,7 @@ use chitchat::{
     ChitchatEnvelope,
     transport::{RecvOutcome, SendOutcome, Socket, Transport},
 };
+use futures::FutureExt;
 use proto::model::NodeId;
 use tokio::{
     sync::{Mutex as AsyncMutex, mpsc, watch},
@@ -20,6 +22,7 @@ use tokio::{
 };
 
 use super::{
+    RESTART,
     keyring::KeyRing,
     record::Generation,
     sealed::{Channel, DatagramOpener, DropReason, Sealer},
@@ -149,6 +152,13 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self) {
+        while AssertUnwindSafe(self.read()).catch_unwind().await.is_err() {
+            tracing::error!("reading gossip has failed; starting it again");
+            tokio::time::sleep(RESTART).await;
+        }
+    }
+
+    async fn read(&mut self) {
         let mut decoder = self.socket.serialiser();
         let mut buffer = vec![0; 65_536];
         loop {

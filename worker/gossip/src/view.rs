@@ -1,6 +1,9 @@
 //! The gossip view: what this node knows about all nodes and endpoints. The data plane is computed from it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proto::model::{EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
 
@@ -14,10 +17,12 @@ use super::record::{EndpointRecord, EndpointState, NodeFact};
 pub struct PeerView {
     /// Number of changes on this node; meaningless to others.
     pub revision: u64,
-    /// All known nodes, including this one and dead ones (`alive == false`) until they are forgotten.
+    /// All known nodes, including this one and dead ones (`alive == false`) until they are forgotten or removed.
     pub nodes: BTreeMap<NodeId, Arc<NodeFact>>,
     /// Endpoints on all joined networks, including those of dead nodes. The reader decides how to treat them.
     pub endpoints: BTreeMap<(NetworkId, TaskId), Arc<EndpointRecord>>,
+    /// Nodes that are down according to the managers.
+    pub down: Arc<BTreeSet<NodeId>>,
 }
 
 impl PeerView {
@@ -34,9 +39,11 @@ impl PeerView {
         self.endpoints.iter().filter(move |((n, _), _)| n == network).map(|(_, record)| record)
     }
 
-    /// The digest of a network's endpoints that the managers count too: those that are ready or draining.
+    /// The digest of a network's endpoints that the managers count too: those that are ready or draining, on nodes that are
+    /// not down.
     pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
         let counted = self.endpoints_of(network).filter(|record| record.state != EndpointState::Starting);
+        let counted = counted.filter(|record| !self.down.contains(&record.node));
         endpoint_digest(counted.map(|record| &record.task))
     }
 }

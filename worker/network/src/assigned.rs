@@ -2,28 +2,12 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+pub use gossip::Fence;
+use gossip::Roster;
 use proto::model::{
     Config, ConfigId, EndpointDigest, Network, NetworkId, Node, Secret, SecretId, ServiceId, ServiceOutline,
     Task, TaskId,
 };
-
-/// Orders assignments by age.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fence {
-    /// The cluster's epoch, 0 at first. Raft indices are comparable only within an epoch.
-    pub epoch: u64,
-    /// The raft index.
-    pub generation: u64,
-}
-
-impl std::fmt::Display for Fence {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.epoch {
-            0 => write!(f, "{}", self.generation),
-            epoch => write!(f, "{} of epoch {epoch}", self.generation),
-        }
-    }
-}
 
 /// This node's assignments: everything that a worker needs to know about the cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -46,6 +30,8 @@ pub struct Assigned {
     pub configs: BTreeMap<ConfigId, Arc<Config>>,
     /// Digests of the endpoints on those networks.
     pub digests: BTreeMap<NetworkId, EndpointDigest>,
+    /// What gossip may not contradict; none from managers that are too old to send it.
+    pub roster: Option<Roster>,
 }
 
 impl Assigned {

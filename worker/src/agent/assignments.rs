@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use network::assigned::{Assigned, Fence};
+use prost::Message;
 use proto::{
     convert::Malformed,
     model::{Config, EndpointDigest, InvalidId, Network, NetworkId, Secret, ServiceOutline, Task},
     pb::{self, assignments_message::Kind},
 };
+
+use super::roster;
 
 /// Why a message was refused. The agent then opens a new stream, which begins with a complete set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +37,9 @@ pub enum FoldError {
     /// Cannot be parsed.
     #[error(transparent)]
     Id(#[from] InvalidId),
+    /// Cannot be parsed.
+    #[error("the fragments of the assignments do not fit together: {0}")]
+    Fragments(#[from] prost::DecodeError),
 }
 
 /// Folds the messages of one stream.
@@ -42,17 +48,30 @@ pub struct Fold {
     assigned: Assigned,
     /// `results_in` of the last message; none before the stream's complete set.
     at: Option<String>,
+    /// The fragments of the next message so far.
+    fragments: Vec<u8>,
 }
 
 impl Fold {
     /// For a new stream, starting with the assignments known so far.
     pub fn new(assigned: Assigned) -> Self {
-        Self { assigned, at: None }
+        Self { assigned, at: None, fragments: Vec::new() }
     }
 
     /// The current assignments.
     pub fn assigned(&self) -> &Assigned {
         &self.assigned
+    }
+
+    /// Takes the stream's next message. Returns whether it was applied: a fragment waits for the last one.
+    pub fn receive(&mut self, message: pb::AssignmentsMessage) -> Result<bool, FoldError> {
+        let Some(fragment) = &message.fragment else { return self.apply(message).map(|()| true) };
+        self.fragments.extend(&fragment.bytes);
+        if fragment.last {
+            let whole = pb::AssignmentsMessage::decode(std::mem::take(&mut self.fragments).as_slice())?;
+            self.apply(whole)?;
+        }
+        Ok(fragment.last)
     }
 
     /// Applies a message, completely or not at all.
@@ -90,6 +109,9 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
     for id in &message.removed_networks {
         base.networks.remove(id.as_str());
         base.digests.remove(id.as_str());
+        if let Some(roster) = &mut base.roster {
+            roster.networks.remove(id.as_str());
+        }
     }
     for id in &message.removed_services {
         Arc::make_mut(&mut base.services).remove(id.as_str());
@@ -124,7 +146,28 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
         base.digests
             .insert(digest.network_id.parse()?, EndpointDigest { count: digest.count, hash: digest.hash });
     }
+    follow_roster(&mut base, message.roster.as_ref())?;
     Ok(base)
+}
+
+/// Applies the changes of the roster, from which the digests follow. Without changes it is still confirmed for the new generation.
+fn follow_roster(assigned: &mut Assigned, changes: Option<&pb::Roster>) -> Result<(), FoldError> {
+    let as_of = assigned.fence();
+    if let Some(changes) = changes {
+        if roster::merge(assigned.roster.get_or_insert_default(), changes)? {
+            assigned.digests.clear();
+        }
+        for network in &changes.networks {
+            assigned.digests.remove(network.network_id.as_str());
+        }
+    }
+    if let Some(roster) = &mut assigned.roster {
+        roster.as_of = as_of;
+        for network in assigned.networks.keys() {
+            assigned.digests.entry(network.clone()).or_insert_with(|| roster.digest_of(network));
+        }
+    }
+    Ok(())
 }
 
 /// The assignments as one complete message, for the disk. Leaves out secrets and configs, which the managers send again.
@@ -143,6 +186,7 @@ pub fn to_message(assigned: &Assigned) -> pb::AssignmentsMessage {
         services: assigned.services.values().map(|s| ServiceOutline::clone(s).into()).collect(),
         node: assigned.node.as_ref().map(|n| pb::Node::from(&**n)),
         digests: assigned.digests.iter().map(digest).collect(),
+        roster: assigned.roster.as_ref().map(roster::to_message),
         ..pb::AssignmentsMessage::default()
     }
 }

@@ -98,6 +98,8 @@ pub(super) fn records(
             task_aliases: Vec::new(),
             state: if e.running { EndpointState::Ready } else { EndpointState::Starting },
             seq: 0,
+            as_of: Default::default(),
+            ipv4_only: false,
         };
         Some(ListedEndpoint { record, vtep: e.node_addr.parse().ok() })
     };

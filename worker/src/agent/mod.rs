@@ -2,7 +2,7 @@
 //!
 //! * `session`: connects to one manager after another and runs a session with it. `addresses`: at which addresses it tries.
 //!   `timeouts`: how long it waits for them.
-//!   [`assignments`]: folds the received messages into [`Assigned`].
+//!   [`assignments`]: folds the received messages into [`Assigned`], with their `roster`.
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
 //!   to the swarm's networks. [`leave_notice`]: tells the managers that this node leaves.
 //! * `digest`: detects endpoints that gossip has missed. `progress`: how far this node has applied its assignments.
@@ -16,6 +16,7 @@ pub mod leave_notice;
 mod logs;
 pub mod persist;
 mod progress;
+mod roster;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -140,6 +141,7 @@ impl Agent {
     ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(persist::flush(self.config.dir.clone(), self.assigned.subscribe()));
+        tasks.spawn(persist::keep_session(self.config.dir.clone(), self.session.subscribe()));
         let sessions = Sessions {
             dir: self.config.dir,
             identity: self.config.identity,

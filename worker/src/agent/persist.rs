@@ -28,6 +28,8 @@ const GENERATION: &str = "generation";
 
 /// Delay before new assignments are synced to disk, so that changes in quick succession are synced together.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Delay before a failed write is repeated.
+pub(super) const RETRY: Duration = Duration::from_secs(2);
 
 /// An error with one of the files.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +88,10 @@ impl WorkerDir {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = Generation::try_from(since.as_millis()).unwrap_or(Generation::MAX);
         let next = clock.max(last.map_or(0, |l| l.saturating_add(1)));
-        self.save(GENERATION, next.to_string().as_bytes())?;
+        // A full disk must not keep the node out of its swarm.
+        if let Err(error) = self.save(GENERATION, next.to_string().as_bytes()) {
+            tracing::warn!(%error, "the next start has to rely on the clock");
+        }
         Ok(next)
     }
 
@@ -149,18 +154,35 @@ pub(super) async fn flush(dir: WorkerDir, mut assigned: watch::Receiver<Arc<Assi
     while assigned.changed().await.is_ok() {
         tokio::time::sleep(PAUSE).await;
         assigned.mark_unchanged();
-        let synced = match Handle::current().runtime_flavor() {
-            // On a single-threaded runtime, which only the simulation uses, block in place: its replays need a fixed order
-            // of events.
-            RuntimeFlavor::CurrentThread => dir.sync_assigned(),
-            _ => {
-                let dir = dir.clone();
-                tokio::task::spawn_blocking(move || dir.sync_assigned()).await.unwrap_or(Ok(()))
-            }
+        insist("the assignments may not survive a power loss", || dir.sync_assigned()).await;
+    }
+}
+
+/// Stores each session message, until the sender is dropped.
+pub(super) async fn keep_session(
+    dir: WorkerDir,
+    mut session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
+) {
+    while session.changed().await.is_ok() {
+        let save = || {
+            let newest = session.borrow_and_update().clone();
+            newest.map_or(Ok(()), |message| dir.save_session(&message))
         };
-        if let Err(error) = synced {
-            tracing::warn!(%error, "the assignments may not survive a power loss");
-        }
+        insist("cannot store the managers' addresses and the keys", save).await;
+    }
+}
+
+/// Repeats a write until it succeeds. The runtime's other tasks, gossip among them, go on while it syncs. It is not sent to
+/// another thread, where it could outlive the agent and bring back a file that `swarm leave` has deleted.
+async fn insist(failure: &str, mut write: impl FnMut() -> Result<(), PersistError>) {
+    loop {
+        let written = match Handle::current().runtime_flavor() {
+            RuntimeFlavor::CurrentThread => write(),
+            _ => tokio::task::block_in_place(&mut write),
+        };
+        let Err(error) = written else { return };
+        tracing::warn!(%error, "{failure}; trying again");
+        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Progress {
     pub lag: Option<Lag>,
     /// Problems that this node cannot solve by itself, for instance a port that another program holds.
     pub faults: Vec<Fault>,
+    /// A warning that its disk is full, or nearly.
+    pub disk: Option<String>,
 }
 
 /// Why the newest assignments are not applied yet.
@@ -28,6 +30,8 @@ pub enum Lag {
     Unit(UnitFailure),
     /// The endpoints of this network in the gossip view differ from those of the managers.
     Endpoints(String),
+    /// The gossip view is older than the roster.
+    Roster,
 }
 
 impl fmt::Display for Lag {
@@ -37,6 +41,7 @@ impl fmt::Display for Lag {
             Self::Endpoints(network) => {
                 write!(f, "does not know all endpoints of network {network} yet")
             }
+            Self::Roster => f.write_str("still counts a removed node as a member"),
         }
     }
 }
@@ -55,8 +60,12 @@ impl Progress {
             let name = assigned.networks.get(network).map_or(network.as_str(), |n| n.spec.name.as_str());
             Some(Lag::Endpoints(name.to_owned()))
         };
-        match failed.map(Lag::Unit).or_else(unknown) {
-            None => Self { applied: assigned.fence(), lag: None, faults },
+        let outdated = || {
+            let removed = &assigned.roster.as_ref()?.removed;
+            view.nodes.keys().any(|node| removed.contains(node)).then_some(Lag::Roster)
+        };
+        match failed.map(Lag::Unit).or_else(unknown).or_else(outdated) {
+            None => Self { applied: assigned.fence(), lag: None, faults, ..self },
             lag @ Some(_) => Self { lag, faults, ..self },
         }
     }

@@ -1,10 +1,11 @@
 //! Sessions with managers, one after the other.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     convert::Infallible,
     future::pending,
     net::SocketAddr,
+    panic::AssertUnwindSafe,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -14,10 +15,11 @@ use futures::FutureExt;
 use gossip::{Gossip, KeyRing};
 use network::assigned::Assigned;
 use node::managers::{AgentStatus, Reports, TaskLogs, attachments};
+use prost::Message;
 use proto::{
     convert::Malformed,
     error::{ApiError, Kind},
-    model::{NetworkKey, NodeDescription, Timestamp},
+    model::{NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp},
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use rand::{Rng, seq::IndexedRandom};
@@ -33,21 +35,24 @@ use super::{
     attach,
     digest::{self, Mismatches},
     leave_notice, logs,
-    persist::WorkerDir,
+    persist::{self, WorkerDir},
     progress::Progress,
     timeouts::{BACKOFF, CALL, RequestTimeouts},
 };
 
-/// Maximum size of a message: assignments with tens of thousands of tasks.
-const MAX_MESSAGE: usize = 64 << 20;
 /// Interval between heartbeats when there is something new to report.
 const EARLY_BEAT: Duration = Duration::from_millis(100);
 /// Interval at which endpoint digests are compared.
 const DIGEST_TICK: Duration = Duration::from_secs(1);
 /// How long changes of services wait until they are stored together.
 const SERVICES_WAIT: Duration = Duration::from_secs(1);
-/// Task statuses per call.
+/// Task statuses per call, and their bytes: well below the 4 MiB that managers read.
 const REPORT_BATCH: usize = 1000;
+const REPORT_BYTES: usize = 1 << 20;
+/// Longest text in a task's status, in bytes. It may quote a registry or a health check.
+const STATUS_TEXT: usize = 16 << 10;
+/// Faults per heartbeat; the managers keep fewer.
+const FAULTS: usize = 256;
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +72,9 @@ pub enum SessionError {
     /// Not an error: this node's description has changed, which requires a new session.
     #[error("this node's description has changed")]
     Described,
+    /// A bug. The next session starts afresh.
+    #[error("an internal error has ended the session; see the daemon's log")]
+    Panicked,
     /// A stream ended.
     #[error("the manager has closed the {0} stream")]
     Ended(&'static str),
@@ -134,7 +142,10 @@ impl Sessions {
         loop {
             let manager = self.pick(&mut attempts);
             let Err(error) = match manager {
-                Some(addr) => self.session(addr, &mut attempts).await,
+                Some(addr) => {
+                    let session = AssertUnwindSafe(self.session(addr, &mut attempts)).catch_unwind();
+                    session.await.unwrap_or(Err(SessionError::Panicked))
+                }
                 None => Err(SessionError::NoManagers),
             };
             if matches!(error, SessionError::Described) {
@@ -165,7 +176,8 @@ impl Sessions {
                 tasks = assigned.tasks.len(),
                 "this node was removed from the swarm: stopping its tasks"
             );
-            let without = Assigned { tasks: BTreeMap::new(), ..Assigned::clone(&assigned) };
+            let (tasks, secrets, configs) = Default::default();
+            let without = Assigned { tasks, secrets, configs, ..Assigned::clone(&assigned) };
             self.store(&without);
             self.assigned.send_replace(Arc::new(without));
         }
@@ -208,7 +220,8 @@ impl Sessions {
         let entry = self.pace.entry();
         let connecting = timeout(entry, connector.connect(Target::manager(addr))).await;
         let channel = connecting.map_err(|_| SessionError::Timeout("the connection"))??;
-        let mut client = DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE);
+        // Without a limit: managers of earlier releases send all assignments in one message.
+        let mut client = DispatcherClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let previous = self.session.borrow().as_ref().map(|s| s.session_id.clone()).unwrap_or_default();
         let mut description = self.description.clone();
         let described = (&*description.borrow_and_update()).into();
@@ -251,7 +264,7 @@ impl Sessions {
         never
     }
 
-    /// Publishes and stores what a session message says about the cluster.
+    /// Publishes what a session message says about the cluster.
     fn learn(&self, message: pb::SessionMessage) -> Result<(), SessionError> {
         let keys: Vec<NetworkKey> =
             message.network_keys.iter().cloned().map(NetworkKey::try_from).collect::<Result<_, _>>()?;
@@ -266,9 +279,6 @@ impl Sessions {
                 Err(error) => tracing::error!(%error, "the managers sent an invalid root certificate"),
             }
         }
-        if let Err(error) = self.dir.save_session(&message) {
-            tracing::error!(%error, "cannot store the managers' addresses");
-        }
         self.session.send_replace(Some(Arc::new(message)));
         Ok(())
     }
@@ -278,7 +288,8 @@ impl Sessions {
         mut client: DispatcherClient<Channel>,
         session: &str,
     ) -> Result<Infallible, SessionError> {
-        let request = pb::AssignmentsRequest { session_id: session.to_owned() };
+        let request =
+            pb::AssignmentsRequest { session_id: session.to_owned(), rosters: true, fragments: true };
         let mut stream = within("the assignments", client.assignments(request)).await?.into_inner();
         let mut fold = Fold::new(Assigned::clone(&self.assigned.borrow()));
         let mut stored: Option<Arc<Assigned>> = None;
@@ -291,31 +302,34 @@ impl Sessions {
                 Some(at) => match timeout_at(at, next).await {
                     Ok(message) => message?,
                     Err(_) => {
-                        due = None;
-                        self.store(&self.assigned.borrow().clone());
+                        let assigned = self.assigned.borrow().clone();
+                        due = self.store(&assigned);
                         continue;
                     }
                 },
             };
             let Some(message) = message else { break };
-            fold.apply(message)?;
+            if !fold.receive(message)? {
+                continue;
+            }
             // With thousands of services, each step below takes milliseconds, so messages that are already here share it.
             while let Some(message) = stream.message().now_or_never() {
                 let Some(message) = message? else { break };
-                fold.apply(message)?;
+                fold.receive(message)?;
             }
             let assigned = Arc::new(fold.assigned().clone());
             if let Some(node) = &assigned.node {
                 self.gossip.set_ingress_addrs(node.ingress_addrs.clone());
             }
+            // Before any task starts, whose records refer to it.
+            self.gossip.set_roster(assigned.roster.clone());
             let fence = assigned.fence();
             // Tasks are stored before anyone acts on them: at the next start there must be no container whose task is not on
             // disk. Services can wait.
             if stored.as_ref().is_some_and(|stored| stored.has_tasks_of(&assigned)) {
                 due = due.or_else(|| Some(tokio::time::Instant::now() + SERVICES_WAIT));
             } else {
-                due = None;
-                self.store(&assigned);
+                due = self.store(&assigned);
                 stored = Some(Arc::clone(&assigned));
             }
             self.assigned.send_replace(assigned);
@@ -330,10 +344,11 @@ impl Sessions {
         Err(SessionError::Ended("assignment"))
     }
 
-    fn store(&self, assigned: &Assigned) {
-        if let Err(error) = self.dir.save_assigned(assigned) {
-            tracing::error!(%error, "cannot store the assignments: after a reboot, this node needs a manager");
-        }
+    /// Stores the assignments. If that fails, returns when to try again.
+    fn store(&self, assigned: &Assigned) -> Option<tokio::time::Instant> {
+        let error = self.dir.save_assigned(assigned).err()?;
+        tracing::error!(%error, "cannot store the assignments yet: after a reboot, this node needs a manager");
+        Some(tokio::time::Instant::now() + persist::RETRY)
     }
 
     async fn report(
@@ -343,12 +358,8 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         loop {
             let mut batch = self.reports.next().await;
-            batch.truncate(REPORT_BATCH);
-            let update = |(task, status): &(_, _)| pb::update_task_status_request::Update {
-                task_id: ToString::to_string(task),
-                status: Some(pb::TaskStatus::from(status)),
-            };
-            let updates = batch.iter().map(update).collect();
+            let updates = updates(&batch);
+            batch.truncate(updates.len());
             let request = pb::UpdateTaskStatusRequest {
                 session_id: session.to_owned(),
                 updates,
@@ -367,8 +378,9 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         loop {
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
-            let Progress { applied, lag, faults } = progress.borrow_and_update().clone();
+            let Progress { applied, lag, faults, disk } = progress.borrow_and_update().clone();
             let faults = faults.into_iter().map(|f| pb::Fault { kind: f.kind(), message: f.to_string() });
+            let disk = disk.map(|message| pb::Fault { kind: "disk".into(), message });
             let request = pb::HeartbeatRequest {
                 session_id: session.to_owned(),
                 root,
@@ -376,7 +388,7 @@ impl Sessions {
                 epoch: applied.epoch,
                 lag: lag.as_ref().map(ToString::to_string).unwrap_or_default(),
                 now: Timestamp::now().0,
-                faults: faults.collect(),
+                faults: disk.into_iter().chain(faults).take(FAULTS).collect(),
             };
             let limit = self.pace.beat();
             let reply = within_time(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
@@ -420,6 +432,24 @@ impl Sessions {
     }
 }
 
+/// The first of these statuses, as many as fit into one call.
+fn updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<pb::update_task_status_request::Update> {
+    let (mut updates, mut bytes) = (Vec::new(), 0);
+    for (task, status) in statuses.iter().take(REPORT_BATCH) {
+        let mut status = pb::TaskStatus::from(status);
+        for text in [&mut status.message, &mut status.err] {
+            text.truncate(text.floor_char_boundary(STATUS_TEXT));
+        }
+        bytes += status.encoded_len();
+        updates
+            .push(pb::update_task_status_request::Update { task_id: task.to_string(), status: Some(status) });
+        if bytes >= REPORT_BYTES {
+            break;
+        }
+    }
+    updates
+}
+
 async fn within<T>(
     what: &'static str,
     call: impl Future<Output = Result<T, Status>>,
@@ -433,4 +463,18 @@ async fn within_time<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {
     Ok(timeout(limit, call).await.map_err(|_| SessionError::Timeout(what))??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_reports_fit_into_a_call_whatever_they_quote() {
+        let status = TaskStatus { err: "é".repeat(40_000), ..TaskStatus::default() };
+        let statuses: Vec<_> = (0..200).map(|_| (TaskId::random(), status.clone())).collect();
+        let updates = updates(&statuses);
+        assert!(!updates.is_empty());
+        assert!(pb::UpdateTaskStatusRequest { updates, ..Default::default() }.encoded_len() < 4 << 20);
+    }
 }

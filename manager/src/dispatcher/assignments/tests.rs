@@ -289,3 +289,28 @@ fn secrets_go_only_where_tasks_use_them_and_go_with_the_last() {
     assert_eq!(message.removed_secrets, ["secret1"]);
     assert_eq!(message.removed_configs, ["config1"]);
 }
+
+#[test]
+fn the_roster_tells_of_other_nodes_tasks_from_assignment_to_end() {
+    let mut world = World::new();
+    let (web, app) = (world.web.clone(), world.app.clone());
+    let set = |world: &World| world.set(0).with_roster(&View::of(Arc::new(world.state.clone())));
+    let own = world.task(&web, &app, 0, TaskState::Running);
+    let mut before = set(&world);
+    assert_eq!(before.complete().roster.unwrap().networks[0].holders[0].task_id, own.id.as_str());
+    let mut task = world.task(&web, &app, 1, TaskState::Pending);
+    let mut told = Vec::new();
+    for state in
+        [TaskState::Pending, TaskState::Assigned, TaskState::Starting, TaskState::Running, TaskState::Failed]
+    {
+        task.status.state = state;
+        world.state.put(task.clone());
+        let now = set(&world);
+        told.push(now.since(&before).and_then(|m| m.roster).map(|roster| {
+            let [network] = &roster.networks[..] else { panic!("{roster:?}") };
+            (network.holders.iter().map(|h| h.running).collect::<Vec<_>>(), network.ended.len())
+        }));
+        before = now;
+    }
+    assert_eq!(told, [None, Some((vec![false], 0)), None, Some((vec![true], 0)), Some((vec![], 1))]);
+}

@@ -25,6 +25,9 @@ const SEEDS_PER_ROUND: usize = 3;
 
 impl Engine {
     pub(super) async fn receive(&mut self, direct: DirectMessage) {
+        if self.peers.is_removed(&direct.node) {
+            return;
+        }
         let Ok(message) = serde_json::from_slice::<Message>(&direct.message) else {
             tracing::debug!(node = %direct.node, "direct message of an unknown kind");
             return;
@@ -44,6 +47,7 @@ impl Engine {
                     return;
                 }
                 self.learn(fact);
+                self.peers.met(&direct.node);
                 self.heard_directly(&direct.node);
                 let Some(network) = network.filter(|n| self.networks.contains_key(n)) else {
                     return self.answer(&direct.node, id, Some(direct.from)).await;
@@ -100,9 +104,7 @@ impl Engine {
         }
         if left {
             tracing::info!(%node, "node has left the cluster");
-            self.outbox.drop_node(&node);
-            self.liveness.remove(&node);
-            return;
+            return self.drop_node(&node);
         }
         if settled {
             self.settling.remove(&node);
@@ -134,6 +136,13 @@ impl Engine {
                 self.post(id, Some(network.clone()), changes, vec![node.clone()]);
             }
         }
+    }
+
+    /// Neither waits for a node nor probes it any more.
+    pub(super) fn drop_node(&mut self, node: &NodeId) {
+        self.outbox.drop_node(node);
+        self.liveness.remove(node);
+        self.settling.remove(node);
     }
 
     /// Reads the changes that chitchat has received from other nodes.
@@ -187,9 +196,11 @@ impl Engine {
     }
 
     pub(super) async fn tick(&mut self) {
+        self.revive_instances().await;
         self.read_instances().await;
         for (node, (generation, _)) in self.mux.last_heard() {
             if self.counts(&node, generation) {
+                self.peers.met(&node);
                 self.heard_directly(&node);
             }
         }

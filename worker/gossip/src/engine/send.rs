@@ -26,16 +26,17 @@ impl Engine {
     pub(super) async fn publish(&mut self, record: EndpointRecord) -> ChangeHandle {
         self.seq += 1;
         let record = EndpointRecord { node: self.config.node.clone(), seq: self.seq, ..record };
+        let record = EndpointRecord { as_of: self.peers.as_of(&record), ..record };
         let (network, task) = (record.network.clone(), record.task.clone());
         self.own_change(&network, Change { task, seq: self.seq, record: Some(record) }).await
     }
 
-    pub(super) async fn withdraw(&mut self, network: NetworkId, task: TaskId) -> ChangeHandle {
-        if !self.peers.own(&network).iter().any(|r| r.task == task) {
+    pub(super) async fn withdraw(&mut self, network: &NetworkId, task: TaskId) -> ChangeHandle {
+        if !self.peers.own(network).iter().any(|r| r.task == task) {
             return ChangeHandle::nothing();
         }
         self.seq += 1;
-        self.own_change(&network, Change { task, seq: self.seq, record: None }).await
+        self.own_change(network, Change { task, seq: self.seq, record: None }).await
     }
 
     /// Publishes a change of this node's endpoints, by gossip and by notices.

@@ -2,7 +2,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::EndpointState;
+use crate::{Holder, record::EndpointState};
 
 fn net() -> NetworkId {
     "n1".parse().unwrap()
@@ -40,6 +40,8 @@ fn record(node: &str, task: &str, seq: Seq) -> EndpointRecord {
         task_aliases: Vec::new(),
         state: EndpointState::Ready,
         seq,
+        as_of: Default::default(),
+        ipv4_only: false,
     }
 }
 
@@ -182,4 +184,98 @@ proptest! {
         let seen: BTreeMap<_, _> = book.view().endpoints.iter().map(|((_, t), r)| (t.clone(), r.seq)).collect();
         prop_assert_eq!(seen, truth);
     }
+}
+
+/// A roster of this generation, with these tasks on node `a`.
+fn roster(generation: u64, tasks: &[&str]) -> Roster {
+    let holder = Holder { node: "a".parse().unwrap(), addrs: vec![[10, 0, 1, 5].into()], running: true };
+    let holders = tasks.iter().map(|task| (task.parse().unwrap(), Arc::new(holder.clone()))).collect();
+    let networks = BTreeMap::from([(net(), Arc::new(holders))]);
+    Roster { as_of: Fence { epoch: 0, generation }, networks, ..Roster::default() }
+}
+
+fn put_as_of(book: &mut PeerTable, record: EndpointRecord, generation: u64) {
+    let record = EndpointRecord { as_of: Fence { epoch: 0, generation }, ..record };
+    book.change(&record.node.clone(), &net(), &record.task.clone(), record.seq, Some(record));
+}
+
+#[test]
+fn a_state_from_before_its_owner_left_the_network_stays_out() {
+    let mut book = book();
+    book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
+    let seq = first_seq(1) + 1;
+    book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
+    assert_eq!(tasks(&book), [""; 0]);
+}
+
+#[test]
+fn a_record_that_overtakes_its_owners_facts_is_not_lost() {
+    let mut book = book();
+    let seq = first_seq(1) + 1;
+    book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
+    book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
+    book.fact(fact("a", 1, 3, true));
+    assert_eq!(tasks(&book), ["t1"]);
+}
+
+#[test]
+fn an_ended_task_returns_by_no_record_and_no_list() {
+    let mut book = book();
+    book.set_roster(Some(roster(10, &["t1"])));
+    put_as_of(&mut book, record("a", "t1", 1), 10);
+    let revision = book.revision();
+    book.set_roster(Some(roster(11, &["t1", "t2"])));
+    assert_eq!((tasks(&book), book.revision()), (vec!["t1".into()], revision), "a confirmation is no change");
+    book.set_roster(Some(roster(12, &["t2"])));
+    assert!(book.revision() > revision);
+    put_as_of(&mut book, record("a", "t1", 2), 11);
+    book.listed(&net(), vec![ListedEndpoint { record: record("a", "t1", 0), vtep: None }]);
+    assert_eq!(tasks(&book), [""; 0]);
+}
+
+#[test]
+fn no_record_outranks_the_roster_on_node_or_address() {
+    let mut book = book();
+    book.set_roster(Some(roster(10, &["t1", "t2"])));
+    put_as_of(&mut book, record("b", "t1", 1), 10);
+    put_as_of(&mut book, EndpointRecord { addrs: vec![[10, 0, 1, 6].into()], ..record("a", "t2", 2) }, 10);
+    assert_eq!(tasks(&book), [""; 0]);
+}
+
+#[test]
+fn a_task_newer_than_the_roster_is_believed_and_takes_over_its_address() {
+    let mut book = book();
+    book.set_roster(Some(roster(10, &["t1"])));
+    put_as_of(&mut book, record("a", "t1", 1), 9);
+    put_as_of(&mut book, record("b", "t2", 1), 20);
+    assert_eq!(tasks(&book), ["t2"]);
+    let revision = book.revision();
+    book.set_roster(Some(Roster { as_of: Fence { epoch: 0, generation: 30 }, ..roster(10, &[]) }));
+    assert!(tasks(&book).is_empty() && book.revision() > revision);
+}
+
+#[test]
+fn a_removed_node_returns_by_no_record() {
+    let (mut book, a): (_, NodeId) = (book(), "a".parse().unwrap());
+    book.fact(fact("a", 1, 1, true));
+    let removed = Arc::new(BTreeSet::from([a.clone()]));
+    assert_eq!(book.set_roster(Some(Roster { removed, ..roster(10, &[]) })), [a]);
+    book.fact(fact("a", 2, 1, true));
+    put_as_of(&mut book, record("a", "t1", first_seq(2) + 1), 99);
+    assert!(book.view().nodes.is_empty() && book.view().endpoints.is_empty());
+}
+
+#[test]
+fn a_node_that_is_down_is_dead_until_it_is_heard_itself() {
+    let (mut book, a): (_, NodeId) = (book(), "a".parse().unwrap());
+    book.set_roster(Some(Roster { down: Arc::new(BTreeSet::from([a.clone()])), ..roster(10, &["t1"]) }));
+    book.listed(
+        &net(),
+        vec![ListedEndpoint { record: record("a", "t1", 0), vtep: Some([10, 0, 0, 1].into()) }],
+    );
+    assert!(book.view().nodes.is_empty() && book.view().endpoints.is_empty());
+    book.fact(fact("a", 1, 1, true));
+    assert!(!book.view().is_alive(&a));
+    book.met(&a);
+    assert!(book.view().is_alive(&a));
 }

@@ -39,6 +39,8 @@ pub fn records(
         task_aliases: task_aliases.to_vec(),
         state,
         seq: 0,
+        as_of: Default::default(),
+        ipv4_only: false,
     };
     let by_hand = workload.task().is_none();
     // Local networks are not published.
