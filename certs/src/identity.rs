@@ -201,6 +201,11 @@ impl Identity {
         Self::new(root_pem, &self.cert_pem, &self.key_pem)
     }
 
+    /// The same key with another certificate.
+    pub fn with_certificate(&self, root_pem: &str, cert_pem: &str) -> Result<Self, CertError> {
+        Self::new(root_pem, cert_pem, &self.key_pem)
+    }
+
     /// Whether a member's certificate chain, leaf first, leads to a trusted root. Expiry is checked separately.
     pub(crate) fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };

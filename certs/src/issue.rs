@@ -13,7 +13,7 @@ use rcgen::{
     IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
 
-use crate::{CertError, RootCa, root::set_validity};
+use crate::{CertError, Identity, RootCa, root::set_validity};
 
 /// Default lifetime of a node's certificate: 90 days.
 pub const DEFAULT_VALIDITY: Duration = Duration::from_secs(2160 * 3600);
@@ -69,10 +69,18 @@ pub struct Subject {
 /// issuer sets them.
 pub fn new_csr() -> Result<(String, String), CertError> {
     let key = KeyPair::generate()?;
+    Ok((key.serialize_pem(), csr_for(&key)?))
+}
+
+/// A signing request (PEM) for the key that a node has already.
+pub fn same_key_csr(current: &Identity) -> Result<String, CertError> {
+    csr_for(&KeyPair::from_pem(current.key_pem())?)
+}
+
+fn csr_for(key: &KeyPair) -> Result<String, CertError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    let csr = params.serialize_request(&key)?;
-    Ok((key.serialize_pem(), csr.pem()?))
+    Ok(params.serialize_request(key)?.pem()?)
 }
 
 /// Parses a node's signing request.

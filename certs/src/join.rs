@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use proto::{
     error::ApiError,
+    model::Level,
     pb::{self, ca_client::CaClient},
 };
 use tonic::transport::Channel;
@@ -11,6 +12,7 @@ use tonic::transport::Channel;
 use crate::{
     CertError, Connector, Identity, JoinToken, Target,
     issue::new_csr,
+    possession,
     transport::{DialOptions, explain},
 };
 
@@ -42,7 +44,15 @@ pub async fn join(
     };
     token.verify_root(&root_pem)?;
     let channel = Connector::joiner(&root_pem)?.with_options(options).connect(target).await?;
-    let (reply, key_pem) = issue(channel, token.to_string(), availability, hostname).await?;
+    let (key_pem, csr_pem) = new_csr()?;
+    let request = pb::IssueCertificateRequest {
+        csr_pem,
+        token: token.to_string(),
+        availability: availability.into(),
+        hostname: hostname.to_owned(),
+        ..Default::default()
+    };
+    let reply = issue(channel, request).await?;
     // Uses the roots from the verified connection, of which there are several during a rotation.
     let identity = Identity::new(&reply.root_pem, &reply.cert_pem, &key_pem)?;
     Ok(Joined { identity, observed_addr: reply.observed_addr.parse().ok() })
@@ -50,7 +60,11 @@ pub async fn join(
 
 /// Requests a new certificate for the member that `channel` authenticates, with a new key and its current role.
 pub async fn renew(channel: Channel, current: &Identity) -> Result<Identity, ApiError> {
-    let (reply, key_pem) = issue(channel, String::new(), pb::Availability::default(), "").await?;
+    let (key_pem, csr_pem) = new_csr()?;
+    let (current_key, proof) = possession::prove(current, &csr_pem)?;
+    let request =
+        pb::IssueCertificateRequest { csr_pem, current_key: current_key.0, proof, ..Default::default() };
+    let reply = issue(channel, request).await?;
     let renewed = Identity::new(&reply.root_pem, &reply.cert_pem, &key_pem)?;
     if renewed.node_id() != current.node_id() {
         let (wanted, peer) = (current.node_id().clone(), renewed.peer());
@@ -63,17 +77,8 @@ pub async fn renew(channel: Channel, current: &Identity) -> Result<Identity, Api
 
 async fn issue(
     channel: Channel,
-    token: String,
-    availability: pb::Availability,
-    hostname: &str,
-) -> Result<(pb::IssueCertificateReply, String), ApiError> {
-    let (key_pem, csr_pem) = new_csr()?;
-    let request = pb::IssueCertificateRequest {
-        csr_pem,
-        token,
-        availability: availability.into(),
-        hostname: hostname.to_owned(),
-    };
-    let reply = CaClient::new(channel).issue_certificate(request).await.map_err(|s| explain(&s))?;
-    Ok((reply.into_inner(), key_pem))
+    request: pb::IssueCertificateRequest,
+) -> Result<pb::IssueCertificateReply, ApiError> {
+    let request = pb::IssueCertificateRequest { level: Level::NEWEST.0, ..request };
+    Ok(CaClient::new(channel).issue_certificate(request).await.map_err(|s| explain(&s))?.into_inner())
 }

@@ -13,7 +13,8 @@
 //! * [`identity`]: the fields of a certificate ([`Peer`]), and a node's own certificate ready for use ([`Identity`]).
 //! * [`tls`]: TLS 1.3 without resumption, so that every connection authenticates anew.
 //! * [`transport`]: gRPC (tonic) over those connections. [`join`]: the requests of joining and renewing nodes.
-//! * [`renewal`]: when to renew. [`rotation`]: replacing the root, with a cross-signed one in between.
+//! * [`renewal`]: when to renew. [`possession`]: who may. [`rotation`]: replacing the root, with a cross-signed one in
+//!   between.
 //! * [`disk`]: the files, replaced atomically. [`lock`]: autolock, which encrypts secrets on disk with a key that the user
 //!   keeps.
 //!
@@ -33,6 +34,7 @@ pub mod identity;
 pub mod issue;
 pub mod join;
 pub mod lock;
+pub mod possession;
 pub mod renewal;
 pub mod root;
 pub mod rotation;

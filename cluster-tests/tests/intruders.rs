@@ -17,10 +17,11 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 36] = [
+const MANAGERS: [&str; 37] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
+    "Control/RaiseLevel",
     "Control/ListNodes",
     "Control/GetNode",
     "Control/UpdateNode",

@@ -220,6 +220,14 @@ pub struct MemberExtra {
     pub vxlan_from: String,
 }
 
+/// The answer to `POST /rn/swarm/raise-level`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RaisedLevel {
+    /// The swarm's level afterwards.
+    pub level: u32,
+}
+
 /// For the version of a daemon.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

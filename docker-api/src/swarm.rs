@@ -87,9 +87,9 @@ pub struct RaftConfig {
     /// Entries kept for slow followers.
     #[serde(skip_serializing_if = "empty")]
     pub log_entries_for_slow_followers: u64,
-    /// The minimum election timeout in ms (Docker: in ticks of a second).
+    /// The minimum election timeout in ms, or in seconds: see [`model::RaftTicks`].
     pub election_tick: u64,
-    /// The heartbeat interval in ms (Docker: in ticks of a second).
+    /// The heartbeat interval in ms, or in seconds.
     pub heartbeat_tick: u64,
 }
 

@@ -10,6 +10,7 @@
 //!   orchestrator, allocator and scheduler share.
 //! * [`term`]: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. [`logs`]: logs of services.
+//! * [`level`]: when the cluster level rises.
 //! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
@@ -31,6 +32,7 @@ pub mod fuzzing;
 pub mod keys;
 mod lanes;
 pub mod leader;
+pub mod level;
 pub mod logs;
 pub mod loops;
 pub mod orchestrator;

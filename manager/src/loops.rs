@@ -12,6 +12,7 @@ use crate::{
     ca,
     control_loop::{self, LoopError, Plan},
     keys::{KeyManager, ROTATION},
+    level::LevelRaiser,
     orchestrator, scheduler,
     store::{Store, state::State},
 };
@@ -40,6 +41,7 @@ pub fn spawn(
 ) -> JoinSet<Result<(), LoopError>> {
     let mut allocator = Allocator::default();
     let mut keys = KeyManager::new(settings.key_rotation);
+    let mut raiser = LevelRaiser::default();
     let mut loops = Loops { store, shutdown, running: JoinSet::new() };
     loops.start("orchestrator", |state, now| orchestrator::plan(state, now, &mut TaskId::random));
     loops.start("allocator", move |state, now| allocator.plan(state, now));
@@ -47,6 +49,7 @@ pub fn spawn(
     loops.start("root CA", |state, _| ca::rotation::plan(state));
     loops.start("reaper", orchestrator::reap::plan);
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));
+    loops.start("level", move |state, now| raiser.plan(state, now));
     loops.running
 }
 

@@ -168,6 +168,7 @@ const ROWS: &[(&str, Does)] = &[
     ("--from", Checked("context::Contexts::get")),
     ("--expose", Reads("80-81/udp", "80:80")),
     ("--mac-address", Reads("02:00:00:00:00:01", "x")),
+    ("--hold-level", Reads("true", "maybe")),
     ("--host", Checked("api::transport::Transport")),
     ("--host-add", Reads("db:fd00::1", "db:")),
     ("--host-rm", Reads("db", "db:")),

@@ -66,7 +66,7 @@ impl Machine {
             arch: self.arch.clone(),
             nano_cpus: u64::from(self.cpus) * 1_000_000_000,
             memory_bytes: self.memory_bytes,
-            engine_version: env!("CARGO_PKG_VERSION").into(),
+            engine_version: proto::model::engine_version(),
             engine_labels: labels,
             advertise_addr: Some(advertise),
             data_path_addr: Some(data_path),

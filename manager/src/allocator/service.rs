@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ipam::{IpamError, NetworkSpace};
-use proto::model::{EndpointMode, Network, Service, ServiceAllocation, Vip};
+use proto::model::{EndpointMode, Level, Network, Service, ServiceAllocation, Vip};
 
 use super::{AllocateError, LastAllocated, WorkingSet, task::networks};
 use crate::store::state::State;
@@ -36,7 +36,8 @@ pub(super) fn allocate(
     let ports = set.ports.choose(&service.id, &spec.name, &spec.endpoint.ports, &before.ports)?;
     let mut vips = Vec::new();
     if spec.endpoint.mode == EndpointMode::Vip {
-        for network in networks {
+        // Managers of the first level refuse the one on the ingress network.
+        for network in networks.into_iter().filter(|n| !n.spec.ingress || state.level() > Level::FIRST) {
             // Where nodes assign the addresses, there is no virtual IP: the service's name resolves to the tasks' addresses.
             let Some(space) = set.spaces.get_mut(&network.id) else { continue };
             let held = before.vips.iter().find(|v| v.network == network.id);

@@ -42,6 +42,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Control/GetCluster", Manager),
         ("Control/UpdateCluster", Manager),
         ("Control/GetUnlockKey", Manager),
+        ("Control/RaiseLevel", Manager),
         ("Control/ListNodes", Manager),
         ("Control/GetNode", Manager),
         ("Control/UpdateNode", Manager),
@@ -85,11 +86,13 @@ pub const ROLES: &[(&str, Access)] = {
         ("Raft/InstallSnapshot", Manager),
         ("Membership/Join", Manager),
         ("Membership/Leave", Manager),
+        ("Replica/Hash", Manager),
+        ("Replica/AwaitLock", Manager),
     ]
 };
 
-/// Services that only the leader answers. Other managers forward these requests. The rest (`Raft`, and the root
-/// certificate) is answered by every manager, and only for direct callers.
+/// Services that only the leader answers. Other managers forward these requests. The rest (`Raft`, `Replica`, and the
+/// root certificate) is answered by every manager, and only for direct callers.
 const LEADERS: [&str; 6] =
     ["Control/", "Dispatcher/", "LogBroker/", "Logs/", "Membership/", "Ca/IssueCertificate"];
 

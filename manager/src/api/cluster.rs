@@ -3,13 +3,14 @@
 use certs::{JoinToken, RootDigest};
 use proto::{
     error::ApiError,
-    model::{Cluster, ClusterSpec, GivenRoot, Revision, RootCa, RootRotation, UnlockKey},
+    model::{Cluster, ClusterSpec, GivenRoot, Level, Revision, RootCa, RootRotation, UnlockKey},
     pb,
 };
 
 use super::{Api, idempotency::Attempt, validate};
 use crate::{
     ca::rotation,
+    level,
     store::{command::Command, seal, state::State},
     term::no_longer_leads,
 };
@@ -23,6 +24,14 @@ impl Api {
     /// The key that unlocks the managers' disks; empty if autolock is off.
     pub(super) async fn unlock_key(&self) -> Result<UnlockKey, ApiError> {
         Ok(known(&*self.fresh().await?)?.unlock_key.clone())
+    }
+
+    /// Raises the level at once, even if it is held, and returns it. Repeating that changes nothing.
+    pub(super) async fn raised_level(&self) -> Result<Level, ApiError> {
+        if let Some(next) = level::next(&*self.fresh().await?)? {
+            self.store.propose_one(Command::RaiseLevel(next)).await?;
+        }
+        Ok(self.store.read().level())
     }
 
     /// Changes the settings (if the cluster's version is still the requested one), the join tokens, the unlock key and

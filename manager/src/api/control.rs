@@ -38,6 +38,10 @@ impl Control for Api {
         Ok(Response::new(pb::GetUnlockKeyReply { key: self.unlock_key().await?.0 }))
     }
 
+    async fn raise_level(&self, _: Request<pb::RaiseLevelRequest>) -> Reply<pb::RaiseLevelReply> {
+        Ok(Response::new(pb::RaiseLevelReply { level: self.raised_level().await?.0 }))
+    }
+
     async fn list_nodes(&self, _: Request<pb::ListNodesRequest>) -> Reply<pb::ListNodesReply> {
         let nodes = self.nodes().await?.into_iter().map(Into::into).collect();
         Ok(Response::new(pb::ListNodesReply { nodes }))

@@ -11,12 +11,17 @@ use std::{
 };
 
 use certs::{
-    Identity, RootCa, RootCertificate, SharedIdentity, SigningRequest, Subject, issue::StateVersion, new_csr,
+    Identity, RootCa, RootCertificate, SharedIdentity, SigningRequest, Subject,
+    issue::{StateVersion, same_key_csr},
+    possession,
     token::admitted_role,
 };
 use proto::{
     error::ApiError,
-    model::{self, Availability, Cluster, Meta, Node, NodeId, NodeSpec, NodeStatus, Role, Timestamp},
+    model::{
+        self, Availability, Cluster, Level, Meta, Node, NodeId, NodeKey, NodeSpec, NodeStatus, Role,
+        Timestamp,
+    },
     pb::{self, ca_server},
 };
 use tonic::{Request, Response, Status};
@@ -80,7 +85,15 @@ impl Ca {
         let state = self.store.read_index().await?;
         let Some(cluster) = state.cluster.clone() else { return Err(not_ready()) };
         let role = renewing(&state, id, |id| self.store.counts_on(id))?;
-        let signed = self.sign(&cluster, &request.csr_pem, id, role, auth::version(&state)).await;
+        let signed = async {
+            let record = key_record(&state, id, request)?;
+            let cert_pem = self.sign(&cluster, &request.csr_pem, id, role, auth::version(&state)).await?;
+            if let Some(record) = record {
+                self.store.propose_one(record).await?;
+            }
+            Ok(cert_pem)
+        }
+        .await;
         self.note(&state, id, &signed).await;
         let cert_pem = signed?;
         if state.nodes.get(id).is_some_and(|n| n.role != role) {
@@ -103,12 +116,20 @@ impl Ca {
         };
         let cluster = state.cluster.clone().ok_or_else(not_ready)?;
         let role = admitted_role(&request.token, &cluster.root_ca)?;
+        if Level(request.level) < cluster.level {
+            return Err(ApiError::precondition(format!(
+                "this node is too old for the swarm, which is at level {}",
+                cluster.level
+            ))
+            .help("upgrade rn on this node, then join again"));
+        }
         let node_id = NodeId::random();
         // Signed before the node is created, so that a request that cannot be signed leaves no node behind.
         let early = self.sign(&cluster, &request.csr_pem, &node_id, role, StateVersion::default()).await?;
         // An external CA may take long; meanwhile the token or the root may have been replaced.
         admitted_role(&request.token, &self.store.read().cluster.as_ref().ok_or_else(not_ready)?.root_ca)?;
-        let node = joined(&node_id, role, availability(request.availability));
+        let keys = vec![possession::requested_key(&request.csr_pem)?];
+        let node = Node { keys, ..joined(&node_id, role, availability(request.availability)) };
         self.store.propose_one(Command::CreateNode(Box::new(node))).await?;
         tracing::info!(node = %node_id, %role, hostname = request.hostname, remote = ?caller.remote, "node joined");
         // Signed again, now with the version of the state that contains the node. Without that, managers that lag behind
@@ -163,6 +184,27 @@ fn member(caller: &Caller) -> Result<&NodeId, ApiError> {
     }
 }
 
+/// Checks that a renewal comes from the node itself, and returns the command that records its next key; none below the level
+/// at which keys are recorded.
+fn key_record(
+    state: &State,
+    id: &NodeId,
+    request: &pb::IssueCertificateRequest,
+) -> Result<Option<Command>, ApiError> {
+    if state.level() < Level::NODE_KEYS {
+        return Ok(None);
+    }
+    let (proven, key) = (NodeKey(request.current_key.clone()), possession::requested_key(&request.csr_pem)?);
+    let is_known = state.nodes.get(id).is_some_and(|node| node.is_renewed_by(&proven));
+    if !is_known || !possession::is_proven(&proven, &request.csr_pem, &request.proof) {
+        return Err(ApiError::denied(format!(
+            "a renewal for node {id} was refused: it is not signed by a key that the managers have certified"
+        ))
+        .help("if the node itself has asked, upgrade it, or let it leave the swarm and join again"));
+    }
+    Ok(Some(Command::AddNodeKey { id: id.clone(), proven, key }))
+}
+
 /// The role in a node's next certificate. `counted` tells whether Raft still counts the node as a manager.
 fn renewing(state: &State, id: &NodeId, counted: impl Fn(&NodeId) -> bool) -> Result<Role, ApiError> {
     let Some(node) = state.nodes.get(id) else {
@@ -193,13 +235,14 @@ pub async fn renew_own(state: &State, current: &Identity) -> Result<Identity, Ap
     if !stays {
         return Err(ApiError::denied(format!("node {id} is not a manager of this swarm")));
     }
-    let (key_pem, csr_pem) = new_csr()?;
+    // A new key could not be recorded without the others.
+    let csr_pem = same_key_csr(current)?;
     let subject = Subject { node_id: id.clone(), role: Role::Manager, cluster_id: cluster.id.clone() };
     let cert_pem = match has_key(state) {
         true => issue(cluster, &csr_pem, &subject, auth::version(state))?,
         false => sign(cluster, current, &csr_pem, subject, auth::version(state)).await?,
     };
-    Ok(Identity::new(&cluster.root_ca.trusted_pem(), &cert_pem, &key_pem)?)
+    Ok(current.with_certificate(&cluster.root_ca.trusted_pem(), &cert_pem)?)
 }
 
 /// The root from which certificates are issued now, and its key if the managers have it.
@@ -270,6 +313,7 @@ pub fn joined(id: &NodeId, role: Role, availability: Availability) -> Node {
         raft_addr: None,
         conditions: Vec::new(),
         spec_version: Default::default(),
+        keys: Vec::new(),
     }
 }
 

@@ -11,9 +11,10 @@ use std::{
 
 use proto::model::{
     Cluster, ClusterSpec, Condition, Config, ConfigId, GenericResources, IdempotencyRecord, IpamConfig,
-    Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId, NodeSpec, NodeStatus,
-    Revision, Role, RootRotation, Secret, SecretId, Service, ServiceAllocation, ServiceId, ServiceSpec,
-    Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus, Timestamp, UnlockKey, UpdateStatus,
+    Level, Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId, NodeKey,
+    NodeSpec, NodeStatus, Revision, Role, RootRotation, Secret, SecretId, Service, ServiceAllocation,
+    ServiceId, ServiceSpec, Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus, Timestamp,
+    UnlockKey, UpdateStatus,
 };
 
 /// The content of a Raft entry: commands that are applied in order, each with its own outcome.
@@ -23,16 +24,17 @@ pub struct Proposal {
     pub commands: Vec<Command>,
     /// The proposer's time.
     pub at: Timestamp,
-    /// The version of the rules to apply them by. It is the proposer's [`RULES`], whatever version of the program applies
-    /// them.
+    /// The version of the rules to apply them by, whatever version of the program applies them: those of the cluster's
+    /// level when they were proposed.
     pub rules: u32,
 }
 
-/// The current version of the rules in `apply`. Existing entries keep the version that they were written with, so
-/// replaying a log yields the same state.
+/// The newest version of the rules in `apply`. Existing entries keep the version that they were written with, so
+/// replaying a log yields the same state. New rules need a new level ([`super::level::rules`]).
 ///
 /// * 0: names are case-sensitive.
 /// * 1: names of services and networks must differ by more than case, because DNS does not distinguish `web` from `WEB`.
+///   A node has a version of its spec, and an update of a service that changes nothing is a new version.
 /// * 2: the networks and addresses of a container's attachment can be changed.
 /// * 3: two tasks on a node can publish the same port at different addresses.
 /// * 4: a change during an update, such as scaling, does not change to which spec a rollback returns.
@@ -71,6 +73,8 @@ pub enum Command {
     SetUnlockKey(UnlockKey),
     /// `--force-new-cluster`: begins an epoch. Refused if it is not greater than the current one.
     BeginEpoch(u64),
+    /// control API, or the leader after a wait: raises the level. Refused if a node cannot do it.
+    RaiseLevel(Level),
     /// key manager: replaces the network keys. Refused if `clock` is not greater than the current one.
     SetNetworkKeys { keys: Vec<NetworkKey>, clock: u64 },
 
@@ -84,7 +88,10 @@ pub enum Command {
     SetNodeRaft { id: NodeId, raft_id: u64, raft_addr: Option<SocketAddr> },
     /// CA: sets the role to that of the node's newest certificate.
     SetNodeRole { id: NodeId, role: Role },
-    /// dispatcher: what the node's session has reported; `None` keeps the current value.
+    /// CA: records the key of the node's next certificate. Refused if the holder of `proven` may not renew it.
+    AddNodeKey { id: NodeId, proven: NodeKey, key: NodeKey },
+    /// dispatcher: what the node's session has reported; `None` keeps the current value. Refused if the node is too old
+    /// for the cluster's level.
     ReportNode { id: NodeId, status: Option<NodeStatus>, description: Option<Box<NodeDescription>> },
     /// allocator: sets the node's addresses on the `ingress` network. Refused if one belongs to another object.
     AllocateNode { id: NodeId, ingress_addrs: Vec<IpAddr> },

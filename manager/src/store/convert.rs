@@ -5,11 +5,11 @@ use std::{fmt::Display, str::FromStr};
 use prost::Message;
 use proto::{
     convert::Malformed,
-    model::{Revision, Role, TaskState, Timestamp, UnlockKey},
+    model::{Level, NodeKey, Revision, Role, TaskState, Timestamp, UnlockKey},
     pb::{self, command::Kind, set_conditions::Object},
 };
 
-use super::command::{Command, ObjectId, Proposal};
+use super::command::{Command, ObjectId, Proposal, RULES};
 
 /// The bytes are not a valid proposal, or one of a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +35,13 @@ impl TryFrom<pb::Proposal> for Proposal {
     type Error = Malformed;
 
     fn try_from(p: pb::Proposal) -> Result<Self, Malformed> {
+        if p.rules > RULES {
+            let reason = format!(
+                "the entry has rules {}, and this version of rn knows none above {RULES}: upgrade it",
+                p.rules
+            );
+            return Err(Malformed { field: "rules", reason });
+        }
         let commands = p.commands.into_iter().map(Command::try_from).collect::<Result<_, _>>()?;
         Ok(Self { commands, at: Timestamp(p.at), rules: p.rules })
     }
@@ -79,6 +86,10 @@ impl From<Command> for pb::Command {
             }
             Command::SetUnlockKey(key) => Kind::SetUnlockKey(key.0),
             Command::BeginEpoch(epoch) => Kind::BeginEpoch(epoch),
+            Command::RaiseLevel(level) => Kind::RaiseLevel(level.0),
+            Command::AddNodeKey { id, proven, key } => {
+                Kind::AddNodeKey(pb::AddNodeKey { id: id.to_string(), proven: proven.0, key: key.0 })
+            }
             Command::SetNetworkKeys { keys, clock } => Kind::SetNetworkKeys(pb::SetNetworkKeys {
                 keys: keys.into_iter().map(Into::into).collect(),
                 clock,
@@ -216,6 +227,12 @@ impl TryFrom<pb::Command> for Command {
             }
             Kind::SetUnlockKey(key) => Command::SetUnlockKey(UnlockKey(key)),
             Kind::BeginEpoch(epoch) => Command::BeginEpoch(epoch),
+            Kind::RaiseLevel(level) => Command::RaiseLevel(Level::from_wire(level)?),
+            Kind::AddNodeKey(c) => Command::AddNodeKey {
+                id: parse("id", &c.id)?,
+                proven: NodeKey(c.proven),
+                key: NodeKey(c.key),
+            },
             Kind::SetNetworkKeys(c) => Command::SetNetworkKeys {
                 keys: c.keys.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
                 clock: c.clock,

@@ -3,17 +3,23 @@
 //! All of it shares one write-ahead log, so a later write never survives without the earlier ones. Therefore object rows
 //! are written without a sync. Only log entries and votes have to be synced before they are acknowledged.
 
-use std::{fs, io, os::unix::fs::DirBuilderExt, path::Path, sync::Arc};
+use std::{
+    fs, io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use certs::UnlockKey;
 use prost::Message;
-use proto::model::NodeId;
+use proto::model::{Cluster, NodeId};
 
 use super::{
-    change::Change,
+    change::{Change, Edit},
     database::{Database, DatabaseError, Flushed, OpenDatabase, RowEdit},
     error::OpenError,
-    kind::{KINDS, Row},
+    format,
+    kind::{KINDS, Kind, Row},
     seal::{KEY_FILE, KeyError, Sealed, Sealer},
     state::State,
 };
@@ -101,10 +107,11 @@ struct Identity {
 pub(crate) struct Disk {
     db: Arc<dyn Database>,
     sealer: Sealer,
+    dir: PathBuf,
 }
 
 impl Disk {
-    /// Opens or creates the database in `dir`: the files `key` and `db/`.
+    /// Opens or creates the database in `dir`: the files `format`, `key` and `db/`.
     pub(crate) fn open(
         dir: &Path,
         database: &OpenDatabase,
@@ -114,6 +121,7 @@ impl Disk {
             let path = path.to_owned();
             move |source: io::Error| OpenError::Io { path, source }
         };
+        format::check(dir)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io(dir))?;
         let (key, path) = (dir.join(KEY_FILE), dir.join("db"));
         // Only create a key for a new database. If an existing one has lost its key, that must be reported.
@@ -125,7 +133,7 @@ impl Disk {
             Err(KeyError::Locked(error)) => return Err(OpenError::Locked(error)),
         };
         let db = database.open(&path)?;
-        Ok(Self { db, sealer })
+        Ok(Self { db, sealer, dir: dir.to_owned() })
     }
 
     /// Starts a batch of writes.
@@ -211,6 +219,9 @@ impl Disk {
         for kind in KINDS {
             for row in self.scan(Family::Kind(kind.name), &[])? {
                 let (key, value) = row?;
+                if *key == *format::TRIPWIRE.0 {
+                    continue;
+                }
                 (kind.load)(&mut state, &value).map_err(|reason| DiskError::Row {
                     family: kind.name,
                     key: String::from_utf8_lossy(&key).into_owned(),
@@ -262,6 +273,9 @@ impl Batch<'_> {
         changes: impl IntoIterator<Item = &'a Change>,
     ) -> Result<(), DiskError> {
         for change in changes {
+            if let Change::Cluster(edit) = change {
+                self.put_format(edit)?;
+            }
             let Some(Row { family, key, value }) = change.row() else { continue };
             match value {
                 Some(value) => self.put(Family::Kind(family), key.as_bytes(), &value)?,
@@ -269,6 +283,16 @@ impl Batch<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Marks the database if the edit raises the cluster's level.
+    fn put_format(&mut self, edit: &Edit<Cluster>) -> Result<(), DiskError> {
+        let [before, level] = [&edit.old, &edit.new].map(|c| c.as_ref().map(|c| c.level).unwrap_or_default());
+        if level == before || !format::is_marked(level) {
+            return Ok(());
+        }
+        format::record(&self.disk.dir, level).map_err(|e| DatabaseError(e.into()))?;
+        self.put(Family::Kind(Cluster::NAME), format::TRIPWIRE.0, format::TRIPWIRE.1)
     }
 
     /// Writes without a sync: the data survives a crash of the process, but perhaps not a power failure.

@@ -34,7 +34,13 @@ pub(crate) fn cluster() -> Cluster {
         removed_nodes: Vec::new(),
         epoch: 0,
         unlock_key: Default::default(),
+        level: Level::NEWEST,
     }
+}
+
+/// A cluster as the releases before level 2 store it.
+pub(crate) fn unmarked_cluster() -> Cluster {
+    Cluster { level: Level::FIRST, ..cluster() }
 }
 
 pub(crate) fn node(n: usize) -> Node {
@@ -234,7 +240,17 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Command)> {
     let condition = |kind: &str| Condition { kind: kind.into(), message: "why".into(), since: Timestamp(3) };
     let key = NetworkKey { subsystem: KeySubsystem::Gossip, lamport: 1, key: vec![1; 16] };
     vec![
-        ("init_cluster", Command::InitCluster(Box::new(cluster()))),
+        ("init_cluster", Command::InitCluster(Box::new(unmarked_cluster()))),
+        ("init_cluster_at_level_2", Command::InitCluster(Box::new(Cluster { level: Level(2), ..cluster() }))),
+        ("raise_level", Command::RaiseLevel(Level(2))),
+        (
+            "add_node_key",
+            Command::AddNodeKey { id: id("node", 1), proven: NodeKey(vec![4, 1]), key: NodeKey(vec![4, 2]) },
+        ),
+        (
+            "create_node_with_key",
+            Command::CreateNode(Box::new(Node { keys: vec![NodeKey(vec![4, 1])], ..node(1) })),
+        ),
         ("set_cluster_spec", Command::SetClusterSpec { expect: Revision(1), spec: ClusterSpec::default() }),
         ("set_join_tokens", Command::SetJoinTokens { worker: Some("SWMTKN-1-c".into()), manager: None }),
         (

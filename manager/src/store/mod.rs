@@ -19,9 +19,11 @@ pub mod error;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod force_new_cluster;
+pub mod format;
 pub mod index;
 pub mod kind;
 mod leadership;
+mod level;
 mod lookup;
 mod open;
 mod propose;
@@ -165,16 +167,21 @@ impl Store {
     }
 
     /// Proposes commands and waits until they are applied, in one entry unless they are too large for that. Returns one
-    /// outcome per command, in order.
+    /// outcome per command, in order. Commands that need a higher cluster level are refused without being proposed.
     ///
     /// # Errors
     /// See [`ProposeError`]. After [`ProposeError::Unavailable`] the commands may still be applied.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, ProposeError> {
-        let mut outcomes = Vec::with_capacity(commands.len());
-        for parcel in Parcel::of(commands) {
-            outcomes.extend(self.decide(parcel).await?);
+        let level = self.read().level();
+        let mut fitting = Vec::with_capacity(commands.len());
+        let fit = |command| level::fit(level, command).map(|command| fitting.push(command));
+        let checked: Vec<Outcome> = commands.into_iter().map(fit).collect();
+        let mut applied = Vec::with_capacity(fitting.len());
+        for parcel in Parcel::of(fitting) {
+            applied.extend(self.decide(parcel).await?);
         }
-        Ok(outcomes)
+        let mut applied = applied.into_iter();
+        Ok(checked.into_iter().filter_map(|c| if c.is_ok() { applied.next() } else { Some(c) }).collect())
     }
 
     /// Waits until the outcome of all earlier proposals of this manager is known, even of those whose callers have given

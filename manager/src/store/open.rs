@@ -6,7 +6,7 @@ use std::{
 };
 
 use openraft::{Config, RaftMetrics, SnapshotPolicy, error::RaftError};
-use proto::model::{ClusterSpec, Millis};
+use proto::model::ClusterSpec;
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -55,8 +55,8 @@ struct Timing {
 
 impl Timing {
     fn new(config: &StoreConfig, spec: &ClusterSpec) -> Self {
-        let heartbeat = Duration::from(config.heartbeat_tick.unwrap_or(Millis(spec.heartbeat_tick.max(1))));
-        let election = Duration::from(config.election_tick.unwrap_or(Millis(spec.election_tick)));
+        let heartbeat = Duration::from(config.heartbeat_tick.unwrap_or(spec.ticks().heartbeat_interval()));
+        let election = Duration::from(config.election_tick.unwrap_or(spec.ticks().election_timeout()));
         // With less than three heartbeats, a single late one would depose the leader.
         Self { heartbeat, election: election.max(heartbeat * 3) }
     }
@@ -150,7 +150,14 @@ impl Inner {
         tasks.spawn_on(election::run(election, stop.clone()), threads.pulse());
         // On the same runtime as the proposers, not on Raft's thread: under load it then runs after many of them, and
         // their commands share an entry.
-        tasks.spawn(propose::run(raft.clone(), queue, leadership.clone(), pace.clone(), stop.clone()));
+        tasks.spawn(propose::run(
+            raft.clone(),
+            published.clone(),
+            queue,
+            leadership.clone(),
+            pace.clone(),
+            stop.clone(),
+        ));
         tasks.spawn_on(compaction::run(raft.clone(), published.clone(), stop.clone()), threads.core());
         let membership = membership::run(raft.clone(), published.clone(), leadership.clone(), stop.clone());
         tasks.spawn_on(membership, threads.core());

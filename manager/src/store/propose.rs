@@ -1,7 +1,7 @@
 //! Proposes commands to Raft. Commands that arrive while an entry is being written are combined in the next one: an entry
 //! costs one sync and one round trip whatever its size, and each command has its own outcome.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use openraft::error::{ClientWriteError, RaftError};
 use prost::Message;
@@ -14,8 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Leadership,
-    command::{Command, Outcome, RULES},
+    command::{Command, Outcome},
     error::ProposeError,
+    level,
+    publisher::StatePublisher,
 };
 use crate::raft::{Encoded, Raft, timing::RaftTiming};
 
@@ -70,6 +72,7 @@ impl Pending {
 /// Proposes commands from `queue`, one entry at a time, until `stop`.
 pub(crate) async fn run(
     raft: Raft,
+    published: Arc<StatePublisher>,
     mut queue: mpsc::Receiver<Pending>,
     mut leadership: watch::Receiver<Leadership>,
     pace: RaftTiming,
@@ -97,7 +100,8 @@ pub(crate) async fn run(
         if replies.is_empty() {
             continue;
         }
-        let proposal = pb::Proposal { commands, at: Timestamp::now().0, rules: RULES };
+        let rules = level::rules(published.read().level());
+        let proposal = pb::Proposal { commands, at: Timestamp::now().0, rules };
         let result = match led {
             Ok(term) => {
                 let written = write(&raft, &mut leadership, term, &proposal);

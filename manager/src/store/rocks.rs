@@ -1,6 +1,9 @@
 //! The manager's database in production: RocksDB, with one write-ahead log for all families.
 //!
 //! A separate thread syncs the log for callers that must not wait for the disk. It answers all of them with a single sync.
+//!
+//! A database of an earlier version gets a family that it lacks with the first row for it. Until then that version can still
+//! open it.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,8 +13,8 @@ use std::{
 };
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode,
-    LogLevel, MemtableFactory, Options, WriteBatch, WriteOptions,
+    BoundColumnFamily, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, DBWithThreadMode,
+    Direction, IteratorMode, LogLevel, MemtableFactory, MultiThreaded, Options, WriteBatch, WriteOptions,
 };
 
 use super::{
@@ -21,12 +24,15 @@ use super::{
 };
 use crate::raft::threads;
 
+/// A database to which families can be added while it is shared.
+type Db = DBWithThreadMode<MultiThreaded>;
+
 /// How long to wait for another process that has the database open, such as the daemon that this one replaces.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The manager's database in RocksDB.
 pub(super) struct Rocks {
-    db: Arc<DB>,
+    db: Arc<Db>,
     /// `None` only while the value is dropped.
     flush: Option<mpsc::Sender<Flushed>>,
     flusher: Option<JoinHandle<()>>,
@@ -77,36 +83,44 @@ impl Rocks {
         }
     }
 
-    fn family(&self, family: &'static str) -> Result<&ColumnFamily, DatabaseError> {
+    /// A family to write to, which is created if necessary.
+    fn family(&self, name: &'static str) -> Result<Arc<BoundColumnFamily<'_>>, DatabaseError> {
+        if let Some(family) = self.db.cf_handle(name) {
+            return Ok(family);
+        }
+        self.db.create_cf(name, &family_options(Family::Kind(name)))?;
         self.db
-            .cf_handle(family)
-            .ok_or_else(|| DatabaseError(format!("column family {family} is missing").into()))
+            .cf_handle(name)
+            .ok_or_else(|| DatabaseError(format!("column family {name} is missing").into()))
     }
 }
 
 impl Database for Rocks {
     fn get(&self, family: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, DatabaseError> {
-        Ok(self.db.get_cf(self.family(family)?, key)?)
+        let Some(family) = self.db.cf_handle(family) else { return Ok(None) };
+        Ok(self.db.get_cf(&family, key)?)
     }
 
     fn scan<'a>(&'a self, family: &'static str, from: &[u8]) -> Result<Rows<'a>, DatabaseError> {
+        let Some(family) = self.db.cf_handle(family) else { return Ok(Box::new(std::iter::empty())) };
         let mode = IteratorMode::From(from, Direction::Forward);
-        let rows = self.db.iterator_cf(self.family(family)?, mode);
+        let rows = self.db.iterator_cf(&family, mode);
         Ok(Box::new(rows.map(|row| Ok(row?))))
     }
 
     fn last(&self, family: &'static str) -> Result<Option<Row>, DatabaseError> {
-        Ok(self.db.iterator_cf(self.family(family)?, IteratorMode::End).next().transpose()?)
+        let Some(family) = self.db.cf_handle(family) else { return Ok(None) };
+        Ok(self.db.iterator_cf(&family, IteratorMode::End).next().transpose()?)
     }
 
     fn write(&self, batch: Vec<RowEdit>, synced: bool) -> Result<(), DatabaseError> {
         let mut all = WriteBatch::default();
         for edit in batch {
             match edit {
-                RowEdit::Put(family, key, value) => all.put_cf(self.family(family)?, key, value),
-                RowEdit::Delete(family, key) => all.delete_cf(self.family(family)?, key),
+                RowEdit::Put(family, key, value) => all.put_cf(&self.family(family)?, key, value),
+                RowEdit::Delete(family, key) => all.delete_cf(&self.family(family)?, key),
                 RowEdit::DeleteRange(family, from, to) => {
-                    all.delete_range_cf(self.family(family)?, from, to);
+                    all.delete_range_cf(&self.family(family)?, from, to);
                 }
             }
         }
@@ -139,7 +153,7 @@ fn family_options(family: Family) -> Options {
     options
 }
 
-fn open_db(path: &Path) -> Result<DB, OpenError> {
+fn open_db(path: &Path) -> Result<Db, OpenError> {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -157,8 +171,15 @@ fn open_db(path: &Path) -> Result<DB, OpenError> {
     options.set_keep_log_file_num(2);
     let deadline = Instant::now() + LOCK_PATIENCE;
     loop {
-        let families = Family::all().map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f)));
-        match DB::open_cf_descriptors(&options, path, families) {
+        // There is no list yet for a new database. Other errors recur when it is opened.
+        let existing = Db::list_cf(&options, path).ok();
+        let is_opened = |family: &Family| match (family, &existing) {
+            (Family::Kind(name), Some(existing)) => existing.iter().any(|other| other == name),
+            _ => true,
+        };
+        let families = Family::all().filter(is_opened);
+        let families = families.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f)));
+        match Db::open_cf_descriptors(&options, path, families) {
             Ok(db) => return Ok(db),
             // `LOCK` is held by the daemon that this one replaces, or by a store that this process has just dropped.
             Err(e) if e.to_string().contains("lock") && Instant::now() < deadline => {

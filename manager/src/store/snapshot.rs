@@ -4,7 +4,7 @@
 use prost::Message;
 use proto::convert;
 
-use super::{kind::list::StateMessage, state::State};
+use super::{format, kind::list::StateMessage, state::State};
 
 /// The bytes are not a valid snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -13,16 +13,20 @@ pub(crate) enum SnapshotError {
     Bytes(#[from] prost::DecodeError),
     #[error("malformed snapshot: {0}")]
     Object(#[from] convert::Malformed),
+    #[error(transparent)]
+    TooNew(#[from] format::TooNew),
 }
 
 /// Encodes all tables, in key order.
 pub(crate) fn encode(state: &State) -> Vec<u8> {
-    StateMessage::of(state).encode_to_vec()
+    let mut bytes = StateMessage::of(state).encode_to_vec();
+    bytes.splice(..0, format::snapshot_header(state.cluster.as_ref().map(|c| c.level).unwrap_or_default()));
+    bytes
 }
 
 /// Decodes a state. Its revision is not included; it is part of Raft's snapshot metadata.
 pub(crate) fn decode(bytes: &[u8]) -> Result<State, SnapshotError> {
     let mut state = State::default();
-    StateMessage::decode(bytes)?.put_into(&mut state)?;
+    StateMessage::decode(format::snapshot_body(bytes)?)?.put_into(&mut state)?;
     Ok(state)
 }

@@ -29,6 +29,7 @@ pub(crate) fn cluster() -> Cluster {
         removed_nodes: Vec::new(),
         epoch: 0,
         unlock_key: Default::default(),
+        level: proto::model::Level::NEWEST,
     }
 }
 
@@ -81,6 +82,7 @@ pub(crate) fn node(name: &str) -> Node {
         raft_id: 0,
         raft_addr: None,
         spec_version: Default::default(),
+        keys: Vec::new(),
         conditions: Vec::new(),
     }
 }

@@ -3,6 +3,23 @@
 use super::{Malformed, byte, into_all, meta, need, parse, parse_all, port, texts, try_all};
 use crate::{model, model::Millis, pb};
 
+impl model::Level {
+    /// The level of a swarm.
+    ///
+    /// # Errors
+    /// This version cannot do it.
+    pub fn from_wire(level: u32) -> Result<Self, Malformed> {
+        if Self(level) <= Self::NEWEST {
+            return Ok(Self(level));
+        }
+        let newest = Self::NEWEST;
+        let reason = format!(
+            "the swarm is at level {level}, and this version of rn knows none above {newest}: upgrade it"
+        );
+        Err(Malformed { field: "level", reason })
+    }
+}
+
 impl From<model::ClusterSpec> for pb::ClusterSpec {
     fn from(m: model::ClusterSpec) -> Self {
         Self {
@@ -130,6 +147,7 @@ impl From<model::Cluster> for pb::Cluster {
             removed_nodes: texts(&m.removed_nodes),
             epoch: m.epoch,
             unlock_key: m.unlock_key.0,
+            level: m.level.0,
         }
     }
 }
@@ -152,6 +170,7 @@ impl TryFrom<pb::Cluster> for model::Cluster {
             removed_nodes: parse_all("removed_nodes", &p.removed_nodes)?,
             epoch: p.epoch,
             unlock_key: model::UnlockKey(p.unlock_key),
+            level: model::Level::from_wire(p.level)?,
         })
     }
 }

@@ -123,6 +123,7 @@ impl From<model::Node> for pb::Node {
             raft_addr: text(&m.raft_addr),
             conditions: into_all(m.conditions),
             spec_version: m.spec_version.0,
+            keys: m.keys.into_iter().map(|key| key.0).collect(),
         }
     }
 }
@@ -144,6 +145,7 @@ impl TryFrom<pb::Node> for model::Node {
             raft_addr: parse_opt("raft_addr", &p.raft_addr)?,
             conditions: into_all(p.conditions),
             spec_version: model::Revision(p.spec_version),
+            keys: p.keys.into_iter().map(model::NodeKey).collect(),
         })
     }
 }

@@ -289,6 +289,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         raft_addr: Some("10.0.0.1:2377".parse().unwrap()),
         conditions: vec![condition()],
         spec_version: Revision(5),
+        keys: vec![NodeKey(vec![4, 1, 2])],
     };
     assert_eq!(Node::try_from(pb::Node::from(&node)), Ok(node));
 
@@ -365,6 +366,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         removed_nodes: vec![NodeId::random()],
         epoch: 3,
         unlock_key: UnlockKey("SWMKEY-1-k".into()),
+        level: Level::NEWEST,
     };
     assert_eq!(Cluster::try_from(pb::Cluster::from(&cluster)), Ok(cluster));
 }

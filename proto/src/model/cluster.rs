@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::{IpNet, Ipv6Net};
 
-use super::{ClusterId, LogDriver, Meta, Millis, NodeId, Port};
+use super::{ClusterId, Level, LogDriver, Meta, Millis, NodeId, Port};
+
+/// Label of a swarm whose level must not rise by itself; any value but `false` holds it. It is a label so that managers of
+/// all releases keep it.
+pub const HOLD_LEVEL: &str = "rn.hold-level";
 
 /// What a user sets with `swarm init` and `swarm update`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,10 +25,10 @@ pub struct ClusterSpec {
     pub keep_old_snapshots: u64,
     /// Entries kept for slow followers after a snapshot. Default 500.
     pub log_entries_for_slow_followers: u64,
-    /// Raft heartbeat in milliseconds. Default 150, so that the loss of a leader is noticed in about a second (Swarm: ticks
-    /// of 1 s).
+    /// Raft heartbeat as the user wrote it: see [`RaftTicks`]. Default 150 ms, so that the loss of a leader is noticed in
+    /// about a second.
     pub heartbeat_tick: u64,
-    /// Smallest raft election timeout in milliseconds. Default 900.
+    /// Smallest raft election timeout as the user wrote it. Default 900 ms.
     pub election_tick: u64,
     /// Interval of a worker's heartbeats to the dispatcher. Default 5 s; after three missed ones the node is down.
     pub dispatcher_heartbeat: Millis,
@@ -36,6 +40,54 @@ pub struct ClusterSpec {
     pub log_driver: Option<LogDriver>,
     /// External CAs that sign the nodes' certificates instead of the managers.
     pub external_cas: Vec<ExternalCa>,
+}
+
+impl ClusterSpec {
+    /// Whether the level must not rise by itself.
+    pub fn holds_level(&self) -> bool {
+        self.labels.get(HOLD_LEVEL).is_some_and(|value| value != "false")
+    }
+
+    /// Raft's timing.
+    pub const fn ticks(&self) -> RaftTicks {
+        RaftTicks { heartbeat: self.heartbeat_tick, election: self.election_tick }
+    }
+}
+
+/// Raft's timing as users write it: in milliseconds, or in Docker's ticks of a second if it makes no sense as milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RaftTicks {
+    /// `HeartbeatTick`.
+    pub heartbeat: u64,
+    /// `ElectionTick`.
+    pub election: u64,
+}
+
+impl RaftTicks {
+    /// Whether the heartbeat counts seconds.
+    pub const fn heartbeat_in_seconds(self) -> bool {
+        self.heartbeat < 10
+    }
+
+    /// Whether the election timeout counts seconds.
+    pub const fn election_in_seconds(self) -> bool {
+        self.election < 100 && (self.heartbeat_in_seconds() || self.election / 2 < self.heartbeat)
+    }
+
+    /// The interval between heartbeats. Docker's ticks only set an upper bound: each manager reads the timing when it starts,
+    /// so others may still have an election timeout below a second.
+    pub fn heartbeat_interval(self) -> Millis {
+        Millis(if self.heartbeat_in_seconds() {
+            ClusterSpec::default().heartbeat_tick
+        } else {
+            self.heartbeat
+        })
+    }
+
+    /// The smallest election timeout.
+    pub const fn election_timeout(self) -> Millis {
+        if self.election_in_seconds() { Millis::secs(self.election) } else { Millis(self.election) }
+    }
 }
 
 /// An external certificate authority that speaks the CFSSL protocol.
@@ -206,4 +258,30 @@ pub struct Cluster {
     pub epoch: u64,
     /// Unlocks the managers' disks.
     pub unlock_key: UnlockKey,
+    /// The level, once it is [`Level::NODE_KEYS`] or higher. Lower ones are not recorded; the managers tell them from the
+    /// rest of their state.
+    pub level: Level,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_are_seconds_only_where_milliseconds_make_no_sense() {
+        let table = [
+            // Docker's defaults, now and formerly, and each of them beside our default for the other.
+            ((1, 10), (150, 10_000)),
+            ((1, 3), (150, 3_000)),
+            ((150, 10), (150, 10_000)),
+            ((1, 900), (150, 900)),
+            ((150, 900), (150, 900)),
+            ((10, 60), (10, 60)),
+            ((1_000, 10_000), (1_000, 10_000)),
+        ];
+        for ((heartbeat, election), meant) in table {
+            let ticks = RaftTicks { heartbeat, election };
+            assert_eq!((ticks.heartbeat_interval().0, ticks.election_timeout().0), meant, "{ticks:?}");
+        }
+    }
 }

@@ -14,6 +14,7 @@ mod file;
 mod generic;
 mod id;
 mod idempotency;
+mod level;
 mod link;
 mod log;
 mod machine;
@@ -28,7 +29,8 @@ mod wireguard;
 
 pub use addr::{Mac, Port, Protocol, SubnetAddr, Vni};
 pub use cluster::{
-    Cluster, ClusterSpec, ExternalCa, GivenRoot, KeySubsystem, NetworkKey, RootCa, RootRotation, UnlockKey,
+    Cluster, ClusterSpec, ExternalCa, GivenRoot, HOLD_LEVEL, KeySubsystem, NetworkKey, RaftTicks, RootCa,
+    RootRotation, UnlockKey,
 };
 pub use container::{ContainerSpec, DnsConfig, Healthcheck, Mount, RegistryAuth, Ulimit};
 pub use digest::{EndpointDigest, endpoint_digest};
@@ -45,6 +47,7 @@ pub use id::{
     SWARM_ID_LEN, SecretId, ServiceId, SessionId, TaskId,
 };
 pub use idempotency::IdempotencyRecord;
+pub use level::{Level, engine_version};
 pub use link::Link;
 pub use log::{
     JOURNALD, JSON_FILE, LOCAL_LOG, LOG_DRIVERS, LogDriver, LogFileOptions, LogSettings, LogSink, NO_LOG,
@@ -54,7 +57,8 @@ pub use machine::{BlockDeviceLimits, DeviceMapping, DeviceRule, MachineAccess, M
 pub use meta::{Condition, Meta, Millis, Revision, Timestamp};
 pub use network::{IpamConfig, Network, NetworkAllocation, NetworkSpec, ROUTERS, Subnet};
 pub use node::{
-    Availability, ManagerStatus, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Reachability, Role,
+    Availability, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState, NodeStatus,
+    Reachability, Role,
 };
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use service::{

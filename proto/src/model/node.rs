@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr};
 
 use ipnet::IpNet;
 
-use super::{Condition, GenericResources, Meta, NodeId, Revision};
+use super::{Condition, GenericResources, Level, Meta, NodeId, Revision};
 
 /// A node's role. It is also the organisational unit of the node's certificate.
 #[derive(
@@ -146,6 +146,10 @@ pub struct ManagerStatus {
     pub reachability: Reachability,
 }
 
+/// The public key of a node's certificate: an uncompressed point on P-256.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeKey(pub Vec<u8>);
+
 /// A node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
@@ -173,11 +177,23 @@ pub struct Node {
     pub conditions: Vec<Condition>,
     /// The version that last changed the spec; 0 = unchanged since the node joined.
     pub spec_version: Revision,
+    /// The keys of its latest certificates, oldest first. Written by the CA, from [`Level::NODE_KEYS`] on.
+    pub keys: Vec<NodeKey>,
 }
 
 impl Node {
     /// Host name, or the empty string before the first session.
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or("", |d| d.hostname.as_str())
+    }
+
+    /// The highest level that it can do, if it has said so.
+    pub fn level(&self) -> Option<Level> {
+        Level::of_engine(&self.description.as_ref()?.engine_version)
+    }
+
+    /// Whether the holder of `key` may renew this node's certificate. Anybody may while no key is recorded.
+    pub fn is_renewed_by(&self, key: &NodeKey) -> bool {
+        self.keys.is_empty() || self.keys.contains(key)
     }
 }

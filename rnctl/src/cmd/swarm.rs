@@ -9,6 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use docker_api::{
     membership::{InitRequest, JoinRequest},
     node::DockerNode,
+    rn::RaisedLevel,
     swarm::{ExternalCa, Swarm, SwarmSpec, UnlockKey},
     system::SystemInfo,
 };
@@ -33,6 +34,8 @@ pub enum Command {
     JoinToken(TokenArgs),
     /// Change settings of the swarm
     Update(UpdateArgs),
+    /// Complete an upgrade now: use what the nodes' new version can do; they cannot go back afterwards
+    RaiseLevel,
     /// Show or replace the root CA
     Ca(ca::Args),
     /// Unlock this manager after a restart
@@ -197,6 +200,12 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         }
         Command::JoinToken(args) => join_token(rn, args).await,
         Command::Update(args) => update(rn, args).await,
+        Command::RaiseLevel => {
+            rn.needs_rnd("swarm raise-level")?;
+            let RaisedLevel { level } = rn.post(&["rn", "swarm", "raise-level"]).json().await?;
+            output::line(&format!("The swarm is at level {level}."));
+            Ok(())
+        }
         Command::Ca(args) => ca::run(rn, args).await,
         Command::Unlock => unlock(rn).await,
         Command::UnlockKey(args) => unlock_key(rn, args).await,

@@ -219,8 +219,7 @@ fn swarm(swarm: &SwarmInfo, text: &mut Text) {
         text.put(2, "ClusterID", &cluster.id);
         text.put(2, "Managers", swarm.managers);
         text.put(2, "Nodes", swarm.nodes);
-        // rn uses milliseconds, Docker ticks.
-        self::cluster(cluster, if swarm.rn.is_some() { " ms" } else { "" }, text);
+        self::cluster(cluster, swarm.rn.is_some(), text);
     }
     text.put(2, "Node Address", &swarm.node_addr);
     if extra.data_path_addr != swarm.node_addr {
@@ -233,7 +232,7 @@ fn swarm(swarm: &SwarmInfo, text: &mut Text) {
     text.list(2, "Manager Addresses", &managers);
 }
 
-fn cluster(cluster: &ClusterInfo, tick: &str, text: &mut Text) {
+fn cluster(cluster: &ClusterInfo, is_rnd: bool, text: &mut Text) {
     let spec = &cluster.spec;
     let span = |nanos: i64| time::span(nanos.unsigned_abs() / 1_000_000).to_lowercase();
     text.put(2, "Default Address Pool", cluster.default_addr_pool.join("  "));
@@ -249,8 +248,11 @@ fn cluster(cluster: &ClusterInfo, tick: &str, text: &mut Text) {
     text.put(3, "Snapshot Interval", spec.raft.snapshot_interval);
     let kept = spec.raft.keep_old_snapshots.unwrap_or_default();
     text.put(3, "Number of Old Snapshots to Retain", kept);
-    text.put(3, "Heartbeat Tick", format!("{}{tick}", spec.raft.heartbeat_tick));
-    text.put(3, "Election Tick", format!("{}{tick}", spec.raft.election_tick));
+    let ticks =
+        proto::model::RaftTicks { heartbeat: spec.raft.heartbeat_tick, election: spec.raft.election_tick };
+    let unit = |seconds: bool| if is_rnd && !seconds { " ms" } else { "" };
+    text.put(3, "Heartbeat Tick", format!("{}{}", ticks.heartbeat, unit(ticks.heartbeat_in_seconds())));
+    text.put(3, "Election Tick", format!("{}{}", ticks.election, unit(ticks.election_in_seconds())));
     text.put(2, "Dispatcher", "");
     text.put(3, "Heartbeat Period", span(spec.dispatcher.heartbeat_period));
     text.put(2, "CA Configuration", "");

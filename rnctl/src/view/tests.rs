@@ -57,6 +57,7 @@ fn node() -> Node {
         raft_addr: None,
         conditions: vec![],
         spec_version: Default::default(),
+        keys: Vec::new(),
     }
 }
 

@@ -249,6 +249,7 @@ impl World {
                 raft_id: 0,
                 raft_addr: None,
                 spec_version: Default::default(),
+                keys: Vec::new(),
                 conditions: vec![],
             }));
         }

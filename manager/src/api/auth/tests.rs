@@ -45,6 +45,7 @@ fn cluster() -> Cluster {
         removed_nodes: Vec::new(),
         epoch: 0,
         unlock_key: Default::default(),
+        level: Default::default(),
     }
 }
 

@@ -35,10 +35,11 @@ pub fn spec(spec: &ClusterSpec, limits: Limits) -> Result<(), ApiError> {
         )));
     }
     super::labels("the swarm", &spec.labels)?;
-    if spec.heartbeat_tick == 0 || spec.election_tick < spec.heartbeat_tick.saturating_mul(2) {
+    let (heartbeat, election) = (spec.heartbeat_tick, spec.ticks().election_timeout().0);
+    if heartbeat == 0 || election < heartbeat.saturating_mul(2) {
         return Err(ApiError::invalid(format!(
-            "raft election timeout ({} ms) must be at least twice the raft heartbeat ({} ms), and neither may be 0",
-            spec.election_tick, spec.heartbeat_tick
+            "raft election timeout ({election} ms) must be at least twice the raft heartbeat ({heartbeat} ms), and \
+             neither may be 0"
         ))
         .help("use at least six times the heartbeat, so that lost packets do not cause elections"));
     }
@@ -122,6 +123,10 @@ mod tests {
     fn defaults_are_valid() {
         assert_eq!(spec(&ClusterSpec::default(), Limits::default()), Ok(()));
         assert_eq!(addressing(&["10.0.0.0/8".parse().unwrap()], 24, 4789), Ok(()));
+        for (heartbeat_tick, election_tick) in [(1, 10), (150, 10), (1, 900), (2, 3)] {
+            let dockers = ClusterSpec { heartbeat_tick, election_tick, ..ClusterSpec::default() };
+            assert_eq!(spec(&dockers, Limits::default()), Ok(()));
+        }
     }
 
     #[test]

@@ -76,6 +76,7 @@ mod tests {
             raft_id: u64::from(role == Role::Manager),
             raft_addr: None,
             spec_version: Default::default(),
+            keys: Vec::new(),
             conditions: Vec::new(),
         }
     }

@@ -2,7 +2,7 @@
 
 use certs::RootDigest;
 use proto::model::{
-    Cluster, ClusterSpec, NetworkKey, Node, NodeId, Revision, RootCa, RootRotation, UnlockKey,
+    Cluster, ClusterSpec, Level, NetworkKey, Node, NodeId, Revision, RootCa, RootRotation, UnlockKey,
 };
 
 use super::{Applying, in_sequence, refuse};
@@ -99,6 +99,20 @@ impl Applying<'_> {
             return refuse(format!("the swarm is in epoch {} already", cluster.epoch));
         }
         self.update(cluster, |c| c.epoch = epoch);
+        // This state may be from a backup, and the nodes may have other keys by now. They present them again.
+        let nodes: Vec<_> = self.state.nodes.values().cloned().collect();
+        for node in nodes {
+            self.update(node, |n| n.keys.clear());
+        }
+        Ok(())
+    }
+
+    pub(super) fn raise_level(&mut self, level: Level) -> Outcome {
+        let cluster = self.cluster()?;
+        if let Some(node) = self.state.nodes.values().find(|n| n.level() < Some(level)) {
+            return refuse(format!("node {} cannot do level {level}", node.id));
+        }
+        self.update(cluster, |c| c.level = c.level.max(level));
         Ok(())
     }
 

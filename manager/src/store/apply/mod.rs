@@ -82,12 +82,14 @@ impl Applying<'_> {
             }
             Command::SetUnlockKey(key) => self.set_unlock_key(key),
             Command::BeginEpoch(epoch) => self.begin_epoch(*epoch),
+            Command::RaiseLevel(level) => self.raise_level(*level),
             Command::SetNetworkKeys { keys, clock } => self.set_network_keys(keys, *clock),
             Command::CreateNode(node) => self.create_node(node),
             Command::SetNodeSpec { id, expect, spec } => self.set_node_spec(id, *expect, spec),
             Command::RemoveNode(id) => self.remove_node(id),
             Command::SetNodeRaft { id, raft_id, raft_addr } => self.set_node_raft(id, *raft_id, *raft_addr),
             Command::SetNodeRole { id, role } => self.set_node_role(id, *role),
+            Command::AddNodeKey { id, proven, key } => self.add_node_key(id, proven, key),
             Command::ReportNode { id, status, description } => {
                 self.report_node(id, status.as_ref(), description.as_deref())
             }

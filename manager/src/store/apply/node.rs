@@ -2,10 +2,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use proto::model::{Node, NodeDescription, NodeId, NodeSpec, NodeStatus, Revision, Role, TaskState};
+use proto::model::{
+    Level, Node, NodeDescription, NodeId, NodeKey, NodeSpec, NodeStatus, Revision, Role, TaskState,
+};
 
 use super::{Applying, in_sequence, refuse};
 use crate::store::{command::Outcome, index::Owner};
+
+/// How many keys of a node are recorded. It may have missed the replies with the newest ones, or been restored from a backup.
+const KEYS: usize = 4;
 
 impl Applying<'_> {
     pub(super) fn create_node(&mut self, node: &Node) -> Outcome {
@@ -32,14 +37,14 @@ impl Applying<'_> {
         let node = self.found::<Node>(id)?;
         // The user must have seen the current spec. Other changes since then, such as of the node's status, do not
         // matter.
-        if expect < node.spec_version || expect > node.meta.version {
+        if self.rules == 0 || expect < node.spec_version || expect > node.meta.version {
             in_sequence(|| format!("node {id}"), expect, node.meta.version)?;
         }
         let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
         if demoted && !self.state.nodes.values().any(|n| n.id != *id && n.spec.role == Role::Manager) {
             return refuse(format!("node {id} is the last manager of the swarm and cannot be demoted"));
         }
-        let version = self.revision;
+        let version = if self.rules >= 1 { self.revision } else { node.spec_version };
         self.update(node, |n| {
             n.spec = spec.clone();
             n.spec_version = version;
@@ -92,6 +97,19 @@ impl Applying<'_> {
         Ok(())
     }
 
+    pub(super) fn add_node_key(&mut self, id: &NodeId, proven: &NodeKey, key: &NodeKey) -> Outcome {
+        let node = self.found::<Node>(id)?;
+        if !node.is_renewed_by(proven) {
+            return refuse(format!("the request is not signed by a key of node {id}"));
+        }
+        self.update(node, |n| {
+            n.keys.retain(|known| known != proven && known != key);
+            n.keys.extend([proven.clone(), key.clone()]);
+            n.keys.drain(..n.keys.len().saturating_sub(KEYS));
+        });
+        Ok(())
+    }
+
     fn raft_id_free(&self, id: &NodeId, raft_id: u64) -> Outcome {
         let holder = self.state.nodes.values().find(|n| raft_id != 0 && n.raft_id == raft_id && n.id != *id);
         match holder {
@@ -107,6 +125,12 @@ impl Applying<'_> {
         description: Option<&NodeDescription>,
     ) -> Outcome {
         let node = self.found::<Node>(id)?;
+        let level = self.state.cluster.as_ref().map(|c| c.level).unwrap_or_default();
+        if description.and_then(|d| Level::of_engine(&d.engine_version)).is_some_and(|can| can < level) {
+            return refuse(format!(
+                "node {id} is too old for this swarm, which is at level {level}: upgrade rn on it"
+            ));
+        }
         self.update(node, |n| {
             if let Some(status) = status {
                 // Not every status contains the node's address. Keep the last known one.

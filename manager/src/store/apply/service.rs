@@ -57,7 +57,7 @@ impl Applying<'_> {
                     s.spec_version = version;
                     s.update_status = None;
                 });
-            } else {
+            } else if self.rules >= 1 {
                 // As in Docker, every update yields a new version, even if nothing changes.
                 self.update(service, |s| s.meta.version = version);
             }

@@ -9,7 +9,13 @@ use prost::Message;
 use super::*;
 use crate::{
     raft::{Encoded, Entry, LogId, Member, Membership, wire::Wire},
-    store::{command::Proposal, convert::decode_proposal, fixtures::one_of_each, snapshot, state::State},
+    store::{
+        command::Proposal,
+        convert::decode_proposal,
+        fixtures::{one_of_each, unmarked_cluster},
+        snapshot,
+        state::State,
+    },
 };
 
 /// The frozen bytes of `name`.
@@ -51,7 +57,7 @@ fn frozen_entries_are_read() {
 #[test]
 fn a_frozen_snapshot_is_read() {
     let mut state = State::default();
-    state.put(cluster());
+    state.put(unmarked_cluster());
     state.put(node(1));
     state.put(network(1));
     let bytes = snapshot::encode(&state);
@@ -61,5 +67,10 @@ fn a_frozen_snapshot_is_read() {
     state.put(config(1));
     let bytes = snapshot::encode(&state);
     let read = snapshot::decode(&frozen("snapshot_with_files", &bytes)).unwrap();
+    assert_eq!(state.diff(&read), []);
+    assert_eq!(bytes, frozen("snapshot_with_files", &bytes), "below level 2, older managers must read it");
+    state.put(Cluster { level: Level(2), ..cluster() });
+    let bytes = snapshot::encode(&state);
+    let read = snapshot::decode(&frozen("snapshot_at_level_2", &bytes)).unwrap();
     assert_eq!(state.diff(&read), []);
 }

@@ -3,6 +3,7 @@
 
 mod durability;
 mod frozen;
+mod level;
 mod members;
 
 use std::{

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use docker_api::swarm::SwarmSpec;
-use proto::model::Millis;
+use proto::model::{HOLD_LEVEL, Millis};
 
 use super::ca;
 use crate::{
@@ -34,6 +34,9 @@ pub struct SpecFlags {
     /// Lock managers when they restart until the unlock key is entered
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     autolock: Option<bool>,
+    /// Keep the swarm's level from rising by itself, so that nodes can go back to the previous version
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    hold_level: Option<bool>,
     /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; may be repeated, tried in order
     #[arg(long, value_name = "SPEC", value_parser = external_ca)]
     pub(super) external_ca: Vec<ExternalCa>,
@@ -46,6 +49,9 @@ impl SpecFlags {
         ca::set_external(&mut spec.ca_config, &self.external_ca, root)?;
         if let Some(autolock) = self.autolock {
             spec.encryption_config.auto_lock_managers = autolock;
+        }
+        if let Some(hold) = self.hold_level {
+            spec.labels.insert(HOLD_LEVEL.into(), hold.to_string());
         }
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = nanos("--cert-expiry", expiry)?;

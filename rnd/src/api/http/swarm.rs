@@ -3,6 +3,7 @@
 use axum::{extract::State, response::Response};
 use docker_api::{
     membership::{InitRequest, JoinRequest},
+    rn::RaisedLevel,
     swarm::{Swarm, SwarmSpec, UnlockKey},
 };
 use proto::{
@@ -62,6 +63,12 @@ pub async fn update(State(api): State<Api>, query: Params, Json(spec): Json<Swar
     };
     api.control().update_cluster(request).await?;
     Ok(Response::default())
+}
+
+/// `POST /rn/swarm/raise-level`.
+pub async fn raise_level(State(api): State<Api>) -> Answer {
+    let reply = api.control().raise_level(pb::RaiseLevelRequest {}).await?.into_inner();
+    json(&RaisedLevel { level: reply.level })
 }
 
 /// `GET /swarm/unlockkey`.

@@ -1,0 +1,174 @@
+//! What may be written at each cluster level.
+//!
+//! A manager of an earlier release stops at a command that it does not know, and silently drops a field that it does not
+//! know. So every command passes [`fit`] before it is proposed: features of a higher level are refused by name, and fields
+//! that nobody asked for are left out. **Whatever is added to a command or a replicated object needs a line here.**
+
+use proto::model::{
+    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP, PortConfig,
+    ServiceSpec, TaskSpec,
+};
+
+use super::{
+    command::{Command, Rejected},
+    state::State,
+};
+
+impl State {
+    /// The cluster's level. Levels 0 and 1 are not recorded, since their releases would drop the record. But a manager of
+    /// level 1 leaves traces that one of level 0 cannot, from `swarm init` on.
+    pub fn level(&self) -> Level {
+        let Some(cluster) = &self.cluster else { return Level::NEWEST };
+        if cluster.level > Level::FIRST {
+            return cluster.level;
+        }
+        let mut descriptions = self.nodes.values().filter_map(|node| node.description.as_ref());
+        let has_traces = !self.idempotency_records.is_empty()
+            || cluster.epoch != 0
+            || descriptions.any(|d| !d.own_subnets.is_empty());
+        if has_traces { Level::SECRETS } else { Level::FIRST }
+    }
+}
+
+/// The version of `apply`'s rules that entries have at a level.
+pub(super) fn rules(level: Level) -> u32 {
+    if level == Level::FIRST { 0 } else { 4 }
+}
+
+/// The command as every manager of `level` applies it in the same way.
+///
+/// # Errors
+/// It uses a feature of a higher level.
+pub(super) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
+    if level == Level::NEWEST {
+        return Ok(command);
+    }
+    if let Some((feature, needs)) = feature(&command).filter(|(_, needs)| *needs > level) {
+        return Err(Rejected::State(format!(
+            "{feature} need cluster level {needs}, and the swarm is at level {level}: upgrade all nodes, then \
+             run 'rnctl swarm raise-level'"
+        )));
+    }
+    Ok(without_extras(level, command))
+}
+
+/// Leaves out the fields of higher levels that a command works without.
+fn without_extras(level: Level, mut command: Command) -> Command {
+    let first = level == Level::FIRST;
+    match command {
+        Command::Once(_, change) if first => return without_extras(level, *change),
+        Command::CreateNode(ref mut node) if level < Level::NODE_KEYS => node.keys.clear(),
+        Command::ReportNode { description: Some(ref mut description), .. } if first => {
+            description.gossip_port = None;
+            description.generic_resources.0.clear();
+            description.own_subnets.clear();
+        }
+        Command::CreateService(ref mut service) if first => service.spec.as_written.clear(),
+        Command::SetServiceSpec { ref mut spec, .. } if first => spec.as_written.clear(),
+        _ => {}
+    }
+    command
+}
+
+/// A feature that the command uses, in the plural, and the level that brought it.
+fn feature(command: &Command) -> Option<(&'static str, Level)> {
+    let of_level_1 = match command {
+        Command::Once(_, change) => return feature(change),
+        Command::AddNodeKey { .. } => return Some(("recorded keys of nodes", Level::NODE_KEYS)),
+        Command::CreateSecret(_) | Command::SetSecretLabels { .. } | Command::RemoveSecret(_) => {
+            Some("secrets")
+        }
+        Command::CreateConfig(_) | Command::SetConfigLabels { .. } | Command::RemoveConfig(_) => {
+            Some("configs")
+        }
+        Command::AddSubnets { .. } => Some("added subnets"),
+        Command::SetClusterSpec { spec, .. } => of_cluster(spec),
+        Command::CreateNetwork(network) => of_network(&network.spec),
+        Command::CreateService(service) => of_service(&service.spec),
+        Command::SetServiceSpec { spec, .. } => of_service(spec),
+        Command::Attach(task) => {
+            of_task(&task.spec).or_else(|| task.allocation.iter().flat_map(|a| &a.ports).find_map(of_port))
+        }
+        // Only proposed when no older manager is left to read them.
+        Command::InitCluster(_) | Command::BeginEpoch(_) | Command::RaiseLevel(_) => None,
+        // These follow from specs that have been checked, or have not changed since the first release.
+        Command::SetJoinTokens { .. }
+        | Command::BeginRootRotation(_)
+        | Command::MoveToRoot { .. }
+        | Command::FinishRootRotation { .. }
+        | Command::SetUnlockKey(_)
+        | Command::SetNetworkKeys { .. }
+        | Command::CreateNode(_)
+        | Command::SetNodeSpec { .. }
+        | Command::RemoveNode(_)
+        | Command::SetNodeRaft { .. }
+        | Command::SetNodeRole { .. }
+        | Command::ReportNode { .. }
+        | Command::AllocateNode { .. }
+        | Command::RemoveNetwork(_)
+        | Command::AllocateNetwork { .. }
+        | Command::RollbackService { .. }
+        | Command::RemoveService(_)
+        | Command::AllocateService { .. }
+        | Command::CreateTask(_)
+        | Command::SetTaskDesired { .. }
+        | Command::SetUpdateStatus { .. }
+        | Command::RemoveTask(_)
+        | Command::AllocateTask { .. }
+        | Command::PlaceTask { .. }
+        | Command::ReportTask { .. }
+        | Command::SetCondition { .. } => None,
+    };
+    Some((of_level_1?, Level::SECRETS))
+}
+
+fn first_used<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {
+    features.into_iter().find_map(|(used, name)| used.then_some(name))
+}
+
+fn of_cluster(spec: &ClusterSpec) -> Option<&'static str> {
+    first_used([(spec.log_driver.is_some(), "log drivers"), (!spec.external_cas.is_empty(), "external CAs")])
+}
+
+fn of_network(spec: &NetworkSpec) -> Option<&'static str> {
+    let NetworkDriver::Overlay(overlay) = &spec.driver else { return Some("drivers other than overlay") };
+    first_used([
+        (overlay.encryption.is_some(), "encrypted networks"),
+        (spec.config_from.is_some() || spec.swarm_scoped, "networks that each node configures"),
+        (!spec.ipv4, "networks without IPv4"),
+        (!matches!(spec.ipam_driver.as_str(), "" | "default"), "IPAM drivers"),
+    ])
+}
+
+fn of_service(spec: &ServiceSpec) -> Option<&'static str> {
+    first_used([(spec.mode.is_job(), "jobs"), (spec.endpoint.callers.is_some(), "restricted callers")])
+        .or_else(|| spec.endpoint.ports.iter().find_map(of_port))
+        .or_else(|| of_task(&spec.task))
+}
+
+fn of_port(port: &PortConfig) -> Option<&'static str> {
+    first_used([
+        (port.host_ip.is_some(), "ports on a single address"),
+        (port.mesh != MeshOptions::default(), "options of the routing mesh"),
+    ])
+}
+
+fn of_task(spec: &TaskSpec) -> Option<&'static str> {
+    let container = &spec.container;
+    let mut mounts = container.mounts.iter();
+    first_used([
+        (!container.secrets.is_empty(), "secrets"),
+        (!container.configs.is_empty(), "configs"),
+        (container.log_driver.is_some(), "log drivers"),
+        (container.open_stdin || container.stdin_once, "tasks with a standard input"),
+        (!container.domainname.is_empty(), "domain names"),
+        (!container.annotations.is_empty(), "annotations"),
+        (container.machine != MachineAccess::default(), "privileges and OOM scores"),
+        (
+            mounts.any(|m| !(m.driver.is_empty() && m.driver_options.is_empty() && m.labels.is_empty())),
+            "drivers, options and labels of volumes",
+        ),
+        (!spec.generic_resources.is_empty(), "generic resources"),
+        (spec.networks.iter().any(|n| n.driver_opts.contains_key(OPTION_VIP)), "chosen virtual IPs"),
+    ])
+}

@@ -1,0 +1,63 @@
+//! The cluster level: which rules, features and formats a swarm uses.
+//!
+//! Nodes of different releases work together because the swarm stays at the level of the oldest one. The level only rises.
+
+use std::fmt;
+
+/// A cluster level.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
+#[serde(transparent)]
+pub struct Level(pub u32);
+
+/// Separates the level from the rest of an engine version, as build metadata of a semantic version.
+const MARK: &str = "+level.";
+/// The engine version of both releases that do not name their level.
+const UNMARKED: &str = "0.1.0";
+
+impl Level {
+    /// The first release: overlays, replicated and global services.
+    pub const FIRST: Self = Self(0);
+    /// Adds secrets, configs, jobs, encrypted networks and many options.
+    pub const SECRETS: Self = Self(1);
+    /// The managers record the level itself, and the nodes' public keys.
+    pub const NODE_KEYS: Self = Self(2);
+    /// The highest level that this version can do.
+    pub const NEWEST: Self = Self::NODE_KEYS;
+
+    /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
+    pub fn of_engine(version: &str) -> Option<Self> {
+        match version.rsplit_once(MARK) {
+            Some((_, level)) => level.parse().ok().map(Self),
+            None => (version == UNMARKED).then_some(Self::SECRETS),
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The version that this node reports: `0.1.0+level.2`. The level is part of it because managers of all releases store and
+/// show this text, while they would drop a new field.
+pub fn engine_version() -> String {
+    format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn engine_versions_tell_their_level() {
+        assert_eq!(Level::of_engine(&engine_version()), Some(Level::NEWEST));
+        assert_eq!(Level::of_engine("3.1.4+level.15"), Some(Level(15)));
+        assert_eq!(Level::of_engine("0.1.0"), Some(Level::SECRETS));
+        for silent in ["", "20.10.24+dfsg1", "0.1.0+level.", "0.1.0+level.-1", "0.1.0+level.99999999999"] {
+            assert_eq!(Level::of_engine(silent), None, "{silent}");
+        }
+    }
+}
