@@ -330,6 +330,8 @@ impl World {
                 task_aliases: vec![format!("short{task}")],
                 state,
                 seq: 1,
+                as_of: Default::default(),
+                ipv4_only: false,
             };
             self.view.endpoints.insert((id(network), task.clone()), Arc::new(record));
         }
