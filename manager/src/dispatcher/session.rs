@@ -26,7 +26,7 @@ pub fn message(state: &State, node: &NodeId, session: &SessionId) -> Option<pb::
         cluster_id: cluster.id.to_string(),
         data_path_port: cluster.data_path_port.into(),
         gossip_seeds: seeds(state, &node.id),
-        level: 0,
+        level: state.level().0,
     })
 }
 

@@ -77,8 +77,8 @@ pub fn serve(daemon: &Arc<Daemon>, Listeners(listeners): Listeners) -> impl Futu
     futures::future::join_all(all).map(drop)
 }
 
-/// Ten thousand tasks take about 20 MB; tonic's default limit is 4 MiB.
-const MAX_MESSAGE: usize = 256 << 20;
+/// No limit: a list is as long as the managers' state makes it. tonic's default is 4 MiB.
+const MAX_MESSAGE: usize = usize::MAX;
 
 /// Context of the handlers. Cheap to clone.
 #[derive(Clone)]
