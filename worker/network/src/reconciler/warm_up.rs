@@ -1,11 +1,17 @@
 //! After a restart, the kernel knows more about other nodes than the gossip view does. Removing what the view lacks would cut
 //! containers off from tasks that still run.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use gossip::EndpointState;
+use proto::model::{NetworkId, TaskId};
 
 use crate::desired::Swarm;
 
-/// After a start with adopted sandboxes, nothing is removed from the kernel for at least this long: a few gossip rounds.
+/// After a start with adopted sandboxes, nothing is removed from the kernel for this long: a few gossip rounds.
 pub const WARM_UP: Duration = Duration::from_secs(5);
 /// How long missing endpoints are awaited once another node was heard. Without managers, nobody would say that they are gone.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -15,11 +21,13 @@ pub(super) struct WarmUp {
     began: Instant,
     /// When the view first had another node.
     heard: Option<Instant>,
+    /// The endpoints that were ready when the view was last full.
+    ready: BTreeSet<(NetworkId, TaskId)>,
 }
 
 impl WarmUp {
     pub(super) fn since(began: Instant) -> Self {
-        Self { began, heard: None }
+        Self { began, heard: None, ready: BTreeSet::new() }
     }
 
     /// Whether the view can be trusted now: it has the endpoints that the managers have counted last, or has had its chance.
@@ -32,13 +40,22 @@ impl WarmUp {
             // While tasks come and go, the hashes rarely agree. But this node's own new tasks must not make up for the others'.
             ours == *theirs || (self.heard.is_some() && ours.count >= theirs.count)
         });
+        // A task is about to stop, and counts on being taken out of the kernel first. Waiting on would lose requests for sure.
+        let is_ready = |key: &(NetworkId, TaskId)| {
+            view.endpoints.get(key).is_some_and(|e| e.state == EndpointState::Ready)
+        };
+        if !self.ready.iter().all(is_ready) {
+            return true;
+        }
+        if is_full && self.heard.is_some() {
+            self.ready = view.endpoints.keys().filter(|key| is_ready(key)).cloned().collect();
+        }
         now >= self.began + WARM_UP && (is_full || self.heard.is_some_and(|heard| now >= heard + PATIENCE))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use gossip::EndpointState;
     use proto::model::endpoint_digest;
 
     use super::*;
