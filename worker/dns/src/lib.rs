@@ -6,7 +6,7 @@
 //!
 //! * [`answer`]: answers a question from the service table, or decides to forward it. Pure.
 //! * [`links`]: the same for `--link` names, which only one container resolves. Pure.
-//! * [`server`]: the sockets, and which container asks through each.
+//! * [`server`]: the sockets, and which container asks through each. `hold`: when they are first read.
 //! * [`upstream`]: forwards questions, with a cache and limits per container.
 
 // Tests write and damage files directly.
@@ -18,10 +18,12 @@ mod datagrams;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod health;
+mod hold;
 pub mod links;
 pub mod server;
 pub mod upstream;
 
+pub use hold::Hold;
 pub use links::LinkedName;
 pub use server::{Counts as DnsCounts, DnsServer, DnsSockets, Requester};
 pub use upstream::{Forwarder, Inside, UpstreamConfig};

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     answer::{self, Answer},
     datagrams::{self, Batch, Datagram},
+    hold::Hold,
     links::{self, LinkedName},
     upstream::{Client, Forwarder, Inside},
 };
@@ -118,6 +119,7 @@ pub struct DnsServer {
     table: Arc<ArcSwap<ServiceTable>>,
     forwarder: Arc<Forwarder>,
     attached: Mutex<HashMap<WorkloadId, Attached>>,
+    hold: Hold,
     thread: Handle,
     ended: CancellationToken,
 }
@@ -129,12 +131,18 @@ impl DnsServer {
         let (thread, ended) = (runtime.handle().clone(), CancellationToken::new());
         let end = ended.clone().cancelled_owned();
         std::thread::Builder::new().name("dns".to_owned()).spawn(move || runtime.block_on(end))?;
-        Ok(Self { counts: Arc::default(), table, forwarder, attached: Mutex::default(), thread, ended })
+        let (counts, attached, hold) = Default::default();
+        Ok(Self { counts, table, forwarder, attached, hold, thread, ended })
     }
 
     /// The request counters.
     pub fn counts(&self) -> Arc<Counts> {
         self.counts.clone()
+    }
+
+    /// Lets questions wait while names are missing.
+    pub fn hold(&self) -> Hold {
+        self.hold.clone()
     }
 
     /// Serves a sandbox's sockets until [`Self::detach`]. Replaces earlier ones of the same workload.
@@ -158,8 +166,9 @@ impl DnsServer {
             forwarder: self.forwarder.clone(),
             sandbox,
         };
-        tokio::spawn(stop.clone().run_until_cancelled_owned(serve_udp(service.clone(), Arc::new(udp))));
-        tokio::spawn(stop.run_until_cancelled_owned(serve_tcp(service, tcp)));
+        let udp = self.hold().then(serve_udp(service.clone(), Arc::new(udp)));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(udp));
+        tokio::spawn(stop.run_until_cancelled_owned(self.hold().then(serve_tcp(service, tcp))));
         Ok(())
     }
 

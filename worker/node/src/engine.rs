@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use dns::{DnsCounts, DnsServer, Forwarder, UpstreamConfig};
+use dns::{DnsCounts, DnsServer, Forwarder, Hold, UpstreamConfig};
 use gossip::Gossip;
 use kernel::LinuxKernel;
 use network::{
@@ -13,7 +13,7 @@ use network::{
     desired::{BridgeSettings, Member, Underlay},
     keys::DataKeys,
     plan::names::{Marks, Names},
-    reconciler::{self, MeshPrograms, OnApplied, Reconciler, Translator},
+    reconciler::{self, Applied, MeshPrograms, OnApplied, Reconciler, Translator},
 };
 use plugin::{Directories, Plugins};
 use proto::{
@@ -119,6 +119,8 @@ struct Inner {
     plugins: PluginNetworks,
     network: Arc<DataPlane>,
     dns_counts: Arc<DnsCounts>,
+    /// Lasts from a start until the names that running containers could resolve are known again.
+    dns_hold: Hold,
     defaults: CurrentDefaults,
     starts: StartLimiter,
     listen_timeout: Duration,
@@ -170,7 +172,8 @@ impl Engine {
         );
         let forwarder = Arc::new(Forwarder::new(UpstreamConfig::default()));
         let dns = DnsServer::new(reconciler.table(), forwarder).map_err(internal)?;
-        let dns_counts = dns.counts();
+        let (dns_counts, dns_hold) = (dns.counts(), dns.hold());
+        dns_hold.begin();
         let assigned = watch::Sender::new(Arc::default());
         let runtime = config.runtime;
         let plugins = Plugins::new(Directories::of(&config.data_root, &config.exec_root));
@@ -221,6 +224,7 @@ impl Engine {
             plugins,
             network,
             dns_counts,
+            dns_hold,
             defaults,
             starts: config.starts,
             listen_timeout: config.listen_timeout,
@@ -310,6 +314,18 @@ impl Engine {
         let own_addr = underlay.addr;
         let keep = inner.network.kept(&known, by_hand);
         let alive: Vec<_> = keep.iter().map(|request| request.workload.clone()).collect();
+        let hold = inner.dns_hold.clone();
+        if alive.is_empty() {
+            hold.end();
+        } else {
+            hold.begin();
+        }
+        let on_applied: OnApplied = Box::new(move |applied: Applied<'_>| {
+            if hold.is_on() && knows_all_endpoints(&applied) {
+                hold.end();
+            }
+            on_applied(applied);
+        });
         let entry = reconciler::Membership {
             member: Member { me: node.id.clone(), underlay, marks: inner.marks, keys: data_keys },
             assigned: inner.assigned.subscribe(),
@@ -406,6 +422,7 @@ impl Engine {
         self.0.network.release_all_but(&kept);
         let alive: Vec<_> = kept.iter().map(|request| request.workload.clone()).collect();
         self.0.network.adopted(self.0.reconciler.stand_alone(kept).await);
+        self.0.dns_hold.end();
         self.0.networks.release_all_but(&alive).await;
         self.follow_settings().await;
     }
@@ -422,6 +439,11 @@ impl Engine {
         let all = self.0.runtime.list().into_iter().map(|container| container.record);
         all.filter(|record| record.task.is_some()).collect()
     }
+}
+
+/// Whether the view has as many endpoints as the managers have counted.
+fn knows_all_endpoints(Applied { assigned, view, .. }: &Applied<'_>) -> bool {
+    assigned.digests.iter().all(|(network, theirs)| view.digest_of(network).count >= theirs.count)
 }
 
 /// Forwards the assignments: to gossip first, which tells other nodes this node's ingress addresses.
