@@ -21,7 +21,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-clients sim fuzz check fmt demo demo-down bench bench-kernel install dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim fuzz check fmt demo demo-down bench bench-kernel install dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -70,6 +70,14 @@ test-vm: deps ## test reboots, power failures and network failures on virtual ma
 	$(if $(filter packages,$(THEME)),@scripts/package.sh deb $(PACKAGES) $(ROCKSDB))
 	cargo build --workspace $(STARTED) --bin rn-vm
 	cargo test --workspace --test vm -- --ignored --nocapture --test-threads=1 $(THEME)
+
+# The released commits are built once for all clones. A new line in cluster-tests/data/releases also gets its frozen fixtures.
+test-upgrade: export RN_RELEASES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rn/releases
+test-upgrade: export RN_RELEASE = $(COMMIT)
+test-upgrade: deps ## take swarms from each released version to this build and back, under traffic (COMMIT=id: only from this one)
+	@scripts/releases.sh $(RN_RELEASES)
+	cargo build --workspace $(STARTED)
+	cargo test --workspace --no-fail-fast --test upgrade --test level -- --ignored --nocapture --test-threads=1
 
 test-clients: deps ## run the test suites of docker-py and bollard against rnd (needs root, PyPI, crates.io)
 	cargo build --workspace $(PROGRAMS)

@@ -1,0 +1,93 @@
+//! What the shims of released versions have read, written and answered: a directory in `frozen` for each, which `make
+//! test-upgrade` writes once. Such shims may still run.
+
+#![allow(clippy::unwrap_used)]
+
+use std::{fs, path::PathBuf};
+
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use shim_wire::{
+    EXIT_FILE, ExitStatus, LOG_FILE, LogRecord, Reply, Request, SPEC_FILE, ShimSpec, Status, Stream,
+    attach::{FrameKind, Frames},
+};
+
+/// This file of each release that has it.
+fn frozen(name: &str) -> Vec<Vec<u8>> {
+    let releases = fs::read_dir(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/frozen")).unwrap();
+    let all: Vec<_> = releases.filter_map(|dir| fs::read(dir.unwrap().path().join(name)).ok()).collect();
+    assert!(!all.is_empty(), "{name}");
+    all
+}
+
+fn texts(name: &str) -> impl Iterator<Item = String> {
+    frozen(name).into_iter().map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+fn contains(all: &Value, part: &Value) -> bool {
+    match part {
+        Value::Object(fields) => fields.iter().all(|(key, value)| contains(&all[key], value)),
+        _ => all == part,
+    }
+}
+
+/// Parses a text, and checks that every field would be written again under its name.
+fn whole<T: DeserializeOwned + Serialize>(text: &str) -> T {
+    let read: T = serde_json::from_str(text).unwrap();
+    let again = serde_json::to_value(&read).unwrap();
+    assert!(contains(&again, &serde_json::from_str(text).unwrap()), "{text} has become {again}");
+    read
+}
+
+#[test]
+fn files_of_released_shims_are_read_whole() {
+    for text in texts(SPEC_FILE) {
+        assert!(whole::<ShimSpec>(&text).rootfs.upper.ends_with("upper"));
+    }
+    for text in texts(EXIT_FILE) {
+        // Since format 2, after a line with the checksum.
+        assert_eq!(whole::<ExitStatus>(text.lines().next_back().unwrap()).code, 3);
+    }
+    for text in texts(LOG_FILE) {
+        let lines: Vec<_> =
+            text.lines().map(whole::<LogRecord>).map(|r| (r.stream, r.text.unwrap())).collect();
+        assert!(
+            lines.contains(&(Stream::Stdout, "out".into()))
+                && lines.contains(&(Stream::Stderr, "err".into()))
+        );
+    }
+}
+
+#[test]
+fn released_shims_understand_requests_and_are_understood() {
+    for text in texts("socket.txt") {
+        for line in text.lines().filter_map(|line| line.strip_prefix("> ")) {
+            assert_eq!(serde_json::to_string(&whole::<Request>(line)).unwrap(), line);
+        }
+        let replies: Vec<Reply> =
+            text.lines().filter_map(|line| line.strip_prefix("< ")).map(whole).collect();
+        let [
+            Reply::Error { .. },
+            Reply::Ok,
+            Reply::Parked { count: 0 },
+            Reply::Ok,
+            ..,
+            Reply::Status(Status::Running { .. }),
+            Reply::Ok,
+            Reply::Status(Status::Exited(ExitStatus { code: 3, .. })),
+        ] = &replies[..]
+        else {
+            panic!("{replies:?}")
+        };
+    }
+}
+
+#[test]
+fn frames_of_released_shims_are_read() {
+    for bytes in frozen("frames.bin") {
+        let mut frames = Frames::default().push(&bytes).unwrap();
+        assert_eq!(frames.pop(), Some((FrameKind::End, Vec::new())));
+        frames.sort_by_key(|(kind, _)| *kind as u8);
+        assert_eq!(frames, [(FrameKind::Stdout, b"out\n".to_vec()), (FrameKind::Stderr, b"err\n".to_vec())]);
+    }
+}

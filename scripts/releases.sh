@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Builds the released commits that cluster-tests/data/releases lists, each once.
+#
+#   scripts/releases.sh DIR    leaves rnd, rn-shim and rnctl in DIR/COMMIT
+set -euo pipefail
+mkdir -p "$1"
+dir=$(realpath "$1")
+cd "$(dirname "$0")/.."
+programs=(rnd rn-shim rnctl)
+
+rocksdb() { # the version in a lock file
+    grep -A1 '^name = "librocksdb-sys"' "$1"
+}
+
+while read -r commit _; do
+    [ ! -d "$dir/$commit" ] || continue
+    if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        echo "commit $commit is not in this clone: git fetch --unshallow" >&2
+        exit 1
+    fi
+    echo "building $commit, once"
+    source=$dir/build/$commit
+    mkdir -p "$source/programs"
+    git archive "$commit" | tar -x -C "$source"
+    # Started in this clone, Cargo links the RocksDB of scripts/rocksdb.sh instead of compiling it again.
+    from=$source
+    [ "$(rocksdb Cargo.lock)" != "$(rocksdb "$source/Cargo.lock")" ] || from=$PWD
+    (cd "$from" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --workspace "${programs[@]/#/--bin=}" \
+        --manifest-path "$source/Cargo.toml" --target-dir "$dir/build/target" </dev/null)
+    cp "${programs[@]/#/$dir/build/target/debug/}" "$source/programs"
+    mv "$source/programs" "$dir/$commit"
+done <cluster-tests/data/releases
+rm -rf "$dir/build"
