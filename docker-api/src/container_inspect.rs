@@ -1,6 +1,6 @@
 //! `GET /containers/{id}/json`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
     model::{self, BRIDGE_NETWORK, JSON_FILE, Timestamp},
@@ -208,7 +208,7 @@ fn words(spec: &model::ContainerSpec, image: &Value) -> (Vec<String>, Vec<String
 /// The container's variables, then the image's, unless the container sets or removes them.
 fn environment(spec: &model::ContainerSpec, image: &Value) -> Vec<String> {
     let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
-    let own: Vec<String> = spec.env.iter().map(|entry| name(entry)).collect();
+    let own: BTreeSet<String> = spec.env.iter().map(|entry| name(entry)).collect();
     let of_image = texts(&image["Env"]).into_iter().filter(|entry| !own.contains(&name(entry)));
     spec.env.iter().cloned().chain(of_image).collect()
 }

@@ -28,6 +28,10 @@ use crate::{
 /// Longest label of a DNS name, and so of host names and names of services and networks (RFC 1035, 2.3.4).
 pub const MAX_LABEL: usize = 63;
 
+/// Most environment variables of a container. With Linux's default limit of 2 MiB for a program's arguments and environment,
+/// this many fit if they are short.
+pub const MAX_VARIABLES: usize = 65_536;
+
 /// Placeholder for the host's address in a line of `/etc/hosts`.
 pub const HOST_GATEWAY: &str = "host-gateway";
 
@@ -84,6 +88,13 @@ pub fn container(object: &str, spec: &ContainerSpec, on_host: bool) -> Result<()
         return Err(ApiError::invalid(format!("{object}: an annotation has no name"))
             .help("write annotations as KEY=VALUE"));
     }
+    if spec.env.len() > MAX_VARIABLES {
+        return Err(ApiError::invalid(format!(
+            "{object}: {} environment variables, and at most {MAX_VARIABLES} are allowed",
+            spec.env.len()
+        ))
+        .help("pass the values in a file: a config, a secret or a mount"));
+    }
     for env in &spec.env {
         if env.split('=').next().is_none_or(str::is_empty) {
             return Err(ApiError::invalid(format!("{object}: invalid environment variable {env:?}"))
@@ -95,6 +106,11 @@ pub fn container(object: &str, spec: &ContainerSpec, on_host: bool) -> Result<()
             .help("write the name or number of a group"));
     }
     hostname(object, &spec.hostname)?;
+    // It becomes part of a line in /etc/hosts. Docker takes any other text.
+    if spec.domainname.contains(char::is_control) {
+        return Err(ApiError::invalid(format!("{object}: invalid domain name {:?}", spec.domainname))
+            .help("write it without line breaks or other control characters"));
+    }
     if is_without_entrypoint(&spec.command) && spec.args.is_empty() {
         return Err(ApiError::invalid(format!("{object}: no command specified")).help(
             "with an empty --entrypoint, the image's command is ignored too: add a command after the image, \

@@ -68,6 +68,8 @@ fn each_mistake_is_named() {
         (Box::new(|c| c.stop_signal = "SIGNOPE".into()), "invalid stop signal"),
         (Box::new(|c| drop(c.sysctls.insert("net.nope".into(), "1".into()))), "no net.nope"),
         (Box::new(|c| c.env = vec!["=x".into()]), "environment variable"),
+        (Box::new(|c| c.env = vec!["A=1".into(); MAX_VARIABLES + 1]), "at most 65536"),
+        (Box::new(|c| c.domainname = "lan\n10.0.0.1 db".into()), "invalid domain name"),
         (Box::new(|c| c.hostname = "-x".into()), "invalid hostname"),
         (Box::new(|c| c.hostname = "a b".into()), "invalid hostname"),
         (Box::new(|c| c.dir = "rel".into()), "absolute"),

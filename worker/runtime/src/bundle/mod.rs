@@ -267,17 +267,23 @@ fn environment(inputs: &Inputs<'_>, hostname: &str) -> Vec<String> {
     env
 }
 
-/// Sets variables (`NAME=value`) or removes them (`NAME`).
+/// Sets variables (`NAME=value`) or removes them (`NAME`). One that is set again keeps its place.
 pub fn merge_environment(env: &mut Vec<String>, changes: &[String]) {
-    for change in changes {
-        let name = change.split_once('=').map_or(change.as_str(), |(name, _)| name);
-        let same = |entry: &&mut String| entry.split_once('=').is_some_and(|(other, _)| other == name);
-        match (env.iter_mut().find(same), change.contains('=')) {
-            (Some(entry), true) => entry.clone_from(change),
-            (None, true) => env.push(change.clone()),
-            (_, false) => env.retain(|entry| entry.split_once('=').is_none_or(|(other, _)| other != name)),
+    let before = std::mem::take(env);
+    let mut merged: Vec<Option<&String>> = Vec::new();
+    let mut places = BTreeMap::<&str, usize>::new();
+    for entry in before.iter().chain(changes) {
+        let (name, value) =
+            entry.split_once('=').map_or((entry.as_str(), None), |(name, _)| (name, Some(entry)));
+        match places.get(name).and_then(|place| merged.get_mut(*place)) {
+            Some(known @ Some(_)) => *known = value,
+            _ => {
+                places.insert(name, merged.len());
+                merged.push(value);
+            }
         }
     }
+    env.extend(merged.into_iter().flatten().cloned());
 }
 
 fn rlimits(inputs: &Inputs<'_>) -> Vec<Value> {

@@ -303,3 +303,11 @@ fn secrets_are_files_of_their_own_that_nobody_writes() {
     assert!(strings(&mounts[mounts.len() - 1]["options"]).contains(&"ro"));
     assert!(!made.config.to_string().contains("\"x\""), "what is in them is elsewhere");
 }
+
+#[test]
+fn variables_keep_their_place_until_they_are_removed() {
+    let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let mut env = words("A=1 B=2 C=3");
+    merge_environment(&mut env, &words("B=x=y A D E= A=4"));
+    assert_eq!(env, words("B=x=y C=3 E= A=4"));
+}
