@@ -1,14 +1,23 @@
 //! Client connections to the daemon's sockets.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{Router, body::Body};
-use http::Request;
+use http::{Request, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::{
+    resource::{Resource, getrlimit},
+    socket::{setsockopt, sockopt},
+};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, unix::AsyncFd},
     net::{TcpStream, UnixStream},
     sync::Semaphore,
     time::timeout,
@@ -32,6 +41,9 @@ const SHARE: u64 = 4;
 
 /// How long a rejected client may take to read the reason.
 const GOODBYE: Duration = Duration::from_secs(1);
+
+/// Seconds of silence after which a TCP client is probed, and between probes (as in dockerd). Nothing else shows that it is gone.
+const KEEP_ALIVE: u32 = 15;
 
 /// The answer if there are too many connections.
 const FULL: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: 48\r\n\r\n\
@@ -73,13 +85,14 @@ pub async fn serve(listener: Listener, router: Router) {
         };
         let router = router.clone();
         tokio::spawn(async move {
+            let socket = stream.watched();
             // Disconnects are normal.
             match (stream, tls) {
-                (Stream::Unix(stream), _) => _ = answer(stream, router).await,
-                (Stream::Tcp(stream, _), None) => _ = answer(stream, router).await,
+                (Stream::Unix(stream), _) => _ = answer(stream, socket, router).await,
+                (Stream::Tcp(stream, _), None) => _ = answer(stream, socket, router).await,
                 (Stream::Tcp(stream, peer), Some(tls)) => {
                     match timeout(listener::HANDSHAKE, listener::handshake(&tls, stream)).await {
-                        Ok(Ok(stream)) => _ = answer(stream, router).await,
+                        Ok(Ok(stream)) => _ = answer(stream, socket, router).await,
                         Ok(Err(error)) => tracing::info!(%peer, %error, "refused a client of the API"),
                         Err(_) => tracing::info!(%peer, "the TLS handshake of an API client timed out"),
                     }
@@ -101,6 +114,43 @@ enum Stream {
     Tcp(TcpStream, SocketAddr),
 }
 
+impl Stream {
+    /// Its socket, which will notice a client that vanishes.
+    fn watched(&self) -> RawFd {
+        match self {
+            Stream::Unix(stream) => stream.as_raw_fd(),
+            Stream::Tcp(stream, _) => {
+                // These only fail if the connection has ended.
+                let _ = setsockopt(stream, sockopt::TcpKeepIdle, &KEEP_ALIVE);
+                let _ = setsockopt(stream, sockopt::TcpKeepInterval, &KEEP_ALIVE);
+                let _ = setsockopt(stream, sockopt::KeepAlive, &true);
+                stream.as_raw_fd()
+            }
+        }
+    }
+}
+
+/// The socket of a request that asks for a raw stream. Reading does not tell a client that has no more input from one that is gone.
+#[derive(Debug, Clone)]
+pub(super) struct ClientSocket(Arc<OwnedFd>);
+
+impl ClientSocket {
+    /// Returns when the client can receive nothing any more.
+    pub(super) async fn hung_up(self) {
+        // SAFETY: an `OwnedFd` stays open and the same as long as it is held.
+        let socket = unsafe { AsyncFd::register_with_interest(self.0, Interest::WRITABLE) };
+        if let Ok(socket) = socket.map_err(drop) {
+            while let Ok(mut event) = socket.writable().await {
+                if event.ready().is_write_closed() {
+                    return;
+                }
+                event.clear_ready();
+            }
+        }
+        std::future::pending().await
+    }
+}
+
 /// Rejects a client. Reads its request first: otherwise closing would reset the connection, and the answer would be lost.
 async fn turn_away(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.write_all(FULL.as_bytes()).await?;
@@ -108,12 +158,20 @@ async fn turn_away(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Resul
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }
 
-/// Answers a client's requests until it disconnects.
+/// Answers a client's requests until it disconnects. `socket` belongs to `stream`.
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    socket: RawFd,
     router: Router,
 ) -> hyper::Result<()> {
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if request.headers().contains_key(header::UPGRADE) {
+            // SAFETY: this is only called by the connection, which owns the stream.
+            let copy = unsafe { BorrowedFd::borrow_raw(socket) }.try_clone_to_owned();
+            if let Ok(copy) = copy {
+                request.extensions_mut().insert(ClientSocket(Arc::new(copy)));
+            }
+        }
         super::routes::answer(router.clone(), request.map(Body::new))
     });
     http1::Builder::new()

@@ -232,7 +232,9 @@ pub async fn start(
         });
         return Ok(axum::response::Response::default());
     }
-    connection.stream(media_type(start.tty, version), move |reader, writer| async move {
+    connection.stream(media_type(start.tty, version), move |reader, writer, gone| async move {
+        // The process continues without its client, and its exit code is still wanted.
+        drop(gone);
         let mut writer = Some(writer);
         let code = carry(session, &wanted, start.tty, reader, &mut writer).await;
         // Before the stream ends, because clients then ask for the exit code.

@@ -12,7 +12,7 @@ use docker_api::{
     log_line::{self, LogSelection, Origin},
     version::ApiVersion,
 };
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use node::containers::ContainerStatus;
@@ -23,11 +23,12 @@ use proto::{
 use runtime::{AttachOptions, Attached, AttachedInput, LogOptions, Output, Runtime};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::watch,
+    sync::{oneshot, watch},
 };
 
 use super::{
     Answer, Api,
+    connection::ClientSocket,
     request::{Key, Params, Version},
     respond,
 };
@@ -221,7 +222,7 @@ pub async fn attach(
     };
     let keys = (tty && wanted.stdin).then_some(keys);
     let connection = Connection::of(&mut request);
-    connection.stream(media_type(tty, version), move |reader, mut writer| async move {
+    connection.stream(media_type(tty, version), move |reader, mut writer, mut gone| async move {
         let mut past = past;
         while let Some(Ok(pieces)) = past.next().await {
             if writer.write_all(&pieces).await.is_err() {
@@ -233,11 +234,13 @@ pub async fn attach(
                 biased;
                 attached = attached => attached,
                 () = not_started(seen) => return,
+                // Input that it has sent is still for the program.
+                () = &mut gone, if !wanted.stdin => return,
             },
             None => return,
         };
         if let Ok(Ok(attached)) = attached {
-            carry(attached, wanted, keys, reader, writer).await;
+            carry(attached, wanted, keys, reader, writer, gone).await;
         }
     })
 }
@@ -261,6 +264,7 @@ async fn carry(
     keys: Option<DetachKeys>,
     reader: Reader,
     mut writer: Writer,
+    gone: Gone,
 ) {
     let Attached { mut output, input, state: _state } = attached;
     let out = async {
@@ -276,13 +280,19 @@ async fn carry(
     };
     tokio::select! {
         () = out => {}
-        () = feed(reader, input, wanted.stdin, keys) => {}
+        () = feed(reader, input, wanted.stdin, keys, gone) => {}
     }
     let _ = writer.shutdown().await;
 }
 
 /// Forwards the client's input. Returns when the user types the detach sequence.
-async fn feed(mut reader: Reader, mut input: AttachedInput, wanted: bool, mut keys: Option<DetachKeys>) {
+async fn feed(
+    mut reader: Reader,
+    mut input: AttachedInput,
+    wanted: bool,
+    mut keys: Option<DetachKeys>,
+    gone: Gone,
+) {
     let mut buffer = vec![0; CHUNK];
     while let Ok(n @ 1..) = reader.read(&mut buffer).await {
         let data = buffer.get(..n).unwrap_or_default();
@@ -305,7 +315,9 @@ async fn feed(mut reader: Reader, mut input: AttachedInput, wanted: bool, mut ke
         let _ = input.close().await;
     }
     // The remaining output still has to be shown.
-    let _input = input;
+    gone.await;
+    // The shim ends the output once it has read all of the input.
+    drop(input);
     std::future::pending::<()>().await;
 }
 
@@ -313,15 +325,18 @@ async fn feed(mut reader: Reader, mut input: AttachedInput, wanted: bool, mut ke
 pub(super) type Reader = Box<dyn AsyncRead + Send + Unpin>;
 /// The client's end for writing.
 pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+/// Completes when the client has disconnected, even if nothing is sent to it.
+pub(super) type Gone = BoxFuture<'static, ()>;
 
 /// A request's connection, which can be upgraded to a raw stream.
-pub(super) struct Connection(Option<hyper::upgrade::OnUpgrade>);
+pub(super) struct Connection(Option<hyper::upgrade::OnUpgrade>, Option<ClientSocket>);
 
 impl Connection {
     /// Taken from a request before its body is read.
     pub(super) fn of(request: &mut Request<Body>) -> Self {
         let wants = request.headers().contains_key(header::UPGRADE);
-        Self(wants.then(|| hyper::upgrade::on(request)))
+        let socket = request.extensions_mut().remove();
+        Self(wants.then(|| hyper::upgrade::on(request)), socket)
     }
 
     /// Upgrades the connection to a raw stream in both directions. A client that has not asked for an upgrade gets the
@@ -329,19 +344,22 @@ impl Connection {
     pub(super) fn stream<F, W>(self, media_type: &'static str, work: W) -> Answer
     where
         F: Future<Output = ()> + Send + 'static,
-        W: FnOnce(Reader, Writer) -> F + Send + 'static,
+        W: FnOnce(Reader, Writer, Gone) -> F + Send + 'static,
     {
         let Some(upgrading) = self.0 else {
             let (ours, theirs) = tokio::io::duplex(CHUNK);
-            tokio::spawn(work(Box::new(tokio::io::empty()), Box::new(ours)));
-            let pieces = tokio_util::io::ReaderStream::new(theirs);
+            // The body is dropped when the client disconnects.
+            let (there, gone) = oneshot::channel::<()>();
+            tokio::spawn(work(Box::new(tokio::io::empty()), Box::new(ours), gone.map(drop).boxed()));
+            let pieces = tokio_util::io::ReaderStream::new(theirs).inspect(move |_| _ = there.is_closed());
             return respond::stream(media_type, pieces.map(|piece| piece.map(Vec::from)));
         };
+        let gone = self.1.map_or_else(|| std::future::pending().boxed(), |socket| socket.hung_up().boxed());
         tokio::spawn(async move {
             // Disconnects are normal.
             let Ok(upgraded) = upgrading.await else { return };
             let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
-            work(Box::new(reader), Box::new(writer)).await;
+            work(Box::new(reader), Box::new(writer), gone).await;
         });
         let mut response = axum::response::Response::default();
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
