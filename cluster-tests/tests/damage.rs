@@ -38,6 +38,8 @@ fn small_files(root: &Path) -> Vec<PathBuf> {
                 true if skipped.contains(&name.as_str()) => {}
                 true => dirs.push(path),
                 false if name == "lock" || name.starts_with("log.json") || name.ends_with(".damaged") => {}
+                // Never read.
+                false if name.ends_with(".spare") => {}
                 false => files.push(path),
             }
         }

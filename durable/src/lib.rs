@@ -8,6 +8,7 @@
 //!   detected even if its content would parse (zeros are valid protobuf). Files that can be recreated are [set
 //!   aside](load_or_set_aside) when damaged, and the caller continues without them; for others the error names the file and
 //!   the damage.
+//! * A full disk: records that must change even then have room [reserved](reserve).
 //!
 //! All functions block; async callers choose the thread.
 
@@ -17,10 +18,12 @@
 mod draft;
 mod read;
 pub mod record;
+mod spare;
 mod write;
 
 pub use draft::{discard_drafts, draft, load_latest_or_set_aside, settle};
 pub use read::{Damage, Loaded, ReadError, SetAside, load, load_as, load_or_set_aside, set_aside};
+pub use spare::{is_full, remove_reserved, reserve, save_and_reserve, save_reserved};
 pub use write::{create, remove, rename, replace, save, save_unsynced, sweep, sync, sync_dir};
 
 /// Mode of files that only root can read.

@@ -138,6 +138,9 @@ impl Monitor {
         };
         let log = LogFile::open(dir.join(LOG_FILE), spec.log.clone())
             .with_context(|| format!("open {}", dir.join(LOG_FILE).display()))?;
+        // The program may fill the disk, and how it has ended decides whether it runs again.
+        durable::reserve(&dir.join(EXIT_FILE), 0, durable::PUBLIC)
+            .with_context(|| format!("reserve room in {}", dir.display()))?;
         Ok(Self {
             dir: dir.to_owned(),
             cgroup: spec.cgroup.clone(),
@@ -433,7 +436,7 @@ struct Events {
 /// Writes the exit status atomically and durably.
 pub fn save(dir: &Path, status: &ExitStatus) -> Result<()> {
     let path = dir.join(EXIT_FILE);
-    durable::save(&path, &serde_json::to_vec(status)?, durable::PUBLIC)
+    durable::save_reserved(&path, &serde_json::to_vec(status)?, durable::PUBLIC)
         .with_context(|| format!("write {}", path.display()))
 }
 

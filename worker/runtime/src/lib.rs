@@ -27,6 +27,7 @@ use proto::model::{ContainerId, ContainerSpec, NodeId, Payload, Resources, Servi
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+mod blocking;
 mod bundle;
 mod cgroup;
 mod context;
@@ -47,6 +48,7 @@ mod tree;
 mod users;
 mod xattr;
 
+pub use blocking::blocking;
 pub use context::{BuildContext, Found};
 pub use error::RuntimeError;
 pub use events::{Event, Events};
@@ -68,7 +70,8 @@ pub use logging::Logging;
 pub use proto::parse::signal::number as parse_signal;
 pub use resolution::{NameServers, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains};
 pub use shim::{
-    AttachOptions, Attached, AttachedInput, AttachedOutput, Output, Pieces, ShimConfig, ShimRuntime, Volume,
+    AttachOptions, Attached, AttachedInput, AttachedOutput, Freshness, Output, Pieces, ShimConfig,
+    ShimRuntime, Volume,
 };
 pub use shim_wire::{ExitStatus, LogLimits, Stream};
 pub use terminal::{Resizer, Terminal};
@@ -383,6 +386,17 @@ pub trait Runtime: Send + Sync + 'static {
         self.resolve_image(reference).await.map(|image| (image, None))
     }
 
+    /// Pulls the image that a tag stands for now, if the one here is another. An image that was loaded, imported or built
+    /// here is not replaced, and no registry is asked for it; nor for one that is missing, or named by its digest.
+    async fn refresh_image(
+        &self,
+        _reference: &str,
+        _credentials: Option<Credentials>,
+        _progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Freshness {
+        Freshness::Current
+    }
+
     /// Creates a container, ready to start; after an error nothing is left of it. If there is a container with this id that
     /// has ended, it is prepared for another run: its files and log are kept, and after an error it stays as it was.
     async fn create(&self, config: ContainerConfig) -> Result<Container>;
@@ -396,9 +410,15 @@ pub trait Runtime: Send + Sync + 'static {
     /// Its current state and all later ones. The sender is dropped when the container is deleted.
     fn watch(&self, id: &ContainerId) -> Result<watch::Receiver<ContainerState>>;
 
-    /// Deletes it with its log, all its files, and those of its anonymous volumes that no other container uses or claims. A
-    /// running one is killed first if `force` is set, otherwise it is an error.
+    /// Deletes it with its log and all its files; its volumes stay. A running one is killed first if `force` is set,
+    /// otherwise it is an error.
     async fn delete(&self, id: &ContainerId, force: bool) -> Result<()>;
+
+    /// Deletes it by force, and those of its anonymous volumes that no other container uses or claims. These go even if the
+    /// container itself is gone already.
+    async fn delete_with_volumes(&self, id: &ContainerId) -> Result<()> {
+        self.delete(id, true).await
+    }
 
     /// Keeps volumes for a container that may not be created yet: nobody can remove them. Replaces its earlier claim.
     fn claim_volumes(&self, _id: &ContainerId, _volumes: BTreeSet<String>) {}

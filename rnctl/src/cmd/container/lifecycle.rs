@@ -69,7 +69,7 @@ pub struct RemoveArgs {
     /// Kill running containers first
     #[arg(short, long)]
     force: bool,
-    /// Also remove anonymous volumes; rnd always does
+    /// Also remove their anonymous volumes
     #[arg(short, long)]
     volumes: bool,
     /// Remove the link CONTAINER/ALIAS instead of a container

@@ -206,7 +206,7 @@ pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> An
     answer(&container_inspect::inspect(Inspected { detail, definition, image_config, size }))
 }
 
-/// `DELETE /containers/{id}`. Always removes the container's anonymous volumes, too.
+/// `DELETE /containers/{id}`. With `v`, the container's anonymous volumes too.
 pub async fn remove(
     State(api): State<Api>,
     Key(key): Key,
@@ -222,6 +222,9 @@ pub async fn remove(
     let removed = api.daemon.containers.remove(&id, query.flag("force")).await;
     removed.map_err(|error| error::removal(error, id.as_str(), version))?;
     api.consoles.take(&id);
+    if query.flag("v") {
+        api.daemon.runtime.remove_anonymous_volumes(&id).await;
+    }
     done()
 }
 

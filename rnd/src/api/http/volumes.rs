@@ -85,8 +85,7 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
     let all = filters.switch("all")?.unwrap_or(false);
     let (mut removed, mut reclaimed) = (Vec::new(), 0);
     for volume in api.blocking(ShimRuntime::volumes).await? {
-        let made_up = volume.name.len() == 64 && volume.name.bytes().all(|b| b.is_ascii_hexdigit());
-        let wanted = (all || made_up)
+        let wanted = (all || volume.is_anonymous())
             && filters.labels("label", &volume.labels)
             && !(filters.has("label!") && filters.labels("label!", &volume.labels));
         if !wanted || !volume.users.is_empty() {

@@ -125,7 +125,7 @@ impl LocalNetworks {
         fits(&network)?;
         stored.save(&network).map_err(disk)?;
         if let Err(error) = self.0.reconciler.set_gateway(Some(Arc::clone(&network))).await {
-            durable::remove(&stored.dir.join(network.id.as_str())).map_err(disk)?;
+            stored.forget(&network.id).map_err(disk)?;
             if !matches!(error, NetworkError::GatewayInUse(_)) {
                 // The previous one is gone; the automatic one returns when somebody needs it.
                 self.0.reconciler.set_gateway(None).await.map_err(|error| refusal(&error))?;
@@ -146,7 +146,7 @@ impl LocalNetworks {
         self.0.reconciler.set_gateway(None).await.map_err(|error| refusal(&error))?;
         if let Some(made) = stored.gateway.take() {
             *self.known_gateway() = None;
-            durable::remove(&stored.dir.join(made.id.as_str())).map_err(disk)?;
+            stored.forget(&made.id).map_err(disk)?;
             self.publish("destroy", &made, None);
         }
         Ok(())

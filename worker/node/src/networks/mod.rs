@@ -260,7 +260,7 @@ impl LocalNetworks {
                 stored.networks.insert(next.id.clone(), Arc::new(next));
             }
             None => {
-                durable::remove(&stored.dir.join(now.id.as_str())).map_err(disk)?;
+                stored.forget(&now.id).map_err(disk)?;
                 stored.networks.remove(&now.id);
             }
         }
@@ -291,7 +291,7 @@ impl LocalNetworks {
         if is_new {
             durable::create(&path, &bytes, durable::PRIVATE).map_err(disk)?;
         } else {
-            durable::save(&path, &bytes, durable::PRIVATE).map_err(disk)?;
+            stored.save(&network).map_err(disk)?;
         }
         let before = stored.networks.insert(id.clone(), Arc::clone(&network));
         // Syncing takes longer than the kernel, so both run in parallel. A power failure removes the device anyway.
@@ -318,7 +318,7 @@ impl LocalNetworks {
             }
             None => {
                 stored.networks.remove(&id);
-                durable::remove(&stored.dir.join(id.as_str()))
+                stored.forget(&id)
             }
         };
         self.0.reconciler.set_networks(with_subnets(&stored.networks)).await;
@@ -350,7 +350,7 @@ impl LocalNetworks {
             self.publish("destroy", &network, None);
             return Ok(());
         }
-        if let Err(error) = durable::remove(&stored.dir.join(id.as_str())) {
+        if let Err(error) = stored.forget(id) {
             self.registry().set(stored.networks.clone());
             return Err(disk(error));
         }

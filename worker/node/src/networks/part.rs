@@ -139,7 +139,7 @@ impl LocalNetworks {
         }
         for id in &empty {
             stored.networks.remove(id);
-            if let Err(error) = durable::remove(&stored.dir.join(id.as_str())) {
+            if let Err(error) = stored.forget(id) {
                 // The next start of the daemon will find it unused.
                 tracing::warn!(network = %id, %error, "cannot delete this node's part of a network from disk");
             }

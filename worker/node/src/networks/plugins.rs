@@ -76,7 +76,7 @@ impl LocalNetworks {
             let told = this.0.plugins.remove(&network.id, &network.spec.name).await;
             let mut stored = this.0.stored.lock().await;
             let removed = match told {
-                Ok(()) => durable::remove(&stored.dir.join(network.id.as_str())).map_err(disk),
+                Ok(()) => stored.forget(&network.id).map_err(disk),
                 Err(error) => Err(error),
             };
             stored.coming.remove(&network.id);

@@ -11,9 +11,10 @@ use network::plan::names::Names;
 use prost::Message;
 use proto::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, Network, NetworkDriver, NetworkSpec},
+    model::{BRIDGE_NETWORK, Network, NetworkDriver, NetworkId, NetworkSpec},
     pb,
 };
+use runtime::blocking;
 
 use super::{DefaultBridge, Networks, default_bridge, disk, gateway, new, with_subnets};
 use crate::internal;
@@ -61,7 +62,7 @@ impl Stored {
             _ => false,
         });
         if let Some(id) = left.map(|n| n.id.clone()) {
-            durable::remove(&stored.dir.join(id.as_str())).map_err(disk)?;
+            stored.forget(&id).map_err(disk)?;
             stored.networks.remove(&id);
         }
         let Some(settings) = bridge else { return Ok(stored) };
@@ -123,7 +124,12 @@ impl Stored {
 
     pub(super) fn save(&self, network: &Network) -> io::Result<()> {
         let (path, bytes) = self.record(network);
-        durable::save(&path, &bytes, durable::PRIVATE)
+        blocking(|| durable::save(&path, &bytes, durable::PRIVATE))
+    }
+
+    /// Deletes a network's file.
+    pub(super) fn forget(&self, id: &NetworkId) -> io::Result<()> {
+        blocking(|| durable::remove(&self.dir.join(id.as_str())))
     }
 
     /// Networks whose names and subnets are not available to others.

@@ -191,19 +191,21 @@ impl Records {
     }
 
     pub fn save_network(&self, record: &NetworkRecord) -> io::Result<()> {
-        durable::save(&self.network(&record.network), &record.encode(), durable::PRIVATE)
+        runtime::blocking(|| {
+            durable::save(&self.network(&record.network), &record.encode(), durable::PRIVATE)
+        })
     }
 
     pub fn forget_network(&self, network: &NetworkId) -> io::Result<()> {
-        durable::remove(&self.network(network))
+        runtime::blocking(|| durable::remove(&self.network(network)))
     }
 
     pub fn save_endpoint(&self, record: &EndpointRecord) -> io::Result<()> {
-        durable::save(&self.endpoint(record), &record.encode(), durable::PRIVATE)
+        runtime::blocking(|| durable::save(&self.endpoint(record), &record.encode(), durable::PRIVATE))
     }
 
     pub fn forget_endpoint(&self, record: &EndpointRecord) -> io::Result<()> {
-        durable::remove(&self.endpoint(record))
+        runtime::blocking(|| durable::remove(&self.endpoint(record)))
     }
 }
 

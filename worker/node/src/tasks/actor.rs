@@ -21,6 +21,7 @@ use super::{
     advertise::{self, records},
     files,
     health::{HealthState, Monitor},
+    image,
     lifecycle::{self, Action, Advertised, ContainerPhase, Goal, Observed},
     start_limit::StartPermit,
     supervisor::Deps,
@@ -40,6 +41,13 @@ pub(super) enum Failure {
 
 type Step = Result<(), Failure>;
 
+/// Whether anonymous volumes go with their container.
+#[derive(Clone, Copy)]
+enum Volumes {
+    Keep,
+    Remove,
+}
+
 pub(super) struct Actor {
     pub(super) deps: Arc<Deps>,
     /// The workload as last wanted.
@@ -54,6 +62,8 @@ pub(super) struct Actor {
     /// Monitors the running container, if it has a health check or has to be waited for.
     health: Option<Monitor>,
     status: TaskStatus,
+    /// Why its image may not be the one that its user expects.
+    pub(super) image_note: Option<String>,
     found: bool,
     /// Held until the task has settled for the first time.
     settling: Option<mpsc::Sender<()>>,
@@ -77,6 +87,7 @@ impl Actor {
             network: None,
             advertised: Advertised::Nothing,
             health: None,
+            image_note: None,
             deps,
             workload,
             desired,
@@ -102,7 +113,7 @@ impl Actor {
                     self.say_what_it_waits_for();
                     self.something().await;
                 }
-                Action::Delete => match self.delete().await {
+                Action::Delete => match self.delete(self.its_volumes()).await {
                     Ok(()) => return self.workload.id.clone(),
                     Err(failure) => self.fail(failure).await,
                 },
@@ -209,7 +220,8 @@ impl Actor {
             }
             Action::Discard => {
                 self.clean_up().await;
-                self.delete().await
+                // What it has written before the machine went down may be the only copy.
+                self.delete(Volumes::Keep).await
             }
             Action::Delete | Action::Wait => Ok(()),
         }
@@ -251,6 +263,10 @@ impl Actor {
         self.report(TaskState::Preparing, "preparing");
         // Pulled before waiting for the start limit, so that a slow registry does not block other tasks.
         let _image = self.image().await?;
+        if self.status.message.starts_with(image::LOCAL) {
+            // That was about the container that a reboot has ended.
+            self.status.message = "started".to_owned();
+        }
         let StartPermit::Mine(_turn) = self.permit(TaskState::Preparing).await else {
             return Err(Failure::Ends(TaskState::Shutdown, String::new()));
         };
@@ -399,12 +415,12 @@ impl Actor {
         if let Some(pid) = self.state.as_ref().and_then(|s| s.borrow().pid()) {
             self.status.pid = u32::try_from(pid).unwrap_or(0);
         }
-        let note = self.note();
+        let is_adopted = self.health.is_none() || self.status.message.starts_with(image::LOCAL);
+        let notes = self.image_note.clone().into_iter().chain([self.note()]).filter(|note| !note.is_empty());
+        let note = notes.collect::<Vec<_>>().join("; ");
         let message = match note.is_empty() {
             // Adopted: keep its message.
-            true if self.health.is_none() && self.status.state == TaskState::Running => {
-                self.status.message.clone()
-            }
+            true if is_adopted && self.status.state == TaskState::Running => self.status.message.clone(),
             true => "started".to_owned(),
             false => note,
         };

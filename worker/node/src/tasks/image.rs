@@ -8,7 +8,7 @@ use std::{
 
 use network::workload::Workload;
 use proto::model::TaskState;
-use runtime::{Credentials, ImagePin, LayerStep, Progress, Reference, RuntimeError};
+use runtime::{Credentials, Freshness, ImagePin, LayerStep, Progress, Reference, RuntimeError};
 use tokio::sync::watch;
 
 use super::actor::{Actor, Failure};
@@ -17,9 +17,12 @@ use crate::locked;
 /// Minimum interval between progress reports, since each is an entry in the managers' log.
 const REPORT: Duration = Duration::from_secs(5);
 
+/// How the message of a task begins whose image may not be its registry's.
+pub(super) const LOCAL: &str = "uses the node's local image";
+
 impl Actor {
-    /// Makes sure that the image is present, and pins it while the result is held. Aborts the pull if the task is no longer
-    /// wanted.
+    /// Makes sure that the image is present and, for a task, as new as its tag. Pins it while the result is held. Aborts the
+    /// pull if the task is no longer wanted.
     pub(super) async fn image(&mut self) -> Result<Option<ImagePin>, Failure> {
         let (deps, image) = (self.deps.clone(), self.workload.spec.image.clone());
         let credentials = self.workload.spec.pull_auth.clone().filter(|auth| {
@@ -28,14 +31,24 @@ impl Actor {
         let credentials = credentials.map(|a| Credentials { username: a.username, password: a.password });
         let seen = PullProgress::default();
         let hear = |progress| seen.record(progress);
-        let bringing = deps.runtime.ensure_image(&image, credentials, &hear);
+        let is_task = self.workload.task().is_some();
+        let bringing = async {
+            let freshness = match is_task {
+                true => deps.runtime.refresh_image(&image, credentials.clone(), &hear).await,
+                false => Freshness::Current,
+            };
+            deps.runtime.ensure_image(&image, credentials, &hear).await.map(|(_, hold)| (freshness, hold))
+        };
         tokio::pin!(bringing);
         let mut told = tokio::time::interval(REPORT);
         told.reset();
         loop {
             tokio::select! {
                 brought = &mut bringing => return match brought {
-                    Ok((_, hold)) => Ok(hold),
+                    Ok((freshness, hold)) => {
+                        self.image_note = note(&freshness);
+                        Ok(hold)
+                    }
                     Err(error) => Err(self.no_image(error)),
                 },
                 _ = told.tick() => {
@@ -62,6 +75,15 @@ impl Actor {
             TaskState::Rejected,
             format!("{why}; or load the image on {host}: rnctl load or rnctl import"),
         )
+    }
+}
+
+/// What a task says about an image that may be older than its registry's.
+fn note(freshness: &Freshness) -> Option<String> {
+    match freshness {
+        Freshness::Current => None,
+        Freshness::Own => Some(format!("{LOCAL}, which did not come from the registry")),
+        Freshness::Unchecked(why) => Some(format!("{LOCAL}, which may be old: {why}")),
     }
 }
 

@@ -232,7 +232,7 @@ impl Supervisor {
                 }
                 let workload = WorkloadId::Task(task);
                 deps.network.down(&workload).await;
-                if let Err(error) = deps.runtime.delete(&record_id, true).await {
+                if let Err(error) = deps.runtime.delete_with_volumes(&record_id).await {
                     tracing::warn!(%workload, %error, "cannot delete a container");
                 }
                 workload

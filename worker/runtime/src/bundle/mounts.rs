@@ -34,7 +34,7 @@ pub struct Mounts {
     pub has_dev: bool,
 }
 
-/// The name of an anonymous volume; it is deleted with its container.
+/// The name of an anonymous volume.
 fn anonymous_volume(id: &ContainerId, n: usize) -> String {
     format!("{id}-{n}")
 }

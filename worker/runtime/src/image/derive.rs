@@ -26,7 +26,7 @@ impl ImageStore {
         let unpacked = self.unpack(archive)?;
         let diff_id = unpacked.layer.diff_id.clone();
         let pin = self.hold([diff_id.clone()]);
-        let mut index = self.lock();
+        let mut index = self.change();
         let layer = self.commit(&mut index, unpacked)?;
         index.fresh.insert(diff_id.clone(), layer.size);
         Ok((diff_id, pin))
@@ -39,7 +39,7 @@ impl ImageStore {
     pub fn put(&self, document: ImageDocument, steps: Vec<BuildStep>, names: &[Reference]) -> Result<String> {
         let text = document.to_json();
         let id = digest_of(text.as_bytes());
-        let mut index = self.lock();
+        let mut index = self.change();
         let diff_ids = &document.rootfs.diff_ids;
         if let Some(missing) = diff_ids.iter().find(|diff_id| !self.has_layer(diff_id)) {
             return Err(RuntimeError::BadImage(format!("this machine does not have the layer {missing}")));
@@ -52,6 +52,7 @@ impl ImageStore {
             size: layer_sizes.iter().sum(),
             layer_sizes,
             steps,
+            loaded: false,
         };
         index.insert(&self.root, &id, file, document)?;
         if !names.is_empty() {
@@ -70,7 +71,7 @@ impl ImageStore {
     /// are kept as long as the [`Pin`] lives.
     pub fn built(&self, key: &str, images: Option<&[String]>) -> Option<(Vec<String>, Pin)> {
         let layers = {
-            let index = self.lock();
+            let index = self.index();
             index.images.iter().find_map(|(id, (file, document))| {
                 if images.is_some_and(|images| !images.contains(id)) {
                     return None;

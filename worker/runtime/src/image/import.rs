@@ -38,8 +38,9 @@ impl ImageStore {
             size: layer.size,
             layer_sizes: vec![layer.size],
             steps: Vec::new(),
+            loaded: false,
         };
-        let mut index = self.lock();
+        let mut index = self.change();
         self.commit(&mut index, unpacked)?;
         index.insert(&self.root, &id, file, document)?;
         if let Some(reference) = reference {

@@ -1,12 +1,21 @@
 //! The index of the image store: images and their names, in memory and on disk.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    ops::{Deref, DerefMut},
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use durable::Loaded;
 use serde::{Deserialize, Serialize};
 
 use super::{BuildStep, Image, ImageDocument, Reference, digest_of, hex_of, save_record};
 use crate::{Result, RuntimeError};
+
+/// The file with the names of all images.
+const TAGS_FILE: &str = "tags.json";
 
 /// The stored file of an image.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -23,15 +32,53 @@ pub struct ImageFile {
     /// Build cache: the steps of its build, if it was built here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<BuildStep>,
+    /// It came from an archive. If it has a digest, that does not mean that a registry has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub loaded: bool,
 }
 
 /// Images by id, and ids by name. A name is `name:tag`, or `name@digest` for an image that a registry has under that digest.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Index {
     pub images: BTreeMap<String, (ImageFile, ImageDocument)>,
     pub tags: BTreeMap<String, String>,
     /// Sizes of the layers that this process has unpacked.
     pub fresh: BTreeMap<String, u64>,
+}
+
+/// A writer's copy of the index, which replaces that of the readers when it is dropped. It is only changed after the disk, so it
+/// is right after an error too.
+pub struct Change<'a> {
+    index: Index,
+    readers: &'a Mutex<Arc<Index>>,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl<'a> Change<'a> {
+    pub fn new(index: Index, readers: &'a Mutex<Arc<Index>>, turn: MutexGuard<'a, ()>) -> Self {
+        Self { index, readers, _turn: turn }
+    }
+}
+
+impl Deref for Change<'_> {
+    type Target = Index;
+
+    fn deref(&self) -> &Index {
+        &self.index
+    }
+}
+
+impl DerefMut for Change<'_> {
+    fn deref_mut(&mut self) -> &mut Index {
+        &mut self.index
+    }
+}
+
+impl Drop for Change<'_> {
+    fn drop(&mut self) {
+        *self.readers.lock().unwrap_or_else(PoisonError::into_inner) =
+            Arc::new(std::mem::take(&mut self.index));
+    }
 }
 
 impl Index {
@@ -58,7 +105,12 @@ impl Index {
                 }
             }
         }
-        let tags = durable::load_or_set_aside(&root.join("tags.json"), |text| serde_json::from_slice(text));
+        let path = root.join(TAGS_FILE);
+        let tags = durable::load_or_set_aside(&path, |text| {
+            // For stores of earlier versions. If the disk is full already, the writer is told.
+            let _ = durable::reserve(&path, text.len(), durable::PRIVATE);
+            serde_json::from_slice(text)
+        });
         if let Loaded::Damaged(aside) = tags.map_err(failed)?.map(|tags| index.tags = tags) {
             tracing::error!(
                 "{aside}; images have lost their names: pull or load them again, or rnctl tag ID NAME"
@@ -86,20 +138,31 @@ impl Index {
 
     /// Gives an image these names. Returns each name that was the last one of another image, with that image's id.
     pub fn name(&mut self, root: &Path, names: &[String], id: &str) -> Result<Vec<(String, String)>> {
-        let mut orphans = Vec::new();
+        let (mut tags, mut orphans) = (self.tags.clone(), Vec::new());
         for name in names {
-            match self.tags.insert(name.clone(), id.to_owned()) {
+            match tags.insert(name.clone(), id.to_owned()) {
                 Some(old) if old != id => orphans.push((name.clone(), old)),
                 _ => {}
             }
         }
-        self.save_tags(root)?;
+        self.replace_tags(root, tags)?;
         orphans.retain(|(_, old)| !self.tags.values().any(|to| to == old));
         Ok(orphans)
     }
 
-    pub fn save_tags(&self, root: &Path) -> Result<()> {
-        save_record(&root.join("tags.json"), &serde_json::to_vec_pretty(&self.tags).unwrap_or_default())
+    /// Removes these names. Works on a full disk.
+    pub fn unname(&mut self, root: &Path, names: &[String]) -> Result<()> {
+        let mut tags = self.tags.clone();
+        names.iter().for_each(|name| drop(tags.remove(name)));
+        self.replace_tags(root, tags)
+    }
+
+    fn replace_tags(&mut self, root: &Path, tags: BTreeMap<String, String>) -> Result<()> {
+        let (path, text) = (root.join(TAGS_FILE), serde_json::to_vec_pretty(&tags).unwrap_or_default());
+        durable::save_and_reserve(&path, &text, durable::PRIVATE)
+            .map_err(RuntimeError::io("write", &path))?;
+        self.tags = tags;
+        Ok(())
     }
 
     /// Finds an image by name, id, or unique prefix of an id.

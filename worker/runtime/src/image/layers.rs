@@ -8,13 +8,15 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use proto::model::ContainerId;
+
 use super::{
     ImageStore, Removed, Users, hex_of, implied,
     index::Index,
     space::Space,
     unpack::{self, Layer},
 };
-use crate::{Result, RuntimeError};
+use crate::{Result, RuntimeError, blocking};
 
 /// Images (ids) and layers (diff ids) that are in use by an operation such as a build, with the number of uses.
 #[derive(Debug, Clone, Default)]
@@ -60,19 +62,33 @@ pub(super) struct Unpacked {
 
 /// Layers that no image has any more, moved away but not deleted yet.
 #[derive(Debug, Default)]
-pub struct Doomed(Vec<tempfile::TempDir>);
+pub struct Doomed(Vec<PathBuf>);
 
 impl Doomed {
+    pub(super) fn of(dirs: Vec<PathBuf>) -> Self {
+        Self(dirs)
+    }
+
+    /// For a starting daemon, which must not wait for this.
+    pub fn delete_in_background(self) {
+        if !self.0.is_empty() {
+            std::thread::spawn(move || {
+                if let Err(error) = self.delete() {
+                    tracing::warn!(%error, "cannot delete unused layers; tried again at the next start");
+                }
+            });
+        }
+    }
+
     /// Deletes them and returns their size in bytes. Needs no lock. Blocks.
     ///
     /// # Errors
     /// A file cannot be deleted; it is tried again at the next start.
     pub fn delete(self) -> Result<u64> {
         let mut reclaimed = 0;
-        for staging in self.0 {
-            reclaimed += bytes_below(staging.path());
-            let path = staging.path().to_owned();
-            staging.close().map_err(RuntimeError::io("remove", &path))?;
+        for dir in self.0 {
+            reclaimed += bytes_below(&dir);
+            fs::remove_dir_all(&dir).map_err(RuntimeError::io("remove", &dir))?;
         }
         Ok(reclaimed)
     }
@@ -83,7 +99,11 @@ impl ImageStore {
     pub(super) fn hold(&self, keys: impl IntoIterator<Item = String>) -> Pin {
         let keys: Vec<String> = keys.into_iter().collect();
         // Wait for a removal that is in progress.
-        let _index = self.lock();
+        let _turn = self
+            .writing
+            .try_lock()
+            .ok()
+            .unwrap_or_else(|| blocking(|| self.writing.lock().unwrap_or_else(PoisonError::into_inner)));
         let mut held = self.held.lock();
         for key in &keys {
             *held.entry(key.clone()).or_default() += 1;
@@ -149,7 +169,7 @@ impl ImageStore {
                 layer.diff_id
             )));
         }
-        let mut index = self.lock();
+        let mut index = self.change();
         let layer = self.commit(&mut index, unpacked)?;
         index.fresh.insert(diff_id.to_owned(), layer.size);
         Ok(())
@@ -167,7 +187,7 @@ impl ImageStore {
 
     /// Digests and sizes of an image's layers, lowest first. Blocks.
     pub fn layer_sizes(&self, id: &str) -> Vec<(String, u64)> {
-        let index = self.lock();
+        let index = self.index();
         let Some((_, document)) = index.images.get(id) else { return Vec::new() };
         let diff_ids = &document.rootfs.diff_ids;
         diff_ids.iter().map(|diff_id| (diff_id.clone(), self.size_of_layer(&index, diff_id))).collect()
@@ -178,7 +198,7 @@ impl ImageStore {
     pub fn remove_unused_layers(&self, users: &Users, removed: &mut Removed) -> Result<Doomed> {
         let mut doomed = Vec::new();
         {
-            let mut index = self.lock();
+            let mut index = self.change();
             let unknown = users.live.iter().find(|(id, _)| !index.images.contains_key(*id));
             if let Some((image, containers)) = unknown {
                 tracing::warn!(%image, ?containers, "not removing unused layers: the images of some containers are not known");
@@ -197,11 +217,10 @@ impl ImageStore {
                 let name = entry.file_name();
                 if name.to_str().is_some_and(unused) {
                     // Move it away first. Otherwise a crash could leave half a layer in its place, or somebody could start
-                    // to use it.
-                    let staging = self.staging("doomed-")?;
-                    let away = staging.path().join("layer");
+                    // to use it. Not into a new directory, for which a full disk has no room.
+                    let away = self.new_dir().join(format!("doomed-{}", ContainerId::random()));
                     durable::rename(&entry.path(), &away).map_err(RuntimeError::io("move", &entry.path()))?;
-                    doomed.push((name.to_string_lossy().into_owned(), staging));
+                    doomed.push((name.to_string_lossy().into_owned(), away));
                 }
             }
             for (hex, _) in &doomed {
@@ -214,7 +233,7 @@ impl ImageStore {
             index.fresh.retain(|id, _| !gone.contains(id));
             removed.deleted.extend(gone);
         }
-        Ok(Doomed(doomed.into_iter().map(|(_, staging)| staging).collect()))
+        Ok(Doomed(doomed.into_iter().map(|(_, away)| away).collect()))
     }
 }
 

@@ -15,10 +15,10 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Result, RuntimeError, private_dir};
+use super::{Result, RuntimeError, blocking, private_dir};
 
 mod archive;
 mod changes;
@@ -45,7 +45,7 @@ pub use changes::apply as apply_change;
 pub use config::{ContainerConfig as ImageContainer, ImageConfig, ImageDocument};
 pub use derive::BuildStep;
 pub use import::ImportOptions;
-use index::Index;
+use index::{Change, Index};
 pub(crate) use layers::Doomed;
 pub use layers::Pin;
 use layers::PinnedImages;
@@ -82,7 +82,10 @@ pub struct Image {
 pub struct ImageStore {
     root: PathBuf,
     limit: UnpackLimit,
-    index: Mutex<Index>,
+    /// The last complete state. Readers never wait for the disk.
+    index: Mutex<Arc<Index>>,
+    /// Writers take turns.
+    writing: Mutex<()>,
     held: PinnedImages,
 }
 
@@ -91,23 +94,28 @@ impl ImageStore {
     /// later, since only the containers know which ones are in use.
     pub fn open(root: PathBuf, limit: UnpackLimit) -> Result<Self> {
         private_dir(&root)?;
-        for name in ["layers", "implied", "tars", "images", "partial"] {
+        for name in ["layers", "implied", "tars", "images", "partial", "new"] {
             fs::create_dir_all(root.join(name)).map_err(RuntimeError::io("create", &root.join(name)))?;
         }
         let new = root.join("new");
-        if new.exists() {
-            fs::remove_dir_all(&new).map_err(RuntimeError::io("remove", &new))?;
-        }
-        fs::create_dir_all(&new).map_err(RuntimeError::io("create", &new))?;
+        let left =
+            fs::read_dir(&new).map_err(RuntimeError::io("read", &new))?.flatten().map(|entry| entry.path());
+        Doomed::of(left.filter(|path| fs::remove_file(path).is_err()).collect()).delete_in_background();
         for dir in [root.clone(), root.join("images"), root.join("implied")] {
             durable::sweep(&dir).map_err(RuntimeError::io("read", &dir))?;
         }
-        let index = Mutex::new(Index::load(&root)?);
-        Ok(Self { root, limit, index, held: PinnedImages::default() })
+        let index = Mutex::new(Arc::new(Index::load(&root)?));
+        Ok(Self { root, limit, index, writing: Mutex::default(), held: PinnedImages::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    fn index(&self) -> Arc<Index> {
+        Arc::clone(&self.index.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Begins a change, after that of another writer. Blocks.
+    fn change(&self) -> Change<'_> {
+        let turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        Change::new(Index::clone(&self.index()), &self.index, turn)
     }
 
     /// The directory for unfinished files; it is emptied at start.
@@ -128,7 +136,7 @@ impl ImageStore {
 
     /// All images, newest first.
     pub fn list(&self) -> Vec<Image> {
-        let index = self.lock();
+        let index = self.index();
         let mut images: Vec<Image> = index.images.keys().filter_map(|id| index.image(id)).collect();
         images.sort_by_key(|image| std::cmp::Reverse(image.created_at));
         images
@@ -136,18 +144,18 @@ impl ImageStore {
 
     /// The configuration of an image; its digest is the id.
     pub fn config_json(&self, id: &str) -> Option<String> {
-        self.lock().images.get(id).map(|(file, _)| file.config.clone())
+        self.index().images.get(id).map(|(file, _)| file.config.clone())
     }
 
     /// Finds an image by name, id, or unique prefix of an id.
     pub fn resolve(&self, key: &str) -> Result<Image> {
-        let index = self.lock();
+        let index = self.index();
         index.find(key).and_then(|id| index.image(&id)).ok_or_else(|| RuntimeError::no_such_image(key))
     }
 
     /// The same, but only the id.
     pub fn id_of(&self, key: &str) -> Option<String> {
-        self.lock().find(key)
+        self.index().find(key)
     }
 
     /// The same, and protects the image from removal as long as the [`Pin`] lives.
@@ -158,10 +166,23 @@ impl ImageStore {
         Ok((self.resolve(&image.id).map_err(|_| RuntimeError::no_such_image(key))?, hold))
     }
 
+    /// Whether the image with this name came from the name's registry, or was pushed there.
+    pub(crate) fn is_from_registry(&self, name: &Reference) -> bool {
+        let index = self.index();
+        let Some(id) = index.find(&name.tagged()) else { return false };
+        let is_digest = |known: &str| known.contains('@') && index::repository(known) == name.name();
+        index.images.get(&id).is_some_and(|(file, _)| !file.loaded) && index.names(&id).any(is_digest)
+    }
+
     /// Stores the digest under which a registry has an image.
     fn name_by_digest(&self, id: &str, name: &Reference, digest: &str) -> Result<()> {
-        let mut index = self.lock();
-        index.name(&self.root, &[name.canonical(digest).to_string()], id).map(drop)
+        blocking(|| {
+            let mut index = self.change();
+            if let Some((file, document)) = index.images.get(id).filter(|(file, _)| file.loaded).cloned() {
+                index.insert(&self.root, id, index::ImageFile { loaded: false, ..file }, document)?;
+            }
+            index.name(&self.root, &[name.canonical(digest).to_string()], id).map(drop)
+        })
     }
 
     /// Gives an image another name, `name[:tag]`.
@@ -172,10 +193,11 @@ impl ImageStore {
                 "refusing to create a tag with a digest reference: {name:?}"
             )));
         }
-        let mut index = self.lock();
-        let id = index.find(key).ok_or_else(|| RuntimeError::no_such_image(key))?;
-        index.name(&self.root, &[reference.tagged()], &id)?;
-        Ok(())
+        blocking(|| {
+            let mut index = self.change();
+            let id = index.find(key).ok_or_else(|| RuntimeError::no_such_image(key))?;
+            index.name(&self.root, &[reference.tagged()], &id).map(drop)
+        })
     }
 }
 
@@ -195,7 +217,7 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// Replaces a file atomically and durably: after a power failure it has either the old or the new content.
 pub fn save_record(path: &Path, content: &[u8]) -> Result<()> {
-    durable::save(path, content, durable::PRIVATE).map_err(RuntimeError::io("write", path))
+    blocking(|| durable::save(path, content, durable::PRIVATE)).map_err(RuntimeError::io("write", path))
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ impl ImageStore {
     pub fn remove(&self, key: &str, force: bool, users: &Users) -> Result<(Removed, Doomed)> {
         let mut removed = Removed::default();
         {
-            let mut index = self.lock();
+            let mut index = self.change();
             let id = index.find(key).ok_or_else(|| RuntimeError::no_such_image(key))?;
             match named(&index, key, &id) {
                 Some(name) => self.remove_name(&mut index, &id, &name, force, users, &mut removed)?,
@@ -91,11 +91,8 @@ impl ImageStore {
         if !name.contains('@') && index.names(id).filter(left).all(|n| n.contains('@')) {
             going.extend(index.names(id).filter(left).map(str::to_owned));
         }
-        for name in going {
-            index.tags.remove(&name);
-            removed.untagged.push(name);
-        }
-        index.save_tags(&self.root)?;
+        index.unname(&self.root, &going)?;
+        removed.untagged.extend(going);
         // An image that a container runs on is kept, now without a name.
         if index.names(id).next().is_none() && self.live_user(users, id).is_none() {
             index.delete(&self.root, id)?;
@@ -130,11 +127,8 @@ impl ImageStore {
             );
         }
         let names: Vec<String> = index.names(id).map(str::to_owned).collect();
-        for name in names {
-            index.tags.remove(&name);
-            removed.untagged.push(name);
-        }
-        index.save_tags(&self.root)?;
+        index.unname(&self.root, &names)?;
+        removed.untagged.extend(names);
         index.delete(&self.root, id)?;
         removed.images.push(id.to_owned());
         removed.deleted.push(id.to_owned());
@@ -145,7 +139,7 @@ impl ImageStore {
     pub fn prune(&self, filter: &PruneFilter, users: &Users) -> Result<(Removed, Doomed)> {
         let mut removed = Removed::default();
         {
-            let mut index = self.lock();
+            let mut index = self.change();
             let ids: Vec<String> = index.images.keys().cloned().collect();
             for id in ids {
                 let Some(image) = index.image(&id) else { continue };
@@ -161,11 +155,9 @@ impl ImageStore {
                 if !wanted {
                     continue;
                 }
-                for name in image.tags.into_iter().chain(image.digests) {
-                    index.tags.remove(&name);
-                    removed.untagged.push(name);
-                }
-                index.save_tags(&self.root)?;
+                let names = [image.tags, image.digests].concat();
+                index.unname(&self.root, &names)?;
+                removed.untagged.extend(names);
                 index.delete(&self.root, &id)?;
                 removed.images.push(id.clone());
                 removed.deleted.push(id);

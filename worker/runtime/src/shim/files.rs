@@ -206,8 +206,7 @@ impl ShimRuntime {
     pub(super) async fn discard_files(&self, id: &ContainerId) {
         if self.table().prepared.remove(id).is_some() {
             let (config, name) = (Arc::clone(&self.config), id.to_string());
-            let of_others = self.volumes_of_others(id);
-            let _ = spawn_blocking(move || prepare::discard(&config, &name, &of_others)).await;
+            let _ = spawn_blocking(move || prepare::discard(&config, &name, &Default::default())).await;
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::{
 use super::{Entry, ShimRuntime, Table, lock, panicked, prepare};
 use crate::{
     Container, ContainerConfig, ContainerFile, ContainerRecord, ContainerState, Result, RuntimeError,
-    cgroup::Group,
+    blocking, cgroup::Group,
 };
 
 /// How long the creation of containers may be held up by somebody who waits until none is being created.
@@ -48,6 +48,7 @@ impl ShimRuntime {
         let (dir, files) = (shim_config.dir(id.as_str()), config.files.clone());
         let limits = (config.limits, config.spec.machine.shares.clone());
         let joined = self.joined(&config.spec.machine)?;
+        let is_task = config.task.is_some();
         let prepared = spawn_blocking(move || {
             if has_files {
                 prepare::clear(&shim_config, config.id.as_str())?;
@@ -63,7 +64,9 @@ impl ShimRuntime {
                 if has_files {
                     let _ = std::fs::remove_file(dir.join(EXIT_FILE));
                 } else {
-                    prepare::discard(&self.config, id.as_str(), &self.volumes_of_others(&id));
+                    // A container started by hand still exists, and others may have written to its volumes.
+                    let volumes = if is_task { self.anonymous_volumes(&id) } else { Default::default() };
+                    blocking(|| prepare::discard(&self.config, id.as_str(), &volumes));
                 }
                 return Err(error);
             }
@@ -144,7 +147,8 @@ impl ShimRuntime {
             Err(error) => {
                 self.shim.reap(&dir).await;
                 if let Some(ended) = ended {
-                    let _ = durable::save(&dir.join(EXIT_FILE), &ended, durable::PUBLIC);
+                    let _ =
+                        blocking(|| durable::save_reserved(&dir.join(EXIT_FILE), &ended, durable::PUBLIC));
                 }
                 return Err(error);
             }

@@ -46,6 +46,7 @@ mod images;
 mod live;
 mod making;
 mod prepare;
+mod refresh;
 mod resolution;
 mod volumes;
 
@@ -53,6 +54,7 @@ pub use attach::{AttachOptions, Attached, AttachedInput, AttachedOutput, Output}
 use binary::ShimBinary;
 pub use config::ShimConfig;
 pub use files::{Pieces, Sender, streamed};
+pub use refresh::Freshness;
 pub use volumes::Volume;
 
 /// The file with the description of a container.
@@ -93,6 +95,7 @@ pub struct ShimRuntime {
     shim: ShimBinary,
     images: Arc<ImageStore>,
     registries: Registries,
+    refreshing: refresh::Attempts,
     events: Arc<Events>,
     table: Arc<Mutex<Table>>,
     /// Number of containers created so far.
@@ -132,6 +135,7 @@ impl ShimRuntime {
         let images = Arc::new(images);
         let runtime = Self {
             registries: Registries::new(images.clone(), config.registries.clone()),
+            refreshing: refresh::Attempts::default(),
             events: Arc::default(),
             config,
             shim,
@@ -146,9 +150,13 @@ impl ShimRuntime {
         };
         runtime.adopt().await?;
         let (images, users) = (Arc::clone(&runtime.images), runtime.users());
-        spawn_blocking(move || images.remove_unused_layers(&users, &mut Removed::default())?.delete())
-            .await
-            .map_err(panicked)??;
+        let unused = spawn_blocking(move || images.remove_unused_layers(&users, &mut Removed::default()));
+        match unused.await.map_err(panicked)? {
+            Ok(unused) => unused.delete_in_background(),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove unused layers; tried again with the next image")
+            }
+        }
         Ok(runtime)
     }
 
@@ -231,6 +239,43 @@ impl ShimRuntime {
         Ok((Arc::clone(&entry.record), entry.state.borrow().clone()))
     }
 
+    /// Makes sure that a container has ended: kills it if `force` is set.
+    async fn end(&self, id: &ContainerId, force: bool) -> Result<()> {
+        let (_, state) = self.record(id)?;
+        if state.pid().is_some() {
+            if !force {
+                return Err(RuntimeError::WrongState {
+                    id: id.short().to_owned(),
+                    state: state.as_str(),
+                    wanted: "exited",
+                });
+            }
+            let killed = self.signal(id, libc::SIGKILL).await;
+            if killed.is_err() || tokio::time::timeout(KILL_LIMIT, self.wait(id)).await.is_err() {
+                self.shim.reap(&self.config.dir(id.as_str())).await;
+            }
+        }
+        self.forwarding.finish(id).await;
+        Ok(())
+    }
+
+    /// Removes what is left of a container that has ended, and these volumes.
+    async fn discard(&self, id: &ContainerId, volumes: BTreeSet<String>) -> Result<()> {
+        let (config, name) = (Arc::clone(&self.config), id.to_string());
+        spawn_blocking(move || {
+            // Wait for the shim, which removes its own directory last.
+            prepare::await_shim(&config.run_dir(&name));
+            prepare::discard(&config, &name, &volumes);
+        })
+        .await
+        .map_err(panicked)?;
+        let entry = self.table().containers.remove(id);
+        let entry = entry.ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))?;
+        self.emit("destroy", &entry.record);
+        self.remove_unused_groups();
+        Ok(())
+    }
+
     async fn ask(
         &self,
         id: &ContainerId,
@@ -285,6 +330,15 @@ impl Runtime for ShimRuntime {
         self.bring_image(reference, credentials, progress).await.map(|(image, hold)| (image, Some(hold)))
     }
 
+    async fn refresh_image(
+        &self,
+        reference: &str,
+        credentials: Option<Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Freshness {
+        self.refresh(reference, credentials.as_ref(), progress).await
+    }
+
     async fn create(&self, config: ContainerConfig) -> Result<Container> {
         // Runs in the background.
         drop(spawn_blocking(cgroup::expect_migration));
@@ -335,34 +389,17 @@ impl Runtime for ShimRuntime {
 
     async fn delete(&self, id: &ContainerId, force: bool) -> Result<()> {
         self.discard_files(id).await;
-        let (record, state) = self.record(id)?;
-        if state.pid().is_some() {
-            if !force {
-                return Err(RuntimeError::WrongState {
-                    id: id.short().to_owned(),
-                    state: state.as_str(),
-                    wanted: "exited",
-                });
-            }
-            let killed = self.signal(id, libc::SIGKILL).await;
-            if killed.is_err() || tokio::time::timeout(KILL_LIMIT, self.wait(id)).await.is_err() {
-                self.shim.reap(&self.config.dir(id.as_str())).await;
-            }
+        self.end(id, force).await?;
+        self.discard(id, BTreeSet::new()).await
+    }
+
+    async fn delete_with_volumes(&self, id: &ContainerId) -> Result<()> {
+        self.discard_files(id).await;
+        match self.end(id, true).await {
+            Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
+            Err(error) => return Err(error),
         }
-        self.forwarding.finish(id).await;
-        let (config, name) = (Arc::clone(&self.config), id.to_string());
-        let of_others = self.volumes_of_others(id);
-        spawn_blocking(move || {
-            // Wait for the shim, which removes its own directory last.
-            prepare::await_shim(&config.run_dir(&name));
-            prepare::discard(&config, &name, &of_others);
-        })
-        .await
-        .map_err(panicked)?;
-        self.table().containers.remove(id);
-        self.emit("destroy", &record);
-        self.remove_unused_groups();
-        Ok(())
+        self.discard(id, self.anonymous_volumes(id)).await
     }
 
     fn claim_volumes(&self, id: &ContainerId, volumes: BTreeSet<String>) {

@@ -354,17 +354,12 @@ fn remove_dir(shim_config: &ShimConfig, id: &str) {
     }
 }
 
-/// Removes a container's directory and its anonymous volumes, unless other containers use them. Blocks.
-pub fn discard(shim_config: &ShimConfig, id: &str, of_others: &BTreeSet<String>) {
+/// Removes a container's directory and these volumes. Blocks.
+pub fn discard(shim_config: &ShimConfig, id: &str, volumes: &BTreeSet<String>) {
     remove_dir(shim_config, id);
-    let anonymous = format!("{id}-");
-    for entry in fs::read_dir(shim_config.volumes()).into_iter().flatten().flatten() {
-        if entry
-            .file_name()
-            .to_str()
-            .is_some_and(|name| name.starts_with(&anonymous) && !of_others.contains(name))
-        {
-            let _ = fs::remove_dir_all(entry.path());
+    for volume in volumes {
+        if let Err(error) = fs::remove_dir_all(shim_config.volumes().join(volume)) {
+            tracing::warn!(%volume, %error, "cannot remove a container's anonymous volume: rnctl volume prune tries again");
         }
     }
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::{ShimRuntime, panicked};
-use crate::{Event, Result, RuntimeError, image, private_dir};
+use crate::{Event, Result, RuntimeError, blocking, image, private_dir};
 
 const ABOUT: &str = "volume.json";
 /// How the directories of removed volumes begin until their files are deleted; no name of a volume begins like this.
@@ -37,6 +37,19 @@ pub struct Volume {
     pub options: BTreeMap<String, String>,
     /// The containers that use it, and those that will.
     pub users: BTreeSet<ContainerId>,
+}
+
+impl Volume {
+    /// Whether no user has named it.
+    pub fn is_anonymous(&self) -> bool {
+        is_anonymous(&self.name)
+    }
+}
+
+/// 64 hexadecimal digits as in Docker; or, for a mount of a container, its id and the mount's number.
+fn is_anonymous(name: &str) -> bool {
+    let (id, number) = name.split_once('-').unwrap_or((name, "0"));
+    id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit()) && number.parse::<usize>().is_ok()
 }
 
 /// The content of `volume.json`.
@@ -114,10 +127,23 @@ impl ShimRuntime {
         users
     }
 
-    /// Volumes that other containers use.
-    pub(super) fn volumes_of_others(&self, id: &ContainerId) -> BTreeSet<String> {
-        let users = self.volume_users().into_iter();
-        users.filter(|(_, users)| users.iter().any(|user| user != id)).map(|(name, _)| name).collect()
+    /// The volumes that were made for this container, unless others use them.
+    pub(super) fn anonymous_volumes(&self, id: &ContainerId) -> BTreeSet<String> {
+        let (users, prefix) = (self.volume_users(), format!("{id}-"));
+        let entries = fs::read_dir(self.config.volumes()).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let is_shared = |name: &str| users.get(name).is_some_and(|users| users.iter().any(|user| user != id));
+        names.filter(|name| name.starts_with(&prefix) && is_anonymous(name) && !is_shared(name)).collect()
+    }
+
+    /// Removes the anonymous volumes of a container that has been deleted, unless others use them.
+    pub async fn remove_anonymous_volumes(&self, id: &ContainerId) {
+        for name in self.anonymous_volumes(id) {
+            // As in Docker, the container's removal has succeeded all the same.
+            if let Err(error) = self.remove_volume(&name).await {
+                tracing::warn!(container = %id, %error, "cannot remove an anonymous volume");
+            }
+        }
     }
 
     /// All volumes, sorted by name. Blocks.
@@ -191,13 +217,17 @@ impl ShimRuntime {
         }
         let root = self.config.volumes();
         let (dir, away) = (root.join(name), root.join(format!("{REMOVED}{}", ContainerId::random())));
-        let (from, to) = (dir.clone(), away.clone());
-        let moved = spawn_blocking(move || durable::rename(&from, &to)).await.map_err(panicked)?;
-        moved.map_err(RuntimeError::io("remove", &dir))?;
-        // Deleting the files may take long.
-        drop(alone);
+        // Deleting the files may take long, so others may go on. A full disk may have no room even for the new name.
+        let (doomed, _alone) = match blocking(|| durable::rename(&dir, &away)) {
+            Ok(()) => {
+                drop(alone);
+                (away, None)
+            }
+            Err(error) if durable::is_full(&error) => (dir, Some(alone)),
+            Err(error) => return Err(RuntimeError::io("remove", &dir)(error)),
+        };
         let removed =
-            spawn_blocking(move || fs::remove_dir_all(&away).map_err(RuntimeError::io("remove", &away)));
+            spawn_blocking(move || fs::remove_dir_all(&doomed).map_err(RuntimeError::io("remove", &doomed)));
         removed.await.map_err(panicked)??;
         self.events.publish(Event::local("volume", "destroy", name).with("driver", "local"));
         Ok(())

@@ -170,7 +170,7 @@ impl Lab {
         let id = self.run(config).await;
         let status = self.runtime.wait(&id).await.unwrap();
         let text = self.log(&id).await;
-        self.runtime.delete(&id, false).await.unwrap();
+        self.runtime.delete_with_volumes(&id).await.unwrap();
         (status.code, text)
     }
 

@@ -82,6 +82,8 @@ impl Build {
         };
         if let Err(error) = self.api.daemon.containers.remove(&id, true).await {
             tracing::warn!(%error, container = %id, "cannot remove a container of a build");
+        } else {
+            self.api.daemon.runtime.remove_anonymous_volumes(&id).await;
         }
         layer
     }

@@ -51,7 +51,12 @@ impl ContainerController {
         self.leave_networks();
         // Before those who wait for its removal remove its volumes too.
         self.runtime().claim_volumes(&self.definition.id, BTreeSet::new());
-        match self.runtime().delete(&self.definition.id, true).await {
+        let (runtime, id) = (self.runtime(), &self.definition.id);
+        let deleted = match self.definition.auto_remove {
+            true => runtime.delete_with_volumes(id).await,
+            false => runtime.delete(id, true).await,
+        };
+        match deleted {
             Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
             Err(error) => return Err(error.into()),
         }

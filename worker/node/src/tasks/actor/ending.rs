@@ -110,9 +110,18 @@ impl Actor {
         }
     }
 
-    pub(super) async fn delete(&mut self) -> Step {
+    /// As in Docker, a task's anonymous volumes go with it. For other containers their user decides.
+    pub(super) fn its_volumes(&self) -> Volumes {
+        if self.workload.task().is_some() { Volumes::Remove } else { Volumes::Keep }
+    }
+
+    pub(super) async fn delete(&mut self, volumes: Volumes) -> Step {
         if let Some(container) = &self.container {
-            match self.deps.runtime.delete(&container.id, true).await {
+            let deleted = match volumes {
+                Volumes::Keep => self.deps.runtime.delete(&container.id, true).await,
+                Volumes::Remove => self.deps.runtime.delete_with_volumes(&container.id).await,
+            };
+            match deleted {
                 Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
                 Err(error) => {
                     return Err(Failure::Again(format!("cannot delete its container: {error}")));

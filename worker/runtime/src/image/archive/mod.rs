@@ -25,6 +25,13 @@ pub struct Loaded {
     pub renamed: Vec<(String, String)>,
 }
 
+/// Where an image comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Archive,
+    Registry,
+}
+
 impl ImageStore {
     /// Loads all images of an archive, a tar, compressed or not. If an image comes for several platforms, only that for
     /// `platform` is loaded. Blocks.
@@ -57,10 +64,10 @@ impl ImageStore {
                 self.add_layer(spool.open(layer)?, diff_id)?;
             }
         }
-        self.install(config, document, &entry.names, entry.digest.as_deref())
+        self.install_from(Source::Archive, config, document, &entry.names, entry.digest.as_deref())
     }
 
-    /// Creates an image from its configuration. All its layers must be here and held. `digest` is that of its manifest.
+    /// Creates an image that was pulled.
     pub(super) fn install(
         &self,
         config: String,
@@ -68,8 +75,20 @@ impl ImageStore {
         names: &[Reference],
         digest: Option<&str>,
     ) -> Result<Loaded> {
+        self.install_from(Source::Registry, config, document, names, digest)
+    }
+
+    /// Creates an image from its configuration. All its layers must be here and held. `digest` is that of its manifest.
+    fn install_from(
+        &self,
+        source: Source,
+        config: String,
+        document: ImageDocument,
+        names: &[Reference],
+        digest: Option<&str>,
+    ) -> Result<Loaded> {
         let id = digest_of(config.as_bytes());
-        let mut index = self.lock();
+        let mut index = self.change();
         let layer_sizes: Vec<u64> =
             document.rootfs.diff_ids.iter().map(|diff_id| self.size_of_layer(&index, diff_id)).collect();
         let file = ImageFile {
@@ -78,6 +97,7 @@ impl ImageStore {
             size: layer_sizes.iter().sum(),
             layer_sizes,
             steps: Vec::new(),
+            loaded: source == Source::Archive,
         };
         index.insert(&self.root, &id, file, document)?;
         // An image that was requested by digest is not necessarily the one that has the tag.

@@ -1,0 +1,142 @@
+//! Keeps the images of tasks as new as their tags.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+    time::Instant,
+};
+
+use tokio::sync::Mutex as AsyncMutex;
+
+use super::{ShimRuntime, lock};
+use crate::{Credentials, Event, Platform, Progress, Reference, Result};
+
+/// What is known about the image that a name stands for on this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Freshness {
+    /// Nothing speaks against it.
+    Current,
+    /// It was loaded, imported or built here, under the name of a registry that may have another one.
+    Own,
+    /// Its registry may have a newer one, but has failed with this error.
+    Unchecked(String),
+}
+
+/// A finished question to a registry.
+#[derive(Debug)]
+struct Attempt {
+    began: Instant,
+    ended: Instant,
+    credentials: Option<Credentials>,
+    result: Freshness,
+}
+
+impl Attempt {
+    /// Whether it also answers somebody who has asked at this time. A tag may have moved since an attempt began. But if the
+    /// registry has just failed, a hundred tasks must not wait for it one after the other.
+    fn answers(&self, asked: Instant, credentials: Option<&Credentials>) -> bool {
+        match self.result {
+            Freshness::Unchecked(_) => self.ended >= asked && self.credentials.as_ref() == credentials,
+            Freshness::Current | Freshness::Own => self.began >= asked,
+        }
+    }
+}
+
+type LastAttempt = AsyncMutex<Option<Attempt>>;
+
+/// The last attempt for each name, as long as somebody asks for it.
+#[derive(Debug, Default)]
+pub(super) struct Attempts(Mutex<BTreeMap<String, Weak<LastAttempt>>>);
+
+impl Attempts {
+    /// Runs `attempt`, unless that of another caller has answered the question meanwhile.
+    async fn share(
+        &self,
+        name: String,
+        credentials: Option<&Credentials>,
+        attempt: impl Future<Output = Result<()>>,
+    ) -> Freshness {
+        let asked = Instant::now();
+        let last = {
+            let mut all = lock(&self.0);
+            all.retain(|_, last| last.strong_count() > 0);
+            let last = all.get(&name).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(name, Arc::downgrade(&last));
+            last
+        };
+        let mut last = last.lock().await;
+        if let Some(last) = last.as_ref().filter(|last| last.answers(asked, credentials)) {
+            return last.result.clone();
+        }
+        let began = Instant::now();
+        let result =
+            attempt.await.map_or_else(|e| Freshness::Unchecked(e.to_string()), |()| Freshness::Current);
+        let credentials = credentials.cloned();
+        *last = Some(Attempt { began, ended: Instant::now(), credentials, result: result.clone() });
+        result
+    }
+}
+
+impl ShimRuntime {
+    pub(super) async fn refresh(
+        &self,
+        reference: &str,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Freshness {
+        let Ok(name) = reference.parse::<Reference>() else { return Freshness::Current };
+        if name.digest().is_some() || self.images.id_of(reference).is_none() {
+            return Freshness::Current;
+        }
+        if !self.images.is_from_registry(&name) {
+            return if name.names_registry() { Freshness::Own } else { Freshness::Current };
+        }
+        self.refreshing
+            .share(name.tagged(), credentials, self.pull_if_moved(&name, credentials, progress))
+            .await
+    }
+
+    /// Asks before it pulls: the question has a time limit, and the usual answer needs no room on the disk.
+    async fn pull_if_moved(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<()> {
+        let there = name.canonical(&self.registries.resolve(name, credentials).await?.digest);
+        let here = self.images.id_of(&name.tagged());
+        if here.is_none() || here != self.images.id_of(&there.to_string()) {
+            self.registries.pull(name, credentials, &Platform::own(), progress).await?;
+            self.events.publish(Event::local("image", "pull", &name.to_string()).with("name", name.name()));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+    use crate::RuntimeError;
+
+    /// How often the registry is asked if ten callers come during the first question.
+    async fn questions(answer: Result<()>) -> usize {
+        let (attempts, count) = (Attempts::default(), AtomicUsize::new(0));
+        let ask = || async {
+            count.fetch_add(1, Ordering::Relaxed);
+            tokio::task::yield_now().await;
+            answer.clone()
+        };
+        let all =
+            futures::future::join_all((0..10).map(|_| attempts.share("app:1".into(), None, ask()))).await;
+        assert!(all.iter().all(|freshness| (*freshness == Freshness::Current) == answer.is_ok()));
+        count.into_inner()
+    }
+
+    #[tokio::test]
+    async fn a_failure_is_shared_and_a_success_only_if_it_began_later() {
+        assert_eq!(questions(Err(RuntimeError::Invalid("down".into()))).await, 1);
+        assert_eq!(questions(Ok(())).await, 2);
+    }
+}
