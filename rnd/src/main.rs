@@ -8,7 +8,7 @@
 //!   files. [`format`]: the data root's version.
 //! * [`kept_sockets`], [`mounted_sockets`]: the API's sockets from one daemon to the next.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
-//! * [`metrics`]: metrics for Prometheus.
+//! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log.
 
 mod api;
 mod config;
@@ -18,6 +18,7 @@ mod format;
 mod host;
 mod kept_sockets;
 mod local;
+mod log_line;
 mod machine;
 mod managers;
 mod metrics;
@@ -35,6 +36,7 @@ use clap::{CommandFactory, Parser};
 use tracing_subscriber::{EnvFilter, fmt};
 
 use config::{Flags, LogFormat, Settings};
+use log_line::OneLine;
 use reload::LogFilter;
 
 /// How long blocking threads may take to end.
@@ -58,7 +60,8 @@ fn filter(level: &str) -> EnvFilter {
 
 /// Starts logging. The returned function changes the filter.
 fn start_log(format: LogFormat, level: &str) -> LogFilter {
-    let log = fmt().with_env_filter(filter(level)).with_writer(std::io::stderr).with_ansi(false);
+    let log =
+        fmt().with_env_filter(filter(level)).with_writer(|| OneLine(std::io::stderr())).with_ansi(false);
     match format {
         LogFormat::Text => {
             let log = log.with_target(false).with_filter_reloading();
