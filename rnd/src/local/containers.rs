@@ -8,7 +8,7 @@ use docker_api::{
 };
 use futures::{StreamExt, stream::BoxStream};
 use network::{reconciler::Status, workload::WorkloadId};
-use node::containers::{ContainerStatus, Definition};
+use node::containers::ContainerStatus;
 use proto::{
     error::ApiError,
     model::{ContainerId, HOST_NETWORK, LogDriver},
@@ -84,7 +84,7 @@ impl Local {
                 let container = self.defined(seen, &self.known());
                 let hostname = seen.definition.spec.hostname.clone();
                 let detail = ContainerDetail { container, hostname, ..Default::default() };
-                return Ok(self.of_definition(detail, &seen.definition));
+                return Ok(self.of_definition(detail, seen));
             }
             (_, found) => found?,
         };
@@ -118,14 +118,16 @@ impl Local {
             ..Default::default()
         };
         Ok(match &seen {
-            Some(seen) => self.of_definition(reply, &seen.definition),
+            Some(seen) => self.of_definition(reply, seen),
             None => reply,
         })
     }
 
     /// Adds fields that only the definition has.
-    fn of_definition(&self, detail: ContainerDetail, definition: &Definition) -> ContainerDetail {
+    fn of_definition(&self, detail: ContainerDetail, seen: &ContainerStatus) -> ContainerDetail {
+        let definition = &seen.definition;
         let error = if detail.error.is_empty() { definition.error.clone() } else { detail.error };
+        let error = seen.unsaved.clone().unwrap_or(error);
         let usual = &self.daemon.context.config.log_driver;
         // A container that was never started will get the default log driver of that time.
         let driver = || Some(LogDriver::effective(definition.spec.log_driver.as_ref(), usual));

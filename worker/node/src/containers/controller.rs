@@ -6,6 +6,7 @@ mod interfaces;
 mod membership;
 mod networks;
 mod removal;
+mod storing;
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -54,6 +55,14 @@ pub(super) enum ContainerCommand {
     Synchronize(oneshot::Sender<()>),
 }
 
+/// Completes at this time, or never.
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => pending().await,
+    }
+}
+
 pub(super) struct ContainerController {
     containers: Containers,
     definition: Definition,
@@ -67,13 +76,15 @@ pub(super) struct ContainerController {
     spec: ContainerSpec,
     last: Option<TaskStatus>,
     starters: Vec<Answer>,
-    stoppers: Vec<Answer>,
+    /// Callers of a stop, each with what it is told once the container has ended.
+    stoppers: Vec<(Answer, Result<(), ApiError>)>,
     /// Callers of a restart. From then until it starts again, the container does not count as at rest.
     restarters: Vec<Answer>,
     restarting: bool,
     /// Time of the next automatic start.
     again: Option<Instant>,
     pause: Duration,
+    unsaved: Option<storing::Unsaved>,
 }
 
 impl ContainerController {
@@ -90,6 +101,7 @@ impl ContainerController {
             active: false,
             restarting: false,
             idle: true,
+            unsaved: None,
         };
         let (seen, look) = watch::channel(Arc::new(first));
         let life = Self {
@@ -108,6 +120,7 @@ impl ContainerController {
             restarting: false,
             again: None,
             pause: Duration::ZERO,
+            unsaved: None,
         };
         (life, look)
     }
@@ -139,13 +152,8 @@ impl ContainerController {
                     None => pending().await,
                 }
             };
-            let again = self.again.filter(|_| possible);
-            let due = async {
-                match again {
-                    Some(at) => sleep_until(at).await,
-                    None => pending().await,
-                }
-            };
+            let due = at(self.again.filter(|_| possible));
+            let retry = at(self.unsaved.as_ref().map(|unsaved| unsaved.retry));
             tokio::select! {
                 // In this order, because whoever begins a membership waits until it was noted.
                 biased;
@@ -163,6 +171,7 @@ impl ContainerController {
                 },
                 changed = self.access.changed() => if changed.is_ok() { self.moved().await },
                 reached = reached => self.arrived(reached),
+                () = retry => self.keep(),
                 () = due => {
                     self.again = None;
                     self.definition.restarts += 1;
@@ -195,12 +204,6 @@ impl ContainerController {
         self.again.is_some() && self.pause > Duration::ZERO
     }
 
-    fn keep(&self) {
-        if let Err(error) = self.definitions().save(&self.definition) {
-            tracing::error!(container = %self.definition.id, %error, "cannot store a container's definition");
-        }
-    }
-
     fn show(&self) {
         let now = ContainerStatus {
             definition: self.definition.clone(),
@@ -209,6 +212,7 @@ impl ContainerController {
             active: self.run.is_some() || self.attaching.is_some(),
             restarting: self.starts_again(),
             idle: self.is_idle(),
+            unsaved: self.kept().err().map(|error| error.message),
         };
         self.seen.send_if_modified(|before| {
             let news = **before != now;
@@ -265,9 +269,9 @@ impl ContainerController {
             }
             ContainerCommand::Stop(how, answer) => {
                 if self.stop(how, "was stopped") {
-                    self.stoppers.push(answer);
+                    self.stoppers.push((answer, self.stop_kept()));
                 } else {
-                    let _ = answer.send(self.stop_unwatched(how).await);
+                    let _ = answer.send(self.stop_unwatched(how).await.and(self.stop_kept()));
                 }
             }
             ContainerCommand::Restart(how, answer) => self.restart(how, answer).await,
@@ -308,11 +312,13 @@ impl ContainerController {
             )));
         };
         // As in Docker: a signal that stops it also prevents a restart.
-        if signal == libc::SIGKILL || signal == container.record.stop_signal {
+        let stops = signal == libc::SIGKILL || signal == container.record.stop_signal;
+        if stops {
             self.definition.stopped = true;
             self.keep();
         }
-        Ok(self.runtime().signal(&self.definition.id, signal).await?)
+        self.runtime().signal(&self.definition.id, signal).await?;
+        if stops { self.stop_kept() } else { Ok(()) }
     }
 
     /// Starts the container, or, if it needs the swarm's networks, first attaches it to them.
@@ -325,7 +331,11 @@ impl ContainerController {
             Err(error) => return self.failed(error),
         }
         self.containers.point_to(&self.definition).await;
+        // Without its addresses on disk, the next daemon would take its networks away.
         self.keep();
+        if let Err(error) = self.kept() {
+            return self.failed(error);
+        }
         if !self.needs_swarm() {
             let workload = Workload { spec: self.spec.clone(), ..workload(&self.definition, None) };
             return self.supervise(Arc::new(workload), None, None);
@@ -345,6 +355,9 @@ impl ContainerController {
             Ok(AttachProgress::Created(id)) => {
                 self.definition.task = Some(id);
                 self.keep();
+                if let Err(error) = self.kept() {
+                    self.arrived(Err(error));
+                }
             }
             Ok(AttachProgress::Assigned(task)) => {
                 let swarm = self.attaching.take().map(|attaching| attaching.swarm);
@@ -420,8 +433,8 @@ impl ContainerController {
         let (containers, id) = (self.containers.clone(), self.definition.id.clone());
         tokio::spawn(async move {
             told.await;
-            for stopper in stoppers {
-                let _ = stopper.send(Ok(()));
+            for (stopper, result) in stoppers {
+                let _ = stopper.send(result);
             }
             change::start_for(containers, id, restarters).await;
         });

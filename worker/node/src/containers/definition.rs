@@ -13,7 +13,7 @@ use proto::{
     },
     pb, rules,
 };
-use runtime::save_record;
+use runtime::{RuntimeError, blocking};
 
 use super::policy::RestartRule;
 use crate::internal;
@@ -247,7 +247,11 @@ impl Definitions {
             if path.extension().is_some() {
                 continue;
             }
-            let kept = durable::load_or_set_aside(&path, read).map_err(io::Error::other)?;
+            let kept = durable::load_or_set_aside(&path, |bytes| {
+                // For those of earlier versions. If the disk is full already, the writer is told.
+                read(bytes).inspect(|_| _ = durable::reserve(&path, bytes.len(), durable::PRIVATE))
+            });
+            let kept = kept.map_err(io::Error::other)?;
             all.extend(kept.or_tell(|aside| {
                 tracing::error!(
                     "{aside}; a container's definition is lost, so it cannot be started: create it again \
@@ -258,15 +262,17 @@ impl Definitions {
         Ok(all)
     }
 
-    /// Stores a definition.
+    /// Stores a definition. One that was stored before can be changed on a full disk, so that its container can be stopped.
     pub(super) fn save(&self, definition: &Definition) -> Result<(), ApiError> {
         let bytes = pb::ContainerDefinition::from(definition).encode_to_vec();
-        Ok(save_record(&self.path(&definition.id), &bytes)?)
+        let path = self.path(&definition.id);
+        let saved = blocking(|| durable::save_and_reserve(&path, &bytes, durable::PRIVATE));
+        Ok(saved.map_err(RuntimeError::io("write", &path))?)
     }
 
     /// Deletes a definition.
     pub(super) fn forget(&self, id: &ContainerId) -> io::Result<()> {
-        durable::remove(&self.path(id))
+        blocking(|| durable::remove_reserved(&self.path(id)))
     }
 
     fn path(&self, id: &ContainerId) -> PathBuf {

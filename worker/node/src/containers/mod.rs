@@ -111,6 +111,8 @@ pub struct ContainerStatus {
     pub restarting: bool,
     /// Nothing will happen until a user asks for it.
     pub idle: bool,
+    /// Why its last change is not on disk yet.
+    pub unsaved: Option<String>,
 }
 
 /// The networks that containers can have.
@@ -231,7 +233,7 @@ impl Containers {
             Definition { created_at: Timestamp::now(), stopped: true, task: None, ..definition };
         definition.networks.iter().try_for_each(|wanted| self.0.networks.check(wanted))?;
         self.know_others_by_id(&mut definition)?;
-        let naming = locked(&self.0.naming);
+        let mut naming = locked(&self.0.naming);
         if definition.name.is_empty() {
             definition.name = names::free(|name| naming.contains_key(name) || self.holder(name).is_some());
         }
@@ -239,12 +241,16 @@ impl Containers {
         {
             return Err(rename::taken(&definition.name, &holder));
         }
-        self.0.definitions.save(&definition)?;
-        self.0.runtime.claim_volumes(&definition.id, definition.volumes());
-        let made = (definition.id.clone(), definition.name.clone());
-        self.live(definition, false);
+        let (id, name) = (definition.id.clone(), definition.name.clone());
+        naming.insert(name.clone(), id.clone());
         drop(naming);
-        Ok(made)
+        let saved = self.0.definitions.save(&definition);
+        if saved.is_ok() {
+            self.0.runtime.claim_volumes(&id, definition.volumes());
+            self.live(definition, false);
+        }
+        locked(&self.0.naming).remove(&name);
+        saved.map(|()| (id, name))
     }
 
     /// The container with this name.
@@ -303,7 +309,7 @@ impl Containers {
     /// Stops a container and returns when it has ended.
     ///
     /// # Errors
-    /// There is no such container.
+    /// There is no such container; or it has ended, but that could not be stored.
     pub async fn stop(&self, id: &ContainerId, how: StopOptions) -> Result<(), ApiError> {
         self.order(id, |reply| ContainerCommand::Stop(how, reply)).await?
     }

@@ -160,7 +160,7 @@ impl CniContainers {
         let container = Arc::new(container);
         if container.interfaces.is_empty() {
             locked(&self.0.table).remove(&container.id);
-            durable::remove(&path)?;
+            runtime::blocking(|| durable::remove(&path))?;
         } else {
             locked(&self.0.table).insert(container.id.clone(), container.clone());
             durable::save_unsynced(&path, &durable::record::seal(&container.encode()), durable::PRIVATE)?;
