@@ -16,6 +16,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     api,
@@ -29,6 +30,7 @@ use crate::{
     metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
+    shutdown,
     swarm::NodeContext,
     swarm_state::{Change, PendingJoin, SwarmState, SwarmStateCell},
     virtual_addresses::TranslatorChoice,
@@ -194,7 +196,7 @@ impl Daemon {
     }
 }
 
-/// Runs the daemon until SIGTERM or SIGINT.
+/// Runs the daemon until SIGTERM or SIGINT, or SIGPWR, which says that the machine goes down.
 ///
 /// # Errors
 /// The machine lacks something that the daemon needs.
@@ -213,6 +215,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
             .with_context(|| format!("cannot write {}", pidfile.display()))?;
     }
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR))?;
 
     // Before any container starts: one that mounts a socket would find none, and `-v` would create a directory in its place.
     let listeners = api::http::listen(&config.hosts, &mut kept)?;
@@ -232,16 +235,25 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     }
     let listens: Vec<String> = config.hosts.iter().map(host::listen_text).collect();
     tracing::info!(hosts = listens.join(", "), "ready");
-    let result = tokio::select! {
-        _ = term.recv() => Ok(()),
-        _ = int.recv() => Ok(()),
-        () = serving => Ok(()),
+    let mut serving = Box::pin(serving);
+    let machine_goes_down = tokio::select! {
+        _ = power.recv() => true,
+        _ = term.recv() => shutdown::is_under_way().await,
+        _ = int.recv() => false,
+        () = &mut serving => false,
     };
+    // Containers may need the API until they have ended.
+    let _serving = machine_goes_down.then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
     moving.abort();
     joining.abort();
     reloading.abort();
-    tracing::info!("stopping; containers keep running");
-    if let SwarmState::Active(member) = daemon.swarm_state.close(LAST_CHANGE).await {
+    let mut swarm_state = daemon.swarm_state.close(LAST_CHANGE).await;
+    if machine_goes_down {
+        shutdown::stop_containers(&daemon, &mut swarm_state).await;
+    } else {
+        tracing::info!("stopping; containers keep running");
+    }
+    if let SwarmState::Active(member) = swarm_state {
         member.shutdown().await;
     }
     // Another daemon may have taken the path meanwhile; then there is nothing to remove.
@@ -258,5 +270,5 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     if !daemon.runtime.is_busy() {
         daemon.context.translation.clone().clear(true);
     }
-    result
+    Ok(())
 }

@@ -87,7 +87,7 @@ fn file_of(socket: &UnixListener) -> io::Result<Metadata> {
 }
 
 /// Tells a service manager something (sd_notify(3)).
-fn tell(manager: &str, text: &str, control: &[ControlMessage<'_>]) -> io::Result<()> {
+pub fn tell(manager: &str, text: &str, control: &[ControlMessage<'_>]) -> io::Result<()> {
     let addr = match manager.strip_prefix('@') {
         Some(name) => UnixAddr::new_abstract(name.as_bytes())?,
         None => UnixAddr::new(manager)?,

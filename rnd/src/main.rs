@@ -1,6 +1,6 @@
 //! The rn daemon. It is a worker and, on manager nodes, also a manager.
 //!
-//! * [`daemon`]: starts all parts, serves the API, and stops.
+//! * [`daemon`]: starts all parts, serves the API, and stops. [`shutdown`]: with the machine.
 //! * [`api`]: Docker's API over HTTP. [`local`]: requests that this daemon handles itself. [`managers`]: passes the others
 //!   to the swarm's managers.
 //! * [`swarm`], [`swarm_state`]: this node's membership: init, join, leave, and its certificate and role.
@@ -26,6 +26,7 @@ mod mounted_sockets;
 mod paths;
 mod port;
 mod reload;
+mod shutdown;
 mod swarm;
 mod swarm_state;
 mod virtual_addresses;

@@ -7,6 +7,7 @@ mod alone;
 mod encrypted;
 mod firewalls;
 mod packages;
+mod shutdown;
 mod swarm;
 
 use std::time::Instant;

@@ -3,6 +3,8 @@
 //! it with assignments and gossip ([`Engine::enter`]), until it is suspended or ends ([`Engine::suspend`],
 //! [`Engine::leave`]).
 
+mod shutdown;
+
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use dns::{DnsCounts, DnsServer, Forwarder, Hold, UpstreamConfig};
@@ -107,6 +109,8 @@ struct Work {
     /// Forwards the assignments.
     relay: JoinSet<()>,
     supervisor: JoinSet<()>,
+    /// Makes the supervisor stop its tasks and end.
+    closing: CancellationToken,
 }
 
 struct Inner {
@@ -362,6 +366,7 @@ impl Engine {
             status,
             settling,
         });
+        work.closing = supervisor.closing();
         work.supervisor.spawn(supervisor.run());
         drop(work);
         self.follow_settings().await;

@@ -55,7 +55,6 @@ pub use events::{Event, Events};
 pub use health::{Check, Health, HealthCheck, HealthReport, ImageHealthcheck, Tracker};
 #[cfg(any(test, fuzzing))]
 pub use image::fuzzing;
-pub use image::save_record;
 pub use image::{
     BuildStep, Chunks, Image, ImageConfig, ImageContainer, ImageDocument, ImageStore, ImportOptions, Loaded,
     Pin as ImagePin, PruneFilter, Reference, Removed, Selection, UnpackLimit, Users, apply_change, digest_of,
@@ -474,6 +473,12 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Publishes that a container has been stopped.
     fn note_stopped(&self, _id: &ContainerId) {}
+
+    /// Stores that a container has ended because its machine goes down. The next daemon then treats it like one whose end
+    /// nobody has seen: its exit code is no result of its work.
+    fn note_interrupted(&self, _id: &ContainerId) -> Result<()> {
+        Ok(())
+    }
 
     /// The number of containers created so far; changes with each new one.
     fn arrivals(&self) -> watch::Receiver<u64> {

@@ -37,6 +37,8 @@ type Answer = oneshot::Sender<Result<(), ApiError>>;
 pub(super) enum ContainerCommand {
     Start(Answer),
     Stop(StopOptions, Answer),
+    /// Stop it because the machine goes down.
+    Interrupt(Answer),
     /// Stop it and start it again.
     Restart(StopOptions, Answer),
     Kill(i32, Answer),
@@ -152,7 +154,7 @@ impl ContainerController {
                     None => pending().await,
                 }
             };
-            let due = at(self.again.filter(|_| possible));
+            let due = at(self.again.filter(|_| possible && !self.containers.0.closing.is_cancelled()));
             let retry = at(self.unsaved.as_ref().map(|unsaved| unsaved.retry));
             tokio::select! {
                 // In this order, because whoever begins a membership waits until it was noted.
@@ -252,6 +254,14 @@ impl ContainerController {
 
     async fn handle(&mut self, order: ContainerCommand) {
         match order {
+            ContainerCommand::Start(answer) if self.containers.0.closing.is_cancelled() => {
+                if std::mem::take(&mut self.restarting) {
+                    // Its user has not meant it to stay stopped.
+                    self.definition.stopped = false;
+                    self.keep();
+                }
+                let _ = answer.send(Err(ApiError::unavailable("this machine is shutting down")));
+            }
             ContainerCommand::Start(answer) => {
                 self.restarting = false;
                 if self.run.as_ref().is_some_and(|run| run.up) {
@@ -272,6 +282,13 @@ impl ContainerController {
                     self.stoppers.push((answer, self.stop_kept()));
                 } else {
                     let _ = answer.send(self.stop_unwatched(how).await.and(self.stop_kept()));
+                }
+            }
+            ContainerCommand::Interrupt(answer) => {
+                if self.end_run(StopOptions::default(), "was stopped with its machine") {
+                    self.stoppers.push((answer, Ok(())));
+                } else {
+                    let _ = answer.send(self.stop_unwatched(StopOptions::default()).await);
                 }
             }
             ContainerCommand::Restart(how, answer) => self.restart(how, answer).await,

@@ -39,6 +39,7 @@ use proto::{
     model::{ContainerId, NetworkId, Task, TaskId, TaskStatus, Timestamp},
 };
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 pub use definition::{ContainerInterface, Definition, DefinitionUpdate};
 pub use own_network::NoNetwork;
@@ -152,6 +153,8 @@ struct Shared {
     table: Mutex<BTreeMap<ContainerId, Handle>>,
     /// Locked while a name is checked and taken. Contains names that are about to be taken.
     naming: Mutex<BTreeMap<String, ContainerId>>,
+    /// Cancelled when the machine goes down.
+    closing: CancellationToken,
 }
 
 /// All containers that users have started by hand on this machine. Cheap to clone.
@@ -187,6 +190,7 @@ impl Containers {
             settling: Mutex::default(),
             table: Mutex::default(),
             naming: Mutex::default(),
+            closing: CancellationToken::new(),
         };
         let containers = Self(Arc::new(shared));
         // Containers that have ended in the meantime hold no addresses.
@@ -312,6 +316,20 @@ impl Containers {
     /// There is no such container; or it has ended, but that could not be stored.
     pub async fn stop(&self, id: &ContainerId, how: StopOptions) -> Result<(), ApiError> {
         self.order(id, |reply| ContainerCommand::Stop(how, reply)).await?
+    }
+
+    /// The machine goes down: stops all containers at once, and starts none any more. They do not count as stopped by their
+    /// users, so their restart policies apply after the boot.
+    pub(crate) async fn stop_all(&self) {
+        self.0.closing.cancel();
+        let ids: Vec<ContainerId> = self.table().keys().cloned().collect();
+        let stop = async |id: &ContainerId| {
+            // Otherwise it was removed meanwhile.
+            if let Ok(Err(error)) = self.order(id, ContainerCommand::Interrupt).await {
+                tracing::warn!(container = %id, %error, "cannot stop a container in order");
+            }
+        };
+        futures::future::join_all(ids.iter().map(stop)).await;
     }
 
     /// Stops a container if it runs, and starts it. `--rm` does not remove it in between.

@@ -95,7 +95,7 @@ impl Actor {
         }
     }
 
-    /// Runs until the workload is deleted.
+    /// Runs until the workload is deleted, or has ended while the machine goes down.
     pub(super) async fn run(mut self) -> WorkloadId {
         loop {
             if let Some(workload) = self.desired.borrow_and_update().clone() {
@@ -105,6 +105,9 @@ impl Actor {
             let action = lifecycle::next(&observed);
             tracing::debug!(workload = %self.workload.id, ?action, ?observed, "task");
             match action {
+                Action::Wait if self.deps.closing.is_cancelled() && self.status.state.is_terminal() => {
+                    return self.workload.id.clone();
+                }
                 Action::Wait => {
                     // A task with unknown health has not settled: other nodes must not forget it in the meantime.
                     if observed.health != Health::Starting {
@@ -255,7 +258,9 @@ impl Actor {
         self.status.state = state;
         self.status.message = message.to_owned();
         self.status.at = Timestamp::now();
-        self.deps.reports.say(&self.workload, self.status.clone());
+        if !self.deps.closing.is_cancelled() {
+            self.deps.reports.say(&self.workload, self.status.clone());
+        }
     }
 
     async fn prepare(&mut self) -> Step {

@@ -11,13 +11,14 @@ use network::{
     assigned::Assigned,
     workload::{Workload, WorkloadId},
 };
-use proto::model::{NetworkId, Task, TaskId};
+use proto::model::{NetworkId, Task, TaskId, TaskState};
 use runtime::{Container, ContainerState, Runtime};
 use tokio::{
     sync::{mpsc, watch},
     task::{JoinHandle, JoinSet},
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Network, NodeName, actor::Actor, start_limit::StartLimiter};
 use crate::{defaults::CurrentDefaults, managers::AgentStatus, managers::Reports, tasks::StatusSink};
@@ -63,6 +64,8 @@ pub(crate) struct Deps {
     pub(super) reports: Arc<dyn StatusSink>,
     pub(super) assigned: watch::Receiver<Arc<Assigned>>,
     pub(super) starts: StartLimiter,
+    /// Cancelled when the machine goes down.
+    pub(super) closing: CancellationToken,
 }
 
 impl Deps {
@@ -77,7 +80,8 @@ impl Deps {
         assigned: watch::Receiver<Arc<Assigned>>,
     ) -> Self {
         let (listen_timeout, starts) = (Duration::ZERO, StartLimiter::unlimited());
-        Self { node, defaults, listen_timeout, runtime, network, gossip, reports, assigned, starts }
+        let closing = CancellationToken::new();
+        Self { node, defaults, listen_timeout, runtime, network, gossip, reports, assigned, starts, closing }
     }
 }
 
@@ -134,6 +138,14 @@ impl Supervisor {
         }
     }
 
+    /// Cancel this when the machine goes down: all tasks are drained and stopped, and then [`Supervisor::run`] returns.
+    ///
+    /// The managers are not told that they have ended, which is final. So after the boot this node runs those again that have
+    /// not been replaced, even if no manager answers.
+    pub fn closing(&self) -> CancellationToken {
+        self.deps.closing.clone()
+    }
+
     /// Adopts running tasks, then follows the assignments until dropped. Containers continue after that.
     pub async fn run(mut self) {
         let (settling, settled) = self.settling.take().unwrap_or_else(|| mpsc::channel(1));
@@ -142,8 +154,10 @@ impl Supervisor {
         let gossip = self.deps.gossip.clone();
         let settle = tokio::spawn(all_settled(settled, gossip));
         let mut has_agent = true;
+        let closing = self.closing();
         loop {
             tokio::select! {
+                () = closing.cancelled() => break self.stop_all().await,
                 changed = self.assigned.changed() => if changed.is_err() { break },
                 // A node that leaves the swarm has no agent any more, but still tasks to stop.
                 changed = self.status.changed(), if has_agent => has_agent = changed.is_ok(),
@@ -163,6 +177,17 @@ impl Supervisor {
             self.follow(None);
         }
         settle.abort();
+    }
+
+    async fn stop_all(&mut self) {
+        for desired in self.desired.values() {
+            desired.send_modify(|desired| {
+                if let Some(workload) = desired {
+                    Arc::make_mut(workload).desired = TaskState::Shutdown;
+                }
+            });
+        }
+        while self.actors.join_next().await.is_some() {}
     }
 
     /// Starts and informs actors according to the assignments.

@@ -19,7 +19,7 @@ use std::{
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
 use proto::model::{ContainerId, ContainerSpec, Resources, Shares};
-use shim_wire::{LOG_FILE, Reply, Request};
+use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request};
 use tokio::{
     sync::{RwLock, mpsc, watch},
     task::spawn_blocking,
@@ -29,8 +29,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{
     Container, ContainerConfig, ContainerDetail, ContainerRecord, ContainerState, Credentials, Event, Events,
     ExecConfig, ExecSession, HealthReport, HostsEdit, Image, ImagePin, ImageStore, KeyedLocks, LogLine,
-    LogOptions, MountPoint, Progress, Registries, Removed, Result, Runtime, RuntimeError, bundle, cgroup,
-    forward::Forwarding, logs, private_dir,
+    LogOptions, MountPoint, Progress, Registries, Removed, Result, Runtime, RuntimeError, blocking, bundle,
+    cgroup, forward::Forwarding, logs, private_dir,
 };
 
 mod adopt;
@@ -492,6 +492,15 @@ impl Runtime for ShimRuntime {
 
     fn note_stopped(&self, id: &ContainerId) {
         self.container_event(id, "stop", &[]);
+    }
+
+    fn note_interrupted(&self, id: &ContainerId) -> Result<()> {
+        let (_, ContainerState::Exited(end)) = self.record(id)? else { return Ok(()) };
+        let end = ExitStatus { error: "its machine was shut down".to_owned(), ..end };
+        let (path, text) =
+            (self.config.dir(id.as_str()).join(EXIT_FILE), serde_json::to_vec(&end).unwrap_or_default());
+        blocking(|| durable::save_reserved(&path, &text, durable::PUBLIC))
+            .map_err(RuntimeError::io("write", &path))
     }
 
     fn arrivals(&self) -> watch::Receiver<u64> {

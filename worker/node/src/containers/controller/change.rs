@@ -32,10 +32,15 @@ pub(super) async fn start_for(containers: Containers, id: ContainerId, restarter
 }
 
 impl ContainerController {
-    /// Stops it; false if it is not supervised.
+    /// Stops it until a user starts it; false if it is not supervised.
     pub(super) fn stop(&mut self, how: StopOptions, why: &str) -> bool {
         (self.definition.stopped, self.again) = (true, None);
         self.keep();
+        self.end_run(how, why)
+    }
+
+    /// Ends its current run; false if it is not supervised.
+    pub(super) fn end_run(&mut self, how: StopOptions, why: &str) -> bool {
         self.cancel(why);
         let own = self.runtime_container().map(|c| Duration::from_millis(c.record.stop_grace_ms));
         let Some(run) = &mut self.run else { return false };

@@ -70,6 +70,11 @@ impl Actor {
     }
 
     pub(super) async fn finish(&mut self, state: TaskState) -> Step {
+        let is_interrupted = state == TaskState::Shutdown && self.deps.closing.is_cancelled();
+        if let Some(container) = self.container.as_ref().filter(|_| is_interrupted) {
+            let noted = self.deps.runtime.note_interrupted(&container.id);
+            noted.map_err(|error| Failure::Again(format!("cannot store why it has ended: {error}")))?;
+        }
         self.clean_up().await;
         self.status.pid = 0;
         let end = self.state.as_ref().and_then(|s| match &*s.borrow() {
