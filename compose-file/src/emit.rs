@@ -214,7 +214,7 @@ mod tests {
             let value = Value::Object(value.into_iter().collect());
             if value.as_object().is_some_and(|m| !m.is_empty()) {
                 let text = printed(&value);
-                let read = yaml::read(&text).map_err(|e| TestCaseError::fail(format!("{e}\n{text}")))?;
+                let read = yaml::read(&text, &mut Default::default()).map_err(|e| TestCaseError::fail(format!("{e}\n{text}")))?;
                 prop_assert_eq!(Value::Object(read), value, "{}", text);
             }
         }

@@ -8,49 +8,68 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Number, Value};
 
-use crate::error::Cause;
+use crate::{
+    budget::{Budget, Size},
+    error::Cause,
+};
 
 /// Variables by name.
 pub type Environment = BTreeMap<String, String>;
 
 /// Replaces the variables in all values of a file. Variables are always text; where a number or a boolean is expected, the
 /// result is converted.
-pub(crate) fn file(file: Map<String, Value>, environment: &Environment) -> Result<Map<String, Value>, Cause> {
+pub(crate) fn file(
+    file: Map<String, Value>,
+    environment: &Environment,
+    budget: &mut Budget,
+) -> Result<Map<String, Value>, Cause> {
     let mut path = Vec::new();
-    fields(file, environment, &mut path)
+    fields(file, environment, budget, &mut path)
 }
 
 fn fields(
     map: Map<String, Value>,
     environment: &Environment,
+    budget: &mut Budget,
     path: &mut Vec<String>,
 ) -> Result<Map<String, Value>, Cause> {
     let mut made = Map::new();
     for (key, value) in map {
         path.push(key.clone());
-        made.insert(key, one(value, environment, path)?);
+        made.insert(key, one(value, environment, budget, path)?);
         path.pop();
     }
     Ok(made)
 }
 
-fn one(value: Value, environment: &Environment, path: &mut Vec<String>) -> Result<Value, Cause> {
+fn one(
+    value: Value,
+    environment: &Environment,
+    budget: &mut Budget,
+    path: &mut Vec<String>,
+) -> Result<Value, Cause> {
     match value {
         Value::String(before) => {
-            let after = text(&before, environment).map_err(|template| {
+            let pieces = pieces(&before, environment).map_err(|template| {
                 let path = path.join(".");
                 Cause::Whole(format!(
                     "invalid interpolation format for {path}: {template:?}; you may need to escape any $ with another $"
                 ))
             })?;
+            let length = pieces.iter().fold(0, |sum: usize, piece| sum.saturating_add(piece.len()));
+            let growth = Size { values: 0, text: length.saturating_sub(before.len()) };
+            budget
+                .spend(growth)
+                .map_err(|what| Cause::at(path.join("."), format!("with its variables {what}")))?;
+            let after = pieces.concat();
             if after == before { Ok(Value::String(before)) } else { cast(after, path) }
         }
-        Value::Object(map) => Ok(Value::Object(fields(map, environment, path)?)),
+        Value::Object(map) => Ok(Value::Object(fields(map, environment, budget, path)?)),
         Value::Array(values) => {
             let mut made = Vec::with_capacity(values.len());
             for value in values {
                 path.push(ITEM.into());
-                made.push(one(value, environment, path)?);
+                made.push(one(value, environment, budget, path)?);
                 path.pop();
             }
             Ok(Value::Array(made))
@@ -59,32 +78,32 @@ fn one(value: Value, environment: &Environment, path: &mut Vec<String>) -> Resul
     }
 }
 
-/// Replaces the variables in a text.
+/// Replaces the variables in a text. The result comes in pieces, so that it can be measured before it is copied.
 ///
 /// # Errors
 /// The message to show: the template if its form is not valid, or the variable that has no value.
-pub fn text(template: &str, environment: &Environment) -> Result<String, String> {
-    let mut made = String::with_capacity(template.len());
+fn pieces<'a>(template: &'a str, environment: &'a Environment) -> Result<Vec<&'a str>, String> {
+    let mut made = Vec::new();
     let mut rest = template;
     while let Some(at) = rest.find('$') {
         let (before, after) = rest.split_at(at);
-        made += before;
+        made.push(before);
         let after = after.strip_prefix('$').unwrap_or_default();
         rest = if let Some(rest) = after.strip_prefix('$') {
-            made.push('$');
+            made.push("$");
             rest
         } else if let Some(braced) = after.strip_prefix('{') {
             let (inner, rest) = braced.split_once('}').ok_or(template)?;
-            made += &substitute(inner, environment, template)?;
+            made.push(substitute(inner, environment, template)?);
             rest
         } else {
             let length = name_length(after);
             let name = after.get(..length).filter(|name| !name.is_empty()).ok_or(template)?;
-            made += environment.get(name).map_or("", String::as_str);
+            made.push(environment.get(name).map_or("", String::as_str));
             after.get(length..).unwrap_or_default()
         };
     }
-    made += rest;
+    made.push(rest);
     Ok(made)
 }
 
@@ -97,12 +116,12 @@ fn name_length(text: &str) -> usize {
 }
 
 /// Evaluates what is between the braces.
-fn substitute(inner: &str, environment: &Environment, template: &str) -> Result<String, String> {
+fn substitute<'a>(inner: &'a str, environment: &'a Environment, template: &str) -> Result<&'a str, String> {
     let (name, operator) = inner.split_at(name_length(inner));
     if name.is_empty() {
         return Err(template.to_owned());
     }
-    let value = environment.get(name).cloned();
+    let value = environment.get(name).map(String::as_str);
     if operator.is_empty() {
         return Ok(value.unwrap_or_default());
     }
@@ -112,8 +131,8 @@ fn substitute(inner: &str, environment: &Environment, template: &str) -> Result<
     };
     let mut chars = operator.chars();
     match (chars.next(), chars.as_str()) {
-        (Some('-'), default) => Ok(value.unwrap_or_else(|| default.to_owned())),
-        (Some('+'), text) => Ok(value.map(|_| text.to_owned()).unwrap_or_default()),
+        (Some('-'), default) => Ok(value.unwrap_or(default)),
+        (Some('+'), text) => Ok(value.map_or("", |_| text)),
         (Some('?'), message) => {
             value.ok_or_else(|| format!("required variable {name} is missing a value: {message}"))
         }
@@ -207,6 +226,10 @@ mod tests {
 
     use super::*;
 
+    fn text(template: &str, environment: &Environment) -> Result<String, String> {
+        pieces(template, environment).map(|pieces| pieces.concat())
+    }
+
     fn environment() -> Environment {
         [("A", "1"), ("EMPTY", ""), ("yes", "yes")].map(|(k, v)| (k.to_owned(), v.to_owned())).into()
     }
@@ -250,7 +273,7 @@ mod tests {
 
     fn through(value: Value) -> Result<Value, String> {
         let map = value.as_object().cloned().unwrap();
-        file(map, &environment()).map(Value::Object).map_err(|e| e.to_string())
+        file(map, &environment(), &mut Budget::default()).map(Value::Object).map_err(|e| e.to_string())
     }
 
     #[test]

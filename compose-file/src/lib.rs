@@ -9,8 +9,11 @@
 //! 4. [`document`] (with [`shorthand`]): converts short forms and produces typed sections.
 //! 5. [`merge`]: merges the files. [`load`] runs all of these steps.
 //!
+//! All steps draw on one `budget`, so that a short file cannot take much memory or time.
+//!
 //! [`translate`] creates requests for the Engine API from the result, [`emit`] prints it as `docker stack config` does.
 
+mod budget;
 pub mod document;
 pub mod emit;
 pub mod env_file;

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use serde_json::{Map, Value};
 
 use crate::{
+    budget::{Budget, Size},
     document::{Compose, External, FileObject, Service},
     env_file,
     error::{Cause, Error},
@@ -45,8 +46,9 @@ pub struct Loaded {
 pub fn load(files: &[(String, String)], settings: &Settings<'_>) -> Result<Loaded, Error> {
     let mut merged: Option<Compose> = None;
     let (mut warnings, mut left_out) = (Vec::new(), LeftOut::default());
+    let mut budget = Budget::default();
     for (name, text) in files {
-        let compose = next(text, merged.take(), settings, &mut warnings, &mut left_out);
+        let compose = next(text, merged.take(), settings, &mut budget, &mut warnings, &mut left_out);
         merged = Some(compose.map_err(|cause| cause.of(name))?);
     }
     let compose = merged.ok_or_else(|| Cause::Whole("no files specified".into()).of("compose file"))?;
@@ -58,12 +60,13 @@ fn next(
     text: &str,
     before: Option<Compose>,
     settings: &Settings<'_>,
+    budget: &mut Budget,
     warnings: &mut Vec<String>,
     left_out: &mut LeftOut,
 ) -> Result<Compose, Cause> {
-    let file = yaml::read(text)?;
-    let compose = one(&file, settings, warnings)?;
+    let file = yaml::read(text, budget)?;
     left_out.add(&file);
+    let compose = one(file, settings, budget, warnings)?;
     let Some(base) = before else { return Ok(compose) };
     if base.version != compose.version {
         let (first, second) = (&base.version, &compose.version);
@@ -74,17 +77,18 @@ fn next(
 }
 
 fn one(
-    file: &Map<String, Value>,
+    mut file: Map<String, Value>,
     settings: &Settings<'_>,
+    budget: &mut Budget,
     warnings: &mut Vec<String>,
 ) -> Result<Compose, Cause> {
-    options::refuse_forbidden(file)?;
-    let mut file = file.clone();
+    options::refuse_forbidden(&file)?;
     if settings.interpolates {
-        file = interpolate::file(file, settings.environment)?;
+        file = interpolate::file(file, settings.environment, budget)?;
     }
     let (version, minor) = schema::version(&file)?;
     schema::check(&file, minor)?;
+    pay_for_long_forms(&file, budget)?;
     warn_of_addresses(&file, warnings);
     let mut compose: Compose = serde_path_to_error::deserialize(Value::Object(file)).map_err(|error| {
         let path = error.path().to_string();
@@ -92,7 +96,7 @@ fn one(
     })?;
     compose.version = version;
     for (name, service) in &mut compose.services {
-        resolve_service(name, service, settings)?;
+        resolve_service(name, service, settings, budget)?;
     }
     for (name, network) in &mut compose.networks {
         let since = (minor, 5);
@@ -117,6 +121,31 @@ fn one(
         }
     }
     Ok(compose)
+}
+
+/// Pays for what short forms become: a service gets all fields, a range all its ports, a command its words.
+fn pay_for_long_forms(file: &Map<String, Value>, budget: &mut Budget) -> Result<(), Cause> {
+    const SERVICE: usize = 50;
+    const PORT: usize = 5;
+    for (name, service) in file.get("services").and_then(Value::as_object).into_iter().flatten() {
+        let mut spend = |key: &str, values: usize| {
+            budget
+                .spend(Size::values(values))
+                .map_err(|what| Cause::at(format!("services.{name}{key}"), what))
+        };
+        spend("", SERVICE)?;
+        for text in
+            service.get("ports").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+        {
+            spend(".ports", port::short(text).map_or(0, |(ports, _)| ports.len() * PORT))?;
+        }
+        for key in ["command", "entrypoint"] {
+            let words =
+                service.get(key).and_then(Value::as_str).map_or(0, |line| shlex::Shlex::new(line).count());
+            spend(&format!(".{key}"), words)?;
+        }
+    }
+    Ok(())
 }
 
 /// Warns about published ports with an address: services publish on all addresses.
@@ -187,23 +216,32 @@ fn resolve_file(
     Ok(())
 }
 
-fn resolve_service(name: &str, service: &mut Service, settings: &Settings<'_>) -> Result<(), Cause> {
+fn resolve_service(
+    name: &str,
+    service: &mut Service,
+    settings: &Settings<'_>,
+    budget: &mut Budget,
+) -> Result<(), Cause> {
     let mut environment = std::collections::BTreeMap::new();
-    let mut take = |name: String, value: Option<String>| {
-        // As in Docker: a variable without a value gets it from the client's environment.
-        let own = settings.environment.get(&name).filter(|_| value.as_deref().unwrap_or_default().is_empty());
-        let value = own.cloned().or(value);
-        environment.insert(name, value);
-    };
     for file in &service.env_file {
+        let refused = |what| Cause::at(format!("services.{name}.env_file"), what);
         let path = absolute(settings.folder, file);
-        let bytes = (settings.read)(Path::new(&path))
-            .map_err(|what| Cause::at(format!("services.{name}.env_file"), what))?;
-        let variables = env_file::read(&bytes)
-            .map_err(|what| Cause::at(format!("services.{name}.env_file"), format!("{path}: {what}")))?;
-        variables.into_iter().for_each(|(name, value)| take(name, value));
+        let bytes = (settings.read)(Path::new(&path)).map_err(refused)?;
+        budget.spend(Size::of(&bytes)).map_err(refused)?;
+        environment.extend(env_file::read(&bytes).map_err(|what| refused(format!("{path}: {what}")))?);
     }
-    std::mem::take(&mut service.environment).into_iter().for_each(|(name, value)| take(name, value));
+    environment.append(&mut service.environment);
+    for (variable, value) in &mut environment {
+        // As in Docker: a variable without a value gets it from the client's environment.
+        if let Some(own) =
+            settings.environment.get(variable).filter(|_| value.as_deref().unwrap_or_default().is_empty())
+        {
+            budget
+                .spend(Size::of(own))
+                .map_err(|what| Cause::at(format!("services.{name}.environment"), what))?;
+            *value = Some(own.clone());
+        }
+    }
     service.environment = environment;
     for (k, volume) in service.volumes.iter_mut().enumerate().filter(|(_, v)| v.kind == "bind") {
         if volume.source.is_empty() {

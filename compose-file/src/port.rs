@@ -9,7 +9,7 @@ const MOST: u32 = 65_535;
 ///
 /// # Errors
 /// Why it is not valid; the caller adds the path.
-pub(crate) fn short(text: &str) -> Result<(Vec<Port>, bool), String> {
+pub(crate) fn short(text: &str) -> Result<(impl ExactSizeIterator<Item = Port> + use<>, bool), String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
@@ -28,23 +28,21 @@ pub(crate) fn short(text: &str) -> Result<(Vec<Port>, bool), String> {
     }
     let (first, last) =
         range(target).ok_or_else(|| format!("invalid containerPort: {target:?} in {text:?}"))?;
-    let port =
-        |target, published| Port { mode: "ingress".into(), target, published, protocol: protocol.clone() };
-    if published.is_empty() {
-        return Ok(((first..=last).map(|target| port(target, 0)).collect(), has_address));
-    }
-    let (from, to) =
-        range(published).ok_or_else(|| format!("invalid hostPort: {published:?} in {text:?}"))?;
-    if first == last {
-        return Ok(((from..=to).map(|published| port(first, published)).collect(), has_address));
-    }
-    if to - from != last - first {
+    let (from, to) = match published {
+        "" => (0, 0),
+        _ => range(published).ok_or_else(|| format!("invalid hostPort: {published:?} in {text:?}"))?,
+    };
+    if from != 0 && first != last && to - from != last - first {
         return Err(format!("invalid ranges specified for container and host ports: {text:?}"));
     }
-    Ok((
-        (first..=last).zip(from..=to).map(|(target, published)| port(target, published)).collect(),
-        has_address,
-    ))
+    // A side with a single number keeps it.
+    let port = move |k| Port {
+        mode: "ingress".into(),
+        target: last.min(first + k),
+        published: to.min(from + k),
+        protocol: protocol.clone(),
+    };
+    Ok(((0..(last - first).max(to - from) + 1).map(port), has_address))
 }
 
 fn range(text: &str) -> Option<(u32, u32)> {
@@ -70,7 +68,7 @@ mod tests {
 
     fn seen(text: &str) -> Vec<String> {
         let (ports, _) = short(text).unwrap_or_else(|e| panic!("{text}: {e}"));
-        ports.iter().map(|p| format!("{}:{}/{}", p.published, p.target, p.protocol)).collect()
+        ports.map(|p| format!("{}:{}/{}", p.published, p.target, p.protocol)).collect()
     }
 
     #[test]

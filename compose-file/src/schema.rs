@@ -1,5 +1,7 @@
 //! Checks the types of all values in a file. The rules are in [`crate::tables`].
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value};
 
 use crate::{error::Cause, port, tables, yaml::number_text};
@@ -192,8 +194,9 @@ impl Check {
             (Shape::List(shape), Value::Array(items)) => self.items(shape, items, path),
             (Shape::Set(shape), Value::Array(items)) => {
                 self.items(shape, items, path)?;
+                let mut seen = HashMap::new();
                 for (k, item) in items.iter().enumerate() {
-                    if let Some(first) = items.iter().take(k).position(|other| other == item) {
+                    if let Some(first) = seen.insert(item, k) {
                         let what = format!("array items[{first},{k}] must be unique: both are {item}");
                         return Err(Cause::at(joined(path), what));
                     }
@@ -281,7 +284,7 @@ mod tests {
     use crate::yaml;
 
     fn checked(text: &str) -> Result<(), String> {
-        let file = yaml::read(text).map_err(|e| e.to_string())?;
+        let file = yaml::read(text, &mut Default::default()).map_err(|e| e.to_string())?;
         let (_, minor) = version(&file).map_err(|e| e.to_string())?;
         check(&file, minor).map_err(|e| e.to_string())
     }

@@ -239,7 +239,7 @@ pub(crate) fn service_networks<'de, D: Deserializer<'de>>(
 pub(crate) fn ports<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Port>, D::Error> {
     let one = |value: Value| match value {
         Value::Object(_) => Ok(vec![typed(value)?]),
-        value => port::short(&text(value)?).map(|(ports, _)| ports),
+        value => port::short(&text(value)?).map(|(ports, _)| ports.collect()),
     };
     read(from, |value| Ok(items(value, one)?.into_iter().flatten().collect()))
 }

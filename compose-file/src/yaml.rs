@@ -1,18 +1,20 @@
 //! Parses YAML as Docker's client does: scalars of YAML 1.2's core schema, plus octal numbers of YAML 1.1 (`0440`), anchors,
 //! aliases and merge keys (`<<`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeMap, HashMap},
+    rc::Rc,
+};
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, Tag};
 use serde_json::{Map, Number, Value};
 
-use crate::error::Cause;
+use crate::{
+    budget::{Budget, Size},
+    error::Cause,
+};
 
-/// Maximum number of nodes, with aliases expanded. The largest stacks have some thousands. This stops files whose aliases
-/// multiply each other ("billion laughs").
-const MAX_NODES: usize = 200_000;
-
-/// Maximum nesting depth. Compose files have eight levels.
+/// Maximum nesting depth, with aliases expanded. Compose files have eight levels.
 const MAX_DEPTH: usize = 64;
 
 /// Maximum size of a file in bytes.
@@ -22,32 +24,61 @@ pub const MAX_BYTES: usize = 8 << 20;
 ///
 /// # Errors
 /// It is not valid YAML, exceeds a limit, has a duplicate key, or is not a mapping.
-pub fn read(text: &str) -> Result<Map<String, Value>, Cause> {
+pub(crate) fn read(text: &str, budget: &mut Budget) -> Result<Map<String, Value>, Cause> {
     if text.len() > MAX_BYTES {
         return Err(Cause::Whole(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
     let mut reader = Reader {
         parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')),
         anchors: HashMap::new(),
-        nodes: 0,
+        budget,
     };
-    match reader.document()? {
+    match reader.document()?.map(|node| node.expand()) {
         Some(Value::Object(map)) => Ok(map),
         _ => Err(Cause::Whole("top-level object must be a mapping".into())),
     }
 }
 
-/// A value and its number of nodes.
-#[derive(Clone)]
-struct Counted {
-    value: Value,
-    nodes: usize,
+/// A value whose aliases are not expanded yet: they share it with their anchor.
+struct Node {
+    content: Content,
+    /// The number of levels below it.
+    height: usize,
+}
+
+enum Content {
+    Scalar(Value),
+    Sequence(Vec<Rc<Node>>),
+    /// Go's maps have no order, so these are sorted by name to get the same result everywhere.
+    Mapping(BTreeMap<String, Rc<Node>>),
+}
+
+impl Node {
+    fn new(content: Content) -> Rc<Self> {
+        let height = match &content {
+            Content::Scalar(_) => None,
+            Content::Sequence(items) => items.iter().map(|item| item.height + 1).max(),
+            Content::Mapping(fields) => fields.values().map(|value| value.height + 1).max(),
+        };
+        Rc::new(Self { content, height: height.unwrap_or(0) })
+    }
+
+    fn expand(&self) -> Value {
+        match &self.content {
+            Content::Scalar(value) => value.clone(),
+            Content::Sequence(items) => items.iter().map(|item| item.expand()).collect(),
+            Content::Mapping(fields) => {
+                fields.iter().map(|(key, value)| (key.clone(), value.expand())).collect()
+            }
+        }
+    }
 }
 
 struct Reader<'a> {
     parser: Parser<'a, saphyr_parser::StrInput<'a>>,
-    anchors: HashMap<usize, Counted>,
-    nodes: usize,
+    /// Each with what it has cost, which an alias costs again.
+    anchors: HashMap<usize, (Rc<Node>, Size)>,
+    budget: &'a mut Budget,
 }
 
 fn bad(at: Marker, what: impl Into<String>) -> Cause {
@@ -64,123 +95,130 @@ impl<'a> Reader<'a> {
     }
 
     /// The first document, if there is one.
-    fn document(&mut self) -> Result<Option<Value>, Cause> {
+    fn document(&mut self) -> Result<Option<Rc<Node>>, Cause> {
         while let Some((event, span)) = self.next()? {
             match event {
                 Event::Nothing | Event::StreamStart | Event::DocumentStart(_) => {}
                 Event::StreamEnd | Event::DocumentEnd => return Ok(None),
-                event => return Ok(Some(self.node(event, span, 0)?.value)),
+                event => return Ok(Some(self.node(event, span, 0)?)),
             }
         }
         Ok(None)
     }
 
-    fn count(&mut self, nodes: usize, at: Span) -> Result<(), Cause> {
-        self.nodes = self.nodes.saturating_add(nodes);
-        if self.nodes > MAX_NODES {
-            return Err(bad(at.start, "document contains excessive aliasing, or is too large"));
-        }
-        Ok(())
+    fn spend(&mut self, size: Size, cause: &str, at: Span) -> Result<(), Cause> {
+        self.budget.spend(size).map_err(|what| bad(at.start, format!("{cause} {what}")))
     }
 
-    fn node(&mut self, event: Event<'a>, at: Span, depth: usize) -> Result<Counted, Cause> {
+    fn node(&mut self, event: Event<'a>, at: Span, depth: usize) -> Result<Rc<Node>, Cause> {
+        let too_deep = || bad(at.start, format!("exceeded max depth of {MAX_DEPTH}"));
         if depth > MAX_DEPTH {
-            return Err(bad(at.start, format!("exceeded max depth of {MAX_DEPTH}")));
+            return Err(too_deep());
         }
-        self.count(1, at)?;
-        let (anchor, node) = match event {
+        let before = self.budget.spent();
+        let (anchor, content) = match event {
             Event::Alias(id) => {
                 let known = self.anchors.get(&id).cloned();
-                let node =
+                let (node, size) =
                     known.ok_or_else(|| bad(at.start, "an alias refers to a node that contains it"))?;
-                self.count(node.nodes, at)?;
-                return Ok(node);
+                self.spend(size, "excessive aliasing", at)?;
+                return if depth + node.height > MAX_DEPTH { Err(too_deep()) } else { Ok(node) };
             }
             Event::Scalar(text, style, anchor, tag) => {
-                (anchor, Counted { value: scalar(&text, style, tag.as_deref()), nodes: 1 })
+                self.spend(Size::of(&*text), "this value", at)?;
+                (anchor, Content::Scalar(scalar(&text, style, tag.as_deref())))
             }
-            Event::SequenceStart(anchor, _) => (anchor, self.sequence(depth)?),
-            Event::MappingStart(anchor, _) => (anchor, self.mapping(depth)?),
+            Event::SequenceStart(anchor, _) => {
+                self.spend(Size::values(1), "this list", at)?;
+                (anchor, self.sequence(depth)?)
+            }
+            Event::MappingStart(anchor, _) => {
+                self.spend(Size::values(1), "this mapping", at)?;
+                (anchor, self.mapping(depth)?)
+            }
             _ => return Err(bad(at.start, "did not find expected node content")),
         };
+        let node = Node::new(content);
         if anchor > 0 {
-            self.anchors.insert(anchor, node.clone());
+            let after = self.budget.spent();
+            let size = Size { values: after.values - before.values, text: after.text - before.text };
+            self.anchors.insert(anchor, (node.clone(), size));
         }
         Ok(node)
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<Counted, Cause> {
-        let (mut values, mut nodes) = (Vec::new(), 1_usize);
+    fn sequence(&mut self, depth: usize) -> Result<Content, Cause> {
+        let mut items = Vec::new();
         while let Some((event, at)) = self.next()? {
             if event == Event::SequenceEnd {
                 break;
             }
-            let node = self.node(event, at, depth + 1)?;
-            nodes = nodes.saturating_add(node.nodes);
-            values.push(node.value);
+            items.push(self.node(event, at, depth + 1)?);
         }
-        Ok(Counted { value: Value::Array(values), nodes })
+        Ok(Content::Sequence(items))
     }
 
-    fn mapping(&mut self, depth: usize) -> Result<Counted, Cause> {
-        let mut fields = Map::new();
+    fn mapping(&mut self, depth: usize) -> Result<Content, Cause> {
+        let mut fields = BTreeMap::new();
         let mut lines: BTreeMap<String, usize> = BTreeMap::new();
         let mut merged = Vec::new();
-        let mut nodes = 1_usize;
         while let Some((event, at)) = self.next()? {
             if event == Event::MappingEnd {
                 break;
             }
             let is_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, _) if text == "<<");
             let key = self.node(event, at, depth + 1)?;
-            let key = key_text(key.value)
+            let key = key_text(&key)
                 .ok_or_else(|| bad(at.start, "a key must be a string, a number or a boolean"))?;
             let Some((event, value_at)) = self.next()? else { break };
             let node = self.node(event, value_at, depth + 1)?;
-            nodes = nodes.saturating_add(node.nodes).saturating_add(1);
             if is_merge {
-                merged.push((node.value, value_at));
+                merged.push((node, value_at));
                 continue;
             }
             let line = at.start.line();
             if let Some(first) = lines.insert(key.clone(), line) {
                 return Err(bad(at.start, format!("mapping key {key:?} already defined at line {first}")));
             }
-            fields.insert(key, node.value);
+            fields.insert(key, node);
         }
-        for (value, at) in merged {
-            merge_into(&mut fields, value)
-                .ok_or_else(|| bad(at.start, "map merge requires map or sequence of maps as the value"))?;
+        for (node, at) in merged {
+            self.merge_into(&mut fields, &node, at)?;
         }
-        // Go's maps have no order, so sort by name to get the same result everywhere.
-        fields.sort_keys();
-        Ok(Counted { value: Value::Object(fields), nodes })
+        Ok(Content::Mapping(fields))
     }
-}
 
-/// Handles `<<`: adds keys that do not exist yet; of several mappings, earlier ones win.
-fn merge_into(fields: &mut Map<String, Value>, value: Value) -> Option<()> {
-    match value {
-        Value::Object(more) => {
+    /// Handles `<<`: adds keys that do not exist yet; of several mappings, earlier ones win.
+    fn merge_into(
+        &mut self,
+        fields: &mut BTreeMap<String, Rc<Node>>,
+        node: &Rc<Node>,
+        at: Span,
+    ) -> Result<(), Cause> {
+        let maps = match &node.content {
+            Content::Sequence(maps) => maps,
+            _ => std::slice::from_ref(node),
+        };
+        for map in maps {
+            let Content::Mapping(more) = &map.content else {
+                return Err(bad(at.start, "map merge requires map or sequence of maps as the value"));
+            };
             for (key, value) in more {
-                fields.entry(key).or_insert(value);
+                // Merges within merges copy the same keys again.
+                self.spend(Size::of(key), "this merge", at)?;
+                fields.entry(key.clone()).or_insert_with(|| value.clone());
             }
-            Some(())
         }
-        Value::Array(maps) => {
-            maps.into_iter().try_for_each(|map| if map.is_object() { merge_into(fields, map) } else { None })
-        }
-        _ => None,
+        Ok(())
     }
 }
 
-fn key_text(value: Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text),
-        Value::Number(number) => Some(number_text(&number)),
-        Value::Bool(on) => Some(on.to_string()),
-        Value::Null => Some("null".into()),
-        Value::Array(_) | Value::Object(_) => None,
+fn key_text(node: &Node) -> Option<String> {
+    match &node.content {
+        Content::Scalar(Value::String(text)) => Some(text.clone()),
+        Content::Scalar(Value::Number(number)) => Some(number_text(number)),
+        Content::Scalar(other) => Some(other.to_string()),
+        Content::Sequence(_) | Content::Mapping(_) => None,
     }
 }
 
@@ -276,6 +314,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn read(text: &str) -> Result<Map<String, Value>, Cause> {
+        super::read(text, &mut Budget::default())
+    }
 
     fn tree(text: &str) -> Value {
         Value::Object(read(text).unwrap_or_else(|e| panic!("{text}: {e}")))

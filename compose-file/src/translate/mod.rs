@@ -10,7 +10,10 @@ use docker_api::{
     service_spec::ServiceSpec,
 };
 
-use crate::document::{Compose, FileObject, Texts};
+use crate::{
+    budget::{Budget, Size},
+    document::{Compose, FileObject, Service, Texts},
+};
 
 /// The label with the stack's name on all objects of a stack.
 pub const NAMESPACE: &str = "com.docker.stack.namespace";
@@ -106,12 +109,38 @@ pub fn plan(namespace: &Namespace, compose: &Compose) -> Result<Plan, Refusal> {
     networks(namespace, compose, &mut plan);
     plan.secrets = files(namespace, &compose.secrets);
     plan.configs = files(namespace, &compose.configs);
+    let mut budget = Budget::default();
     for (name, section) in &compose.services {
         let refused = |what| Refusal { object: format!("service {name}"), what };
+        copied_into(name, section, compose)
+            .try_for_each(|text| budget.spend(Size::of(text)))
+            .map_err(|what| refused(format!("what it refers to {what}")))?;
         let spec = service::spec(namespace, name, section, compose).map_err(refused)?;
         plan.services.insert(name.clone(), spec);
     }
     Ok(plan)
+}
+
+/// The texts that a service's spec repeats for each reference to a network, volume, secret or config.
+fn copied_into<'a>(
+    name: &'a String,
+    service: &'a Service,
+    compose: &'a Compose,
+) -> impl Iterator<Item = &'a String> {
+    let default = service.networks.is_empty().then_some(DEFAULT_NETWORK);
+    let networks = service.networks.keys().map(String::as_str).chain(default);
+    // The service's name is an alias on each.
+    let networks =
+        networks.filter_map(|key| compose.networks.get(key)).flat_map(move |network| [&network.name, name]);
+    let volumes =
+        service.volumes.iter().filter_map(|mount| compose.volumes.get(&mount.source)).flat_map(|volume| {
+            let options =
+                volume.labels.iter().chain(&volume.driver_opts).flat_map(|(key, value)| [key, value]);
+            options.chain([&volume.name, &volume.driver])
+        });
+    let secrets = service.secrets.iter().filter_map(|reference| compose.secrets.get(&reference.source));
+    let configs = service.configs.iter().filter_map(|reference| compose.configs.get(&reference.source));
+    networks.chain(volumes).chain(secrets.chain(configs).map(|file| &file.name))
 }
 
 /// The network for services that do not name one.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::Read,
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
@@ -12,6 +12,7 @@ use compose_file::{
     emit,
     interpolate::Environment,
     translate::{self, File, Namespace, Plan},
+    yaml::MAX_BYTES,
 };
 use docker_api::file::{Data, Driver, FileSpec};
 use proto::model::Config;
@@ -21,6 +22,9 @@ use crate::{
     exit::Failure,
     output::{emit as print_text, error_line},
 };
+
+/// Limit on the contents of all secrets and configs of a stack, which may all name the same file.
+const MAX_CONTENTS: usize = 256 << 20;
 
 /// A stack with all files read, ready to deploy.
 pub(super) struct Stack {
@@ -46,8 +50,11 @@ pub(super) fn stack(args: &DeployArgs) -> Result<Stack, Failure> {
     loaded.left_out.warnings().iter().for_each(|text| error_line(text));
     check_images(&loaded.compose)?;
     let plan = translate::plan(&namespace, &loaded.compose).map_err(|e| Failure::local(e.to_string()))?;
-    let secrets = plan.secrets.iter().map(|file| spec("secret", file)).collect::<Result<_, _>>()?;
-    let configs = plan.configs.iter().map(|file| spec("config", file)).collect::<Result<_, _>>()?;
+    let mut contents = 0;
+    let secrets =
+        plan.secrets.iter().map(|file| spec("secret", file, &mut contents)).collect::<Result<_, _>>()?;
+    let configs =
+        plan.configs.iter().map(|file| spec("config", file, &mut contents)).collect::<Result<_, _>>()?;
     Ok(Stack { namespace, plan, secrets, configs })
 }
 
@@ -69,18 +76,27 @@ fn load(files: &Files, interpolates: bool) -> Result<Loaded, Failure> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))
+    std::fs::File::open(path)
+        .and_then(read_limited)
+        .map_err(|e| format!("cannot read {}: {e}", path.display()))
+}
+
+/// A device or a pipe may never end.
+fn read_limited(from: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    from.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_BYTES {
+        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
+    }
+    Ok(bytes)
 }
 
 /// The text of a compose file, and its name for error messages.
 fn text(name: &str) -> Result<(String, String), Failure> {
     let (name, bytes) = match name {
         "-" => {
-            let mut bytes = Vec::new();
-            let most = u64::try_from(compose_file::yaml::MAX_BYTES).unwrap_or(u64::MAX).saturating_add(1);
-            let result = std::io::stdin().lock().take(most).read_to_end(&mut bytes);
-            result.map_err(|e| Failure::local(format!("cannot read standard input: {e}")))?;
-            ("stdin", bytes)
+            let bytes = read_limited(io::stdin().lock());
+            ("stdin", bytes.map_err(|e| Failure::local(format!("cannot read standard input: {e}")))?)
         }
         path => (path, read(Path::new(path)).map_err(Failure::local)?),
     };
@@ -100,8 +116,8 @@ fn check_images(compose: &Compose) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The request to create a secret or config, with its content.
-fn spec(kind: &str, file: &File) -> Result<FileSpec, Failure> {
+/// The request to create a secret or config, with its content, whose length is added to `contents`.
+fn spec(kind: &str, file: &File, contents: &mut usize) -> Result<FileSpec, Failure> {
     let data = match &file.path {
         None => Vec::new(),
         Some(path) => {
@@ -113,6 +129,13 @@ fn spec(kind: &str, file: &File) -> Result<FileSpec, Failure> {
         return Err(Failure::local(format!(
             "{kind} {} is too large: {is} bytes, the limit is {most}",
             file.name
+        )));
+    }
+    *contents += data.len();
+    if *contents > MAX_CONTENTS {
+        let (name, most) = (&file.name, MAX_CONTENTS >> 20);
+        return Err(Failure::local(format!(
+            "{kind} {name} makes the stack's secrets and configs larger than {most} MiB; split the stack"
         )));
     }
     let driver = |name: &str, options: BTreeMap<_, _>| {
