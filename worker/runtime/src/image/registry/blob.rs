@@ -7,10 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures::StreamExt;
-use oci_client::{client::BlobResponse, errors::OciDistributionError};
-
-use super::{Session, explain, remote};
+use super::{Failure, Session};
 use crate::{
     Result, RuntimeError,
     image::{archive::MAX_TEXT, hex_of, manifest::Descriptor, space::Space, stream::Digesting},
@@ -23,7 +20,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why an attempt failed.
 enum Stop {
-    Registry(OciDistributionError),
+    Registry(Failure),
     Disk(RuntimeError),
     Content(String),
 }
@@ -64,7 +61,7 @@ impl Session {
             };
             let (error, again) = match stop {
                 Stop::Registry(error) => {
-                    let passing = explain::is_passing(&error);
+                    let passing = error.is_passing();
                     (self.explain(error), passing)
                 }
                 Stop::Disk(error) => (error, false),
@@ -120,32 +117,21 @@ impl Session {
         seen: &(dyn Fn(u64) + Send + Sync),
     ) -> std::result::Result<(), Stop> {
         let disk = |error: io::Error| Stop::Disk(RuntimeError::io("write", path)(error));
-        let target = remote(&self.image).map_err(Stop::Disk)?;
-        let digest = descriptor.digest.as_str();
-        let (mut stream, from) = match have {
-            0 => (self.client.pull_blob_stream(&target, digest).await.map_err(Stop::Registry)?, 0),
-            _ => match self
-                .client
-                .pull_blob_stream_partial(&target, digest, have, None)
-                .await
-                .map_err(Stop::Registry)?
-            {
-                BlobResponse::Partial(stream) => (stream, have),
-                BlobResponse::Full(stream) => (stream, 0),
-            },
-        };
+        let (mut response, from) =
+            self.client.blob(&descriptor.digest, have).await.map_err(Stop::Registry)?;
         // The size that a registry announces, or sends, cannot be trusted.
         let space = Space::of(path.parent().unwrap_or(Path::new("/")), self.limit).map_err(Stop::Disk)?;
         space.allow(descriptor.size - from).map_err(disk)?;
         let mut file = OpenOptions::new().create(true).append(true).open(path).map_err(disk)?;
         file.set_len(from).map_err(disk)?;
         let mut arrived = from;
-        while let Some(chunk) = stream.next().await {
-            // A wrong digest is also detected afterwards, when it can be told from a broken connection.
-            let chunk = match chunk {
-                Ok(chunk) => chunk,
-                Err(_) if arrived >= descriptor.size => break,
-                Err(error) => return Err(Stop::Registry(OciDistributionError::IoError(error))),
+        loop {
+            let chunk = match response.chunk().await {
+                Ok(Some(chunk)) => chunk,
+                Err(error) if arrived < descriptor.size => {
+                    return Err(Stop::Registry(Failure::interrupted(error)));
+                }
+                Ok(None) | Err(_) => break,
             };
             arrived += u64::try_from(chunk.len()).unwrap_or_default();
             if arrived > descriptor.size {
@@ -158,7 +144,7 @@ impl Session {
         }
         if arrived < descriptor.size {
             let short = format!("the download ended after {arrived} of {} bytes", descriptor.size);
-            return Err(Stop::Registry(OciDistributionError::IoError(io::Error::other(short))));
+            return Err(Stop::Registry(Failure::Interrupted(short)));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! the mirrors (`registry-mirrors`) are asked first; they never get the credentials for Docker Hub.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     net::IpAddr,
     path::PathBuf,
@@ -14,19 +14,19 @@ use std::{
 };
 
 use ipnet::IpNet;
-use oci_client::{
-    Client, RegistryOperation,
-    client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol},
-    errors::OciDistributionError,
-    secrets::RegistryAuth,
-};
 use proto::parse::reference::DEFAULT_REGISTRY;
+use reqwest::{Certificate, NoProxy, Proxy};
 
-use super::{ImageStore, Reference, UnpackLimit, archive::MAX_TEXT, manifest};
+use self::{
+    client::{Access, Client},
+    failure::Failure,
+};
+use super::{ImageStore, Reference, UnpackLimit, manifest};
 use crate::{KeyedLocks, Result, RuntimeError};
 
 mod blob;
-mod explain;
+mod client;
+mod failure;
 mod mirror;
 mod proxy;
 mod pull;
@@ -44,6 +44,8 @@ const CONNECT: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_secs(30);
 /// Time limit for a request about a manifest.
 const QUESTION: Duration = Duration::from_secs(20);
+/// Limit on the tags of a repository, whose pages might never end.
+const MAX_TAGS: usize = 100_000;
 
 /// Settings for registries.
 #[derive(Debug, Clone, Default)]
@@ -141,9 +143,6 @@ struct Session {
     client: Client,
     /// The image.
     image: Reference,
-    auth: RegistryAuth,
-    /// `http` or `https`.
-    scheme: &'static str,
     /// Maximum size of a blob.
     limit: UnpackLimit,
 }
@@ -178,7 +177,7 @@ impl Registries {
 
     async fn resolve_there(&self, image: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
         let asking = async {
-            let session = self.open(image, credentials).await?;
+            let session = self.open(image, credentials, Access::Pull).await?;
             let (bytes, digest) = session.manifest(image).await?;
             let platforms = match manifest::Manifest::parse(&bytes)? {
                 manifest::Manifest::Index(list) => {
@@ -219,22 +218,26 @@ impl Registries {
         credentials: Option<&Credentials>,
     ) -> Result<Vec<Reference>> {
         let asking = async {
-            let session = self.open(there, credentials).await?;
-            let target = remote(there)?;
-            let (mut tags, mut last) = (BTreeSet::<String>::new(), None::<String>);
+            let session = self.open(there, credentials, Access::Pull).await?;
+            let (mut tags, mut last) = (BTreeMap::<String, Reference>::new(), None::<String>);
             loop {
-                let page = session.client.list_tags(&target, &session.auth, None, last.as_deref()).await;
-                let page = page.map_err(|error| session.explain(error))?.tags;
+                let page =
+                    session.client.tags(last.as_deref()).await.map_err(|error| session.explain(error))?;
                 last = page.last().cloned();
                 let known = tags.len();
-                tags.extend(page);
+                for tag in page {
+                    let named = format!("{}:{tag}", image.name()).parse()?;
+                    tags.insert(tag, named);
+                    if tags.len() > MAX_TAGS {
+                        let why = format!("it lists more than {MAX_TAGS} tags; pull them by name");
+                        return Err(session.explain(Failure::Invalid(why)));
+                    }
+                }
                 // The end, or a registry that sends all tags each time.
                 if tags.len() == known {
-                    break;
+                    return Ok(tags.into_values().collect());
                 }
             }
-            let named = tags.iter().map(|tag| format!("{}:{tag}", image.name()).parse::<Reference>());
-            Ok(named.collect::<std::result::Result<Vec<_>, _>>()?)
         };
         in_time(there, asking).await
     }
@@ -246,112 +249,82 @@ impl Registries {
             "" | DEFAULT_REGISTRY => "rn/login-check".parse()?,
             registry => format!("{registry}/rn/login-check").parse()?,
         };
-        let session = self.open(&image, Some(credentials)).await?;
-        match session.ask(&image).await {
-            Err(error) if explain::is_unauthorized(&error) => Err(RuntimeError::Registry {
+        let session = self.open(&image, Some(credentials), Access::Pull).await?;
+        match session.client.manifest(&image).await {
+            Err(error) if error.is_unauthorized() => Err(RuntimeError::Registry {
                 message: format!(
                     "login attempt to {}://{}/v2/ failed with status: 401 Unauthorized",
-                    session.scheme,
+                    session.client.scheme(),
                     image.registry()
                 ),
                 denied: true,
             }),
-            Err(error) if explain::is_answer(&error) => Ok(()),
-            Err(error) => Err(explain::error(error, &image, Some(&credentials.username))),
+            Err(Failure::Refused { status, .. }) if status.is_client_error() => Ok(()),
+            Err(error) => Err(session.explain(error)),
             Ok(_) => Ok(()),
         }
     }
 
     /// Finds out whether the registry uses TLS, and authenticates.
-    async fn open(&self, image: &Reference, credentials: Option<&Credentials>) -> Result<Session> {
-        let registry = image.registry();
-        let auth = match credentials {
-            Some(c) => RegistryAuth::Basic(c.username.clone(), c.password.clone()),
-            None => RegistryAuth::Anonymous,
-        };
-        let fail = |error| explain::error(error, image, credentials.map(|c| c.username.as_str()));
-        let (target, limit) = (remote(image)?, self.store.limit);
-        let insecure = self.config().is_insecure(registry);
-        let client = self.client(registry, ClientProtocol::Https, insecure, Some(SILENCE)).map_err(fail)?;
-        let first = client.auth(&target, &auth, RegistryOperation::Pull).await;
-        match first {
-            Ok(_) => Ok(Session { client, image: image.clone(), auth, scheme: "https", limit }),
-            // No TLS there: try plain HTTP, if allowed.
-            Err(OciDistributionError::RequestError(_)) if insecure => {
-                let client =
-                    self.client(registry, ClientProtocol::Http, true, Some(SILENCE)).map_err(fail)?;
-                client.auth(&target, &auth, RegistryOperation::Pull).await.map_err(fail)?;
-                Ok(Session { client, image: image.clone(), auth, scheme: "http", limit })
+    async fn open(
+        &self,
+        image: &Reference,
+        credentials: Option<&Credentials>,
+        access: Access,
+    ) -> Result<Session> {
+        let opening = async {
+            let http = self.http(image.registry(), Some(SILENCE))?;
+            let open = |scheme| Client::open(http.clone(), scheme, image, credentials, access);
+            match open("https").await {
+                // No TLS there: try plain HTTP, if allowed.
+                Err(Failure::Connection(_)) if self.config().is_insecure(image.registry()) => {
+                    open("http").await
+                }
+                opened => opened,
             }
-            Err(error) => Err(fail(error)),
-        }
+        };
+        let client = opening.await.map_err(|error| error.explain(image, credentials, access))?;
+        Ok(Session { client, image: image.clone(), limit: self.store.limit })
     }
 
-    fn client(
-        &self,
-        registry: &str,
-        protocol: ClientProtocol,
-        insecure: bool,
-        silence: Option<Duration>,
-    ) -> std::result::Result<Client, OciDistributionError> {
+    fn http(&self, registry: &str, silence: Option<Duration>) -> reqwest::Result<reqwest::Client> {
         // The HTTP client uses the process-wide crypto provider. We set the same one everywhere, so it is no error if it is
         // set already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let config = self.config();
-        let proxies = &config.proxies;
-        Client::try_from(ClientConfig {
-            protocol,
-            accept_invalid_certificates: insecure,
-            extra_root_certificates: self.authorities(registry),
-            connect_timeout: Some(CONNECT),
-            read_timeout: silence,
-            // As containerd does. Not all registries accept a blob in parts, and each part would be a request.
-            use_monolithic_push: true,
-            http_proxy: proxies.http.clone(),
-            https_proxy: proxies.https.clone(),
-            no_proxy: Some(proxies.exceptions()),
-            user_agent: concat!("rn/", env!("CARGO_PKG_VERSION")),
-            ..ClientConfig::default()
-        })
+        let mut builder = reqwest::Client::builder()
+            .danger_accept_invalid_certs(config.is_insecure(registry))
+            .tls_certs_merge(self.authorities(registry)?)
+            .connect_timeout(CONNECT)
+            .user_agent(concat!("rn/", env!("CARGO_PKG_VERSION")));
+        if let Some(silence) = silence {
+            builder = builder.read_timeout(silence);
+        }
+        let Proxies { http, https, .. } = &config.proxies;
+        for proxy in https.iter().map(Proxy::https).chain(http.iter().map(Proxy::http)) {
+            builder = builder.proxy(proxy?.no_proxy(NoProxy::from_string(&config.proxies.exceptions())));
+        }
+        builder.build()
     }
 
-    fn authorities(&self, registry: &str) -> Vec<Certificate> {
+    fn authorities(&self, registry: &str) -> reqwest::Result<Vec<Certificate>> {
         let dir = self.config().certs_dir.join(registry);
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
         entries
             .filter(|entry| entry.path().extension().is_some_and(|e| e == "crt"))
             .filter_map(|entry| fs::read(entry.path()).ok())
-            .map(|data| Certificate { encoding: CertificateEncoding::Pem, data })
+            .map(|pem| Certificate::from_pem(&pem))
             .collect()
     }
 }
 
 impl Session {
-    /// The manifest unchanged, and its digest; the client has verified it.
-    async fn ask(
-        &self,
-        image: &Reference,
-    ) -> std::result::Result<(bytes::Bytes, String), OciDistributionError> {
-        let target = remote(image).map_err(|e| OciDistributionError::GenericError(Some(e.to_string())))?;
-        self.client.pull_manifest_raw(&target, &self.auth, manifest::ACCEPTED).await
+    async fn manifest(&self, image: &Reference) -> Result<(Vec<u8>, String)> {
+        self.client.manifest(image).await.map_err(|error| self.explain(error))
     }
 
-    async fn manifest(&self, image: &Reference) -> Result<(bytes::Bytes, String)> {
-        let (bytes, digest) = self.ask(image).await.map_err(|error| self.explain(error))?;
-        if u64::try_from(bytes.len()).is_ok_and(|len| len <= MAX_TEXT) {
-            Ok((bytes, digest))
-        } else {
-            let len = bytes.len();
-            Err(RuntimeError::BadImage(format!("a manifest of {len} bytes, and at most {MAX_TEXT} are read")))
-        }
-    }
-
-    fn explain(&self, error: OciDistributionError) -> RuntimeError {
-        let username = match &self.auth {
-            RegistryAuth::Basic(username, _) => Some(username.as_str()),
-            _ => None,
-        };
-        explain::error(error, &self.image, username)
+    fn explain(&self, error: Failure) -> RuntimeError {
+        error.explain(&self.image, self.client.credentials.as_ref(), self.client.access)
     }
 }
 
@@ -361,17 +334,6 @@ async fn in_time<T>(image: &Reference, asking: impl Future<Output = Result<T>>) 
         let message =
             format!("registry {} cannot be reached: no answer within {QUESTION:?}", image.registry());
         Err(RuntimeError::Registry { message, denied: false })
-    })
-}
-
-/// The name in the client's form. If it has a digest, the tag is ignored.
-fn remote(image: &Reference) -> Result<oci_client::Reference> {
-    let (registry, repository) = (image.registry().to_owned(), image.repository());
-    Ok(match (image.digest(), image.tag()) {
-        (Some(digest), _) => oci_client::Reference::with_digest(registry, repository, digest.to_owned()),
-        (None, tag) => {
-            oci_client::Reference::with_tag(registry, repository, tag.unwrap_or("latest").to_owned())
-        }
     })
 }
 

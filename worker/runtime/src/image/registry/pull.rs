@@ -1,6 +1,7 @@
 //! Pulling an image.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     time::{Duration, SystemTime},
 };
@@ -8,7 +9,7 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 
-use super::{Credentials, LayerDescriptor, Platform, Registries, Session, mirror::Failures};
+use super::{Access, Credentials, LayerDescriptor, Platform, Registries, Session, mirror::Failures};
 use crate::{
     Result, RuntimeError,
     image::{
@@ -134,7 +135,7 @@ impl Registries {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Pulled> {
         let before = self.store.resolve(&image.to_string()).ok().map(|image| image.id);
-        let session = self.open(there, credentials).await?;
+        let session = self.open(there, credentials, Access::Pull).await?;
         let (bytes, digest) = session.manifest(there).await?;
         let what = image.digest().or(image.tag()).unwrap_or("latest").to_owned();
         progress(Progress::Started { what, from: image.repository() });
@@ -166,12 +167,9 @@ impl Registries {
         let session = &session;
         // A layer that occurs twice is downloaded once. If one blob claims to be two different layers, unpacking the second
         // finds out.
-        let mut distinct: Vec<(Descriptor, String)> = Vec::new();
-        for (layer, diff_id) in layers.into_iter().zip(diff_ids) {
-            if !distinct.iter().any(|(known, id)| known.digest == layer.digest && *id == diff_id) {
-                distinct.push((layer, diff_id));
-            }
-        }
+        let mut seen = BTreeSet::new();
+        let mut distinct: Vec<(Descriptor, String)> = layers.into_iter().zip(diff_ids).collect();
+        distinct.retain(|(layer, diff_id)| seen.insert((layer.digest.clone(), diff_id.clone())));
         stream::iter(distinct)
             .map(Ok)
             .try_for_each_concurrent(CONCURRENT, |(layer, diff_id)| async move {

@@ -8,11 +8,10 @@ use std::{
 
 use flate2::{Compression, write::GzEncoder};
 use futures::stream;
-use oci_client::{Client, RegistryOperation, client::ClientProtocol, errors::OciDistributionError};
 use serde_json::json;
 use tokio::{io::AsyncReadExt, sync::watch, task::spawn_blocking};
 
-use super::{Credentials, LayerDescriptor, Registries, Session, remote};
+use super::{Access, Credentials, LayerDescriptor, Registries, Session};
 use crate::{
     Result, RuntimeError,
     image::{Image, Reference, digest_of, hex, hex_of},
@@ -92,8 +91,7 @@ impl Registries {
         for diff_id in &image.document.rootfs.diff_ids {
             progress(short(diff_id), PushStep::Preparing);
         }
-        let session = self.open(name, credentials).await?;
-        session.allow_push().await?;
+        let session = self.open(name, credentials, Access::Push).await?;
         let mut layers = Vec::new();
         for (n, diff_id) in image.document.rootfs.diff_ids.iter().enumerate() {
             let again = image.document.rootfs.diff_ids.iter().take(n).position(|earlier| earlier == diff_id);
@@ -128,11 +126,14 @@ impl Registries {
             tell(PushStep::Exists);
             return Ok(layer);
         }
-        let client = self.uploader(session).await?;
+        // A registry answers only when it has all of the layer, so the time without an answer is not limited; a broken
+        // connection still ends it.
+        let patient =
+            self.http(session.image.registry(), None).map_err(|error| session.explain(error.into()))?;
         let total = layer.size;
         let (sent, mut seen) = watch::channel(0);
         {
-            let sending = session.push_blob(&client, file, &layer, sent);
+            let sending = session.push_blob(&patient, file, &layer, sent);
             tokio::pin!(sending);
             loop {
                 tokio::select! {
@@ -149,18 +150,6 @@ impl Registries {
         }
         tell(PushStep::Pushed);
         Ok(layer)
-    }
-
-    /// A client for uploading a layer. A registry answers only when it has all of it, so the time without an answer is not
-    /// limited; a broken connection still ends it.
-    async fn uploader(&self, session: &Session) -> Result<Client> {
-        let registry = session.image.registry();
-        let protocol = if session.scheme == "http" { ClientProtocol::Http } else { ClientProtocol::Https };
-        let insecure = self.config().is_insecure(registry);
-        let client = self.client(registry, protocol, insecure, None);
-        let client = client.map_err(|error| session.explain_push(error))?;
-        client.store_auth_if_needed(remote(&session.image)?.resolve_registry(), &session.auth).await;
-        Ok(client)
     }
 
     /// Stores how registries have a layer.
@@ -196,20 +185,13 @@ impl Registries {
 }
 
 impl Session {
-    async fn allow_push(&self) -> Result<()> {
-        let target = remote(&self.image)?;
-        let allowed = self.client.auth(&target, &self.auth, RegistryOperation::Push).await;
-        allowed.map(drop).map_err(|error| self.explain_push(error))
-    }
-
     async fn has_blob(&self, digest: &str) -> Result<bool> {
-        let there = self.client.blob_exists(&remote(&self.image)?, digest).await;
-        there.map_err(|error| self.explain_push(error))
+        self.client.has_blob(digest).await.map_err(|error| self.explain(error))
     }
 
     async fn push_blob(
         &self,
-        client: &Client,
+        http: &reqwest::Client,
         file: File,
         layer: &LayerDescriptor,
         sent: watch::Sender<u64>,
@@ -225,9 +207,9 @@ impl Session {
             (tokio::fs::File::from_std(file), sent, 0),
             |(mut file, sent, at)| async move {
                 let mut piece = vec![0; PIECE];
-                let len = file.read(&mut piece).await.map_err(OciDistributionError::IoError)?;
+                let len = file.read(&mut piece).await?;
                 if len == 0 {
-                    return Ok(None);
+                    return io::Result::Ok(None);
                 }
                 piece.truncate(len);
                 let at = at + u64::try_from(len).unwrap_or_default();
@@ -235,17 +217,16 @@ impl Session {
                 Ok(Some((bytes::Bytes::from(piece), (file, sent, at))))
             },
         );
-        let target = remote(&self.image)?;
-        let pushed = client.push_blob_stream(&target, pieces, &layer.digest, Some(layer.size)).await;
-        pushed.map(drop).map_err(|error| self.explain_push(error))
+        let pushed =
+            self.client.put_blob(Some(http), &layer.digest, layer.size, reqwest::Body::wrap_stream(pieces));
+        pushed.await.map_err(|error| self.explain(error))
     }
 
     async fn push_manifest(&self, image: &Image, layers: &[LayerDescriptor]) -> Result<Pushed> {
-        let target = remote(&self.image)?;
-        let explain = |error| self.explain_push(error);
+        let explain = |error| self.explain(error);
         if !self.has_blob(&image.id).await? {
-            let config = image.config_json.clone().into_bytes();
-            self.client.push_blob(&target, config, &image.id).await.map_err(explain)?;
+            let (size, config) = (image.config_json.len() as u64, image.config_json.clone());
+            self.client.put_blob(None, &image.id, size, config.into()).await.map_err(explain)?;
         }
         let one =
             |l: &LayerDescriptor| json!({"mediaType": l.media_type, "size": l.size, "digest": l.digest});
@@ -257,22 +238,8 @@ impl Session {
         });
         let text = serde_json::to_vec_pretty(&manifest).unwrap_or_default();
         let (digest, size) = (digest_of(&text), u64::try_from(text.len()).unwrap_or(u64::MAX));
-        let kind = MANIFEST.parse().map_err(|_| RuntimeError::BadImage("no media type".to_owned()))?;
-        self.client.push_manifest_raw(&target, text, kind).await.map_err(explain)?;
+        self.client.put_manifest(&self.image, MANIFEST, text).await.map_err(explain)?;
         Ok(Pushed { digest, size })
-    }
-
-    /// The registry's error, worded for a push.
-    fn explain_push(&self, error: OciDistributionError) -> RuntimeError {
-        if super::explain::is_unauthorized(&error) {
-            let message = format!(
-                "push access denied for {}, repository does not exist or may require 'rnctl login {}'",
-                self.image.name(),
-                self.image.registry()
-            );
-            return RuntimeError::Registry { message, denied: true };
-        }
-        self.explain(error)
     }
 }
 
