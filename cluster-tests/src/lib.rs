@@ -29,6 +29,7 @@
 //! * [`leaderships`]: which manager was leader when, from the daemons' logs.
 //! * [`inventory`]: lists what exists on a machine (links, mounts, cgroups, …), to prove that nothing is left behind.
 //! * [`wait`]: waits for a condition and reports why it did not hold. [`interrupt`]: cleans up after an interrupt.
+//! * [`chaos`]: a random workload under random faults, and its judges.
 //! * [`bench`]: shared code of the benchmarks in `benches/`.
 //!
 //! The tests do not use rn's own data structures, only what a user or another machine can see.
@@ -36,6 +37,7 @@
 pub mod apart;
 pub mod bench;
 pub mod cgroup;
+pub mod chaos;
 pub mod client;
 pub mod cluster;
 pub mod connection;

@@ -1,0 +1,102 @@
+//! The judges. They use what a user has: the API, packets, `/proc` and the daemons' logs.
+
+mod leftovers;
+mod state;
+mod traffic;
+
+use std::{fs, thread, time::Duration};
+
+use anyhow::{Result, ensure};
+
+pub use self::leftovers::nothing_is_left;
+use super::{
+    roster::{HostId, Roster},
+    survey::{Survey, VISITOR},
+    world::World,
+};
+use crate::{image::IMAGE, wait};
+
+/// Pause between two hearings, which leaves the processor to the daemons.
+const RECESS: Duration = Duration::from_secs(1);
+
+/// What the judges look at.
+struct Case<'a> {
+    world: &'a World,
+    roster: &'a Roster,
+    survey: Survey,
+}
+
+/// A rule, and the function that lists its violations.
+type Judge = (&'static str, fn(&Case<'_>) -> Vec<String>);
+
+const STATE: [Judge; 4] = [
+    ("acknowledged writes are there", state::writes),
+    ("nodes are as wanted", state::nodes),
+    ("replicas are as wanted", state::replicas),
+    ("no address is used twice", state::addresses),
+];
+const PORTS: Judge = ("every port answers through every node", traffic::ports);
+const NAMES: Judge = ("names and virtual IPs agree with the running tasks", traffic::names);
+const CONVERGED: Judge = ("the swarm says that it has converged", state::converged);
+
+/// Waits until all rules hold at the same time.
+pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
+    let survey = hold(world, roster, &[PORTS, NAMES, CONVERGED])?;
+    // Nodes without a container on a network get one only now. If it were always there, no node would ever leave a
+    // network or be new to one.
+    let mut visited = Vec::new();
+    for host in roster.active() {
+        let is_there = |overlay: &&String| survey.running().any(|c| c.host == host && c.is_on(overlay));
+        let missing = survey.swarm().overlays.iter().filter(|overlay| !is_there(overlay));
+        let flags: String = missing.map(|overlay| format!(" --network {overlay}")).collect();
+        if !flags.is_empty() {
+            wait::until(&format!("{host} runs a container with{flags}"), wait::LONG, || {
+                let started =
+                    world.rnctl(host, &format!("run -d --name {VISITOR}{flags} {IMAGE} sleep 100000"));
+                started.or_else(|error| dismiss(world, host).and(Err(error)))
+            })?;
+            visited.push(host);
+        }
+    }
+    hold(world, roster, &[NAMES])?;
+    visited.into_iter().try_for_each(|host| dismiss(world, host))
+}
+
+fn dismiss(world: &World, host: HostId) -> Result<()> {
+    world.rnctl(host, &format!("rm -f {VISITOR}")).map(drop)
+}
+
+/// Waits until the rules about the state hold, and these too.
+fn hold(world: &World, roster: &Roster, more: &[Judge]) -> Result<Survey> {
+    wait::until("all rules hold", wait::LONG, || {
+        let hearing = Survey::take(world, roster).and_then(|survey| {
+            let case = Case { world, roster, survey };
+            // Packets prove nothing while it is unclear who should answer them.
+            hear(&case, &STATE)?;
+            hear(&case, more)?;
+            Ok(case.survey)
+        });
+        hearing.inspect_err(|_| thread::sleep(RECESS))
+    })
+}
+
+fn hear(case: &Case<'_>, judges: &[Judge]) -> Result<()> {
+    let mut verdict = String::new();
+    for (rule, judge) in judges {
+        let violations = judge(case);
+        if !violations.is_empty() {
+            verdict += &format!("\nviolated: {rule}\n  {}", violations.join("\n  "));
+        }
+    }
+    ensure!(verdict.is_empty(), "{verdict}");
+    Ok(())
+}
+
+pub fn nobody_has_panicked(world: &World) -> Result<()> {
+    for host in &world.cluster.hosts {
+        let log = String::from_utf8_lossy(&fs::read(host.log())?).into_owned();
+        let panic: Vec<&str> = log.lines().skip_while(|line| !line.contains("panicked")).take(3).collect();
+        ensure!(panic.is_empty(), "violated: no panic\n  {}: {}", host.name, panic.join("\n  "));
+    }
+    Ok(())
+}

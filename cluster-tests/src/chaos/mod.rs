@@ -1,0 +1,25 @@
+//! `make chaos`: real daemons under a random workload and random faults, judged from outside.
+//!
+//! * Pure: `plan` turns a seed into steps, with `dice`, `workload` (users' commands) and `roster` (who is in the swarm).
+//!   `ledger` has what was acknowledged.
+//! * `run` carries the steps out in a `world` of five hosts, each with a `disk`: commands, `membership`, `fault`s.
+//! * `judges` compare a `survey` with ledger and roster, and send packets. `evidence` is what is kept of a failure.
+//!
+//! A seed determines the steps but not their timing, so a failure may need several runs to show again.
+
+mod dice;
+mod disk;
+mod evidence;
+mod fault;
+mod judges;
+mod ledger;
+mod membership;
+mod plan;
+mod roster;
+mod run;
+mod survey;
+mod workload;
+mod world;
+
+pub use plan::Plan;
+pub use run::Run;

@@ -1,0 +1,253 @@
+//! The steps of a run, as a pure function of its seed.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use super::{
+    dice::Dice,
+    fault::{Blow, Damage, Outage, Process},
+    membership::Move,
+    roster::{HostId, MANAGERS, Roster, Seat},
+    workload::{Change, Reach, Workload},
+};
+
+/// Choices between two verdicts.
+const ROUND: usize = 12;
+/// Outages at the same time. Two can take the quorum.
+const MAX_OUTAGES: usize = 2;
+/// Pauses in milliseconds: from less than an election to more than it takes to declare a node down.
+const PAUSES: [u64; 6] = [100, 300, 1000, 2000, 4000, 9000];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    Change(Change),
+    Move(HostId, Move),
+    Strike(HostId, Blow),
+    Begin(HostId, Outage),
+    End(HostId, Outage),
+    Pause(Duration),
+    /// No outage lasts, except that of a lost host. Everything has to become right.
+    Judge(Roster),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Change(Change { host, line, .. }) => write!(f, "{host}: rnctl {line}"),
+            Self::Move(host, what) => write!(f, "{host}: {what:?}"),
+            Self::Strike(host, blow) => write!(f, "{host}: {blow:?}"),
+            Self::Begin(host, outage) => write!(f, "{host}: begin {outage}"),
+            Self::End(host, outage) => write!(f, "{host}: end {outage}"),
+            Self::Pause(time) => write!(f, "pause for {time:?}"),
+            Self::Judge(_) => write!(f, "judge"),
+        }
+    }
+}
+
+/// What a run does: some objects are created, then come rounds of commands and faults, each with a verdict.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    pub(super) seed: u64,
+    pub(super) rounds: usize,
+    /// These come before any fault, so they have to succeed.
+    pub(super) opening: Vec<Change>,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Plan {
+    /// The plan of a seed. With more rounds it begins the same.
+    pub fn new(seed: u64, rounds: usize) -> Self {
+        let mut planner = Planner {
+            dice: Dice::new(seed),
+            workload: Workload::default(),
+            roster: Roster::default(),
+            outages: BTreeMap::new(),
+            steps: Vec::new(),
+        };
+        let reach = planner.reach();
+        let opening =
+            reach.map(|reach| planner.workload.opening(&mut planner.dice, &reach)).unwrap_or_default();
+        (0..rounds).for_each(|_| planner.round());
+        Self { seed, rounds, opening, steps: planner.steps }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let opening = self.opening.iter().cloned().map(Step::Change);
+        opening.chain(self.steps.iter().cloned()).try_for_each(|step| writeln!(f, "{step}"))
+    }
+}
+
+struct Planner {
+    dice: Dice,
+    workload: Workload,
+    roster: Roster,
+    /// The outages that end in this round.
+    outages: BTreeMap<HostId, Outage>,
+    steps: Vec<Step>,
+}
+
+impl Planner {
+    fn round(&mut self) {
+        // Once at most: a change of seats may have to wait for the round's end, and the next one builds on it.
+        let reseat_at = self.dice.below(ROUND * 3 / 2);
+        for k in 0..ROUND {
+            if k == reseat_at {
+                self.reseat();
+            }
+            while self.choose().is_none() {}
+        }
+        while self.end_outage().is_some() {}
+        self.steps.push(Step::Judge(self.roster.clone()));
+    }
+
+    /// Adds a step, unless the dice ask for one that is impossible now.
+    fn choose(&mut self) -> Option<()> {
+        match self.dice.below(20) {
+            0..9 => self.change(),
+            9..13 => self.strike(),
+            13..16 => self.begin_outage(),
+            16..19 => self.end_outage(),
+            _ => self.drain(),
+        }
+    }
+
+    fn reach(&mut self) -> Option<Reach> {
+        let answers = |host: &HostId| self.outages.get(host).is_none_or(|outage| outage.spares_the_api());
+        let answering = |hosts: Vec<HostId>| hosts.into_iter().filter(answers).collect::<Vec<_>>();
+        let (daemons, active) = (answering(self.roster.powered()), answering(self.roster.active()));
+        Some(Reach { manager: self.dice.pick(answering(self.roster.managers()))?, daemons, active })
+    }
+
+    fn change(&mut self) -> Option<()> {
+        let reach = self.reach()?;
+        self.steps.push(Step::Change(self.workload.next(&mut self.dice, &reach)?));
+        Some(())
+    }
+
+    /// One of these hosts that has no outage.
+    fn sound(&mut self, hosts: Vec<HostId>) -> Option<HostId> {
+        self.dice.pick(hosts.into_iter().filter(|host| !self.outages.contains_key(host)))
+    }
+
+    fn strike(&mut self) -> Option<()> {
+        let (host, nth) = (self.dice.pick(self.roster.powered())?, self.dice.below(12));
+        let blow = match self.dice.below(5) {
+            0 | 1 => Blow::Kill(Process::Container, nth),
+            2 => Blow::Kill(Process::Shim, nth),
+            _ => Blow::Damage(self.dice.pick(Damage::ALL)?, nth),
+        };
+        self.steps.push(Step::Strike(host, blow));
+        Some(())
+    }
+
+    fn begin_outage(&mut self) -> Option<()> {
+        let host = self.sound(self.roster.powered()).filter(|_| self.outages.len() < MAX_OUTAGES)?;
+        let other = self.dice.pick(HostId::all().filter(|other| *other != host))?;
+        let process = self.dice.pick([Process::Container, Process::Shim])?;
+        let outage = self.dice.pick([
+            Outage::DaemonKilled,
+            Outage::DaemonTerminated,
+            Outage::DaemonSuspended,
+            Outage::Suspended(process),
+            Outage::LinkDown,
+            Outage::UnheardBy(other),
+            Outage::PowerOff,
+            Outage::DiskFull,
+        ])?;
+        self.outages.insert(host, outage);
+        self.steps.push(Step::Begin(host, outage));
+        Some(())
+    }
+
+    fn end_outage(&mut self) -> Option<()> {
+        let host = *self.dice.pick(self.outages.keys())?;
+        let outage = self.outages.remove(&host)?;
+        let pause = Duration::from_millis(self.dice.pick(PAUSES)?);
+        self.steps.extend([Step::Pause(pause), Step::End(host, outage)]);
+        Some(())
+    }
+
+    fn drain(&mut self) -> Option<()> {
+        let step = match self.roster.drained.take() {
+            Some(host) => Step::Move(host, Move::Activate),
+            None => {
+                Step::Move(*self.roster.drained.insert(self.dice.pick(self.roster.members())?), Move::Drain)
+            }
+        };
+        self.steps.push(step);
+        Some(())
+    }
+
+    /// Brings back the host that is away. If there is none, one changes its role or goes away.
+    fn reseat(&mut self) -> Option<()> {
+        let away = self.roster.with(&[Seat::Outside, Seat::Lost]);
+        let host = self.sound(if away.is_empty() { self.roster.members() } else { away })?;
+        let to = |what| Step::Move(host, what);
+        let (seat, steps) = match self.roster.seats[host.0] {
+            Seat::Outside => (Seat::Worker, vec![to(Move::Join)]),
+            Seat::Lost => {
+                (Seat::Worker, vec![Step::End(host, Outage::PowerOff), to(Move::Leave), to(Move::Join)])
+            }
+            Seat::Manager if self.roster.managers().len() > MANAGERS => {
+                (Seat::Worker, vec![to(Move::Demote)])
+            }
+            Seat::Manager => return self.reseat_a_worker(),
+            Seat::Worker => return self.reseat_worker(host),
+        };
+        self.roster.seats[host.0] = seat;
+        self.steps.extend(steps);
+        Some(())
+    }
+
+    fn reseat_a_worker(&mut self) -> Option<()> {
+        let host = self.sound(self.roster.with(&[Seat::Worker]))?;
+        self.reseat_worker(host)
+    }
+
+    fn reseat_worker(&mut self, host: HostId) -> Option<()> {
+        let to = |what| Step::Move(host, what);
+        let (seat, steps) = self.dice.pick([
+            (Seat::Manager, vec![to(Move::Promote)]),
+            (Seat::Worker, vec![to(Move::Leave), to(Move::Remove), to(Move::Join)]),
+            (Seat::Outside, vec![to(Move::Leave), to(Move::Remove)]),
+            (Seat::Lost, vec![Step::Begin(host, Outage::PowerOff), to(Move::Remove)]),
+        ])?;
+        if seat != Seat::Manager {
+            self.roster.drained.take_if(|drained| *drained == host);
+        }
+        self.roster.seats[host.0] = seat;
+        self.steps.extend(steps);
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_depends_on_its_seed_alone_and_grows_at_its_end() {
+        assert_eq!(Plan::new(7, 3), Plan::new(7, 3));
+        assert_ne!(Plan::new(7, 3).steps, Plan::new(8, 3).steps);
+        assert!(Plan::new(7, 3).steps.starts_with(&Plan::new(7, 1).steps));
+    }
+
+    #[test]
+    fn verdicts_come_when_only_lost_hosts_have_an_outage() {
+        for seed in 0..500 {
+            let mut outages = BTreeMap::new();
+            for step in Plan::new(seed, 5).steps {
+                match step {
+                    Step::Begin(host, outage) => assert_eq!(outages.insert(host, outage), None, "{seed}"),
+                    Step::End(host, outage) => assert_eq!(outages.remove(&host), Some(outage), "{seed}"),
+                    Step::Judge(roster) => {
+                        assert!(outages.keys().eq(&roster.with(&[Seat::Lost])), "{seed}");
+                        assert!(roster.managers().len() >= MANAGERS, "{seed}");
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Carries out a plan.
+
+use std::{collections::VecDeque, thread};
+
+use anyhow::{Context, Result, anyhow};
+
+use super::{
+    evidence, judges,
+    membership::Move,
+    plan::{Plan, Step},
+    roster::{HostId, Roster},
+    workload::Change,
+    world::World,
+};
+use crate::{interrupt, wait};
+
+/// A run of a plan on real daemons. They end when it is dropped.
+pub struct Run<'a> {
+    plan: &'a Plan,
+    world: World,
+    roster: Roster,
+    /// Changes of the membership that have not succeeded yet, in their order.
+    postponed: VecDeque<(HostId, Move)>,
+    /// The steps so far with their outcomes.
+    journal: String,
+    is_verbose: bool,
+}
+
+impl<'a> Run<'a> {
+    /// Creates the hosts. If `is_verbose`, each step is printed when it is done.
+    pub fn new(plan: &'a Plan, is_verbose: bool) -> Result<Self> {
+        Ok(Self {
+            plan,
+            world: World::new()?,
+            roster: Roster::default(),
+            postponed: VecDeque::new(),
+            journal: String::new(),
+            is_verbose,
+        })
+    }
+
+    /// Does all steps. The error has the seed, the steps, the violations, and where the logs are.
+    pub fn execute(&mut self) -> Result<()> {
+        let outcome = self.steps();
+        // A panic explains other failures.
+        let Err(error) = judges::nobody_has_panicked(&self.world).and(outcome) else { return Ok(()) };
+        interrupt::check()?;
+        let Plan { seed, rounds, .. } = self.plan;
+        let verdict =
+            format!("seed {seed} failed: {error:#}\nto repeat it: make chaos SEED={seed} ROUNDS={rounds}");
+        let kept = match evidence::keep(&self.world, *seed, &format!("{}{verdict}\n", self.journal)) {
+            Ok(dir) => format!("logs and state of the hosts: {}", dir.display()),
+            Err(error) => format!("cannot keep the logs: {error:#}"),
+        };
+        Err(anyhow!("{}{verdict}\n{kept}", if self.is_verbose { "" } else { &self.journal }))
+    }
+
+    fn steps(&mut self) -> Result<()> {
+        self.world.form_swarm()?;
+        for change in &self.plan.opening {
+            let step = Step::Change(change.clone());
+            self.change(change).with_context(|| format!("before any fault, {step}"))?;
+            self.note(&step, "");
+        }
+        for step in &self.plan.steps {
+            interrupt::check()?;
+            let remark = self.step(step).with_context(|| step.to_string())?;
+            self.note(step, &remark);
+        }
+        judges::nothing_is_left(&self.world, &self.roster)
+    }
+
+    /// Returns a remark for the journal. Commands may fail under faults; that is no failure of the run.
+    fn step(&mut self, step: &Step) -> Result<String> {
+        let remark = |word: &str, error: anyhow::Error| format!("{word}: {error:#}");
+        match step {
+            Step::Change(change) => {
+                return Ok(self.change(change).err().map(|e| remark("failed", e)).unwrap_or_default());
+            }
+            Step::Move(host, what) => {
+                self.postponed.push_back((*host, *what));
+                return Ok(self.catch_up().err().map(|e| remark("postponed", e)).unwrap_or_default());
+            }
+            Step::Strike(host, blow) => {
+                return Ok(blow.strike(self.world.host(*host)).unwrap_or_else(|e| remark("missed", e)));
+            }
+            Step::Begin(host, outage) => outage.begin(&mut self.world, *host)?,
+            Step::End(host, outage) => outage.end(&mut self.world, *host)?,
+            Step::Pause(time) => thread::sleep(*time),
+            Step::Judge(roster) => {
+                self.roster = roster.clone();
+                wait::until("the membership can be changed", wait::LONG, || self.catch_up())?;
+                judges::all_is_right(&self.world, roster)?;
+            }
+        }
+        Ok(String::new())
+    }
+
+    fn change(&mut self, change: &Change) -> Result<()> {
+        let answer = self.world.rnctl_with(change.host, &change.line, &change.input);
+        self.world.ledger.record(&change.writes, answer.is_ok());
+        answer.map(drop)
+    }
+
+    fn catch_up(&mut self) -> Result<()> {
+        while let Some(&(host, what)) = self.postponed.front() {
+            what.attempt(&mut self.world, host).with_context(|| format!("{what:?} of {host}"))?;
+            self.postponed.pop_front();
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, step: &Step, remark: &str) {
+        // The time of day as in the daemons' logs.
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let (seconds, millis) = (now.as_secs(), now.subsec_millis());
+        let mut line = format!(
+            "{:02}:{:02}:{:02}.{millis:03} {step}\n",
+            seconds / 3600 % 24,
+            seconds / 60 % 60,
+            seconds % 60
+        );
+        line.extend(remark.lines().map(|text| format!("{:16}{text}\n", "")));
+        if self.is_verbose {
+            print!("{line}");
+        }
+        self.journal += &line;
+    }
+}

@@ -1,0 +1,119 @@
+//! The hosts of a run, and ways to ask them that end even if a daemon hangs.
+
+use std::{
+    collections::BTreeMap,
+    io::Write,
+    process::Stdio,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::{
+    disk::Disk,
+    fault::Outage,
+    ledger::Ledger,
+    roster::{HOSTS, HostId, MANAGERS},
+};
+use crate::{Cluster, Host, host, http, image::IMAGE, inventory::Inventory, wait};
+
+/// Longer than any time for which a daemon waits for a leader.
+const ANSWER: Duration = Duration::from_secs(30);
+
+pub struct World {
+    pub cluster: Cluster,
+    pub disks: Vec<Disk>,
+    pub outages: BTreeMap<HostId, Outage>,
+    pub ledger: Ledger,
+    /// What each host had before it joined.
+    pub pristine: Vec<Inventory>,
+    turn: AtomicUsize,
+}
+
+impl World {
+    /// Hosts whose daemons are not started yet.
+    pub fn new() -> Result<Self> {
+        let cluster = Cluster::of(HOSTS, Host::new)?;
+        let disks = cluster.hosts.iter().map(Disk::of).collect::<Result<_>>()?;
+        Ok(Self {
+            cluster,
+            disks,
+            outages: BTreeMap::new(),
+            ledger: Ledger::default(),
+            pristine: Vec::new(),
+            turn: AtomicUsize::new(0),
+        })
+    }
+
+    pub fn form_swarm(&mut self) -> Result<()> {
+        self.cluster.hosts.iter_mut().try_for_each(Host::start)?;
+        self.cluster.import()?;
+        for id in HostId::all() {
+            // The default bridge comes with its first container, and stays.
+            self.rnctl(id, &format!("run --rm {IMAGE} true"))?;
+            self.pristine.push(Inventory::of(self.host(id))?);
+        }
+        self.cluster.form(MANAGERS)?;
+        // So that the longer outages get a node declared down.
+        self.rnctl(HostId(0), "swarm update --dispatcher-heartbeat 2s").map(drop)
+    }
+
+    pub fn host(&self, id: HostId) -> &Host {
+        &self.cluster.hosts[id.0]
+    }
+
+    /// A host that says that it is a manager. They take turns, because some may be cut off.
+    pub fn any_manager(&self) -> Result<HostId> {
+        let next = || HostId(self.turn.fetch_add(1, Ordering::Relaxed) % HOSTS);
+        let is_manager =
+            |id: &HostId| self.get(*id, "/info").is_ok_and(|i| i["Swarm"]["ControlAvailable"] == true);
+        std::iter::repeat_with(next).take(HOSTS).find(is_manager).context("no host is a manager")
+    }
+
+    /// Runs `rnctl` with arguments that are separated by spaces.
+    pub fn rnctl(&self, id: HostId, line: &str) -> Result<String> {
+        self.rnctl_with(id, line, "")
+    }
+
+    /// The same, with a standard input.
+    pub fn rnctl_with(&self, id: HostId, line: &str, input: &str) -> Result<String> {
+        let host = self.answering(id)?;
+        let mut command = host.ns.command("timeout");
+        command.arg((ANSWER * wait::patience()).as_secs().to_string()).arg(host::binary("rnctl")?);
+        command.args(["-H", &host.socket()]).args(line.split_whitespace());
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        // If it has ended without reading, its status says why.
+        let _ = child.stdin.take().context("no input")?.write_all(input.as_bytes());
+        host::success(child.wait_with_output()?)
+    }
+
+    /// Reads from Docker's API.
+    pub fn get(&self, id: HostId, path: &str) -> Result<Value> {
+        let ask = || {
+            let stream = self.answering(id)?.connect()?;
+            stream.set_read_timeout(Some(ANSWER * wait::patience()))?;
+            // HTTP/1.0 has no chunks.
+            let answer =
+                http::exchange(stream, format!("GET {path} HTTP/1.0\r\nHost: x\r\n\r\n").as_bytes())?;
+            ensure!(answer.status == 200, "{}: {}", answer.status, answer.body);
+            Ok(serde_json::from_str(&answer.body)?)
+        };
+        ask().with_context(|| format!("{id}: GET {path}"))
+    }
+
+    fn answering(&self, id: HostId) -> Result<&Host> {
+        ensure!(self.outages.get(&id).is_none_or(|outage| outage.spares_the_api()), "{id} has an outage");
+        Ok(self.host(id))
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        // The disks go after the daemons that use them, and before the directory that they are in.
+        self.cluster.hosts.clear();
+        self.disks.clear();
+    }
+}
