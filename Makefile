@@ -21,7 +21,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim fuzz check fmt demo demo-down bench bench-kernel install dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel install dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -87,6 +87,11 @@ test-clients: deps ## run the test suites of docker-py and bollard against rnd (
 sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands
 	cargo build --workspace $(if $(OPTIMISED),--profile bench) --bin rn-sim
 	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
+
+# A seed determines the steps, not their timing. The logs of a failed seed are kept in the target directory, below `chaos`.
+chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n seeds (10), SEED=k runs one and prints its steps; KEEP=1 halts at a failure
+	cargo build --workspace $(STARTED) --bin rn-chaos
+	$(BIN)/rn-chaos $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0)) --rounds $(or $(ROUNDS),3) $(if $(KEEP),--keep)
 
 # Without a sanitizer, since that would need the nightly toolchain. fuzz/ is a workspace of its own.
 fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the targets
