@@ -12,8 +12,40 @@ use proto::{
 
 use crate::store::state::State;
 
+/// Most ports of a service in the routing mesh, each of which takes elements of its own on every node.
+const MOST_MESH_PORTS: usize = 8192;
+/// A port with client affinity or a weight takes 1,024 slots instead of 16, and counts as this many.
+const WITH_SLOTS: usize = 32;
+/// From this length on, nodes handle consecutive ports that keep their numbers as one (`network::services::published`).
+const RANGE: usize = 16;
+
+/// Refuses more ports than the nodes can keep up to date.
+fn number(object: &str, ports: &[PortConfig]) -> Result<(), ApiError> {
+    let mut mesh: Vec<&PortConfig> = ports.iter().filter(|port| port.mode == PublishMode::Ingress).collect();
+    mesh.sort_by_key(|port| (port.protocol, port.host_ip, port.published));
+    let follows = |a: &&PortConfig, b: &&PortConfig| {
+        (a.protocol, a.host_ip, &a.mesh) == (b.protocol, b.host_ip, &b.mesh)
+            && (a.published, b.published) == (a.target, b.target)
+            && a.published.checked_add(1) == Some(b.published)
+    };
+    let counted =
+        mesh.chunk_by(follows).flat_map(|run| run.iter().take(if run.len() < RANGE { RANGE } else { 1 }));
+    let cost =
+        |port: &&PortConfig| if port.mesh.client_affinity || port.mesh.weight != 0 { WITH_SLOTS } else { 1 };
+    if counted.map(cost).sum::<usize>() <= MOST_MESH_PORTS {
+        return Ok(());
+    }
+    Err(ApiError::invalid(format!(
+        "{object}: too many published ports: the routing mesh takes {MOST_MESH_PORTS} of a service, or {} with \
+         affinity or weight",
+        MOST_MESH_PORTS / WITH_SLOTS
+    ))
+    .help("a range with the same numbers on both sides, such as 20000-39999:20000-39999, counts as one port"))
+}
+
 /// Checks the ports of a service without regard to other services.
 pub fn endpoint(object: &str, endpoint: &EndpointSpec) -> Result<(), ApiError> {
+    number(object, &endpoint.ports)?;
     let mut before: BTreeMap<(Protocol, Port), Vec<&PortConfig>> = BTreeMap::new();
     for port in &endpoint.ports {
         if port.target == 0 {
@@ -170,6 +202,22 @@ mod tests {
                 "its own ports"
             );
         }
+    }
+
+    #[test]
+    fn too_many_mesh_ports_are_refused_but_a_range_counts_as_one() {
+        let check = |count: u16, shift: u16, client_affinity| {
+            let mesh = MeshOptions { client_affinity, ..MeshOptions::default() };
+            let one =
+                |n| PortConfig { target: n + shift, mesh: mesh.clone(), ..port(n, PublishMode::Ingress) };
+            let spec = EndpointSpec { ports: (1..=count).map(one).collect(), ..EndpointSpec::default() };
+            endpoint("service sip", &spec).map_err(|error| error.message)
+        };
+        for (count, shift, affinity) in [(8192, 1, false), (256, 1, true), (60_000, 0, true)] {
+            assert_eq!(check(count, shift, affinity), Ok(()));
+        }
+        assert!(check(8193, 1, false).unwrap_err().contains("takes 8192"));
+        assert!(check(257, 1, true).unwrap_err().contains("256 with affinity"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The desired state of the routing mesh on this node.
 
+use proto::model::ServiceId;
+
 use super::*;
 use crate::{
     plan::names::fnv1a,
@@ -9,6 +11,12 @@ use crate::{
         table::Backends,
     },
 };
+
+/// A service with more ports than this, a range counting as one, gives each only [`WINDOW`] of its tasks, and each port others.
+/// With all of them, every port would take hundreds of elements, on every node.
+const MANY_PORTS: usize = 256;
+/// The number of tasks that need only one slot each.
+const WINDOW: usize = 16;
 
 /// Another node in the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,16 +142,23 @@ fn replica_key(task: &Backend) -> u64 {
     }
 }
 
-/// The backends of a port. Each counts once per family, and only if a packet for it would arrive.
+/// The backends of a port. Each counts once per family, and only if a packet for it would arrive. `window`: the port's number, if
+/// its service has [`MANY_PORTS`].
 fn targets(
     published: &PublishedPort,
+    window: Option<Port>,
     backends: &Backends,
     local_tasks: &BTreeMap<IpAddr, IpAddr>,
     remote_tasks: &BTreeMap<IpAddr, Mac>,
 ) -> MeshTargets {
     let share = |share: &Share| {
         let (mut here, mut there) = (Vec::new(), Vec::new());
-        for backend in backends.get(&share.service)? {
+        let all = backends.get(&share.service)?;
+        let (first, count) = match window.filter(|_| all.len() > WINDOW && !published.prefer_local) {
+            Some(port) => (usize::from(port) * WINDOW % all.len(), WINDOW),
+            None => (0, all.len()),
+        };
+        for backend in all.iter().cycle().skip(first).take(count) {
             let replica_key = replica_key(backend);
             let at = |addr| MeshBackend { replica_key, addr, port: share.target };
             for addr in &backend.addrs {
@@ -170,8 +185,15 @@ fn ports(
     remote_tasks: &BTreeMap<IpAddr, Mac>,
 ) -> MeshPorts {
     let mut ports = Vec::with_capacity(table.published.len());
+    let mut counts: BTreeMap<&ServiceId, usize> = BTreeMap::new();
+    for share in table.published.values().flat_map(|published| &published.shares) {
+        *counts.entry(&share.service).or_default() += 1;
+    }
+    counts.retain(|_, ports| *ports > MANY_PORTS);
     for ((range, at), published) in &*table.published {
-        let to = targets(published, &table.mesh_backends, local_tasks, remote_tasks);
+        let has_many = published.shares.iter().any(|share| counts.contains_key(&share.service));
+        let window = (has_many && range.is_one() && !published.client_affinity).then_some(range.first);
+        let to = targets(published, window, &table.mesh_backends, local_tasks, remote_tasks);
         // The usual case, which needs no copies.
         if *at == PublishedAt::Everywhere && local.port_conflicts.is_empty() {
             ports.push(((*range, None), to));

@@ -174,3 +174,18 @@ fn a_subnet_that_comes_later_is_reached_by_who_is_there() {
     let interface = &d.sandboxes.values().next().unwrap().interfaces[0];
     assert_eq!(interface.routes, ["10.0.9.0/24".parse::<IpNet>().unwrap()]);
 }
+
+#[test]
+fn thousands_of_single_ports_share_the_tasks_of_a_large_service() {
+    let mut w = World::new();
+    w.service("web", &["10.0.1.2"], 8080, &[]);
+    let port = |n: u16| PortConfig { published: 20_000 + n, target: 30_000 + n, ..PortConfig::default() };
+    w.service_mut("web").ports.extend((0..2000).map(port));
+    for slot in 1..=40 {
+        w.task("web", slot.into(), "b", 10 + slot, EndpointState::Ready);
+    }
+    let mesh = desired(&w).mesh.unwrap();
+    let tasks = |to: &MeshTargets| to.shares[0].1.iter().map(|b| b.replica_key).collect::<BTreeSet<_>>();
+    assert!(mesh.ports.values().all(|to| tasks(to).len() == 16));
+    assert_eq!(mesh.ports.values().flat_map(tasks).collect::<BTreeSet<_>>().len(), 40);
+}

@@ -24,8 +24,9 @@ use crate::{
     workload::{Owner, Workload, WorkloadId},
 };
 
-/// In longer ranges, ports are only checked once but not reserved, since a socket takes some 4 KB of kernel memory.
-const LONGEST_HELD: usize = 256;
+/// A service or workload reserves at most so many ports, and none of a longer range. The others are only checked once, since a
+/// socket takes a file descriptor and some 4 KB of kernel memory.
+const MOST_HELD: usize = 256;
 
 /// How many ports that are taken without a socket may be skipped while looking for a free one.
 const MOST_PASSED_BY: usize = 256;
@@ -74,6 +75,11 @@ impl Ports {
         self.mesh.retain(|port, _| wanted.contains_key(port));
         let mut before = std::mem::take(&mut self.conflicts);
         let mut told = BTreeSet::new();
+        let mut held: BTreeMap<&str, usize> = BTreeMap::new();
+        for (port, (service, _)) in &wanted {
+            *held.entry(service).or_default() +=
+                usize::from(self.mesh.get(port).is_some_and(Option::is_some));
+        }
         for (port, (service, range)) in wanted {
             if self.mesh.contains_key(&port) {
                 continue;
@@ -83,7 +89,10 @@ impl Ports {
                 Some(known) if !retry => known,
                 known => match self.hold_for_mesh(port) {
                     Ok(socket) => {
-                        self.mesh.insert(port, socket.filter(|_| range <= LONGEST_HELD));
+                        let held = held.entry(service).or_default();
+                        let socket = socket.filter(|_| range <= MOST_HELD && *held < MOST_HELD);
+                        *held += usize::from(socket.is_some());
+                        self.mesh.insert(port, socket);
                         continue;
                     }
                     Err(_) if told.contains(service) => None,
@@ -250,11 +259,14 @@ impl Ports {
                 }
                 held => held.map_err(|e| conflict(port, wanted_by, None, &e))?,
             };
-            if how == Hold::Alone || wanted.protocol == Protocol::Tcp {
+            // The kernel would choose a port again that is not held.
+            let has_room = sockets.len() < MOST_HELD || wanted.published == 0;
+            if has_room && (how == Hold::Alone || wanted.protocol == Protocol::Tcp) {
                 sockets.extend(socket);
             }
             bound.push(PortConfig { published, ..wanted.clone() });
         }
+        sockets.truncate(MOST_HELD);
         if !sockets.is_empty() {
             self.workloads.insert(workload.clone(), sockets);
         }
@@ -406,6 +418,29 @@ mod tests {
         );
         let elsewhere = PortConfig { host_ip: Some([127, 0, 0, 2].into()), ..wanted };
         ports.bind(&container, "container x", [&elsewhere].into_iter(), Hold::Alone, false).unwrap();
+    }
+
+    #[test]
+    fn thousands_of_single_ports_take_few_descriptors() {
+        let addr = Some([127, 0, 9, 1].into());
+        let key = |port| HostPort { protocol: Protocol::Udp, port, addr };
+        let mut ports = Ports::default();
+        for last in [20_100, 21_999] {
+            ports.reserve((20_000..=last).map(|port| (key(port), "sip", 1)), false);
+        }
+        assert_eq!(ports.mesh.values().flatten().count(), MOST_HELD);
+
+        let config = |published| PortConfig {
+            target: 80,
+            published,
+            protocol: Protocol::Udp,
+            host_ip: addr,
+            ..PortConfig::default()
+        };
+        let (wanted, task): (Vec<_>, _) =
+            ((22_000..24_000).map(config).collect(), WorkloadId::Task(TaskId::random()));
+        assert_eq!(ports.bind(&task, "task sip", wanted.iter(), Hold::Alone, true).unwrap(), wanted);
+        assert_eq!(ports.workloads[&task].len(), MOST_HELD);
     }
 
     #[test]
