@@ -47,6 +47,18 @@ static __always_inline struct service *service_of(struct sandbox *in, struct vip
     return 0;
 }
 
+// Whether a datagram is left to the network's load balancer (`Vip::datagram_mark`). No hook sees what a connected socket sends,
+// so only there it can follow its service from task to task.
+static __always_inline int is_left_to_packets(struct bpf_sock_addr *ctx, const struct vip *vip)
+{
+    if (ctx->protocol != UDP)
+        return 0;
+    struct vip mark = { .network = ~vip->network };
+    if (!vip->address.word[0] && !vip->address.word[1])
+        mark.address.word[2] = htonl(0xffff);
+    return bpf_map_lookup_elem(&rn_services, &mark) != 0;
+}
+
 // The container on a common network to which a published port of the machine leads. Through the machine's nftables rules all
 // clients would have the bridge's address as source, and could run out of source ports. Containers without a common network
 // have to take that way.
@@ -128,6 +140,8 @@ static __always_inline int choose(struct bpf_sock_addr *ctx, struct address *to,
     }
     struct slot slot = { .vip.address = *to };
     struct service *service = service_of(in, &slot.vip);
+    if (service && is_left_to_packets(ctx, &slot.vip))
+        service = 0;
     // Only connections can run out of source ports; datagrams use the machine's rules.
     struct target *neighbour = !service && connects && ctx->protocol == TCP ? neighbour_at(in, to, *port) : 0;
     if (neighbour) {

@@ -154,6 +154,14 @@ fn programs_see_the_virtual_address_and_reach_a_backend() {
     assert!(known.iter().any(|c| c.sandbox == cookie && c.backend.to_string() == other), "{known:?}");
     drop(connected);
     assert!(sockets.connected().unwrap().is_empty(), "it is closed");
+
+    // With its mark, UDP of one family is left alone. Here its packets have no route.
+    let mut marked = both;
+    marked.services.insert(Vip::datagram_mark(NET, IpAddr::from([0; 4])), Vec::new());
+    put(&sockets, &marked);
+    assert_eq!(lab.ask("10.9.0.4:90").unwrap_err().kind(), io::ErrorKind::NetworkUnreachable);
+    lab.container.run(|| UdpSocket::bind("[::]:0")?.connect("[fd09::2]:90")).unwrap().unwrap();
+    lab.connect("10.9.0.2:80").unwrap();
 }
 
 #[test]

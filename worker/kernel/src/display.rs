@@ -107,6 +107,9 @@ impl Display for Step {
                 write!(f, " flood {} neigh_suppress {}", on(*flood), on(*neigh_suppress))
             }
             Step::AddAddr { ns, link, addr } => write!(f, "{} addr add {addr} dev {link} nodad", Ip(ns)),
+            Step::DeprecateAddr { ns, link, addr } => {
+                write!(f, "{} addr replace {addr} dev {link} nodad preferred_lft 0", Ip(ns))
+            }
             Step::DelAddr { ns, link, addr } => write!(f, "{} addr del {addr} dev {link}", Ip(ns)),
             Step::AddRoute { ns, route } => write!(f, "{} route replace {route}", Ip(ns)),
             Step::DelRoute { ns, route } => write!(f, "{} route del {route}", Ip(ns)),

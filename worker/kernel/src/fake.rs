@@ -109,7 +109,7 @@ fn view(ns: &NsObserved, wanted: &NamespaceScope) -> NsObserved {
     let mut seen = ns.clone();
     for (key, table) in &mut seen.tables {
         if !wanted.elements.contains(key) {
-            table.elements = None;
+            (table.elements, table.altered) = (None, false);
         }
     }
     if wanted.without_tables {
@@ -254,6 +254,7 @@ impl Model {
         link.up = up;
         if !up {
             link.addrs.retain(|a| a.addr.is_ipv4());
+            link.deprecated.retain(|a| a.addr.is_ipv4());
             link.neigh.clear();
             self.ns(ns)?.routes.retain(|route| route.dev != name);
         }
@@ -327,9 +328,16 @@ impl Model {
             Step::AddAddr { ns, link, addr } => {
                 self.link(ns, link)?.addrs.insert(*addr);
             }
+            Step::DeprecateAddr { ns, link, addr } => {
+                let link = self.link(ns, link)?;
+                link.addrs.insert(*addr);
+                link.deprecated.insert(*addr);
+            }
             Step::DelAddr { ns, link, addr } => {
                 if let Ok(link) = self.link(ns, link) {
                     link.addrs.remove(addr);
+                    link.deprecated.remove(addr);
+                    link.unrouted.remove(addr);
                 }
             }
             Step::AddRoute { ns, route } => self.add_route(ns, route)?,
@@ -418,6 +426,8 @@ fn bare(kind: LinkKind, mtu: u32, mac: Mac) -> Link {
         up: false,
         alias: None,
         addrs: BTreeSet::new(),
+        deprecated: BTreeSet::new(),
+        unrouted: BTreeSet::new(),
         fdb: BTreeSet::new(),
         neigh: BTreeMap::new(),
     }

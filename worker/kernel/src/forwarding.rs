@@ -76,7 +76,6 @@ pub(super) fn all_neighbours() -> Message {
 
 /// Reads a forwarding entry with a VTEP, or a permanent neighbour, and the index of its link.
 pub(super) fn read(m: Received<'_>) -> Option<(u32, IpAddr, Mac)> {
-    let state = u32_at(m.payload, 8) as u16;
     let (mut dst, mut mac) = (None, None);
     for (kind, value) in attrs(m.payload, 12) {
         match kind {
@@ -85,5 +84,10 @@ pub(super) fn read(m: Received<'_>) -> Option<(u32, IpAddr, Mac)> {
             _ => {}
         }
     }
-    (state & NUD_PERMANENT != 0).then_some((u32_at(m.payload, 4), dst?, mac?))
+    is_permanent(m).then_some((u32_at(m.payload, 4), dst?, mac?))
+}
+
+/// Whether an entry was set by a program, and never expires.
+pub(super) fn is_permanent(m: Received<'_>) -> bool {
+    u32_at(m.payload, 8) as u16 & NUD_PERMANENT != 0
 }

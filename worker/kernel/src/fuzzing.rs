@@ -1,13 +1,15 @@
 //! Entry points for fuzzing the parsers of netlink messages, shared by the fuzz target and a short test.
 
 use super::{
-    conntrack, esp, forwarding, link,
+    Changes, conntrack, esp, forwarding, link,
     netlink::wire::{attrs, messages},
     nft, routing, wireguard,
 };
 
 /// A datagram from a netlink socket.
 pub fn netlink(bytes: &[u8]) {
+    let mut changes = Changes::NONE;
+    changes.read(bytes);
     for m in messages(bytes) {
         let _ = link::read(m);
         let _ = routing::read_addr(m);

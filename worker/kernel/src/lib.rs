@@ -6,7 +6,7 @@
 //!
 //! Our objects carry marks in the kernel itself: links have the [`alias`] `rn:<daemon>:<object>`, namespaces are files in
 //! the daemon's exec root, routes and rules have [`step::ROUTE_PROTOCOL`], tables have a chain named after their digest
-//! ([`Ruleset`]), and states and policies of [`esp`] have a `reqid`.
+//! ([`Ruleset`]) and a seal (`nft/seal.rs`), and states and policies of [`esp`] have a `reqid`.
 //!
 //! All calls block, for microseconds to a few milliseconds; async callers wrap a pass in `spawn_blocking`. Threads of the
 //! async runtime never change their namespace: [`netns::in_ns`] uses a thread of its own.
@@ -14,10 +14,12 @@
 // Tests may write and damage files.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod changes;
 #[cfg(test)]
 mod conformance;
 pub mod connections;
 mod conntrack;
+pub mod copies;
 mod delete;
 mod display;
 pub mod error;
@@ -50,6 +52,9 @@ mod sub_interface;
 mod sysctl;
 mod wireguard;
 
+use std::collections::BTreeMap;
+
+pub use changes::Changes;
 pub use error::{Cause, KernelError};
 pub use esp::{EspId, EspKey, EspObserved, EspPolicy, EspState};
 pub use fake::FakeKernel;
@@ -67,6 +72,11 @@ pub use wireguard::{WireguardCounts, WireguardObserved, WireguardPeer};
 pub trait Kernel: Send + Sync + 'static {
     /// Returns what exists.
     fn observe(&self, scope: &Scope) -> Result<Observed, KernelError>;
+
+    /// Where something may have changed since the last call, among the namespaces that were observed or changed before.
+    fn changes(&self) -> BTreeMap<Ns, Changes> {
+        BTreeMap::new()
+    }
 
     /// Makes one change.
     fn execute(&self, step: &Step) -> Result<(), KernelError>;

@@ -1,15 +1,18 @@
 //! The real kernel: executes steps over netlink.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fs::File,
     io,
+    os::fd::AsRawFd,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use super::{
-    Kernel, KernelError, Observed, Scope, Step, conntrack, delete,
+    Kernel, KernelError, Observed, Scope, Step,
+    changes::{Changes, Watch},
+    conntrack, delete,
     error::Cause,
     esp, forwarding, link,
     netlink::{socket::Socket, wire::Message},
@@ -44,6 +47,8 @@ pub(super) struct Namespace {
     /// Opened on first use: few machines need them, and opening one can load a kernel module.
     xfrm: Mutex<Option<Socket>>,
     generic: Mutex<Option<Socket>>,
+    /// Only in the namespaces of a [`LinuxKernel`].
+    watch: Mutex<Option<Watch>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -72,7 +77,24 @@ impl Namespace {
         }
         .map_err(Cause::system("open netlink sockets"))?;
         let (route, netfilter) = (Mutex::new(route), Mutex::new(netfilter));
-        Ok(Self { identity, file, route, netfilter, xfrm: Mutex::default(), generic: Mutex::default() })
+        let (xfrm, generic, watch) = Default::default();
+        Ok(Self { identity, file, route, netfilter, xfrm, generic, watch })
+    }
+
+    /// Opens a namespace, and begins to watch it for changes.
+    fn watched(ns: &Ns) -> Result<Self, Cause> {
+        let open = Self::open(ns)?;
+        let watch = Watch::open(ns, &open).map_err(Cause::system("watch the namespace"))?;
+        Ok(Self { watch: Mutex::new(Some(watch)), ..open })
+    }
+
+    fn changes(&self, ns: &Ns) -> Changes {
+        let changes = lock(&self.watch).as_mut().map_or(Changes::NONE, |watch| watch.changes(self));
+        let file = self.file.as_ref().filter(|_| ns.path().is_some_and(|path| !netns::exists(path)));
+        Changes {
+            unmounted: file.map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()),
+            ..changes
+        }
     }
 
     /// For links, addresses, routes, rules and neighbours.
@@ -143,7 +165,7 @@ impl LinuxKernel {
         }
         // The namespace is new, or the file now leads to another one, or is gone. Then drop the old sockets, which would
         // keep the old namespace alive.
-        let opened = Namespace::open(ns).map(Arc::new).inspect_err(|_| self.forget(ns))?;
+        let opened = Namespace::watched(ns).map(Arc::new).inspect_err(|_| self.forget(ns))?;
         lock(&self.open).insert(ns.clone(), Arc::clone(&opened));
         Ok(opened)
     }
@@ -186,6 +208,11 @@ impl LinuxKernel {
     }
 
     fn apply_ruleset(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
+        self.replace_table(ns, ruleset)?;
+        nft::seal::seal(ns, ruleset.family, &ruleset.table)
+    }
+
+    fn replace_table(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
         if let Some(template) = self.template(ruleset) {
             match template.apply(ns, ruleset) {
                 Ok(()) => return Ok(()),
@@ -235,6 +262,7 @@ impl LinuxKernel {
             Step::SetAlias { ns, link, alias } => link::set_alias(&*at(ns)?, link, alias),
             Step::SetPort { ns, link, flags } => link::set_port(&*at(ns)?, link, *flags),
             Step::AddAddr { ns, link, addr } => routing::add_addr(&*at(ns)?, link, *addr),
+            Step::DeprecateAddr { ns, link, addr } => routing::deprecate_addr(&*at(ns)?, link, *addr),
             Step::DelAddr { ns, link, addr } => routing::del_addr(&*at(ns)?, link, *addr),
             Step::AddRoute { ns, route } => routing::add_route(&*at(ns)?, route),
             Step::DelRoute { ns, route } => routing::del_route(&*at(ns)?, route),
@@ -276,6 +304,12 @@ impl LinuxKernel {
 impl Kernel for LinuxKernel {
     fn observe(&self, scope: &Scope) -> Result<Observed, KernelError> {
         observe::observe(self, scope)
+    }
+
+    fn changes(&self) -> BTreeMap<Ns, Changes> {
+        let open = lock(&self.open).clone();
+        let all = open.into_iter().map(|(ns, open)| (open.changes(&ns), ns));
+        all.filter(|(changes, _)| *changes != Changes::NONE).map(|(changes, ns)| (ns, changes)).collect()
     }
 
     fn execute(&self, step: &Step) -> Result<(), KernelError> {

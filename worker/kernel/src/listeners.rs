@@ -23,6 +23,8 @@ const SOURCE: usize = 8;
 const INODE: usize = 68;
 /// At most this many processes of a task are searched for the socket; with more, any socket on the port counts.
 const PROCESSES: usize = 10_000;
+/// From this port on, an unconnected UDP socket is more likely a client's than a server's.
+const FIRST_EPHEMERAL: Port = 32768;
 
 /// An open netlink socket that lists the listening sockets of one namespace.
 #[derive(Debug)]
@@ -49,10 +51,24 @@ impl Listeners {
     /// # Errors
     /// The kernel's answer; `ENOENT` if its module for this protocol is missing.
     pub fn ports(&mut self, protocol: Protocol) -> Result<BTreeSet<Port>, KernelError> {
+        Ok(self.bound(protocol)?.into_iter().map(|bound| bound.port).collect())
+    }
+
+    /// Whether a program serves IPv4 here, and none could receive anything over IPv6.
+    ///
+    /// # Errors
+    /// Like [`Self::ports`].
+    pub fn is_ipv4_only(&mut self) -> Result<bool, KernelError> {
+        let (tcp, udp) = (self.bound(Protocol::Tcp)?, self.bound(Protocol::Udp)?);
+        let serves = !tcp.is_empty() || udp.iter().any(|bound| bound.port < FIRST_EPHEMERAL);
+        Ok(serves && tcp.iter().chain(&udp).all(|bound| bound.addr.to_canonical().is_ipv4()))
+    }
+
+    fn bound(&mut self, protocol: Protocol) -> Result<Vec<Bound>, KernelError> {
         let states = match protocol {
             Protocol::Tcp => TCPF_LISTEN,
             Protocol::Udp => TCPF_CLOSE,
-            Protocol::Sctp => return Ok(BTreeSet::new()),
+            Protocol::Sctp => return Ok(Vec::new()),
         };
         let mut found = Vec::new();
         for family in [AF_INET, AF_INET6] {
@@ -65,7 +81,7 @@ impl Listeners {
             let own = sockets_of(first);
             found.retain(|bound| own.as_ref().is_none_or(|own| own.contains(&bound.inode)));
         }
-        Ok(found.into_iter().map(|bound| bound.port).collect())
+        Ok(found)
     }
 }
 
@@ -159,6 +175,23 @@ mod tests {
         while seen(Protocol::Tcp) != [81].into() {
             assert!(Instant::now() < until, "{:?}", seen(Protocol::Tcp));
         }
+    }
+
+    #[test]
+    fn a_namespace_is_ipv4_only_while_it_serves_ipv4_and_nothing_else() {
+        if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
+            return;
+        }
+        let scratch = Scratch::new().unwrap();
+        LinuxKernel::new().execute(&Step::SetUp { ns: scratch.ns(), link: "lo".into(), up: true }).unwrap();
+        let mut listeners = Listeners::open(&scratch.ns(), None).unwrap();
+        let tcp = |addr: &'static str| scratch.run(move || TcpListener::bind(addr).unwrap()).unwrap();
+        let _client = scratch.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
+        assert!(!listeners.is_ipv4_only().unwrap(), "it serves nothing");
+        let _servers = (tcp("0.0.0.0:80"), tcp("[::1]:81"));
+        assert!(listeners.is_ipv4_only().unwrap());
+        let _both = tcp("[::]:82");
+        assert!(!listeners.is_ipv4_only().unwrap());
     }
 
     #[test]

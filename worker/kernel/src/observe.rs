@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use proto::model::SubnetAddr;
+
 use super::{
     KernelError,
     error::Cause,
@@ -58,6 +60,7 @@ fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObs
     for (family, name) in &wanted.elements {
         if let Some(table) = tables.get_mut(&(*family, name.clone())) {
             table.elements = Some(nft::elements(open, *family, name, None)?);
+            table.altered = table.digest.is_some() && !nft::seal::read(open, *family, name)?.is_sealed;
         }
     }
     let sysctls = sysctl::get(open, wanted.sysctls.iter())?;
@@ -93,9 +96,21 @@ fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
         })
         .collect();
 
-    for (index, addr) in socket.dump(routing::addrs_of(0), |m| Ok(routing::read_addr(m)))? {
-        if let Some((_, link)) = links.get_mut(&index) {
-            link.addrs.insert(addr);
+    let addrs = socket.dump(routing::addrs_of(0), |m| {
+        Ok(routing::read_addr(m).map(|(index, addr)| (index, addr, routing::is_deprecated(m))))
+    })?;
+    let mut subnets = BTreeSet::new();
+    for family in [IpFamily::V4, IpFamily::V6] {
+        let routes = socket.dump(routing::subnet_routes(family), |m| Ok(routing::read_any_route(m, name)));
+        subnets.extend(or_none(routes)?.into_iter().map(|route| (route.dev, route.dst)));
+    }
+    for (index, addr, is_deprecated) in addrs {
+        let Some((name, link)) = links.get_mut(&index) else { continue };
+        link.addrs.insert(addr);
+        link.deprecated.extend(is_deprecated.then_some(addr));
+        let has_subnet = link.up && addr != SubnetAddr::single(addr.addr) && !addr.addr.is_loopback();
+        if has_subnet && !subnets.contains(&(name.clone(), addr.subnet())) {
+            link.unrouted.insert(addr);
         }
     }
     for (index, addr, mac) in socket.dump(forwarding::all_neighbours(), |m| Ok(forwarding::read(m)))? {
@@ -155,6 +170,8 @@ fn bare(seen: link::Seen) -> (String, Link) {
         up: seen.up,
         alias: seen.alias,
         addrs: BTreeSet::new(),
+        deprecated: BTreeSet::new(),
+        unrouted: BTreeSet::new(),
         fdb: BTreeSet::new(),
         neigh: BTreeMap::new(),
     };

@@ -60,7 +60,7 @@ pub struct NamespaceScope {
     pub sysctls: BTreeSet<String>,
     /// Leave out the tables. A firewall may have thousands of chains, and reading them takes milliseconds.
     pub without_tables: bool,
-    /// Elements of these tables. Needs a dump of each set, so only for repair and after a restart.
+    /// Elements of these tables, and whether their rules were altered. Needs a dump of each set, so only for repair and after a restart.
     pub elements: BTreeSet<(Family, String)>,
     /// ESP states and policies with this `reqid`.
     pub esp: Option<u32>,
@@ -81,6 +81,14 @@ pub enum Links {
 impl Links {
     /// None.
     pub const NONE: Self = Self::Named(BTreeSet::new());
+
+    /// Whether this link is among them.
+    pub fn contains(&self, name: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(names) => names.contains(name),
+        }
+    }
 
     /// Adds the links of `others`.
     pub fn add(&mut self, others: Self) {
@@ -157,6 +165,10 @@ pub struct Link {
     pub alias: Option<String>,
     /// Addresses, without link-local IPv6 ones.
     pub addrs: BTreeSet<SubnetAddr>,
+    /// Those of its addresses that are deprecated: they work, but programs prefer others.
+    pub deprecated: BTreeSet<SubnetAddr>,
+    /// Those of its addresses whose subnet has lost the route that the kernel adds with them. Only with [`Links::All`].
+    pub unrouted: BTreeSet<SubnetAddr>,
     /// Forwarding entries with a VTEP.
     pub fdb: BTreeSet<FdbEntry>,
     /// Permanent neighbours.
@@ -207,10 +219,12 @@ pub enum LinkKind {
 pub struct Table {
     /// Digest of the [`Ruleset`](super::Ruleset) that created it; `None` on tables that are not ours.
     pub digest: Option<String>,
-    /// Names of all chains except the marker.
+    /// Names of all chains except the markers.
     pub chains: BTreeSet<String>,
     /// Base chains: those attached to a hook.
     pub base_chains: Vec<BaseChain>,
+    /// Its chains or rules are not known to be those with which it was created. Only checked if elements are requested.
+    pub altered: bool,
     /// Elements by set, if requested.
     pub elements: Option<BTreeMap<String, BTreeSet<Element>>>,
 }

@@ -41,6 +41,15 @@ pub(super) fn add_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(
     unless(ns.request(m), &[libc::EEXIST])
 }
 
+pub(super) fn deprecate_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
+    // `struct ifa_cacheinfo`: preferred for no time, valid for ever.
+    let lifetimes = [0, u32::MAX, 0, 0].map(u32::to_ne_bytes).concat();
+    let mut m = Message::new(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &ifaddr(ns, link, addr)?);
+    m.addr(IFA_LOCAL, addr.addr).addr(IFA_ADDRESS, addr.addr).u32(IFA_FLAGS, IFA_F_NODAD);
+    m.bytes(IFA_CACHEINFO, &lifetimes);
+    ns.request(m)
+}
+
 pub(super) fn del_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
     let fixed = match ifaddr(ns, link, addr) {
         Err(Cause::NoLink(_)) => return Ok(()),
@@ -71,6 +80,11 @@ pub(super) fn read_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
     let addr = local.or(peer)?;
     let link_local = matches!(addr, IpAddr::V6(a) if a.is_unicast_link_local());
     (!link_local).then_some((u32_at(m.payload, 4), SubnetAddr { addr, prefix }))
+}
+
+/// Whether an address is deprecated.
+pub(super) fn is_deprecated(m: Received<'_>) -> bool {
+    m.payload.get(2).is_some_and(|flags| flags & IFA_F_DEPRECATED != 0)
 }
 
 fn rtmsg(dst: IpNet, scope: u8, flags: u32) -> [u8; 12] {
@@ -128,6 +142,12 @@ pub(super) fn our_routes(family: IpFamily) -> Message {
     let mut fixed = [0; 12];
     fixed[0] = family.number();
     fixed[5] = ROUTE_PROTOCOL;
+    Message::new(RTM_GETROUTE, 0, &fixed)
+}
+
+/// The request for the routes that the kernel adds for the subnets of addresses.
+pub(super) fn subnet_routes(family: IpFamily) -> Message {
+    let fixed = [family.number(), 0, 0, 0, 0, RTPROT_KERNEL, 0, RTN_UNICAST, 0, 0, 0, 0];
     Message::new(RTM_GETROUTE, 0, &fixed)
 }
 

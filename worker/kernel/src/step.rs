@@ -351,6 +351,8 @@ pub enum Step {
     SetPort { ns: Ns, link: String, flags: PortFlags },
     /// Adds an address, without duplicate address detection.
     AddAddr { ns: Ns, link: String, addr: SubnetAddr },
+    /// Deprecates an address (RFC 4862), or adds it so: it goes on working, but programs prefer other addresses.
+    DeprecateAddr { ns: Ns, link: String, addr: SubnetAddr },
     /// Removes an address.
     DelAddr { ns: Ns, link: String, addr: SubnetAddr },
     /// Adds a route, or replaces the one with the same destination, table and metric.
@@ -428,6 +430,7 @@ impl Step {
             | Step::SetAlias { ns, .. }
             | Step::SetPort { ns, .. }
             | Step::AddAddr { ns, .. }
+            | Step::DeprecateAddr { ns, .. }
             | Step::DelAddr { ns, .. }
             | Step::AddRoute { ns, .. }
             | Step::DelRoute { ns, .. }

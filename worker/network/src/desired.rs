@@ -16,7 +16,7 @@ mod underlay;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -191,8 +191,7 @@ pub enum DriverState {
         vni: Vni,
         /// Endpoints on other nodes, by address.
         peers: BTreeMap<IpAddr, Peer>,
-        /// Virtual IPs for which the bridge itself answers, if sandboxes translate at their sockets. It answers pings, and
-        /// refuses connections that have bypassed the sockets' programs, which would otherwise time out.
+        /// Virtual IPs that are addresses of the bridge. It answers pings, and its load balancer gets the other packets.
         answered: Arc<BTreeSet<IpAddr>>,
         /// Encryption, if any. Frames never leave the node in the clear then.
         encryption: Option<OverlayEncryption>,
@@ -300,6 +299,11 @@ pub struct Sandbox {
     pub interfaces: Vec<Interface>,
     /// Its interface on the gateway bridge, numbered after the others.
     pub gateway: Option<Interface>,
+    /// IPv6 addresses that nobody has asked for. They work, but are deprecated, so that programs choose IPv4 if they can
+    /// (RFC 6724, section 6, rule 3).
+    pub deprecated: Vec<IpAddr>,
+    /// Its container may change its own network, as routers and VPNs do. Addresses that it adds, and its default routes, stay.
+    pub administers: bool,
     /// Those of its ingress addresses to which the mesh's fast path leads.
     pub fast_path: Vec<IpAddr>,
     /// How its virtual IPs are translated.
@@ -430,6 +434,12 @@ impl NodeDesired {
     /// Whether the gateway bridge is needed here, or has been since this start.
     pub fn has_gateway_bridge(&self) -> bool {
         self.gateway != GatewaySubnets::default()
+    }
+
+    /// The files of all namespaces: those of networks, of WireGuard, and of sandboxes.
+    pub fn netns_files(&self) -> impl Iterator<Item = &Path> {
+        let shared = self.networks.values().map(|n| &n.ns).chain(self.tunnel.iter().map(|tunnel| &tunnel.ns));
+        shared.filter_map(Ns::path).chain(self.sandboxes.values().map(|s| s.netns.as_path()))
     }
 
     /// The nodes for which ESP encrypts frames, by data-path address.

@@ -68,6 +68,15 @@ pub struct Vip {
     pub addr: IpAddr,
 }
 
+impl Vip {
+    /// A key of [`Entries::services`] that is no virtual IP. While it exists, the programs leave UDP alone on this network, in the
+    /// family of `unspecified`, because its packets are translated on their way. It has no map of its own, so that daemons of all
+    /// versions share the maps; those that do not know it remove it.
+    pub const fn datagram_mark(network: NetworkKey, unspecified: IpAddr) -> Self {
+        Self { network: NetworkKey(!network.0), addr: unspecified }
+    }
+}
+
 /// The destination of a published port of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target {
@@ -122,6 +131,19 @@ impl Entries {
             }
         }
         self
+    }
+
+    /// The number of elements in the maps.
+    pub fn size(&self) -> usize {
+        self.sandboxes.len()
+            + self.ports.len()
+            + self.services.values().map(|all| 1 + all.len()).sum::<usize>()
+    }
+
+    /// Whether the programs translate UDP of containers that this mark would leave alone.
+    pub fn translates_datagrams(&self, mark: &Vip) -> bool {
+        let mut networks = self.sandboxes.values().flat_map(|sandbox| &sandbox.networks);
+        !self.services.contains_key(mark) && networks.any(|n| Vip::datagram_mark(*n, mark.addr) == *mark)
     }
 
     /// Takes the virtual IPs out that `part` has too. Returns them with everything that is not a service, and the others.

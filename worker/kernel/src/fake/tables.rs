@@ -24,6 +24,7 @@ impl Model {
             digest: Some(ruleset.digest()),
             chains: names("chain"),
             base_chains: Vec::new(),
+            altered: false,
             elements: Some(sets),
         };
         self.ns(ns)?.tables.insert((ruleset.family, ruleset.table.clone()), table);

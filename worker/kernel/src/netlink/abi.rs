@@ -106,8 +106,10 @@ pub const IFF_UP: u32 = 1;
 
 pub const IFA_ADDRESS: u16 = 1;
 pub const IFA_LOCAL: u16 = 2;
+pub const IFA_CACHEINFO: u16 = 6;
 pub const IFA_FLAGS: u16 = 8;
 pub const IFA_F_NODAD: u32 = 2;
+pub const IFA_F_DEPRECATED: u8 = 0x20;
 
 pub const RTA_DST: u16 = 1;
 pub const RTA_OIF: u16 = 4;
@@ -120,6 +122,7 @@ pub const RT_SCOPE_UNIVERSE: u8 = 0;
 pub const RT_SCOPE_LINK: u8 = 253;
 pub const RT_SCOPE_HOST: u8 = 254;
 pub const RT_SCOPE_NOWHERE: u8 = 255;
+pub const RTPROT_KERNEL: u8 = 2;
 pub const RTN_UNICAST: u8 = 1;
 pub const RTN_LOCAL: u8 = 2;
 pub const RTNH_F_ONLINK: u32 = 4;
@@ -167,8 +170,10 @@ pub const NFT_MSG_GETSET: u16 = NFNL_SUBSYS_NFTABLES | 10;
 pub const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES | 12;
 pub const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES | 13;
 pub const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES | 14;
+pub const NFT_MSG_GETGEN: u16 = NFNL_SUBSYS_NFTABLES | 16;
 pub const NFT_MSG_NEWFLOWTABLE: u16 = NFNL_SUBSYS_NFTABLES | 22;
 
+pub const NFTA_GEN_ID: u16 = 1;
 pub const NFTA_TABLE_NAME: u16 = 1;
 pub const NFTA_TABLE_FLAGS: u16 = 2;
 pub const NFT_TABLE_F_OWNER: u32 = 0x2;
@@ -219,6 +224,7 @@ pub const NFTA_SET_HANDLE: u16 = 16;
 pub const NFTA_SET_EXPRESSIONS: u16 = 18;
 pub const NFT_SET_ANONYMOUS: u32 = 0x1;
 pub const NFT_SET_INTERVAL: u32 = 0x4;
+pub const NFT_SET_EVAL: u32 = 0x20;
 pub const NFT_DATA_VERDICT: u32 = 0xffff_ff00;
 
 pub const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;

@@ -24,6 +24,8 @@ pub(crate) struct Socket {
     raw: Raw,
     seq: u32,
     room: Vec<u8>,
+    /// How many nftables transactions were committed by this socket, or on its behalf. Wraps around.
+    pub(crate) commits: u32,
 }
 
 impl Socket {
@@ -39,7 +41,7 @@ impl Socket {
         }
         // `SO_SNDBUFFORCE` needs CAP_NET_ADMIN, as does all else here.
         let _ = nix::sys::socket::setsockopt(&raw, nix::sys::socket::sockopt::SndBufForce, &SEND_BUFFER);
-        Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM) })
+        Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM), commits: 0 })
     }
 
     /// Sends a request and waits for the acknowledgement.
@@ -117,6 +119,7 @@ impl Socket {
                     refused.get_or_insert(cause);
                 }
                 if m.seq == last || m.seq == first {
+                    self.commits = self.commits.wrapping_add(refused.is_none().into());
                     return refused.map_or(Ok(()), Err);
                 }
             }

@@ -6,6 +6,7 @@
 mod encode;
 pub(super) mod forward;
 mod observe;
+pub(super) mod seal;
 mod template;
 
 use std::{
@@ -22,7 +23,11 @@ pub(super) use template::Template;
 use super::{
     error::{Cause, unless},
     linux::Namespace,
-    netlink::{abi::*, socket::nfgen, wire::Message},
+    netlink::{
+        abi::*,
+        socket::nfgen,
+        wire::{Message, attrs, be32},
+    },
     ruleset::{Element, ElementChange, Family, Part},
 };
 
@@ -46,10 +51,23 @@ pub(super) fn run(ns: &Namespace, script: &str) -> Result<(), Cause> {
     };
     let output = ns.run("enter the namespace", run)?.map_err(Cause::system("run nft"))?;
     if output.status.success() {
+        let mut socket = ns.netfilter();
+        socket.commits = socket.commits.wrapping_add(1);
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
     Err(Cause::Nft(said.trim().to_owned()))
+}
+
+/// A number that changes with each transaction of somebody else: the kernel's generation of the ruleset, less our own
+/// transactions. It also changes with one of ours that had no effect, since the kernel does not count those.
+pub(super) fn foreign_transactions(ns: &Namespace) -> Result<u32, Cause> {
+    let (mut socket, mut generation) = (ns.netfilter(), 0);
+    socket.get(Message::new(NFT_MSG_GETGEN, 0, &nfgen(AF_UNSPEC, 0)), |m| {
+        generation = attrs(m.payload, 4).find(|(kind, _)| *kind == NFTA_GEN_ID).map_or(0, |(_, id)| be32(id));
+        Ok(())
+    })?;
+    Ok(generation.wrapping_sub(socket.commits))
 }
 
 /// Creates a table that only the sending socket can change, and that the kernel deletes when that closes (Linux 5.12).

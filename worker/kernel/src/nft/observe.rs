@@ -15,7 +15,7 @@ use super::{
         ruleset::{DIGEST_PREFIX, Element, Family, Value},
     },
     encode::{self, Kind},
-    forward,
+    forward, seal,
 };
 
 /// All tables without elements: two dumps, and one more for each forward chain that is not ours.
@@ -37,6 +37,7 @@ pub(in super::super) fn tables(ns: &Namespace) -> Result<BTreeMap<(Family, Strin
         let Some(table) = tables.get_mut(&(family, table)) else { continue };
         match name.strip_prefix(DIGEST_PREFIX) {
             Some(digest) => table.digest = Some(digest.to_owned()),
+            None if name.starts_with(seal::PREFIX) => {}
             None => {
                 table.chains.insert(name);
             }
@@ -92,8 +93,8 @@ enum Data {
     Verdict,
 }
 
-/// The elements of a table's sets and maps, or only of the named ones. Left out are anonymous sets, sets of single-field
-/// intervals and those with field types that we do not use; ours never change.
+/// The elements of a table's sets and maps, or only of the named ones. Left out are anonymous sets, those that packets
+/// fill, sets of single-field intervals and those with field types that we do not use; we never change any of these.
 pub(in super::super) fn elements(
     ns: &Namespace,
     family: Family,
@@ -149,7 +150,7 @@ fn set(payload: &[u8]) -> Option<Set> {
             _ => {}
         }
     }
-    if flags & NFT_SET_ANONYMOUS != 0 {
+    if flags & (NFT_SET_ANONYMOUS | NFT_SET_EVAL) != 0 {
         return None;
     }
     let key = encode::kinds(key, key_len)?;

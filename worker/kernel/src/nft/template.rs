@@ -14,7 +14,7 @@ use super::{
             socket::{Socket, nfgen},
             wire::{Message, attrs, be32, text},
         },
-        ruleset::{ElementChange, Ruleset},
+        ruleset::{ElementChange, Family, Ruleset},
     },
     messages,
 };
@@ -73,9 +73,13 @@ impl Template {
         if ruleset.body.contains("elements") {
             return Ok(None);
         }
+        Self::read(ns, ruleset.family, &ruleset.table).map(Some)
+    }
+
+    /// Reads a table, without the elements of its named sets.
+    pub(in super::super) fn read(ns: &Namespace, family: Family, table: &str) -> Result<Self, Cause> {
         let mut socket = ns.netfilter();
-        let table = ruleset.table.as_str();
-        let family = ruleset.family.number();
+        let family = family.number();
         let ask = |kind, attr| {
             let mut m = Message::new(kind, 0, &nfgen(family, 0));
             m.text(attr, table);
@@ -129,7 +133,7 @@ impl Template {
                 rule
             }))
         })?;
-        Ok(Some(Self { chains, sets, elements, rules }))
+        Ok(Self { chains, sets, elements, rules })
     }
 
     /// The messages that fill an empty table.

@@ -72,6 +72,9 @@ fn known_callers(
     }
     // The address has a new owner, which not every record shows yet.
     known.retain(|addr, _| !doubtful.contains(addr));
+    // A task that the load balancer leads to itself sees the gateway's address.
+    let overlays = networks.iter().filter_map(|id| swarm.assigned.networks.get(id)?.allocation.as_ref());
+    known.extend(overlays.flat_map(|allocation| &allocation.subnets).map(|subnet| (subnet.gateway, true)));
     known
 }
 
@@ -109,7 +112,9 @@ mod tests {
             IpAddr::V6(_) => None,
         });
         assert_eq!(known.len(), 2 * v4.clone().count(), "both families alike");
-        v4.collect()
+        let (gateway, tasks): (Vec<_>, _) = v4.partition(|(host, _)| *host == 1);
+        assert_eq!(gateway, [(1, true)]);
+        tasks
     }
 
     #[test]

@@ -118,12 +118,39 @@ pub(super) fn with_all_subnets<'a>(s: &'a LocalSandbox, swarm: Option<Swarm<'_>>
     Cow::Owned(LocalSandbox { networks: networks.collect(), ..s.clone() })
 }
 
+/// Whether a workload may change its own addresses, routes and firewall.
+fn administers(workload: &Workload) -> bool {
+    let allows = |name: &String| matches!(&*name.to_ascii_uppercase(), "ALL" | "NET_ADMIN" | "CAP_NET_ADMIN");
+    workload.spec.machine.privileged || workload.spec.cap_add.iter().any(allows)
+}
+
+/// Whether a network has IPv6 even if nobody asks for it, and its user has named no such subnet.
+fn has_ipv6_by_default(network: &Network) -> bool {
+    let by_default = match &network.spec.driver {
+        NetworkDriver::Overlay(_) => true,
+        NetworkDriver::Bridge(options) => options.is_default,
+        _ => false,
+    };
+    by_default && !network.spec.ipam.iter().filter_map(|c| c.subnet).any(|subnet| subnet.addr().is_ipv6())
+}
+
+/// The IPv6 addresses that nobody has asked for: unique local ones beside IPv4, on the gateway bridge and on such networks.
+fn unasked_for<'a>(
+    interfaces: impl Iterator<Item = &'a Interface>,
+    networks: &[Arc<Network>],
+) -> Vec<IpAddr> {
+    let by_default = |i: &&Interface| {
+        let network = networks.iter().find(|network| i.network.as_ref() == Some(&network.id));
+        i.addrs.iter().any(|a| a.addr.is_ipv4()) && network.is_none_or(|network| has_ipv6_by_default(network))
+    };
+    let addrs = interfaces.filter(by_default).flat_map(|i| &i.addrs).map(|a| a.addr);
+    addrs.filter(|addr| matches!(addr, IpAddr::V6(addr) if addr.is_unique_local())).collect()
+}
+
 /// The ingress addresses for the mesh's fast path. Its replies follow the default route, so that has to lead to the gateway
 /// bridge. A task that can change its own routes and firewall, such as a VPN's client, expects its interface's address.
 fn fast_path(workload: &Workload, gateway: &Interface) -> Vec<IpAddr> {
-    let administers =
-        |name: &String| matches!(&*name.to_ascii_uppercase(), "ALL" | "NET_ADMIN" | "CAP_NET_ADMIN");
-    if workload.spec.machine.privileged || workload.spec.cap_add.iter().any(administers) {
+    if administers(workload) {
         return Vec::new();
     }
     let has_default = |addr: &IpAddr| gateway.default_via.iter().any(|via| via.is_ipv4() == addr.is_ipv4());
@@ -191,6 +218,8 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         workload: s.workload.id.clone(),
         netns,
         borrowed,
+        deprecated: unasked_for(interfaces.iter().chain(&gateway), &s.networks),
+        administers: administers(&s.workload),
         interfaces,
         fast_path: gateway
             .as_ref()

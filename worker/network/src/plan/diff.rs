@@ -65,14 +65,16 @@ impl<'a> Diff<'a> {
 
     pub fn addrs(&mut self, name: &str, seen: Option<&Link>, want: &BTreeSet<SubnetAddr>) {
         let none = BTreeSet::new();
-        let have = seen.map_or(&none, |l| &l.addrs);
+        let (have, unrouted) = seen.map_or((&none, &none), |l| (&l.addrs, &l.unrouted));
         let (ns, link) = (self.ns, name);
-        self.steps.extend(have.difference(want).map(|addr| Step::DelAddr {
+        // The route to an address's subnet returns with the address.
+        let again = || unrouted.intersection(want);
+        self.steps.extend(have.difference(want).chain(again()).map(|addr| Step::DelAddr {
             ns: ns.clone(),
             link: link.into(),
             addr: *addr,
         }));
-        self.steps.extend(want.difference(have).map(|addr| Step::AddAddr {
+        self.steps.extend(want.difference(have).chain(again()).map(|addr| Step::AddAddr {
             ns: ns.clone(),
             link: link.into(),
             addr: *addr,
@@ -125,7 +127,7 @@ impl<'a> Diff<'a> {
     pub fn sysctl(&mut self, key: impl Into<String>, value: &str) {
         let key = key.into();
         if self.seen.and_then(|s| s.sysctls.get(&key)).map(|v| v.trim()) != Some(value) {
-            if key == FORWARDING6 {
+            if key == FORWARDING6 && *self.ns == Ns::Host {
                 // The machine's own default route may come from a router advertisement.
                 self.steps.push(Step::KeepRouterAdvertisements { ns: self.ns.clone() });
             }
@@ -161,7 +163,8 @@ impl<'a> Diff<'a> {
     ) -> (TableKey, Layers) {
         let key: TableKey = (self.ns.clone(), ruleset.family, ruleset.table.clone());
         let seen = self.seen.and_then(|s| s.tables.get(&(ruleset.family, ruleset.table.clone())));
-        let in_place = seen.is_some_and(|t| t.digest.as_deref() == Some(&ruleset.digest()) && sound(t));
+        let in_place =
+            seen.is_some_and(|t| t.digest.as_deref() == Some(&ruleset.digest()) && !t.altered && sound(t));
         let ns = self.ns.clone();
         if in_place {
             let observed = seen.and_then(|t| t.elements.as_ref()).map(|e| Arc::new(e.clone()));

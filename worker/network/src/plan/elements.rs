@@ -6,12 +6,12 @@ use std::{
 };
 
 use kernel::{Element, ElementChange, Part, Verdict};
-use proto::model::{Mac, Port, Protocol, Vni};
+use proto::model::{Mac, Port, Protocol, ServiceId, Vni};
 
 use super::rulesets::{chain, slots_for};
 use crate::{
     desired::{DnsPorts, KnownCallers, Mesh, MeshPeer, NodeDesired},
-    services::NetworkTable,
+    services::{NetworkTable, ServiceEntry},
 };
 
 mod ports;
@@ -86,25 +86,33 @@ fn of_family(v4: bool, four: &'static str, six: &'static str) -> &'static str {
 /// The virtual IPs of all services on these networks, for a sandbox.
 pub fn virtual_addresses<'a>(networks: impl IntoIterator<Item = &'a NetworkTable>) -> Elements {
     let mut out = Elements::new();
-    let services = networks
-        .into_iter()
-        .flat_map(|network| network.services.all.iter().map(move |(id, service)| (network, id, service)));
-    for (network, id, service) in services {
-        for vip in &service.vips {
-            let v4 = vip.is_ipv4();
-            put(&mut out, of_family(v4, "vip4", "vip6"), Element::key([Part::from(*vip)]));
-            let backends = network.backend_addrs(id, *vip);
-            let Some(slots) = slots_for(backends.len()) else { continue };
-            // A jump, so that packets without a backend return and are refused.
-            let to = Verdict::Jump(chain(v4, slots));
-            put(&mut out, of_family(v4, "service4", "service6"), Element::verdict([Part::from(*vip)], to));
-            for (slot, addr) in (0..slots).zip(backends.iter().cycle()) {
-                let element = Element::map([Part::from(*vip), Part::U32(slot)], [Part::from(*addr)]);
-                put(&mut out, of_family(v4, "backend4", "backend6"), element);
-            }
-        }
+    for network in networks {
+        network.services.all.iter().for_each(|(id, service)| put_service(&mut out, network, id, service));
     }
     out
+}
+
+/// The virtual IPs of one service.
+pub fn service(network: &NetworkTable, id: &ServiceId, service: &ServiceEntry) -> Elements {
+    let mut out = Elements::new();
+    put_service(&mut out, network, id, service);
+    out
+}
+
+fn put_service(out: &mut Elements, network: &NetworkTable, id: &ServiceId, service: &ServiceEntry) {
+    for vip in &service.vips {
+        let v4 = vip.is_ipv4();
+        put(out, of_family(v4, "vip4", "vip6"), Element::key([Part::from(*vip)]));
+        let backends = network.backend_addrs(id, *vip);
+        let Some(slots) = slots_for(backends.len()) else { continue };
+        // A jump, so that packets without a backend return and are refused.
+        let to = Verdict::Jump(chain(v4, slots));
+        put(out, of_family(v4, "service4", "service6"), Element::verdict([Part::from(*vip)], to));
+        for (slot, addr) in (0..slots).zip(backends.iter().cycle()) {
+            let element = Element::map([Part::from(*vip), Part::U32(slot)], [Part::from(*addr)]);
+            put(out, of_family(v4, "backend4", "backend6"), element);
+        }
+    }
 }
 
 /// Who may open connections to a task. Known callers are accepted or refused. Others are dropped, so that they try again, by
@@ -231,12 +239,11 @@ mod tests {
     use std::{net::Ipv4Addr, sync::Arc};
 
     use proptest::prelude::*;
-    use proto::model::ServiceId;
 
     use super::*;
     use crate::{
         fixture::{self, World},
-        services::{NetworkServices, ServiceEntry},
+        services::NetworkServices,
     };
     use gossip::{EndpointRecord, EndpointState};
     use kernel::Value;

@@ -12,7 +12,10 @@ use kernel::{Family, Ns};
 use proto::model::Mac;
 
 use super::elements::Elements;
-use crate::{desired::MeshPorts, services::PortRange};
+use crate::{
+    desired::MeshPorts,
+    services::{NetworkTable, PortRange},
+};
 
 /// Identifies a table by namespace, family and name.
 pub type TableKey = (Ns, Family, String);
@@ -24,6 +27,8 @@ pub enum LayerKey {
     Fixed(usize),
     /// Those of one published port of the mesh.
     Port(PortRange, Option<IpAddr>),
+    /// Those of the service with this virtual IP.
+    Service(IpAddr),
 }
 
 /// The elements of a table, in parts without common keys. Parts that are the same object need not be compared.
@@ -64,6 +69,8 @@ pub struct Known {
     pub(super) tables: BTreeMap<TableKey, Layers>,
     /// The published ports from which the mesh's layers were made.
     pub(super) mesh_ports: Option<Arc<MeshPorts>>,
+    /// The services from which the layers of each overlay's load balancer were made.
+    pub(super) balanced: BTreeMap<Ns, Arc<NetworkTable>>,
     /// Forwarding entries of each device.
     pub(super) devices: BTreeMap<DeviceKey, Arc<Forwarding>>,
 }
@@ -83,6 +90,7 @@ impl Known {
     pub fn extend(&mut self, written: Self) {
         self.tables.extend(written.tables);
         self.mesh_ports = written.mesh_ports.or(self.mesh_ports.take());
+        self.balanced.extend(written.balanced);
         self.devices.extend(written.devices);
     }
 
@@ -93,10 +101,16 @@ impl Known {
         self.devices.retain(|key, _| !failed.devices.contains_key(key));
     }
 
+    /// Forgets the tables of a namespace, so that they are read and checked when their unit is looked at.
+    pub fn forget_tables(&mut self, changed: &Ns) {
+        self.tables.retain(|(ns, ..), _| ns != changed);
+    }
+
     /// Forgets everything in namespaces that do not exist any more.
     pub fn retain(&mut self, exists: impl Fn(&Path) -> bool) {
         let is_there = |ns: &Ns| ns.path().is_none_or(&exists);
         self.tables.retain(|(ns, ..), _| is_there(ns));
+        self.balanced.retain(|ns, _| is_there(ns));
         self.devices.retain(|(ns, _), _| is_there(ns));
     }
 }

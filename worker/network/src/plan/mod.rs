@@ -5,8 +5,8 @@
 //!
 //! * [`names`]: names of our kernel objects, and the packet marks of the mesh.
 //! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
-//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `sandbox`, `callers`, `firewall`: one planner per kind of
-//!   object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
+//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
+//!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh. [`flowtable`]: the mesh's short cut for open connections.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
 //!
@@ -30,6 +30,7 @@ use crate::{
 };
 
 mod balance;
+pub(crate) mod balancer;
 mod bridge;
 mod callers;
 mod diff;
@@ -47,6 +48,7 @@ pub mod names;
 mod obstacle;
 pub(crate) mod overlay;
 mod plugin;
+mod resolver;
 pub mod rulesets;
 mod sandbox;
 pub mod sockets;
@@ -81,6 +83,8 @@ pub enum UnitKey {
     Tunnel,
     /// A network's devices.
     Network(NetworkId),
+    /// An overlay's load balancer. It is looked at with its network.
+    Balancer(NetworkId),
     /// A workload's sandbox.
     Sandbox(WorkloadId),
     /// Virtual IPs and resolvers of all sandboxes that translate at their sockets.
@@ -104,6 +108,7 @@ impl fmt::Display for UnitKey {
             UnitKey::Pair(addr) => write!(f, "encryption with {addr}"),
             UnitKey::Tunnel => f.write_str("WireGuard"),
             UnitKey::Network(id) => write!(f, "network {id}"),
+            UnitKey::Balancer(id) => write!(f, "load balancer of network {id}"),
             UnitKey::Sandbox(id) => write!(f, "sandbox of {} {id}", id.kind()),
             UnitKey::Sockets => f.write_str("virtual addresses at sockets"),
             UnitKey::User => f.write_str("administrator's table"),
@@ -169,6 +174,26 @@ impl Plan {
                 }
             }
             unit.steps.retain(|s| !matches!(s, Step::UpdateElements { changes, .. } if changes.is_empty()));
+        }
+        self
+    }
+
+    /// The plan with the elements that a replaced table has, as far as none take their place. For the same node as
+    /// [`Plan::without_removals`], if it finds a table that was altered, or that an earlier version has not sealed.
+    pub fn keeping_elements(mut self, observed: &Observed) -> Self {
+        for step in self.units.iter_mut().flat_map(|unit| &mut unit.steps) {
+            let Step::ApplyRuleset { ns, ruleset } = step else { continue };
+            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&(ruleset.family, ruleset.table.clone())));
+            // Other rules may have other sets.
+            let seen = seen.filter(|table| table.digest == Some(ruleset.digest()));
+            let Some(had) = seen.and_then(|table| table.elements.as_ref()) else { continue };
+            let wanted =
+                ruleset.elements.iter().map(|(set, all)| (set.clone(), all.iter().cloned().collect()));
+            for change in elements::changes(had, &wanted.collect()) {
+                let replaced = elements::replaced(&change);
+                let kept = change.del.into_iter().filter(|element| !replaced.contains(&element.key));
+                ruleset.elements.push((change.set, kept.collect()));
+            }
         }
         self
     }
@@ -291,14 +316,18 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
         if focus.includes(&UnitKey::Network(id.clone())) {
             let (links, sysctls) = (driver::of_state(&network.state).scope)(network);
             look(&network.ns, links, sysctls, &[]);
+            if balancer::exists(network) {
+                look(&network.ns, Links::NONE, balancer::sysctls(network), &balancer::TABLES);
+                look(&network.ns, Links::NONE, vec![], &[(Family::Netdev, rulesets::OVERLAY_TABLE)]);
+            }
         }
     }
     for (id, sandbox) in &desired.sandboxes {
         if focus.includes(&UnitKey::Sandbox(id.clone())) {
-            let mut tables = Vec::new();
-            if sandbox.translation == Translation::Table {
-                tables.push((Family::Inet, rulesets::SANDBOX_TABLE));
-            }
+            let mut tables = vec![match sandbox.translation {
+                Translation::Table => (Family::Inet, rulesets::SANDBOX_TABLE),
+                Translation::Sockets => resolver::TABLE,
+            }];
             if matches!(sandbox.callers, Callers::Known(_)) {
                 tables.push((Family::Inet, rulesets::CALLERS_TABLE));
             }
@@ -367,10 +396,13 @@ pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &F
     });
     for (id, network) in &desired.networks {
         let driver = driver::of_state(&network.state);
+        let balanced = balancer::exists(network).then_some(network);
         if focus.includes(&UnitKey::Network(id.clone())) {
             units.push((driver.plan)(&mut planner, network));
+            units.extend(balanced.map(|network| balancer::plan(&mut planner, network)));
         } else {
             units.extend((driver.update)(&mut planner, network));
+            units.extend(balanced.and_then(|network| balancer::update(&mut planner, network)));
         }
     }
     let mut shared = BTreeMap::new();
@@ -425,13 +457,7 @@ impl Planner<'_> {
         if !desired.settled {
             return unit;
         }
-        let wanted: BTreeSet<&Path> = desired
-            .networks
-            .values()
-            .filter_map(|n| n.ns.path())
-            .chain(desired.sandboxes.values().map(|s| s.netns.as_path()))
-            .chain(desired.tunnel.iter().filter_map(|tunnel| tunnel.ns.path()))
-            .collect();
+        let wanted: BTreeSet<&Path> = desired.netns_files().collect();
         let gone =
             observed.netns.iter().chain(&observed.stale).filter(|path| !wanted.contains(path.as_path()));
         unit.steps.extend(gone.flat_map(|path| sandbox::forget(path)));

@@ -23,8 +23,7 @@ use super::{
 };
 use crate::{
     desired::{
-        BridgePort, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, LocalSandbox, NodeDesired, Peer,
-        Sandbox, Swarm, Translation,
+        BridgePort, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired, Peer, Sandbox, Swarm,
     },
     services::ServiceTable,
     workload::WorkloadId,
@@ -33,9 +32,9 @@ use crate::{
 pub(super) const DRIVER: Driver = Driver { network, link, scope, plan, update };
 
 /// The bridge in the overlay's namespace.
-const BRIDGE: &str = "br0";
+pub(super) const BRIDGE: &str = "br0";
 /// The VXLAN device in the overlay's namespace.
-const DEVICE: &str = "vxlan0";
+pub(super) const DEVICE: &str = "vxlan0";
 
 /// br_netfilter is disabled in an overlay's namespace: there is nothing to filter, and it costs 5 % of the throughput. In
 /// new namespaces it is enabled.
@@ -45,8 +44,11 @@ fn unfiltered() -> impl Iterator<Item = String> {
     UNFILTERED.into_iter().map(|name| format!("net/bridge/bridge-nf-call-{name}"))
 }
 
+/// Duplicate address detection for the bridge's link-local address, without which it cannot resolve neighbours.
+const DETECTION: &str = "net/ipv6/conf/br0/accept_dad";
+
 fn scope(_: &DesiredNetwork) -> (Links, Vec<String>) {
-    (Links::All, unfiltered().collect())
+    (Links::All, unfiltered().chain([DETECTION.to_owned()]).collect())
 }
 
 /// Outside a swarm there are no peers, so the network waits.
@@ -78,12 +80,8 @@ fn network(
         }
     }
     let gateway = |s: &Subnet| SubnetAddr { addr: s.gateway, prefix: s.subnet.prefix_len() };
-    let at_sockets = |s: &LocalSandbox| {
-        s.translation == Translation::Sockets && s.networks.iter().any(|n| n.id == network.id)
-    };
-    let services = table.networks.get(&network.id).map(|table| &table.services);
-    let answered = services.filter(|_| local.sandboxes.values().any(at_sockets));
-    let answered = answered.map(|services| Arc::clone(&services.answered)).unwrap_or_default();
+    let answered = table.networks.get(&network.id).map(|table| Arc::clone(&table.services.answered));
+    let answered = answered.unwrap_or_default();
     Some(DesiredNetwork {
         id: network.id.clone(),
         mtu: allocation.mtu,
@@ -193,16 +191,23 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         d.steps.push(Step::DeleteLink { ns: ns.clone(), link: BRIDGE.into() });
         bridge = None;
     }
+    let mac = Mac::of_any(network.gateways.iter().map(|g| g.addr));
+    if let Some(mac) = mac.filter(|mac| bridge.is_some_and(|l| l.mac != Some(*mac))) {
+        d.steps.push(Step::SetMac { ns: ns.clone(), link: BRIDGE.into(), mac });
+    }
     if bridge.is_none() {
         d.steps.push(Step::CreateBridge {
             ns: ns.clone(),
             name: BRIDGE.into(),
-            mac: Mac::of_any(network.gateways.iter().map(|g| g.addr)),
+            mac,
             mtu: network.mtu,
             alias: object.clone(),
         });
     }
     d.mtu(BRIDGE, bridge, network.mtu);
+    if network.gateways.iter().any(|g| g.addr.is_ipv6()) {
+        d.sysctl(DETECTION, "0");
+    }
     let answered = answered.iter().copied().map(SubnetAddr::single);
     d.addrs(BRIDGE, bridge, &network.gateways.iter().copied().chain(answered).collect());
     d.up(BRIDGE, bridge);

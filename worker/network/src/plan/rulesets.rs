@@ -19,19 +19,23 @@ use proto::model::Port;
 use super::names::{Marks, Names};
 use crate::desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh, Underlay};
 
+mod balancer;
 mod encryption;
 mod ranges;
 mod sandbox;
 
-pub use encryption::{clear_text, marking};
+pub use balancer::{balancer, replies};
+pub use encryption::{OVERLAY_TABLE, clear_text, marking};
 pub use ranges::{CLIENT_SLOTS, client_chain, range_chain};
-pub use sandbox::{callers, moved, sandbox};
+pub use sandbox::{callers, moved, resolver, sandbox};
 
 /// Address of the resolver in a sandbox, as in Docker.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// The table in each task's sandbox.
 pub const SANDBOX_TABLE: &str = "rn";
+/// The tables of an overlay's load balancer.
+pub const BALANCER_TABLE: &str = "rn";
 /// The table that redirects connections to a dead task, see [`moved`].
 const MOVED_TABLE: &str = "rn-moved";
 /// The table that restricts a task's callers.

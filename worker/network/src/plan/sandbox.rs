@@ -19,7 +19,7 @@ use super::{
     ETHERNET, Layers, Obstacle, Planner, TableKey, Unit, UnitKey, callers,
     diff::Diff,
     elements::{self, Elements},
-    fast_path, known, plugin, rulesets,
+    fast_path, known, plugin, resolver, rulesets,
 };
 use crate::desired::{BORROWED_NETNS, BridgePort, Interface, InterfaceLink, Sandbox, Translation};
 
@@ -81,6 +81,8 @@ pub(super) struct InterfaceContext<'a> {
     owner: &'a str,
     /// The namespace belongs to another runtime.
     borrowed: bool,
+    /// See [`Sandbox::administers`].
+    administers: bool,
 }
 
 /// The user's sysctls for a new interface. Set only once; later changes are up to the container.
@@ -104,12 +106,29 @@ fn interface(wanted: &Interface, context: &InterfaceContext<'_>, steps: &mut Vec
     if let Some(mtu) = wanted.mtu {
         d.mtu(&wanted.ifname, near, mtu);
     }
-    d.addrs(&wanted.ifname, near, &wanted.addrs.iter().copied().collect());
+    let its_own = near.filter(|_| context.administers).into_iter().flat_map(|link| &link.addrs);
+    d.addrs(&wanted.ifname, near, &wanted.addrs.iter().chain(its_own).copied().collect());
     d.up(&wanted.ifname, near);
     if near.is_none() {
         steps.extend(settings(wanted, context.ns));
     }
     near.is_none()
+}
+
+/// Deprecates the addresses that nobody has asked for. `seen`: the interface, if it existed already.
+fn deprecation(wanted: &Interface, sandbox: &Sandbox, ns: &Ns, seen: Option<&Link>) -> Vec<Step> {
+    let is_done =
+        |addr: &SubnetAddr| seen.is_some_and(|l| l.deprecated.contains(addr) && !l.unrouted.contains(addr));
+    let addrs = wanted.addrs.iter().filter(|addr| sandbox.deprecated.contains(&addr.addr) && !is_done(addr));
+    let steps = |addr: &SubnetAddr| {
+        // Otherwise the kernel would rather take another interface's address as source, which peers cannot answer.
+        let key = format!("net/ipv6/conf/{}/use_oif_addrs_only", wanted.ifname);
+        [
+            Step::SetSysctl { ns: ns.clone(), key, value: "1".into() },
+            Step::DeprecateAddr { ns: ns.clone(), link: wanted.ifname.clone(), addr: *addr },
+        ]
+    };
+    addrs.flat_map(steps).collect()
 }
 
 /// Announces the interface's addresses when it comes up, if we do not manage the neighbours' entries.
@@ -133,7 +152,7 @@ fn pair<'a>(
     context: &InterfaceContext<'a>,
     steps: &mut Vec<Step>,
 ) -> Option<&'a Link> {
-    let InterfaceContext { ns, observed, daemon, owner, borrowed } = context;
+    let InterfaceContext { ns, observed, daemon, owner, borrowed, .. } = context;
     let mtu = wanted.mtu.unwrap_or(ETHERNET);
     let (mut near, mut far) = (observed.link(ns, &wanted.ifname), observed.link(&port.ns, &port.name));
     if !near.is_some_and(|link| has_mac(link, wanted)) || far.is_none() {
@@ -279,6 +298,9 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     // Before the first packet.
     let mut d = Diff { ns: &ns, seen, steps: &mut unit.steps };
     unit.known.tables.extend(callers::plan(&mut d, p, sandbox));
+    if let Some(lo) = d.link("lo") {
+        d.up("lo", Some(lo));
+    }
 
     let owner = alias(&names.daemon, sandbox.workload.as_str());
     let interfaces: Vec<&Interface> = sandbox.interfaces.iter().chain(&sandbox.gateway).collect();
@@ -292,12 +314,20 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         return unit;
     }
     let mut made = BTreeSet::new();
-    let context =
-        InterfaceContext { ns: &ns, observed, daemon: &names.daemon, owner: &owner, borrowed: is_borrowed };
+    let context = InterfaceContext {
+        ns: &ns,
+        observed,
+        daemon: &names.daemon,
+        owner: &owner,
+        borrowed: is_borrowed,
+        administers: sandbox.administers,
+    };
     for wanted in &interfaces {
         if interface(wanted, &context, &mut unit.steps) {
             made.insert(wanted.ifname.as_str());
         }
+        let old = observed.link(&ns, &wanted.ifname).filter(|_| !made.contains(wanted.ifname.as_str()));
+        unit.steps.extend(deprecation(wanted, sandbox, &ns, old));
     }
 
     let mut d = Diff { ns: &ns, seen, steps: &mut unit.steps };
@@ -305,18 +335,21 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         link.owned_by(&names.daemon).is_some() && !interfaces.iter().any(|i| i.ifname == **name)
     });
     let stray: Vec<Step> = stray.map(|(name, link)| plugin::end(name, link, &ns, &names.daemon)).collect();
+    // A VPN's client replaces the default routes. They are only ours again when interfaces come or go.
+    let leads_itself = sandbox.administers && made.is_empty() && stray.is_empty();
+    let is_its_own = |r: &Route| leads_itself && r.dst.prefix_len() == 0 && r.table != ANSWERS;
     d.steps.extend(stray);
 
     let metric = if is_borrowed { BORROWED_METRIC } else { 0 };
-    let want: BTreeSet<Route> =
-        interfaces.iter().flat_map(|i| routes(i, metric)).chain(fast_path::routes(sandbox)).collect();
+    let want = interfaces.iter().flat_map(|i| routes(i, metric)).chain(fast_path::routes(sandbox));
+    let want: BTreeSet<Route> = want.filter(|r| !is_its_own(r)).collect();
     // The routes of a recreated link are gone.
     let again =
         want.iter().filter(|r| made.contains(r.dev.as_str()) && seen.is_some_and(|s| s.routes.contains(r)));
     let again: Vec<Step> = again.map(|r| Step::AddRoute { ns: ns.clone(), route: r.clone() }).collect();
     // Another rn daemon may have routes in another runtime's namespace.
     let is_ours = |r: &Route| !is_borrowed || interfaces.iter().any(|i| i.ifname == r.dev);
-    d.routes(&want, |r| is_ours(r) && (!made.contains(r.dev.as_str()) || want.contains(r)));
+    d.routes(&want, |r| is_ours(r) && !is_its_own(r) && (!made.contains(r.dev.as_str()) || want.contains(r)));
     d.steps.extend(again);
     let rules: BTreeSet<Rule> = interfaces.iter().flat_map(|i| rules(i)).collect();
     d.rules(&rules, |rule| !is_borrowed || rules.iter().any(|ours| ours.from == rule.from));
@@ -328,6 +361,7 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         }
     }
 
+    unit.known.tables.extend(resolver::plan(&mut d, p, sandbox));
     match sandbox.translation {
         Translation::Table => {
             let table = d.table(&RULESET, layers(sandbox, vips), p.known, |_| true, &mut p.cache);
@@ -351,6 +385,7 @@ pub(super) fn update(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>
     if sandbox.translation == Translation::Table {
         p.known_update(&mut unit, table_key(sandbox), layers(sandbox, vips));
     }
+    resolver::update(p, sandbox, &mut unit);
     if let Some(layers) = callers::layers(p, sandbox) {
         p.known_update(&mut unit, callers::table_key(sandbox), layers);
     }

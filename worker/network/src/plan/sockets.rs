@@ -10,7 +10,7 @@ use std::{
 use ebpf::sockets::{self, Cookie, Entries, MAX_PORTS, NetworkKey, Resolver, Target, Vip};
 use proto::model::{NetworkId, Protocol, ServiceId};
 
-use super::names::fnv1a;
+use super::{balancer, names::fnv1a};
 use crate::{
     desired::{DriverState, NodeDesired, Sandbox, Translation},
     services::{NetworkTable, ServiceEntry, ServiceTable},
@@ -75,6 +75,21 @@ pub fn networks<'a>(
     cookies: &'a BTreeMap<WorkloadId, Cookie>,
 ) -> BTreeSet<&'a NetworkId> {
     here(desired, cookies).flat_map(|(sandbox, _)| sandbox.networks()).collect()
+}
+
+/// The marks by which UDP is left to the load balancers of these networks, for each family whose virtual IPs reach them.
+pub fn datagram_marks<'a>(
+    desired: &NodeDesired,
+    networks: impl Iterator<Item = &'a NetworkId>,
+) -> BTreeSet<Vip> {
+    let mut marks = BTreeSet::new();
+    for id in networks.filter(|id| desired.networks.get(*id).is_some_and(balancer::exists)) {
+        let services = desired.table.networks.get(id).map(|table| &table.services);
+        let answers_all = services.is_none_or(|all| all.answered.len() == all.vips.len());
+        marks.insert(Vip::datagram_mark(key(id), Ipv4Addr::UNSPECIFIED.into()));
+        marks.extend(answers_all.then(|| Vip::datagram_mark(key(id), Ipv6Addr::UNSPECIFIED.into())));
+    }
+    marks
 }
 
 /// The services whose tasks differ between two tables, on these networks; none if more than tasks has changed.
@@ -264,7 +279,6 @@ mod tests {
             DriverState::Overlay { answered, .. } => answered.len(),
             _ => panic!("no overlay"),
         };
-        assert_eq!(answered(&w), 0);
         w.local.sandboxes.get_mut(&task).unwrap().translation = Translation::Sockets;
         assert_eq!(answered(&w), 2);
 

@@ -65,6 +65,8 @@ fn foreign() -> NsObserved {
             up: true,
             alias: (name == "rng000000000000").then(|| "rn:another-daemon:gw/task".to_owned()),
             addrs: ["192.168.7.1/24".parse().unwrap()].into(),
+            deprecated: BTreeSet::new(),
+            unrouted: BTreeSet::new(),
             fdb: BTreeSet::new(),
             neigh: BTreeMap::new(),
         };
@@ -428,6 +430,27 @@ fn a_node_that_just_started_takes_nothing_away() {
             other => panic!("{other}"),
         }
     }
+}
+
+#[test]
+fn a_node_that_just_started_restores_altered_rules_around_the_elements_that_it_finds() {
+    let mut w = World::new();
+    w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
+    w.task("web", 1, "b", 11, EndpointState::Ready);
+    let kernel = kernel();
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    let key = (Family::Inet, "rn-mesh".to_owned());
+    let mesh = || kernel.tamper(|namespaces| namespaces[&Ns::Host].tables[&key].clone());
+    let whole = mesh();
+    kernel.tamper(|all| all.get_mut(&Ns::Host).unwrap().tables.get_mut(&key).unwrap().altered = true);
+    w.view.endpoints.clear();
+    let desired = desired(&w);
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true));
+    plan.without_removals().keeping_elements(&observed).steps().for_each(|s| kernel.execute(s).unwrap());
+    let backends = |table: &Table| table.elements.as_ref().unwrap()["backend4"].clone();
+    assert!(!mesh().altered && !backends(&whole).is_empty());
+    assert_eq!(backends(&mesh()), backends(&whole));
 }
 
 #[test]

@@ -92,6 +92,9 @@ impl ControlLoop {
                     };
                 }
             }
+            if depth != Depth::Changes && matches!(self.inputs, Inputs::Undecided) && !self.hold().await {
+                return;
+            }
             let is_idle = self.engine.as_ref().is_some_and(Engine::is_idle);
             if is_idle && depth != Depth::Changes && waiting.is_empty() {
                 continue;
@@ -133,7 +136,16 @@ impl ControlLoop {
         }
     }
 
-    /// Runs one pass; false if it panicked, which only a bug can cause.
+    /// The check while it is unknown whether there is a swarm; false like [`Self::pass`].
+    async fn hold(&mut self) -> bool {
+        let Some(mut engine) = self.engine.take() else { return false };
+        let job = blocking(move || (engine.hold(), engine));
+        let Some((is_disturbed, engine)) = job.await else { return false };
+        self.engine = Some(engine);
+        !is_disturbed || self.pass(Vec::new(), Depth::Changes).await
+    }
+
+    /// Runs one pass; false if the daemon is stopping.
     async fn pass(&mut self, mut requests: Vec<Request>, depth: Depth) -> bool {
         let Some(mut engine) = self.engine.take() else { return false };
         let began = Instant::now();
@@ -144,11 +156,11 @@ impl ControlLoop {
                 let Request::Enter(membership, reply) = requests.remove(0) else { return false };
                 let Membership { member, assigned, view, on_applied, keep } = *membership;
                 let ids: Vec<WorkloadId> = keep.iter().map(|r| r.workload.id.clone()).collect();
-                let job = tokio::task::spawn_blocking(move || {
+                let job = blocking(move || {
                     let result = engine.enter(member, &ids);
                     (engine, result)
                 });
-                let Ok((same, result)) = job.await else { return false };
+                let Some((same, result)) = job.await else { return false };
                 engine = same;
                 if let Err(error) = result {
                     self.inputs = Inputs::Undecided;
@@ -163,7 +175,7 @@ impl ControlLoop {
         }
         let (assigned, view) = self.inputs.now();
         let undecided = matches!(self.inputs, Inputs::Undecided);
-        let job = tokio::task::spawn_blocking(move || {
+        let job = blocking(move || {
             let kept = entered.map(|(keep, reply)| adopt(&mut engine, keep, reply));
             let asked = requests.into_iter().filter_map(|r| accept(&mut engine, r)).collect::<Vec<_>>();
             let replies: Vec<PendingReply> = kept.into_iter().chain(asked).collect();
@@ -171,10 +183,7 @@ impl ControlLoop {
             let outcome = engine.pass(&assigned, &view, depth);
             (engine, replies, outcome, assigned, view)
         });
-        let Ok((engine, replies, outcome, assigned, view)) = job.await else {
-            tracing::error!("the network reconciler failed; the network stays as it is");
-            return false;
-        };
+        let Some((engine, replies, outcome, assigned, view)) = job.await else { return false };
         self.table.store(outcome.table);
         let mut status = engine.status();
         let failed = status.failed.first().cloned().or_else(|| engine.unheard(&view));
@@ -197,5 +206,17 @@ impl ControlLoop {
         }
         self.engine = Some(engine);
         true
+    }
+}
+
+/// Runs the engine on a blocking thread; none if the runtime is shutting down. A panic ends the daemon, which would otherwise go
+/// on without anybody to keep its network. Containers outlive it, and the next one begins with what the kernel has.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    match tokio::task::spawn_blocking(work).await {
+        Err(error) if error.is_panic() => {
+            tracing::error!(%error, "the network reconciler has failed, so the daemon ends");
+            std::process::abort();
+        }
+        done => done.ok(),
     }
 }

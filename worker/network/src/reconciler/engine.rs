@@ -1,5 +1,6 @@
 //! The reconciler's state between passes. Blocks, so it runs on a blocking thread.
 
+mod damage;
 mod gateway;
 mod pass;
 mod sandboxes;
@@ -12,7 +13,9 @@ use std::{
 };
 
 use gossip::PeerView;
-use kernel::{Kernel, Ns, Observed, Scope, facts::bridge_netfilter, guard::TranslationGuard};
+use kernel::{
+    Kernel, Ns, Observed, Scope, copies::TableCopies, facts::bridge_netfilter, guard::TranslationGuard,
+};
 use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd};
 
 use super::{
@@ -33,7 +36,7 @@ use crate::{
 pub(super) enum Depth {
     /// Only what has changed in the desired state.
     Changes,
-    /// Also the host's tables and devices, and those of all networks.
+    /// Also the host's tables and devices, those of all networks, and wherever the kernel reports a change.
     Light,
     /// Everything except the elements of tables.
     Everything,
@@ -86,6 +89,8 @@ pub(super) struct Engine {
     guard: Option<Option<TranslationGuard>>,
     /// It is not known yet whether the node is in a swarm, so nothing of a swarm is removed.
     undecided: bool,
+    /// The swarm's tables as they were found meanwhile.
+    copies: Option<TableCopies>,
     /// After the last pass, tables may contain more than desired.
     blind: bool,
     passes: u64,
@@ -137,6 +142,7 @@ impl Engine {
             warm_up: None,
             guard: None,
             undecided: false,
+            copies: None,
             blind: false,
             passes: 0,
             repairs: 0,
@@ -197,9 +203,10 @@ impl Engine {
 
     pub fn set_undecided(&mut self, undecided: bool) {
         self.undecided = undecided;
-        // There are no periodic checks then.
-        if undecided {
-            self.flowtable.close();
+        match undecided {
+            // Nobody looks for other firewalls' rules then.
+            true => self.flowtable.close(),
+            false => self.copies = None,
         }
     }
 

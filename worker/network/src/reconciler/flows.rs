@@ -17,6 +17,7 @@ use proto::model::{NetworkId, Port, Protocol};
 use crate::{
     cursor::Cursor,
     desired::{Callers, NodeDesired, Translation},
+    plan::balancer,
     workload::WorkloadId,
 };
 
@@ -36,6 +37,10 @@ pub(super) fn to_forget(
         for sandbox in tracked.filter(|s| s.networks().any(|n| *n == record.network)) {
             let found = record.addrs.iter().map(|addr| to(*addr, protocol));
             filters.entry(Ns::Path(sandbox.netns.clone())).or_default().extend(found);
+        }
+        if let Some(network) = desired.networks.get(&record.network).filter(|n| balancer::exists(n)) {
+            let found = record.addrs.iter().map(|addr| to(*addr, protocol));
+            filters.entry(network.ns.clone()).or_default().extend(found);
         }
         let mesh = before.mesh.as_ref().filter(|mesh| mesh.id == record.network);
         if let Some(mesh) = mesh.filter(|_| publishes(before, record, protocol)) {

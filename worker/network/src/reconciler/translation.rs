@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use ebpf::sockets::{BpfPaths, Cookie, Entries, MAX_BACKENDS, Sockets, SocketsError, writes};
+use ebpf::sockets::{BpfPaths, Cookie, Entries, MAX_BACKENDS, Sockets, SocketsError, Vip, writes};
 use kernel::{
     Kernel, KernelError, Ns, Step,
     connections::{Connections, Kind},
@@ -25,12 +25,16 @@ use crate::{
     desired::{NodeDesired, Translation},
     plan::{
         rulesets,
-        sockets::{ServiceKeys, changed_tasks, entries, networks},
+        sockets::{ServiceKeys, changed_tasks, datagram_marks, entries, networks},
         succession::{Opening, Succession},
     },
     services::ServiceTable,
     workload::WorkloadId,
 };
+
+/// The kernel does not tell when somebody changes a map, so the maps are read again and again: this many elements per check, on
+/// average, which takes about a millisecond.
+const READ_PER_CHECK: usize = 500;
 
 /// How virtual IPs are translated for new containers.
 #[derive(Debug, Clone)]
@@ -48,6 +52,10 @@ pub(super) struct AtSockets {
     known: Option<Entries>,
     /// The table and the networks from which that was computed.
     source: Option<(Arc<ServiceTable>, BTreeSet<NetworkId>)>,
+    /// The marks in it, by which UDP is left to load balancers.
+    marks: BTreeSet<Vip>,
+    /// Checks since the maps were read.
+    unread: usize,
     /// Cookies of the sandboxes' namespaces.
     cookies: BTreeMap<WorkloadId, Cookie>,
     /// There may be programs of an earlier build with maps of their own.
@@ -64,6 +72,8 @@ impl AtSockets {
             translator,
             known: None,
             source: None,
+            marks: BTreeSet::new(),
+            unread: 0,
             cookies: BTreeMap::new(),
             has_others: true,
             is_full: false,
@@ -81,13 +91,20 @@ impl AtSockets {
         self.cookies.remove(workload);
     }
 
+    /// Counts a periodic check, and returns whether it should read the maps.
+    pub(super) fn is_due(&mut self) -> bool {
+        self.unread += 1;
+        self.known.as_ref().is_some_and(|known| known.size() <= self.unread * READ_PER_CHECK)
+    }
+
     /// Updates the maps, and returns the number of changed elements. `deep`: read their content first. `warm`: entries that
-    /// are no longer desired can be removed.
+    /// are no longer desired can be removed. `balances`: whether a network's load balancer is as desired.
     pub(super) fn follow(
         &mut self,
         desired: &NodeDesired,
         deep: bool,
         warm: bool,
+        balances: impl Fn(&NetworkId) -> bool,
     ) -> Result<usize, SocketsError> {
         let sockets = match &mut self.translator {
             Translator::Sockets(sockets) => Arc::clone(sockets),
@@ -105,15 +122,21 @@ impl AtSockets {
         }
         self.look_up(desired);
         if self.known.is_none() {
-            self.source = None;
+            (self.source, self.unread) = (None, 0);
         }
         // Stays unknown if an update fails.
         let known = self.known.take().map_or_else(|| sockets.read(), Ok)?;
         // Only evaluated if ports are published. If the kernel does not tell, its normal rules apply.
         let machine = iter::once_with(|| addresses().unwrap_or_default()).flatten().map(|(_, a)| a.addr);
         let machine = machine.filter(|addr| !addr.is_loopback());
-        let only = self.changed_since(desired, &known).filter(|_| warm);
+        let balanced = networks(desired, &self.cookies).into_iter().filter(|network| balances(network));
+        let mut marks = datagram_marks(desired, balanced);
+        // A load balancer that is new to running containers may not know all backends yet.
+        marks.retain(|mark| warm || !known.translates_datagrams(mark));
+        let only = self.changed_since(desired, &known).filter(|_| warm && marks == self.marks);
         let mut wanted = entries(desired, &self.cookies, machine, only.as_ref());
+        wanted.services.extend(marks.iter().map(|mark| (*mark, Vec::new())));
+        self.marks = marks;
         let (known, others) = match only {
             Some(_) => known.split(&wanted),
             None => (known, BTreeMap::new()),
@@ -180,7 +203,8 @@ impl AtSockets {
         }
     }
 
-    /// Closes connected UDP sockets whose virtual IP had led them to a task that is gone.
+    /// Closes connected UDP sockets that the programs had led to a task that is gone. There are none where UDP is left to a load
+    /// balancer, unless they are older than that.
     pub(super) fn close_orphans(&self, desired: &NodeDesired, orphans: &[Orphans]) {
         let Translator::Sockets(sockets) = &self.translator else { return };
         if orphans.is_empty() {

@@ -6,7 +6,7 @@ use proto::model::Port;
 use crate::plan::names::Names;
 
 /// The table in the namespace of an encrypted overlay.
-const OVERLAY_TABLE: &str = "rn";
+pub const OVERLAY_TABLE: &str = "rn";
 
 /// Drops unencrypted frames of encrypted overlays in both directions (see `plan/encryption.rs`).
 ///

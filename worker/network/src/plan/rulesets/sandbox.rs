@@ -1,18 +1,27 @@
-//! Tables in a task's sandbox: virtual IPs, redirected connections, and who may call.
+//! Tables in a task's sandbox: virtual IPs, the resolver, redirected connections, and who may call.
 
-use std::{fmt::Write, net::IpAddr};
+use std::{
+    fmt::Write,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use kernel::{Element, Family, Part, Ruleset};
 
 use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS};
 use crate::plan::succession::Opening;
 
-/// The table in a sandbox: virtual IPs, and the redirection to the resolver. Identical for every task.
-pub fn sandbox() -> Ruleset {
-    let mut body = String::from(
-        " map dns { typeof meta l4proto : th dport; }
+/// The source that questions to the resolver get on `lo`, by which their answers are recognised.
+const ASKER: Ipv4Addr = Ipv4Addr::new(127, 0, 53, 1);
+
+/// The resolver's ports.
+const DNS_PORTS: &str = " map dns { typeof meta l4proto : th dport; }
  set dns_answers { typeof meta l4proto . th sport; }
- set vip4 { typeof ip daddr; }
+";
+
+/// Virtual IPs with their backends, and the chains that choose one.
+pub(super) fn virtual_addresses() -> String {
+    let mut body = String::from(
+        " set vip4 { typeof ip daddr; }
  set vip6 { typeof ip6 daddr; }
  map service4 { typeof ip daddr : verdict; }
  map service6 { typeof ip6 daddr : verdict; }
@@ -27,6 +36,12 @@ pub fn sandbox() -> Ruleset {
  chain six-{n} {{ dnat ip6 to ip6 daddr . numgen random mod {n} map @backend6\n }}\n"
         );
     }
+    body
+}
+
+/// The table in a sandbox: virtual IPs, and the redirection to the resolver. Identical for every task.
+pub fn sandbox() -> Ruleset {
+    let mut body = DNS_PORTS.to_owned() + &virtual_addresses();
     // Established connections match after two short rules; the rest only applies to first packets.
     //
     // `resolver` changes ports packet by packet, without conntrack: each DNS query comes from a new port, and tracking them
@@ -65,6 +80,30 @@ pub fn sandbox() -> Ruleset {
 "
     );
     Ruleset { family: Family::Inet, table: SANDBOX_TABLE.into(), body, elements: Vec::new() }
+}
+
+/// The redirection to the resolver in a sandbox that translates at its sockets. On `lo` and without conntrack, so that other
+/// traffic does not pay for it. Sockets that were translated ask at the resolver's own port and expect answers from there, so
+/// the others are told apart by a source address of their own.
+pub fn resolver() -> Ruleset {
+    let body = format!(
+        "{DNS_PORTS} chain questions {{
+  ip saddr 127.0.0.1 udp dport 53 udp dport set meta l4proto map @dns ip saddr set {ASKER}
+  ip saddr 127.0.0.1 tcp dport 53 tcp dport set meta l4proto map @dns ip saddr set {ASKER}
+ }}
+ chain answers {{
+  ip daddr set 127.0.0.1
+  udp sport set 53
+  tcp sport set 53
+ }}
+ chain ingress {{
+  type filter hook ingress device \"lo\" priority 0
+  ip daddr {RESOLVER} goto questions
+  ip daddr {ASKER} ip saddr {RESOLVER} meta l4proto . th sport @dns_answers goto answers
+ }}
+"
+    );
+    Ruleset { family: Family::Netdev, table: SANDBOX_TABLE.into(), body, elements: Vec::new() }
 }
 
 /// Redirects connections to tasks on a dead node that were not established yet, for sandboxes that translate at sockets.

@@ -3,13 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    path::Path,
     sync::Arc,
     time::Instant,
 };
 
 use gossip::PeerView;
 use kernel::{Ns, Observed, Scope, Step, facts::bridge_netfilter, guard::TranslationGuard};
-use proto::model::{Timestamp, WireguardEnd};
+use proto::model::{NetworkId, Timestamp, WireguardEnd};
 
 use super::{Depth, Engine, Outcome};
 use crate::{
@@ -130,18 +131,19 @@ impl Engine {
         may_remove: bool,
     ) -> u64 {
         let plan = plan::plan(desired, observed, &self.known, focus);
-        self.execute(if may_remove { plan } else { plan.without_removals().keeping_mesh_tables(observed) })
+        self.execute(match may_remove {
+            true => plan,
+            false => plan.without_removals().keeping_mesh_tables(observed).keeping_elements(observed),
+        })
     }
 
     /// Forgets tables and failures of what is no longer desired.
     fn forget_removed(&mut self, desired: &NodeDesired) {
-        self.known.retain(|path| {
-            let mut networks = desired.networks.values();
-            networks.any(|n| n.ns.path() == Some(path)) || desired.sandboxes.values().any(|s| s.netns == path)
-        });
+        let files: BTreeSet<&Path> = desired.netns_files().collect();
+        self.known.retain(|path| files.contains(path));
         self.failed.retain(|key, _| match key {
             UnitKey::Sandbox(id) => desired.sandboxes.contains_key(id),
-            UnitKey::Network(id) => desired.networks.contains_key(id),
+            UnitKey::Network(id) | UnitKey::Balancer(id) => desired.networks.contains_key(id),
             UnitKey::Pair(addr) => desired.others().any(|other| other == addr),
             UnitKey::Tunnel => desired.tunnel.is_some(),
             _ => true,
@@ -200,8 +202,9 @@ impl Engine {
 
     /// Updates the eBPF maps for translation at sockets.
     fn update_socket_maps(&mut self, desired: &NodeDesired, depth: Depth, may_remove: bool) {
-        let changed =
-            self.at_sockets.follow(desired, depth == Depth::Elements, may_remove && desired.settled);
+        let deep = depth == Depth::Elements || depth != Depth::Changes && self.at_sockets.is_due();
+        let balances = |id: &NetworkId| !self.failed.contains_key(&UnitKey::Balancer(id.clone()));
+        let changed = self.at_sockets.follow(desired, deep, may_remove && desired.settled, balances);
         if let Ok(elements) = changed {
             self.count_repairs(depth, elements as u64);
         }
@@ -258,6 +261,7 @@ impl Engine {
     }
 
     fn focus(&mut self, desired: &NodeDesired, depth: Depth) -> Focus {
+        let suspects = if depth == Depth::Changes { BTreeSet::new() } else { self.suspects(desired) };
         let Some((last, _)) = self.last.as_ref().filter(|_| !self.blind) else { return Focus::All(true) };
         match depth {
             Depth::Elements => Focus::All(true),
@@ -269,7 +273,7 @@ impl Engine {
                 };
                 keys.extend(self.failed.keys().cloned());
                 if depth == Depth::Light {
-                    keys.extend(FIXED);
+                    keys.extend(FIXED.into_iter().chain(suspects));
                     keys.extend(desired.networks.keys().cloned().map(UnitKey::Network));
                     keys.extend(desired.others().copied().map(UnitKey::Pair));
                     let shaken = std::mem::take(&mut self.shaken);

@@ -78,8 +78,9 @@ impl Engine {
     }
 
     pub fn status(&self) -> Status {
-        let failed =
-            self.failed.iter().map(|(key, error)| UnitFailure { key: key.clone(), error: error.clone() });
+        // Without a load balancer, sandboxes translate for themselves, and only the log tells.
+        let failed = self.failed.iter().filter(|(key, _)| !matches!(key, UnitKey::Balancer(_)));
+        let failed = failed.map(|(key, error)| UnitFailure { key: key.clone(), error: error.clone() });
         Status {
             passes: self.passes,
             repairs: self.repairs,
@@ -132,6 +133,7 @@ impl Engine {
                     out.extend(behind.map(|n| n.id.clone()));
                 }
                 UnitKey::Gateway
+                | UnitKey::Balancer(_)
                 | UnitKey::FastPath
                 | UnitKey::Bridges
                 | UnitKey::Underlay

@@ -17,16 +17,11 @@ fn run(ns: &Ns, line: &str) -> bool {
     in_ns(ns, || Command::new("sh").args(["-c", line]).output().unwrap()).unwrap().status.success()
 }
 
-/// Asks on a connected UDP socket, and connects again after an error, as programs do.
-fn ask(socket: &UdpSocket, to: &str) -> String {
-    for _ in 0..4 {
-        let mut buffer = [0; 200];
-        match socket.send(b"who").and_then(|_| socket.recv(&mut buffer)) {
-            Ok(length) => return String::from_utf8_lossy(&buffer[..length]).into_owned(),
-            Err(_) => socket.connect(to).unwrap(),
-        }
-    }
-    panic!("{to} does not answer");
+/// Asks on a connected UDP socket.
+fn ask(socket: &UdpSocket) -> String {
+    let mut buffer = [0; 200];
+    let length = socket.send(b"who").and_then(|_| socket.recv(&mut buffer)).unwrap();
+    String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
 #[test]
@@ -38,17 +33,17 @@ fn a_task_that_has_gone_is_let_go_of_by_connected_datagram_sockets() {
             let connect = || {
                 let socket = in_ns(&task, || UdpSocket::bind(any).unwrap()).unwrap();
                 socket.connect(to).unwrap();
-                socket.set_read_timeout(Some(WAIT)).unwrap();
+                socket.set_read_timeout(Some(ANSWER)).unwrap();
                 socket
             };
             let mut sockets = std::iter::repeat_with(connect).take(40);
-            let socket = sockets.find(|socket| ask(socket, to).starts_with("web2 ")).expect("one for web2");
+            let socket = sockets.find(|socket| ask(socket).starts_with("web2 ")).expect("one for web2");
             // For this node the task is gone, although it would still answer.
             let (web2, app) = (id::<TaskId>("web2"), id("app"));
             let gone = a.world.view.endpoints.remove(&(app, web2.clone())).unwrap();
             a.pass(Depth::Changes);
             for _ in 0..3 {
-                assert!(ask(&socket, to).starts_with("web1 "), "{way:?} {to}");
+                assert!(ask(&socket).starts_with("web1 "), "{way:?} {to}");
             }
             a.world.view.endpoints.insert((id("app"), web2), gone);
             a.pass(Depth::Changes);
