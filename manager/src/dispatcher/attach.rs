@@ -22,6 +22,10 @@ use crate::{
     store::{index::Owner, state::State},
 };
 
+/// Most bytes of a container's aliases on one network, as JSON. They are part of its endpoint's record, which has to fit into one
+/// message of gossip.
+const ALIAS_BYTES: usize = 32 * 1024;
+
 /// A node's request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Request {
@@ -63,6 +67,14 @@ pub fn plan(state: &State, node: &NodeId, request: Request) -> Result<Task, ApiE
         rules::network::attachable(&network)?;
         if attachments.iter().any(|a: &Attachment| a.network == network.id) {
             return Err(ApiError::invalid(format!("network {} is given twice", network.spec.name)));
+        }
+        if wanted.aliases.iter().map(|alias| alias.len() + 3).sum::<usize>() > ALIAS_BYTES {
+            return Err(ApiError::invalid(format!(
+                "network {}: the container's {} aliases take more than {ALIAS_BYTES} bytes",
+                network.spec.name,
+                wanted.aliases.len()
+            ))
+            .help("an alias such as *.example stands for all names with that ending"));
         }
         networks.push(NetworkAttachmentConfig {
             target: network.id.to_string(),

@@ -26,7 +26,7 @@ pub fn records(
         (_, Some(attachment)) => (&attachment.task, &attachment.service, &workload.name, 0),
         (_, None) => return Vec::new(),
     };
-    let record = |network: NetworkId, addrs, aliases: &[String], task_aliases: &[String]| EndpointRecord {
+    let record = |network: NetworkId, addrs, task_aliases: &[String]| EndpointRecord {
         network,
         task: task.clone(),
         node: node.clone(),
@@ -35,7 +35,8 @@ pub fn records(
         task_name: workload.name.clone(),
         slot,
         addrs,
-        aliases: aliases.to_vec(),
+        // Nodes get them with the service. Here they would have to fit into one message of gossip.
+        aliases: Vec::new(),
         task_aliases: task_aliases.to_vec(),
         state,
         seq: 0,
@@ -50,12 +51,12 @@ pub fn records(
         // Aliases of a service's task belong to the service, those of a single container to itself.
         let of_its_own = a.aliases.iter().filter(|_| by_hand).cloned();
         let names: Vec<String> = task_aliases.iter().cloned().chain(of_its_own).collect();
-        record(a.network.clone(), addrs, &a.aliases, &names)
+        record(a.network.clone(), addrs, &names)
     });
     let mesh =
         assigned.networks.values().find(|n| n.spec.ingress).filter(|_| !workload.ingress_addrs.is_empty());
     // No names, since nothing is resolved on `ingress`.
-    let mesh = mesh.map(|n| record(n.id.clone(), workload.ingress_addrs.clone(), &[], &[]));
+    let mesh = mesh.map(|n| record(n.id.clone(), workload.ingress_addrs.clone(), &[]));
     overlays.chain(mesh).collect()
 }
 
