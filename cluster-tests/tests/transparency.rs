@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    fs::read_dir,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
@@ -183,4 +184,77 @@ fn programs_choose_ipv4_unless_a_network_was_given_an_ipv6_subnet() -> Result<()
     let vip = names.split_whitespace().find(|word| word.starts_with("fd")).with_context(|| names.clone())?;
     ensure!(seen_as(&format!("[{vip}]:80"))?.client.is_ipv6(), "IPv6 works for those who use it");
     Ok(())
+}
+
+#[test]
+fn a_task_that_listens_on_ipv4_only_has_no_ipv6_address_in_answers() -> Result<()> {
+    if skip::unless(&[DIG]) {
+        return Ok(());
+    }
+    let scene = Scene::new(&[])?;
+    let (cluster, host) = (&scene.cluster, scene.cluster.manager());
+    // It is ready before it listens, and serves IPv6 too once the file is there.
+    let program = "sleep 1; httpd -p 0.0.0.0:80; until [ -e /tmp/six ]; do sleep 0.1; done; exec rn-testd 81";
+    let create =
+        "service create -d --name old --network app --constraint node.hostname==host2 --stop-signal KILL";
+    host.rnctl(&[create.split(' ').collect(), vec![IMAGE, "sh", "-c", program]].concat())?;
+    cluster.wait_running("old", 1)?;
+    let has_ipv6 = |wanted: usize| {
+        for name in ["old", "tasks.old"] {
+            let (v4, v6) = (scene.dig(&format!("{name} A"))?, scene.dig(&format!("{name} AAAA"))?);
+            ensure!((v4.len(), v6.len()) == (1, wanted), "{name}: {v4:?} {v6:?}");
+        }
+        Ok(())
+    };
+    wait::until("its names have IPv4 only", wait::SHORT, || has_ipv6(0))?;
+    let other = &cluster.hosts[1];
+    other.exec(&cluster.container(other, "old")?, &["touch", "/tmp/six"])?;
+    wait::until("its names have IPv6 again", wait::SHORT, || has_ipv6(1))?;
+    let vip = SocketAddr::new(scene.dig("old AAAA")?[0], 81);
+    probe::get_from(&scene.caller, vip, "/").map(drop)
+}
+
+#[test]
+fn thousands_of_aliases_and_ports_work_and_more_are_refused() -> Result<()> {
+    if skip::unless(&[DIG]) {
+        return Ok(());
+    }
+    let scene = Scene::new(&[])?;
+    let (cluster, host) = (&scene.cluster, scene.cluster.manager());
+    let descriptors = || {
+        Ok::<_, anyhow::Error>(read_dir(format!("/proc/{}/fd", host.pid().context("no daemon")?))?.count())
+    };
+    let before = descriptors()?;
+    let aliases = |count, end: &str| (1..=count).map(|n| format!("customer-{n}{end}")).collect::<Vec<_>>();
+    let network = |aliases: Vec<String>| format!("name=app,alias={}", aliases.join(",alias="));
+    let many = network(aliases(3000, ".shop.example.org"));
+    let there = [
+        "--constraint",
+        "node.hostname==host2",
+        "-p",
+        "20000-21999:80-2079",
+        "--health-cmd",
+        "true",
+        "--health-interval",
+        "100ms",
+    ];
+    cluster.service(&[&["--name", "shop", "--network", &many][..], &there].concat())?;
+    cluster.wait_running("shop", 1)?;
+    let vip = scene.dig("customer-3000.shop.example.org")?;
+    probe::get_from(&scene.caller, SocketAddr::new(*vip.first().context("no address")?, 80), "/")?;
+    cluster.wait_answers(20000)?;
+    ensure!(descriptors()? < before + 300, "{before} file descriptors became {}", descriptors()?);
+
+    let create = ["service", "create", "-d", "--name", "more"];
+    host.says(
+        &[&create[..], &["--network", &network(aliases(4097, "")), IMAGE]].concat(),
+        &["at most 4096"],
+    )?;
+    host.says(
+        &[&create[..], &["-p", "30000-38192:40000-48192", IMAGE]].concat(),
+        &["too many published ports"],
+    )?;
+    let own: Vec<_> = aliases(3000, "").iter().map(|alias| format!("--network-alias={alias}")).collect();
+    let run = ["run", "--network", "app"].into_iter().chain(own.iter().map(String::as_str));
+    host.says(&run.chain([IMAGE, "true"]).collect::<Vec<_>>(), &["3000 aliases take more than 32768 bytes"])
 }

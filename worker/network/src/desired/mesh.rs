@@ -8,7 +8,7 @@ use crate::{
     services::{
         Backend, PortRange, PublishedAt, PublishedPort,
         published::{Published, Share},
-        table::Backends,
+        table::{Backends, serving_addrs},
     },
 };
 
@@ -161,7 +161,7 @@ fn targets(
         for backend in all.iter().cycle().skip(first).take(count) {
             let replica_key = replica_key(backend);
             let at = |addr| MeshBackend { replica_key, addr, port: share.target };
-            for addr in &backend.addrs {
+            for addr in serving_addrs(backend) {
                 if let Some(gateway) = local_tasks.get(addr) {
                     here.push(at(*gateway));
                 } else if remote_tasks.contains_key(addr) {

@@ -15,7 +15,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn add(&mut self, addrs: &[IpAddr]) {
+    pub(super) fn add<'a>(&mut self, addrs: impl IntoIterator<Item = &'a IpAddr>) {
         for addr in addrs {
             match addr {
                 IpAddr::V4(a) if !self.v4.contains(a) => self.v4.push(*a),
@@ -23,6 +23,15 @@ impl Addresses {
                 _ => {}
             }
         }
+    }
+
+    /// Adds the addresses of another name. Usually there are none before, which needs no search.
+    pub(super) fn join(&mut self, other: &Self) {
+        if *self == Self::default() {
+            return self.clone_from(other);
+        }
+        let (v4, v6) = (other.v4.iter().map(|a| IpAddr::V4(*a)), other.v6.iter().map(|a| IpAddr::V6(*a)));
+        self.add(&v4.chain(v6).collect::<Vec<_>>());
     }
 }
 

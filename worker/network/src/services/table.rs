@@ -7,6 +7,8 @@
 //!   connections.
 //! * Tasks on dead nodes are left out, unless a service would then have none. In that case all are kept, since it is more
 //!   likely that this node is cut off.
+//! * A task that listens on IPv4 only is no IPv6 backend, and its names have no IPv6 address. Nor has a service whose ready tasks
+//!   are all like that.
 //! * Names are per network, in lower case and without a trailing dot. `ingress` has no names. An alias `*.example` matches
 //!   every name with that ending that has no better match.
 
@@ -25,6 +27,12 @@ use crate::assigned::Assigned;
 
 /// A task that accepts new connections.
 pub type Backend = Arc<EndpointRecord>;
+
+/// The addresses at which a task is to be asked: without the IPv6 one if it listens on IPv4 only, and has such an address.
+pub fn serving_addrs(task: &EndpointRecord) -> impl Iterator<Item = &IpAddr> {
+    let only_v4 = task.ipv4_only && task.addrs.iter().any(IpAddr::is_ipv4);
+    task.addrs.iter().filter(move |addr| addr.is_ipv4() || !only_v4)
+}
 
 /// The ready tasks of each service that has any, ordered by id.
 pub type Backends = BTreeMap<ServiceId, Vec<Backend>>;
@@ -205,7 +213,7 @@ impl NetworkTable {
 
     /// The addresses of a service's ready tasks, in the family of `vip`.
     pub fn backend_addrs(&self, service: &ServiceId, vip: IpAddr) -> Vec<IpAddr> {
-        let all = self.backends_of(service).iter().flat_map(|backend| &backend.addrs);
+        let all = self.backends_of(service).iter().flat_map(|backend| serving_addrs(backend));
         all.filter(|addr| addr.is_ipv4() == vip.is_ipv4()).copied().collect()
     }
 
@@ -228,22 +236,26 @@ impl NetworkTable {
         !self.names.wildcards.is_empty() || !self.services.names.wildcards.is_empty()
     }
 
-    /// Adds those names of a service that stand for its tasks.
+    /// Adds those names of a service that depend on its tasks.
     fn add_service(&mut self, service: &ServiceEntry, tasks: &[Backend]) {
-        let mut add = |name: &str| {
-            // Another service with this alias may have a virtual IP.
-            let of_services = self.services.names.get(name);
-            let entry = self.names.entry(name).or_insert_with(|| of_services.cloned().unwrap_or_default());
-            tasks.iter().for_each(|task| entry.add(&task.addrs));
-        };
+        let mut of_tasks = Addresses::default();
+        of_tasks.add(tasks.iter().flat_map(|task| serving_addrs(task)));
         for called in service.called() {
             if !called.starts_with('*') {
-                add(&["tasks.", called].concat());
+                self.entry(&["tasks.", called].concat()).join(&of_tasks);
             }
             if service.vips.is_empty() {
-                add(called);
+                self.entry(called).join(&of_tasks);
+            } else if of_tasks.v6.is_empty() && service.vips.iter().any(IpAddr::is_ipv6) {
+                self.entry(called).v6.retain(|vip| !service.vips.contains(&IpAddr::V6(*vip)));
             }
         }
+    }
+
+    /// The addresses of a name, to be changed. They begin with the virtual IPs of services that have this name or alias.
+    fn entry(&mut self, name: &str) -> &mut Addresses {
+        let of_services = self.services.names.get(name);
+        self.names.entry(name).or_insert_with(|| of_services.cloned().unwrap_or_default())
     }
 
     /// Matches wildcard aliases, longest first, also with the network's name appended.
@@ -295,7 +307,7 @@ fn network_table(
     for task in &ready {
         let wildcards = task_names::names(task).filter(|alias| alias.starts_with("*."));
         for alias in wildcards.filter(|alias| services.names.get(alias).is_none()) {
-            table.names.entry(alias).or_default().add(&task.addrs);
+            table.names.entry(alias).or_default().add(serving_addrs(task));
         }
     }
     let tasks = TaskNames::new(ready, endpoints.iter().copied().cloned().collect());

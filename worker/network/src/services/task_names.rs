@@ -7,7 +7,7 @@ use std::{iter, net::IpAddr, sync::Arc};
 
 use gossip::EndpointRecord;
 
-use super::names::Addresses;
+use super::{names::Addresses, table::serving_addrs};
 use crate::plan::names::fnv1a_of;
 
 /// Finds tasks by name, and by address.
@@ -59,7 +59,7 @@ impl TaskNames {
         let mut found: Option<Addresses> = None;
         for task in indexes(&self.by_name, hash(name)).map(|index| &self.ready[index]) {
             if names(task).any(|own| own.eq_ignore_ascii_case(name)) {
-                found.get_or_insert_default().add(&task.addrs);
+                found.get_or_insert_default().add(serving_addrs(task));
             }
         }
         found

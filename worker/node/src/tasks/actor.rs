@@ -61,6 +61,7 @@ pub(super) struct Actor {
     advertised: Advertised,
     /// Monitors the running container, if it has a health check or has to be waited for.
     health: Option<Monitor>,
+    families: Families,
     status: TaskStatus,
     /// Why its image may not be the one that its user expects.
     pub(super) image_note: Option<String>,
@@ -87,6 +88,7 @@ impl Actor {
             network: None,
             advertised: Advertised::Nothing,
             health: None,
+            families: Families::default(),
             image_note: None,
             deps,
             workload,
@@ -115,6 +117,7 @@ impl Actor {
                     }
                     self.say_what_it_waits_for();
                     self.something().await;
+                    self.follow_families().await;
                 }
                 Action::Delete => match self.delete(self.its_volumes()).await {
                     Ok(()) => return self.workload.id.clone(),
@@ -195,6 +198,7 @@ impl Actor {
         tokio::select! {
             () = state => {}
             () = health => {}
+            () = self.families.due(), if self.advertised == Advertised::Ready => {}
             changed = self.desired.changed() => {
                 if changed.is_err() {
                     // The supervisor has ended, and is about to abort this task.
@@ -411,7 +415,19 @@ impl Actor {
         }
     }
 
+    /// Tells the other nodes if a ready task has begun to listen on IPv4 only, or has ceased to.
+    async fn follow_families(&mut self) {
+        if self.advertised == Advertised::Ready && self.families.have_changed().await {
+            for record in self.records(EndpointState::Ready) {
+                self.deps.gossip.publish(record).await;
+            }
+        }
+    }
+
     async fn announce(&mut self) -> Step {
+        let is_advertised = !self.records(EndpointState::Ready).is_empty();
+        let netns = self.network.as_ref().filter(|_| is_advertised).and_then(|network| network.netns.clone());
+        self.families = Families::of(netns).await;
         let said = advertise::publish(&self.deps.gossip, self.records(EndpointState::Ready)).await;
         if !said.all {
             tracing::warn!(workload = %self.workload.id, missing = ?said.missing, "not all nodes have confirmed the endpoint yet");
@@ -440,6 +456,8 @@ impl Actor {
             Some(c) => vec![c.id.short().to_owned(), c.hostname.clone()],
         };
         let workload = self.deps.network.with_addresses(&self.workload);
-        records(&workload, &self.deps.node.id, &self.deps.assigned.borrow(), &names, state)
+        let mut all = records(&workload, &self.deps.node.id, &self.deps.assigned.borrow(), &names, state);
+        all.iter_mut().for_each(|record| record.ipv4_only = self.families.ipv4_only);
+        all
     }
 }

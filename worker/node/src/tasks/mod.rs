@@ -8,6 +8,7 @@
 
 mod actor;
 mod advertise;
+mod families;
 mod files;
 mod health;
 mod image;
