@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use super::{
     TaskNetwork,
     advertise::{self, records},
+    families::Families,
     files,
     health::{HealthState, Monitor},
     image,
