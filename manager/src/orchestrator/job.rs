@@ -47,7 +47,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, job: ReplicatedJob, slots: &[Slot<'
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let room = job.concurrent.saturating_sub(count(open.len()));
     let missing = job.total.saturating_sub(count(slots.len()));
-    let new = usize::try_from(room.min(missing)).unwrap_or(usize::MAX).min(replicated::MOST_NEW);
+    let new = usize::try_from(room.min(missing)).unwrap_or(usize::MAX).min(replicated::most_new(slots.len()));
     let is_new = |key: &Key| slots.binary_search_by(|slot| slot.key.cmp(key)).is_err();
     for key in (1..=job.total).map(Key::Slot).filter(is_new).take(new) {
         pass.fill(&key, pass.now);

@@ -11,10 +11,18 @@ use super::{
     Pass, restart, rolling,
     slot::{Key, Slot},
 };
+use crate::api::validate::service::MAX_REPLICAS;
 
-/// Maximum number of tasks that a service gets in one pass. The next pass creates more, unless a mistyped number has been
-/// corrected by then.
-pub(super) const MOST_NEW: usize = 1000;
+/// Maximum number of tasks that a service with few slots gets in one pass.
+const MOST_NEW: usize = 1000;
+
+/// How many more slots a service with `slots` gets in this pass. The next pass creates more, unless a mistyped number has
+/// been corrected by then. Each pass looks at all slots, so the share grows with them, which keeps the whole work linear.
+/// A service that was stored with more than [`MAX_REPLICAS`] keeps what it has, but grows no further.
+pub(super) fn most_new(slots: usize) -> usize {
+    let limit = usize::try_from(MAX_REPLICAS).unwrap_or(usize::MAX);
+    MOST_NEW.max(slots / 4).min(limit.saturating_sub(slots))
+}
 
 /// Creates and removes slots so that there are `replicas`, and maintains the rest. Scaling does not affect the slots that
 /// stay.
@@ -23,19 +31,20 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, replicas: u64, slots: &[Slot<'_>]) 
     let (mut occupied, vacant): (Vec<&Slot<'_>>, Vec<&Slot<'_>>) =
         slots.iter().partition(|s| s.has_live() || restart::is_settled(s, pass.service));
     let excess = occupied.len().saturating_sub(replicas);
+    let mut filled: BTreeSet<Key> = occupied.iter().map(|s| s.key.clone()).collect();
     for slot in surplus(&occupied, excess) {
         for task in &slot.tasks {
             pass.desire(task, TaskState::Remove);
         }
-        occupied.retain(|s| s.key != slot.key);
+        filled.remove(&slot.key);
     }
-    let mut filled: BTreeSet<Key> = occupied.iter().map(|s| s.key.clone()).collect();
+    occupied.retain(|s| filled.contains(&s.key));
     let missing = replicas.saturating_sub(filled.len());
-    let new = missing.min(MOST_NEW);
+    let new = missing.min(most_new(filled.len()));
     let free: Vec<Key> = (1..).map(Key::Slot).filter(|k| !filled.contains(k)).take(new).collect();
     for key in free {
-        let before = vacant.iter().find(|s| s.key == key);
-        let at = before.map_or(pass.now, |slot| restart::soonest(pass, slot));
+        let before = vacant.binary_search_by(|s| s.key.cmp(&key));
+        let at = before.map_or(pass.now, |i| restart::soonest(pass, vacant[i]));
         pass.fill(&key, at);
         filled.insert(key);
     }
@@ -79,4 +88,14 @@ fn surplus<'s, 'a>(slots: &[&'s Slot<'a>], count: usize) -> Vec<&'s Slot<'a>> {
         .collect();
     ranked.sort_by_key(|(running, nth, slot)| (*running, Reverse(*nth), Reverse(slot.key.clone())));
     ranked.into_iter().take(count).map(|(.., slot)| slot).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::most_new;
+
+    #[test]
+    fn a_service_grows_by_a_quarter_up_to_the_limit() {
+        assert_eq!([0, 40_000, 99_990, 100_000, 250_000].map(most_new), [1000, 10_000, 10, 0, 0]);
+    }
 }

@@ -245,6 +245,33 @@ fn a_mistyped_number_of_replicas_can_be_corrected() {
 }
 
 #[test]
+fn scaling_costs_in_proportion_to_the_replicas() {
+    let mut world = World::new(&["n1"]);
+    let id = world.serve("web", 20_000);
+    let mut passes = 0;
+    while world.state.tasks.len() < 20_000 {
+        let plan = world.orchestrate();
+        world.apply(&plan);
+        passes += 1;
+    }
+    assert!(passes <= 12, "each of {passes} passes looked at all tasks");
+
+    // Compared with another pass over the same tasks, and the best of three, so that the machine's speed does not matter.
+    let cost = |world: &mut World, commands| {
+        let pass = |_| {
+            let start = std::time::Instant::now();
+            assert_eq!(world.orchestrate().commands.len(), commands);
+            start.elapsed()
+        };
+        (0..3).map(pass).min().unwrap()
+    };
+    let at_rest = cost(&mut world, 0);
+    scale(&mut world, &id, 0);
+    let down = cost(&mut world, 20_000);
+    assert!(down < at_rest * 10, "{down:?} to scale down, {at_rest:?} at rest");
+}
+
+#[test]
 fn slots_that_are_filled_later_keep_their_history() {
     let mut world = World::new(&["n1"]);
     let id = world.serve("web", 1500);

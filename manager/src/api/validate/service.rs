@@ -15,6 +15,9 @@ use proto::{
 use super::ports;
 use crate::{scheduler::constraint, store::state::State};
 
+/// Maximum number of replicas of a service, and of completions of a job. Every manager holds each task in memory.
+pub const MAX_REPLICAS: u64 = 100_000;
+
 /// Checks a new service, and replaces the names of its networks by ids.
 pub fn create(state: &State, spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     super::name("service", "rnctl service create --name NAME IMAGE", &spec.name)?;
@@ -51,6 +54,7 @@ pub fn update(state: &State, service: &Service, spec: ServiceSpec) -> Result<Ser
 
 fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     let object = format!("service {}", spec.name);
+    replicas(&object, spec.mode, own.map(|service| service.spec.mode))?;
     super::labels(&object, &spec.labels)?;
     // Check the spec as it is after a node has filled in its templates.
     let filled_in = Context::example(&spec.name, &spec.labels).container(&spec.task.container);
@@ -90,6 +94,23 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     host_network(state, &object, &spec)?;
     ports::callers(state, &object, &spec)?;
     Ok(spec)
+}
+
+/// A service that was stored with more than the limit can still be changed, as long as it does not grow.
+fn replicas(object: &str, mode: ServiceMode, stored: Option<ServiceMode>) -> Result<(), ApiError> {
+    let count = |mode| match mode {
+        ServiceMode::Replicated(replicas) => replicas,
+        ServiceMode::ReplicatedJob(job) => job.total,
+        ServiceMode::Global | ServiceMode::GlobalJob => 0,
+    };
+    let wanted = count(mode);
+    if wanted > MAX_REPLICAS.max(stored.map_or(0, count)) {
+        return Err(ApiError::invalid(format!(
+            "{object}: {wanted} replicas are more than the limit of {MAX_REPLICAS}"
+        ))
+        .help("ask for fewer, or spread them over several services"));
+    }
+    Ok(())
 }
 
 fn placement(object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {

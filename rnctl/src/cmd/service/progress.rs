@@ -336,14 +336,14 @@ async fn converge(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {
     }
 }
 
-/// The slots of a service with `n` tasks, in order; `known` are those that have tasks. Normally they are 1 to `n`, but after
-/// scaling down, other slots may be left.
+/// The slots of a service with `n` tasks, in order; `known` are those that have tasks, in order too. Normally they are 1 to
+/// `n`, but after scaling down, other slots may be left.
 fn slots(known: impl Iterator<Item = u64> + Clone, n: u64) -> Vec<u64> {
     if known.clone().all(|slot| slot <= n) {
         return (1..=n).collect();
     }
     let kept: Vec<u64> = known.collect();
-    let free = (1..).filter(|slot| !kept.contains(slot));
+    let free = (1..).filter(|slot| kept.binary_search(slot).is_err());
     kept.iter().copied().chain(free).take(usize::try_from(n).unwrap_or(usize::MAX)).collect()
 }
 

@@ -28,18 +28,15 @@ impl Api {
 
     /// All tasks.
     pub(super) async fn tasks(&self) -> Result<Vec<Task>, Refusal> {
-        self.tasks_of(Vec::new()).await
+        self.tasks_of(pb::ListTasksRequest::default()).await
     }
 
     /// Everything with addresses on the swarm's networks: tasks, and containers started by hand.
     pub(super) async fn attached(&self) -> Result<Vec<Task>, Refusal> {
-        let request = pb::ListTasksRequest { attached: true, ..Default::default() };
-        all(self.control().list_tasks(request).await?.into_inner().tasks)
+        self.tasks_of(pb::ListTasksRequest { attached: true, ..Default::default() }).await
     }
 
-    /// The tasks of these services; all tasks if none are given.
-    async fn tasks_of(&self, services: Vec<String>) -> Result<Vec<Task>, Refusal> {
-        let request = pb::ListTasksRequest { services, ..Default::default() };
+    async fn tasks_of(&self, request: pb::ListTasksRequest) -> Result<Vec<Task>, Refusal> {
         all(self.control().list_tasks(request).await?.into_inner().tasks)
     }
 
@@ -68,6 +65,24 @@ impl Api {
     }
 }
 
+/// Asks the managers only for the tasks of the services and nodes that the filters select. `None` if they select none.
+fn narrowed(filters: &Filters, meant: &FilterObjects<'_>) -> Option<pb::ListTasksRequest> {
+    // The ids for one field of the request, where an empty list means all.
+    fn keys<T: ToString>(ids: Option<&BTreeSet<T>>) -> Option<Vec<String>> {
+        match ids {
+            Some(ids) if ids.is_empty() => None,
+            ids => Some(ids.into_iter().flatten().map(T::to_string).collect()),
+        }
+    }
+    let labelled = filters.has("label").then(|| {
+        let named =
+            meant.all.values().filter(|s| meant.services.as_ref().is_none_or(|ids| ids.contains(&s.id)));
+        named.filter(|s| filters.labels("label", &s.spec.labels)).map(|s| s.id.clone()).collect()
+    });
+    let services = keys(labelled.as_ref().or(meant.services.as_ref()))?;
+    Some(pb::ListTasksRequest { services, nodes: keys(meant.nodes.as_ref())?, attached: false })
+}
+
 /// `GET /tasks`.
 pub async fn list(State(api): State<Api>, query: Params) -> Answer {
     let filters = query.filters(&task::FILTERS)?;
@@ -79,17 +94,16 @@ pub async fn list(State(api): State<Api>, query: Params) -> Answer {
         true => api.services().await?.into_iter().map(|(service, _)| service).collect(),
         false => Vec::new(),
     };
-    let tasks = match &services {
-        Some(ids) if ids.is_empty() => Vec::new(),
-        Some(ids) => match api.tasks_of(ids.iter().map(ToString::to_string).collect()).await {
-            // A service was just removed.
-            Err(Refusal(error)) if error.kind == Kind::NotFound => Vec::new(),
-            tasks => tasks?,
-        },
-        None => api.tasks().await?,
-    };
     let meant =
         FilterObjects { services, nodes, all: all.iter().map(|s| (&s.id, s)).collect::<BTreeMap<_, _>>() };
+    let tasks = match narrowed(&filters, &meant) {
+        Some(request) => match api.tasks_of(request).await {
+            // One of the services or nodes was just removed. The others' tasks still count.
+            Err(Refusal(error)) if error.kind == Kind::NotFound => api.tasks().await?,
+            tasks => tasks?,
+        },
+        None => Vec::new(),
+    };
     let networks = api.networks().await?;
     let wanted = tasks.iter().filter(|t| task::matches(t, &filters, &meant));
     json(&wanted.map(|t| task::task(t, &networks)).collect::<Vec<_>>())
@@ -99,4 +113,52 @@ pub async fn list(State(api): State<Api>, query: Params) -> Answer {
 pub async fn inspect(State(api): State<Api>, Key(key): Key) -> Answer {
     let found = api.task(key).await?;
     json(&task::task(&found, &api.networks().await?))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use proto::model::{Meta, Revision, ServiceSpec, Timestamp};
+
+    use super::*;
+
+    fn service(id: &str, stack: &str) -> Service {
+        let json = serde_json::json!({
+            "Name": id, "Labels": {"stack": stack}, "TaskTemplate": {"ContainerSpec": {"Image": "web"}},
+        });
+        let spec: docker_api::service_spec::ServiceSpec = serde_json::from_value(json).unwrap();
+        Service {
+            id: id.parse().unwrap(),
+            meta: Meta::default(),
+            spec: ServiceSpec::try_from(spec).unwrap(),
+            previous_spec: None,
+            spec_version: Revision(1),
+            allocation: None,
+            conditions: Vec::new(),
+            update_status: None,
+            executed_at: Timestamp::default(),
+        }
+    }
+
+    #[test]
+    fn only_the_tasks_of_a_node_or_a_stack_are_loaded() {
+        let all = [service("a", "shop"), service("b", "shop"), service("c", "blog")];
+        let asked = |filters: &str, services: Option<&[&str]>, nodes: Option<&[&str]>| {
+            let meant = FilterObjects {
+                services: services.map(|ids| ids.iter().map(|id| id.parse().unwrap()).collect()),
+                nodes: nodes.map(|ids| ids.iter().map(|id| id.parse().unwrap()).collect()),
+                all: all.iter().map(|s| (&s.id, s)).collect(),
+            };
+            let request = narrowed(&Filters::parse(filters).unwrap(), &meant)?;
+            Some(format!("{} on {}", request.services.concat(), request.nodes.concat()))
+        };
+        let shop = r#"{"label": ["stack=shop"]}"#;
+        assert_eq!(asked("{}", None, None).unwrap(), " on ");
+        assert_eq!(asked("{}", None, Some(&["n1"])).unwrap(), " on n1");
+        assert_eq!(asked(shop, None, None).unwrap(), "ab on ");
+        assert_eq!(asked(shop, Some(&["b", "c"]), Some(&["n1"])).unwrap(), "b on n1");
+        assert_eq!(asked(shop, Some(&["c"]), None), None);
+        assert_eq!(asked("{}", None, Some(&[])), None);
+    }
 }

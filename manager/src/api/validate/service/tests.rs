@@ -188,3 +188,19 @@ fn name_and_mode_stay() {
             .contains("mode change")
     );
 }
+
+#[test]
+fn replicas_are_limited_and_a_service_stored_above_the_limit_can_shrink() {
+    let state = crate::tests::fixture::state();
+    let job = |total| ServiceMode::ReplicatedJob(ReplicatedJob { total, concurrent: 1 });
+    for mode in [ServiceMode::Replicated, job] as [fn(u64) -> ServiceMode; 2] {
+        let of = |replicas| ServiceSpec { mode: mode(replicas), ..spec("web") };
+        create(&state, of(MAX_REPLICAS)).unwrap();
+        assert_eq!(create(&state, of(MAX_REPLICAS + 1)).unwrap_err().kind, Kind::Invalid);
+        let stored = Service { spec: of(100_000_000), ..service("web") };
+        for replicas in [100_000_000, 200_000, 3] {
+            update(&state, &stored, of(replicas)).unwrap();
+        }
+        assert_eq!(update(&state, &stored, of(100_000_001)).unwrap_err().kind, Kind::Invalid);
+    }
+}
