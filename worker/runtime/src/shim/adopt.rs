@@ -2,7 +2,7 @@
 
 mod format_1;
 
-use std::{fs, path::Path, sync::Arc};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use shim_wire::{STARTED_FILE, STATE_DIR, Status};
@@ -10,6 +10,9 @@ use tokio::sync::watch;
 
 use super::{Entry, RECORD_FILE, ShimRuntime, client, container_event, prepare};
 use crate::{ContainerRecord, ContainerState, Result, RuntimeError, cgroup};
+
+/// How long the daemon's start waits for the shims. The files of a container tell its state until a later answer does.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 impl ShimRuntime {
     /// Reads all containers from disk: follows running ones, removes unfinished ones, and sets damaged ones aside.
@@ -50,7 +53,7 @@ impl ShimRuntime {
         }
         // All at once, so that shims that do not answer hold up nobody else.
         let run_dirs = records.iter().map(|(_, record)| self.config.run_dir(record.id.as_str()));
-        let answers = join_all(run_dirs.map(client::Watch::open)).await;
+        let answers = join_all(run_dirs.map(|dir| client::Watch::open_within(dir, PATIENCE))).await;
         for ((dir, record), answer) in records.into_iter().zip(answers) {
             let state = self.follow(&record, answer).await;
             self.forwarding.start(dir, &record);

@@ -95,8 +95,13 @@ pub type FirstAnswer = Result<Option<Status>, Elapsed>;
 impl Watch {
     /// The current state, and a stream of later ones.
     pub async fn open(run_dir: PathBuf) -> (FirstAnswer, Self) {
+        Self::open_within(run_dir, ANSWER_LIMIT).await
+    }
+
+    /// Like [`Self::open`], for a caller that can wait no longer than `limit`.
+    pub async fn open_within(run_dir: PathBuf, limit: Duration) -> (FirstAnswer, Self) {
         let mut watch = Self { run_dir, lines: None };
-        let first = tokio::time::timeout(ANSWER_LIMIT, watch.next()).await;
+        let first = tokio::time::timeout(limit, watch.next()).await;
         (first, watch)
     }
 
