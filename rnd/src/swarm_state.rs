@@ -72,6 +72,8 @@ pub enum Change {
     StartingOver,
     /// The machine's addresses have changed.
     Moving,
+    /// Another attempt to resume the stored membership.
+    Resuming,
     /// The daemon is stopping.
     Stopping,
 }
@@ -85,6 +87,7 @@ impl fmt::Display for Change {
             Change::Unlocking => "this node is being unlocked",
             Change::StartingOver => "this node is starting a new swarm from its state",
             Change::Moving => "this node is changing to its new addresses",
+            Change::Resuming => "this node is reconnecting to its swarm",
             Change::Stopping => "the daemon is stopping",
         })
     }
@@ -99,7 +102,7 @@ impl Change {
 
     /// Whether the node is a member before and after the change.
     pub fn is_passing(self) -> bool {
-        matches!(self, Change::StartingOver | Change::Moving)
+        matches!(self, Change::StartingOver | Change::Moving | Change::Resuming)
     }
 }
 

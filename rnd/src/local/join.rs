@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use docker_api::membership::JoinRequest;
+use manager::store::error::Shortage;
 use proto::error::{ApiError, Kind};
 
 use super::{Local, vacant};
@@ -18,6 +19,25 @@ const HANGS: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_secs(3);
 
 impl Local {
+    /// Resumes the stored membership if that has failed for a cause that passes.
+    async fn resume_again(&self) {
+        let may = |swarm_state: &SwarmState| match swarm_state {
+            SwarmState::Failed(error) if is_passing(error) => Ok(()),
+            _ => Err(ApiError::precondition("this node has no membership to resume")),
+        };
+        let daemon = self.daemon.clone();
+        let resume = async move |before| match daemon.context.resume(None).await {
+            Ok(Some(member)) => {
+                tracing::info!("reconnected to the swarm");
+                (SwarmState::Active(Box::new(member)), Ok(()))
+            }
+            Ok(None) => (before, Ok(())),
+            Err(error) => (SwarmState::Failed(error), Ok(())),
+        };
+        // Also fails while another change is in progress; the next attempt follows soon.
+        let _ = self.daemon.swarm_state.change(Change::Resuming, may, resume).await;
+    }
+
     /// Joins a swarm.
     ///
     /// # Errors
@@ -54,10 +74,11 @@ impl Local {
         self.daemon.swarm_state.change(Change::Joining, vacant, join).await
     }
 
-    /// Continues unanswered joins. Never returns.
+    /// Continues unanswered joins, and a membership that could not be resumed. Never returns.
     pub async fn keep_joining(self) {
         loop {
             tokio::time::sleep(AGAIN).await;
+            self.resume_again().await;
             let request = match &*self.daemon.swarm_state.read().await {
                 SwarmState::Pending(pending) => pending.request.clone(),
                 _ => continue,
@@ -81,6 +102,11 @@ impl Local {
             let _ = self.daemon.swarm_state.change(Change::Joining, waits, join).await;
         }
     }
+}
+
+/// Whether what has kept a stored membership from starting can pass by itself: a shortage, or a port that is in use.
+fn is_passing(error: &ApiError) -> bool {
+    Shortage::of(error).is_some() || error.message.contains("Address already in use")
 }
 
 /// Another attempt. Until the managers have accepted the node, no error is final: a machine that has just booted may lack

@@ -1,8 +1,9 @@
 //! A member of a swarm: everything that runs on a node while it is in one.
 
-use std::time::Duration;
+use std::{panic::AssertUnwindSafe, time::Duration};
 
 use certs::SharedIdentity;
+use futures::{FutureExt, TryFutureExt};
 use manager::{api::forward::LeaderProxy, run::Start};
 use proto::{
     error::ApiError,
@@ -104,7 +105,13 @@ impl RunningReconciler {
     /// Starts it.
     pub(super) fn begin(reconciler: RoleReconciler) -> Self {
         let stop = CancellationToken::new();
-        Self { task: tokio::spawn(reconciler.run(stop.clone())), stop }
+        let run = AssertUnwindSafe(reconciler.run(stop.clone())).catch_unwind();
+        // Without it the certificate would expire, and a stopped manager stay so. A new daemon disturbs no container.
+        let task = tokio::spawn(run.unwrap_or_else(|_| {
+            tracing::error!("the role reconciler has panicked; ending the daemon");
+            std::process::abort()
+        }));
+        Self { task, stop }
     }
 
     /// Stops it and waits for its end, since it must not write files that are being deleted. A started step is completed if
