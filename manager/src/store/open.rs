@@ -120,7 +120,7 @@ impl Inner {
         let Self { raft, network, contact, published, leadership, threads, stop, tasks, .. } = self;
         let PeerServer { log, core, acknowledged, pace, .. } = &self.server;
         tasks.spawn_on(
-            leadership::run(
+            self.vital(leadership::run(
                 raft.clone(),
                 lead,
                 network.peer_addresses.clone(),
@@ -128,7 +128,7 @@ impl Inner {
                 acknowledged.clone(),
                 pace.clone(),
                 stop.clone(),
-            ),
+            )),
             threads.pulse(),
         );
         let heartbeats = heartbeat::run(
@@ -139,7 +139,7 @@ impl Inner {
             acknowledged.clone(),
             stop.clone(),
         );
-        tasks.spawn_on(heartbeats, threads.pulse());
+        tasks.spawn_on(self.vital(heartbeats), threads.pulse());
         let election = ElectionContext {
             raft: raft.clone(),
             log: log.clone(),
@@ -147,20 +147,30 @@ impl Inner {
             contact: contact.clone(),
             relay_peers: self.relay_peers.clone(),
         };
-        tasks.spawn_on(election::run(election, stop.clone()), threads.pulse());
+        tasks.spawn_on(self.vital(election::run(election, stop.clone())), threads.pulse());
         // On the same runtime as the proposers, not on Raft's thread: under load it then runs after many of them, and
         // their commands share an entry.
-        tasks.spawn(propose::run(
+        tasks.spawn(self.vital(propose::run(
             raft.clone(),
             published.clone(),
             queue,
             leadership.clone(),
             pace.clone(),
             stop.clone(),
-        ));
-        tasks.spawn_on(compaction::run(raft.clone(), published.clone(), stop.clone()), threads.core());
+        )));
+        let compaction = compaction::run(raft.clone(), published.clone(), stop.clone());
+        tasks.spawn_on(self.vital(compaction), threads.core());
         let membership = membership::run(raft.clone(), published.clone(), leadership.clone(), stop.clone());
-        tasks.spawn_on(membership, threads.core());
+        tasks.spawn_on(self.vital(membership), threads.core());
+    }
+
+    /// Stops the store when `task` ends or panics, so that its owner notices ([`Store::stopped`]).
+    fn vital<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let stops = self.stop.clone().drop_guard();
+        async move {
+            task.await;
+            drop(stops);
+        }
     }
 
     /// Makes a single manager lead at once, since it need not wait for others.

@@ -169,6 +169,8 @@ fn open_db(path: &Path) -> Result<Db, OpenError> {
     options.set_max_open_files(256);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
+    // Without a size, old logs are only deleted by an open that succeeds, and each attempt on a full disk would leave one.
+    options.set_max_log_file_size(1 << 20);
     let deadline = Instant::now() + LOCK_PATIENCE;
     loop {
         // There is no list yet for a new database. Other errors recur when it is opened.
