@@ -1,4 +1,5 @@
-//! Managers that run out of disk space or file descriptors say so, and go on by themselves afterwards.
+//! Managers that run out of disk space or file descriptors say so, and go on by themselves afterwards. What
+//! would exhaust their memory is refused.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -170,6 +171,8 @@ fn a_node_warns_before_its_disk_is_full() -> Result<()> {
         wait::until(&format!("the warning is there: {wanted}"), wait::SHORT, || {
             let info = host.rnctl(&["info", "--format", "{{json .Warnings}}"])?;
             ensure!(info.contains("disk almost full") == wanted, "{info}");
+            let node = host.rnctl(&["node", "inspect", "self"])?;
+            ensure!(node.contains("disk almost full") == wanted, "{node}");
             ensure!(metrics(host)?.contains(&format!("rn_disk_pressure {}", u8::from(wanted))));
             Ok(())
         })

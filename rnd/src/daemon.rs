@@ -15,6 +15,7 @@ use runtime::{LogLimits, ShimConfig, ShimRuntime};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
+    task::JoinSet,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -227,26 +228,32 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let config = &daemon.context.config;
     mounted_sockets::renew(&config.hosts, &*daemon.runtime).await;
     let serving = api::http::serve(&daemon, listeners);
-    let moving = tokio::spawn(daemon.clone().follow_addresses());
-    let joining = tokio::spawn(Local::new(daemon.clone()).keep_joining());
-    let reloading = tokio::spawn(Reloader { settings, log, live, defaults }.run(hangup, daemon.clone()));
+    // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
+    let mut upkeep = JoinSet::new();
+    upkeep.spawn(daemon.clone().follow_addresses());
+    upkeep.spawn(Local::new(daemon.clone()).keep_joining());
+    upkeep.spawn(Local::new(daemon.clone()).watch_disk());
+    upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, daemon.clone()));
     if let Some(addr) = config.metrics_addr {
         tokio::spawn(metrics::serve(daemon.clone(), addr).await?);
     }
     let listens: Vec<String> = config.hosts.iter().map(host::listen_text).collect();
     tracing::info!(hosts = listens.join(", "), "ready");
     let mut serving = Box::pin(serving);
+    let mut result = Ok(());
     let machine_goes_down = tokio::select! {
         _ = power.recv() => true,
         _ = term.recv() => shutdown::is_under_way().await,
         _ = int.recv() => false,
         () = &mut serving => false,
+        Some(ended) = upkeep.join_next() => {
+            result = Err(anyhow::anyhow!("a task of the daemon has ended: {ended:?}"));
+            false
+        }
     };
     // Containers may need the API until they have ended.
     let _serving = machine_goes_down.then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
-    moving.abort();
-    joining.abort();
-    reloading.abort();
+    upkeep.abort_all();
     let mut swarm_state = daemon.swarm_state.close(LAST_CHANGE).await;
     if machine_goes_down {
         shutdown::stop_containers(&daemon, &mut swarm_state).await;
@@ -270,5 +277,5 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     if !daemon.runtime.is_busy() {
         daemon.context.translation.clone().clear(true);
     }
-    Ok(())
+    result
 }
