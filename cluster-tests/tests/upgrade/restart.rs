@@ -8,12 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use cluster_tests::{
-    Cluster, Host, http,
-    image::IMAGE,
-    probe::{self, Load},
-    wait,
-};
+use cluster_tests::{Cluster, Host, http, image::IMAGE, probe, wait};
 use nix::{
     mount::{MntFlags, umount2},
     sys::signal::{Signal, kill},
@@ -152,26 +147,5 @@ fn no_name_is_unknown_while_a_daemon_starts() -> Result<()> {
         let log = answers(host, client, before.lines().count() + 3)?;
         ensure!(!log[before.len()..].contains("failed"), "{client}: {log}");
     }
-    Ok(())
-}
-
-#[test]
-fn a_task_that_stops_just_after_a_daemon_has_started_gets_no_more_requests() -> Result<()> {
-    let mut cluster = Cluster::with_image(2)?;
-    let on_manager = ["--constraint", "node.role==manager", "--replicas", "2"];
-    cluster.service(&[&["--name", "web", "--publish", "8080:80"][..], &on_manager[..]].concat())?;
-    cluster.wait_running("web", 2)?;
-    cluster.wait_answers_all(8080)?;
-    cluster.hosts[1].stop(Signal::SIGTERM)?;
-    cluster.hosts[1].start()?;
-    rnctl(cluster.manager(), "wait --converged --timeout 60s")?;
-
-    let load =
-        Load::start(cluster.client.path(), cluster.hosts[1].at(8080).into(), 0, Duration::from_millis(20));
-    rnctl(cluster.manager(), "service scale --detach web=1")?;
-    rnctl(cluster.manager(), "wait --converged --timeout 60s")?;
-    load.wait_for(20);
-    let failures = load.stop().failures;
-    ensure!(failures.is_empty(), "{failures:#?}");
     Ok(())
 }

@@ -192,10 +192,12 @@ impl Journey {
     }
 
     /// A container that the released version has started gets another network and loses it again, and keeps its first.
-    fn connect(&mut self) -> Result<()> {
+    fn connect(&self) -> Result<()> {
         let cluster = &self.swarm.cluster;
         let (host, name) = (&cluster.hosts[3], "overlaid-host4");
-        let before = self.swarm.running()?;
+        let first =
+            || host.exec(name, &["sh", "-c", "ip -o addr | awk '$2 == \"eth0\" {print $1, $4}' | sort"]);
+        let before = first()?;
         // Managers of format 1 cannot change an attachment.
         match self.swarm.release.format {
             1 => rnctl(host, "network create --subnet 10.7.0.0/24 more")?,
@@ -207,9 +209,9 @@ impl Journey {
         ensure!(host.exec(name, &["ip", "addr"])?.contains("inet 10.7.0."));
         rnctl(host, &format!("network disconnect more {name}"))?;
         ensure!(rnctl(host, &format!("port {name}"))?.contains("9080"));
-        self.wait_answers()?;
-        self.compare(&before, &self.swarm.running()?);
-        Ok(())
+        let now = first()?;
+        ensure!(now == before && now.contains("10.6.0.205"), "eth0 was {before}, is {now}");
+        self.wait_answers().map(drop)
     }
 
     /// The way back to format 1, which takes a reboot. No client asks meanwhile.

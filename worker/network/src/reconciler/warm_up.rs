@@ -78,6 +78,22 @@ mod tests {
     }
 
     #[test]
+    fn it_ends_early_when_an_endpoint_of_a_full_view_goes() {
+        for (known, is_over) in [(3, true), (2, false)] {
+            let mut w = World::seen_by("a");
+            w.service("web", &["10.0.1.2"], 0, &[]);
+            let tasks = [11, 12, 13].map(|host| w.task("web", host.into(), "b", host, EndpointState::Ready));
+            w.assigned.digests.insert(id("app"), endpoint_digest(&tasks));
+            w.view.endpoints.retain(|(_, task), _| tasks[..known].contains(task));
+            let began = Instant::now();
+            let mut warm_up = WarmUp::since(began);
+            assert!(!warm_up.is_over(w.swarm(), began));
+            w.view.endpoints.retain(|(_, task), _| *task != tasks[0]);
+            assert_eq!(warm_up.is_over(w.swarm(), began), is_over);
+        }
+    }
+
+    #[test]
     fn it_lasts_until_the_view_is_full_or_others_have_had_time_to_fill_it() {
         assert_eq!(end(1, 2), Some(5));
         assert_eq!(end(100, 2), Some(100));
