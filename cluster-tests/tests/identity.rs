@@ -161,9 +161,8 @@ fn a_locked_manager_waits_for_its_key() -> Result<()> {
         }
         Ok(())
     };
-    wait::until("all managers are locked", wait::LONG, || {
-        cluster.hosts.iter().try_for_each(|host| is_locked(host, true))
-    })?;
+    // The command has waited for that.
+    cluster.hosts.iter().try_for_each(|host| is_locked(host, true))?;
     cluster.hosts[2].stop(Signal::SIGKILL)?;
     cluster.hosts[2].start()?;
     let locked = "Swarm is encrypted and needs to be unlocked before it can be used. \
@@ -213,9 +212,7 @@ fn a_locked_manager_waits_for_its_key() -> Result<()> {
     })?;
 
     ensure!(cluster.manager().rnctl(&["swarm", "update", "--autolock=false"])? == "Swarm updated.");
-    wait::until("no manager is locked", wait::LONG, || {
-        cluster.hosts.iter().try_for_each(|host| is_locked(host, false))
-    })?;
+    cluster.hosts.iter().try_for_each(|host| is_locked(host, false))?;
     cluster.hosts[2].stop(Signal::SIGKILL)?;
     cluster.hosts[2].start()?;
     cluster.wait_managers(3)?;

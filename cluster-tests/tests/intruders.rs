@@ -17,7 +17,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 37] = [
+const MANAGERS: [&str; 39] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -55,6 +55,8 @@ const MANAGERS: [&str; 37] = [
     "Raft/InstallSnapshot",
     "Membership/Join",
     "Membership/Leave",
+    "Replica/Hash",
+    "Replica/AwaitLock",
 ];
 
 /// The RPCs that any node may call.

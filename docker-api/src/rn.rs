@@ -218,6 +218,9 @@ pub struct MemberExtra {
     /// Which machines may send VXLAN packets to it; an explanation for users.
     #[serde(rename = "VXLANFrom", skip_serializing_if = "empty")]
     pub vxlan_from: String,
+    /// The swarm's level; only on managers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
 }
 
 /// The answer to `POST /rn/swarm/raise-level`.

@@ -10,7 +10,7 @@
 //!   orchestrator, allocator and scheduler share.
 //! * [`term`]: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. [`logs`]: logs of services.
-//! * [`level`]: when the cluster level rises.
+//! * [`level`]: when the cluster level rises. [`replica`]: questions about each manager's own copy of the state.
 //! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
@@ -26,6 +26,7 @@ pub mod bootstrap;
 pub mod ca;
 pub mod control_loop;
 pub mod dispatcher;
+pub mod divergence;
 pub mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -39,6 +40,7 @@ pub mod orchestrator;
 mod peers;
 pub mod plugins;
 pub mod raft;
+pub mod replica;
 pub mod run;
 pub mod scheduler;
 pub mod store;

@@ -18,7 +18,7 @@ use proto::{
     pb::{
         self, ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
         log_broker_server::LogBrokerServer, logs_server::LogsServer, membership_client::MembershipClient,
-        membership_server::MembershipServer,
+        membership_server::MembershipServer, replica_server::ReplicaServer,
     },
 };
 use tokio::task::JoinSet;
@@ -38,12 +38,13 @@ use crate::{
     bootstrap::Bootstrap,
     ca::Ca,
     dispatcher::Dispatcher,
-    lanes, leader,
+    divergence, lanes, leader,
     logs::LogBroker,
     loops::LoopSettings,
     peers::Peers,
     plugins::NetworkPlugins,
     raft::{AddressLookup, PeerTransport, Threads},
+    replica::{IsLockedWith, Replica},
     store::{CommandError, OpenDatabase, OpenError, ProposeError, Store, StoreConfig, error::Shortage},
 };
 
@@ -100,6 +101,8 @@ pub struct Environment {
     pub peers: Option<Arc<dyn PeerTransport>>,
     /// Third-party network drivers, used while this manager leads.
     pub plugins: Option<Arc<dyn NetworkPlugins>>,
+    /// Asks whoever locks the disk; none = nobody does, and changes of autolock do not wait.
+    pub is_locked_with: Option<IsLockedWith>,
 }
 
 /// Why a manager cannot start, or has stopped by itself.
@@ -146,6 +149,7 @@ impl From<ManagerError> for ApiError {
             ),
             ManagerError::Join(error) => error,
             ManagerError::Initialise(error) => error.into(),
+            ManagerError::Store(OpenError::TooNew(error)) => ApiError::precondition(error.to_string()),
             ManagerError::Stopped(error) => error.into(),
             ManagerError::Store(cause) if is_damage(&cause) => ApiError::internal(cause.to_string()).help(
                 "if there are other managers, let this node join again: rnctl swarm leave --force here, \
@@ -233,10 +237,16 @@ impl Manager {
         }
         let (stop, streams, cut) =
             (CancellationToken::new(), CancellationToken::new(), CancellationToken::new());
+        let replica = Replica::new(store.clone(), identity.clone(), environment.is_locked_with);
         let Services { dispatcher, logs, local, network } =
-            Services::new(&store, &identity, limits, environment.plugins, &streams);
+            Services::new(&store, &identity, limits, environment.plugins, &replica, &streams);
         let mut work = JoinSet::new();
         work.spawn(address_update::run(store.clone(), addr, identity.clone(), stop.clone()));
+        let comparing = stop.clone().run_until_cancelled_owned(divergence::run(store.clone(), replica));
+        work.spawn(async move {
+            comparing.await;
+            Ok(())
+        });
         let (gated, gate_identity) = (store.clone(), identity);
         let gate = layer_fn(move |routes| {
             LeaderProxy::new(Exposure::Network, routes, gated.clone(), gate_identity.clone())
@@ -363,12 +373,15 @@ impl Services {
         identity: &SharedIdentity,
         limits: Limits,
         plugins: Option<Arc<dyn NetworkPlugins>>,
+        replica: &Replica,
         streams: &CancellationToken,
     ) -> Self {
         let dispatcher = Dispatcher::new(store.clone());
         let logs = LogBroker::new(store.clone(), streams.clone());
         let ca = Ca::new(store.clone(), identity.clone());
-        let api = Api::new(store.clone(), limits, ca.clone(), dispatcher.clone()).with_plugins(plugins);
+        let api = Api::new(store.clone(), limits, ca.clone(), dispatcher.clone())
+            .with_plugins(plugins)
+            .with_replica(replica.clone());
         let control = Routes::new(ControlServer::new(api)).add_service(LogsServer::new(logs.clone()));
         let stale = Routes::new(ControlServer::new(Api::stale(store.clone())));
         let local = LeaderProxy::new(Exposure::Local, control.clone(), store.clone(), identity.clone())
@@ -378,6 +391,7 @@ impl Services {
             .add_service(DispatcherServer::new(dispatcher.clone()))
             .add_service(LogBrokerServer::new(logs.clone()))
             .add_service(MembershipServer::new(Members::new(store.clone())))
+            .add_service(ReplicaServer::new(replica.clone()))
             // For older versions, which use a single connection for everything.
             .add_service(RaftService::server(store, streams));
         Self { dispatcher, logs, local, network }

@@ -41,6 +41,7 @@ impl Api {
         attempt: &Attempt,
         request: pb::UpdateClusterRequest,
     ) -> Result<Cluster, ApiError> {
+        let key_before = known(&self.store.read())?.unlock_key.clone();
         // Check everything first, so that a refused request changes nothing.
         let autolock = match &request.spec {
             Some(spec) => spec.autolock,
@@ -92,6 +93,12 @@ impl Api {
                 manager: token(request.rotate_manager_token)?,
             };
             self.step(attempt, 5, async { Ok(command) }).await?;
+        }
+        // An earlier attempt may have changed the key.
+        if let Some(replica) = &self.replica
+            && (attempt.is_again() || known(&self.store.read())?.unlock_key != key_before)
+        {
+            replica.all_locked().await?;
         }
         shown(&self.store.read())
     }

@@ -120,7 +120,15 @@ mod tests {
         let store = Store::for_tests(dir).await.unwrap();
         store.propose_one(Command::InitCluster(Box::new(cluster()))).await.unwrap();
         let dispatcher = Some(Dispatcher::new(store.clone()));
-        Api { store, limits: Limits::default(), stale: false, ca: None, dispatcher, plugins: None }
+        Api {
+            store,
+            limits: Limits::default(),
+            stale: false,
+            ca: None,
+            dispatcher,
+            plugins: None,
+            replica: None,
+        }
     }
 
     #[tokio::test]

@@ -33,6 +33,7 @@ use crate::{
     ca::Ca,
     dispatcher::{Dispatcher, convergence::Unsettled},
     plugins::NetworkPlugins,
+    replica::Replica,
     store::{Store, state::State},
     term::no_longer_leads,
 };
@@ -50,12 +51,22 @@ pub struct Api {
     dispatcher: Option<Dispatcher>,
     /// Third-party network drivers.
     plugins: Option<Arc<dyn NetworkPlugins>>,
+    /// Knows whether the managers' disks are locked.
+    replica: Option<Replica>,
 }
 
 impl Api {
     /// The control API of the leader.
     pub fn new(store: Store, limits: Limits, ca: Ca, dispatcher: Dispatcher) -> Self {
-        Self { store, limits, stale: false, ca: Some(ca), dispatcher: Some(dispatcher), plugins: None }
+        Self {
+            store,
+            limits,
+            stale: false,
+            ca: Some(ca),
+            dispatcher: Some(dispatcher),
+            plugins: None,
+            replica: None,
+        }
     }
 
     /// Adds third-party network drivers.
@@ -63,9 +74,22 @@ impl Api {
         Self { plugins, ..self }
     }
 
+    /// Makes changes of autolock wait for the managers' disks.
+    pub(crate) fn with_replica(self, replica: Replica) -> Self {
+        Self { replica: Some(replica), ..self }
+    }
+
     /// An API for reads without a leader. Its replies may be outdated; [`forward`] marks them as such.
     pub fn stale(store: Store) -> Self {
-        Self { store, limits: Limits::default(), stale: true, ca: None, dispatcher: None, plugins: None }
+        Self {
+            store,
+            limits: Limits::default(),
+            stale: true,
+            ca: None,
+            dispatcher: None,
+            plugins: None,
+            replica: None,
+        }
     }
 
     /// A state with everything that was acknowledged before the call, by any manager.

@@ -144,6 +144,9 @@ pub enum OpenError {
     /// The store belongs to another node, or its content cannot be decoded.
     #[error("{0}")]
     Content(String),
+    /// A newer version has written the database.
+    #[error(transparent)]
+    TooNew(#[from] super::format::TooNew),
     /// The key is encrypted, and the unlock key is missing or wrong.
     #[error(transparent)]
     Locked(#[from] certs::LockError),

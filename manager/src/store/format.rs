@@ -42,8 +42,7 @@ pub(super) fn is_marked(level: Level) -> bool {
 pub(super) fn check(dir: &Path) -> Result<(), OpenError> {
     let text = durable::load(&dir.join(FILE)).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok());
     let found = text.and_then(|text| text.trim().parse().ok()).map(Level).unwrap_or_default();
-    readable(|| format!("the manager's database in {}", dir.display()), found)
-        .map_err(|e| OpenError::Raft(e.to_string()))
+    Ok(readable(|| format!("the manager's database in {}", dir.display()), found)?)
 }
 
 /// Records the version of the database in `dir`, before anything of that version is written to it.

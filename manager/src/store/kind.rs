@@ -16,6 +16,7 @@ use proto::{
     },
     pb,
 };
+use ring::digest::{Context, Digest, SHA256};
 
 use super::{
     change::{Change, Edit},
@@ -139,11 +140,13 @@ pub(super) struct KindOf {
     pub load: fn(&mut State, &[u8]) -> Result<(), String>,
     /// Appends the changes that lead from one state to another.
     pub diff: fn(&State, &State, &mut Vec<Change>),
+    /// Hashes all objects in key order.
+    pub hash: fn(&State) -> Digest,
 }
 
 impl KindOf {
     const fn of<K: Kind>() -> Self {
-        Self { name: K::NAME, load: load::<K>, diff: diff::<K> }
+        Self { name: K::NAME, load: load::<K>, diff: diff::<K>, hash: hash::<K> }
     }
 }
 
@@ -152,6 +155,14 @@ fn load<K: Kind>(state: &mut State, bytes: &[u8]) -> Result<(), String> {
     let object: K = message.try_into().map_err(|e| e.to_string())?;
     state.put(object);
     Ok(())
+}
+
+fn hash<K: Kind>(state: &State) -> Digest {
+    let mut context = Context::new(&SHA256);
+    for object in K::rows(state).all() {
+        context.update(&K::Message::from(K::clone(object)).encode_length_delimited_to_vec());
+    }
+    context.finish()
 }
 
 /// Compares pointers first, which are equal for unchanged objects.

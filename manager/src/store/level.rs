@@ -6,7 +6,7 @@
 
 use proto::model::{
     ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP, PortConfig,
-    ServiceSpec, TaskSpec,
+    Revision, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -86,6 +86,9 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         Command::CreateNetwork(network) => of_network(&network.spec),
         Command::CreateService(service) => of_service(&service.spec),
         Command::SetServiceSpec { spec, .. } => of_service(spec),
+        Command::Attach(task) if task.meta.version != Revision::default() => {
+            Some("changes to the networks of a running container")
+        }
         Command::Attach(task) => {
             of_task(&task.spec).or_else(|| task.allocation.iter().flat_map(|a| &a.ports).find_map(of_port))
         }

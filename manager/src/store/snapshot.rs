@@ -1,10 +1,16 @@
 //! Encodes the whole state, for managers that are too far behind for the log. At the same revision, all managers have the
 //! same bytes, so tests use them to compare states.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 use proto::convert;
 
-use super::{format, kind::list::StateMessage, state::State};
+use super::{
+    format,
+    kind::{KINDS, list::StateMessage},
+    state::State,
+};
 
 /// The bytes are not a valid snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +28,14 @@ pub(crate) fn encode(state: &State) -> Vec<u8> {
     let mut bytes = StateMessage::of(state).encode_to_vec();
     bytes.splice(..0, format::snapshot_header(state.cluster.as_ref().map(|c| c.level).unwrap_or_default()));
     bytes
+}
+
+/// A hash of the objects of each kind, by the kind's name.
+pub(crate) type Hashes = BTreeMap<String, Vec<u8>>;
+
+/// Hashes a state. That takes about as long as encoding it.
+pub(crate) fn hashes(state: &State) -> Hashes {
+    KINDS.iter().map(|kind| (kind.name.to_owned(), (kind.hash)(state).as_ref().to_vec())).collect()
 }
 
 /// Decodes a state. Its revision is not included; it is part of Raft's snapshot metadata.

@@ -219,6 +219,9 @@ fn swarm(swarm: &SwarmInfo, text: &mut Text) {
         text.put(2, "ClusterID", &cluster.id);
         text.put(2, "Managers", swarm.managers);
         text.put(2, "Nodes", swarm.nodes);
+        if let Some(level) = extra.level {
+            text.put(2, "Level", level);
+        }
         self::cluster(cluster, swarm.rn.is_some(), text);
     }
     text.put(2, "Node Address", &swarm.node_addr);

@@ -68,6 +68,7 @@ impl Local {
         warnings.extend(network.port_conflicts.iter().map(ToString::to_string));
         warnings.extend(network.dropping.iter().map(ToString::to_string));
         warnings.extend(network.failed.iter().map(|u| format!("network: {}: {}", u.key, u.error)));
+        warnings.extend(self.swarm_warnings().await.iter().map(|warning| format!("WARNING: {warning}")));
         let proxy = |url: &Option<String>| url.as_deref().map(Proxies::shown).unwrap_or_default();
         Facts {
             build: self.build(),
@@ -99,6 +100,13 @@ impl Local {
             warnings,
             swarm: self.swarm_info(network.senders).await,
         }
+    }
+
+    /// What a manager knows to be wrong with the swarm as a whole.
+    async fn swarm_warnings(&self) -> Vec<String> {
+        let SwarmState::Active(member) = &*self.daemon.swarm_state.read().await else { return Vec::new() };
+        let Some(state) = member.local_manager.store().map(|store| store.read()) else { return Vec::new() };
+        manager::level::warning(&state).into_iter().chain(manager::divergence::warnings(&state)).collect()
     }
 
     /// As in Docker, a plugin is listed while there is a network that uses it.
@@ -162,6 +170,7 @@ impl Local {
             let addr = member.membership.advertise_addr.to_string();
             managers.push(PeerNode { node_id: node_id.clone(), addr });
         }
+        let state = member.local_manager.store().map(|store| store.read());
         let mut info = SwarmInfo {
             node_id,
             node_addr: member.membership.advertise_addr.ip().to_string(),
@@ -169,6 +178,7 @@ impl Local {
             remote_managers: Some(managers).filter(|managers| !managers.is_empty()),
             rn: Some(MemberExtra {
                 data_path_addr: member.membership.data_path_addr.to_string(),
+                level: state.as_ref().filter(|state| state.cluster.is_some()).map(|state| state.level().0),
                 vxlan_from: match senders {
                     _ if !self.daemon.context.config.vxlan_members_only => "anywhere".into(),
                     None => "nowhere".into(),
@@ -177,8 +187,7 @@ impl Local {
             }),
             ..info
         };
-        if let Some(store) = member.local_manager.store() {
-            let state = store.read();
+        if let Some(state) = state {
             info.nodes = count(state.nodes.len());
             info.managers = count(state.nodes.values().filter(|n| n.role == Role::Manager).count());
             info.cluster = state.cluster.as_deref().map(ClusterInfo::from);

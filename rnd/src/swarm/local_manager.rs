@@ -245,6 +245,7 @@ impl LocalManager {
 
     async fn run(&self, start: Start) -> Result<(), ApiError> {
         let inner = &self.0;
+        let this = Arc::downgrade(inner);
         let config = ManagerConfig {
             dir: inner.dir.clone(),
             identity: inner.identity.clone(),
@@ -256,6 +257,9 @@ impl LocalManager {
             hints: inner.hints.clone(),
             environment: Environment {
                 plugins: Some(Arc::new(LocalPlugins(inner.plugins.clone()))),
+                is_locked_with: Some(Arc::new(move |key| {
+                    this.upgrade().is_some_and(|inner| Self(inner).is_wrapped_with(key))
+                })),
                 ..Environment::default()
             },
         };

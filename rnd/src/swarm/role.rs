@@ -12,7 +12,7 @@ use manager::{ca, run::Start, store::state::State};
 use node::managers::AgentStatus;
 use proto::{
     error::ApiError,
-    model::{Node, Role},
+    model::{Level, Node, Role},
     pb::{self, control_client::ControlClient},
 };
 use tokio::{sync::watch, time::MissedTickBehavior};
@@ -56,6 +56,8 @@ struct ReconcileState {
     kept: Option<Arc<Identity>>,
     /// The current certificate, and when it has to be renewed.
     due: Option<(Arc<Identity>, SystemTime)>,
+    /// Whether the managers lacked this node's key when that time was chosen.
+    lacked_key: bool,
     /// Number of consecutive failed renewals.
     failures: u32,
     /// No renewal before this time.
@@ -96,6 +98,16 @@ impl RoleReconciler {
         self.status.borrow().manager?;
         let session = self.session.borrow().clone()?;
         session.node.clone().and_then(|node| Node::try_from(node).ok())
+    }
+
+    /// Whether the managers record keys, but have none of this node. Until it has renewed its certificate once, a forged one
+    /// could be renewed in its name.
+    fn managers_lack_key(&self) -> bool {
+        let session = self.session.borrow();
+        session.as_ref().is_some_and(|session| {
+            Level(session.level) >= Level::NODE_KEYS
+                && session.node.as_ref().is_some_and(|n| n.keys.is_empty())
+        })
     }
 
     /// Stores the current certificate and trusted roots, encrypted if the swarm uses autolock.
@@ -215,11 +227,13 @@ impl RoleReconciler {
     async fn update_certificate(&self, memory: &mut ReconcileState) {
         let me = self.identity.current();
         let now = SystemTime::now();
+        let lacks_key = self.managers_lack_key();
         let due = match &memory.due {
-            Some((of, due)) if Arc::ptr_eq(of, &me) => *due,
+            Some((of, due)) if Arc::ptr_eq(of, &me) && memory.lacked_key == lacks_key => *due,
             _ => {
                 let mut due = now + renewal::wait(me.peer(), now, rand::random());
-                if moves_on(&me) {
+                memory.lacked_key = lacks_key;
+                if moves_on(&me) || lacks_key {
                     // Spreads the requests of a large cluster.
                     due = due.min(now + ROTATION_SPREAD.mul_f64(rand::random()));
                 }

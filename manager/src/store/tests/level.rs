@@ -167,7 +167,7 @@ async fn a_newer_database_is_refused_and_left_untouched() {
         all.map(|file| file.unwrap().path()).map(|path| (path.clone(), std::fs::read(path).ok())).collect()
     };
     let before = files();
-    let Err(error @ OpenError::Raft(_)) = Store::open(home.config(), Mesh::default()).await else {
+    let Err(error @ OpenError::TooNew(_)) = Store::open(home.config(), Mesh::default()).await else {
         panic!("it is not refused as too new")
     };
     assert!(error.to_string().contains("has format 99"), "{error}");
