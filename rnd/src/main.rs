@@ -44,14 +44,14 @@ use reload::LogFilter;
 const LAST: Duration = Duration::from_millis(200);
 
 /// The log filter for a level. Hides the messages of the Raft library, which logs each failed message: they are counted
-/// instead (`docs/metrics.md`), and we log what they mean. With a debug level, or if the filter names the library, they are
-/// shown.
+/// instead (`docs/metrics.md`), and we log what they mean. chitchat warns whenever a node returns to a network. With a debug
+/// level, or if the filter names one of the libraries, their messages are shown.
 fn operators(level: &str) -> String {
     let debugs = |l: &str| matches!(l.trim().to_ascii_lowercase().as_str(), "debug" | "trace" | "4" | "5");
-    if level.contains("openraft") || level.split(',').any(debugs) {
+    if level.contains("openraft") || level.contains("chitchat") || level.split(',').any(debugs) {
         level.to_owned()
     } else {
-        format!("openraft=off,{level}")
+        format!("openraft=off,chitchat=error,{level}")
     }
 }
 
@@ -151,8 +151,8 @@ mod tests {
     #[test]
     fn the_librarys_own_lines_are_for_who_debugs() {
         for (asked, filter) in [
-            ("info", "openraft=off,info"),
-            ("warn,manager=debug", "openraft=off,warn,manager=debug"),
+            ("info", "openraft=off,chitchat=error,info"),
+            ("warn,manager=debug", "openraft=off,chitchat=error,warn,manager=debug"),
             ("debug", "debug"),
             ("TRACE", "TRACE"),
             ("info,openraft=warn", "info,openraft=warn"),

@@ -176,7 +176,10 @@ impl Worker {
                 applied.set_wireguard(now.wireguard);
                 applied.applied(now.view.revision, now.failed_networks);
                 reached.send_if_modified(|at| {
-                    let next = at.clone().after(now.assigned, now.view, now.failed, now.faults);
+                    let next = match now.is_warming_up {
+                        true => at.clone().warming_up(now.failed, now.faults),
+                        false => at.clone().after(now.assigned, now.view, now.failed, now.faults),
+                    };
                     let news = next != *at;
                     *at = next;
                     news

@@ -32,6 +32,8 @@ pub enum Lag {
     Endpoints(String),
     /// The gossip view is older than the roster.
     Roster,
+    /// The daemon has just started, and removes nothing from the kernel yet.
+    WarmUp,
 }
 
 impl fmt::Display for Lag {
@@ -41,12 +43,20 @@ impl fmt::Display for Lag {
             Self::Endpoints(network) => {
                 write!(f, "does not know all endpoints of network {network} yet")
             }
+            Self::WarmUp => {
+                f.write_str("has restarted, and is still comparing its network with the other nodes")
+            }
             Self::Roster => f.write_str("still counts a removed node as a member"),
         }
     }
 }
 
 impl Progress {
+    /// The progress after a pass that has removed nothing, and so has applied no assignments completely.
+    pub fn warming_up(self, failed: Option<UnitFailure>, faults: Vec<Fault>) -> Self {
+        Self { lag: Some(failed.map_or(Lag::WarmUp, Lag::Unit)), faults, ..self }
+    }
+
     /// The progress after a pass of the reconciler over these assignments and this view; `failed` could not be configured.
     pub fn after(
         self,

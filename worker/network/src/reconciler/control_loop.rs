@@ -196,6 +196,7 @@ impl ControlLoop {
                 failed,
                 faults,
                 wireguard: outcome.wireguard,
+                is_warming_up: outcome.is_warming_up,
             });
         }
         status.last_pass = began.elapsed();

@@ -51,6 +51,7 @@ pub(super) struct Outcome {
     pub failed_networks: BTreeSet<NetworkId>,
     /// How other nodes reach this node's WireGuard device.
     pub wireguard: Option<WireguardEnd>,
+    pub is_warming_up: bool,
 }
 
 pub(super) struct Engine {

@@ -200,6 +200,8 @@ pub struct Applied<'a> {
     pub faults: Vec<Fault>,
     /// How other nodes reach this node's WireGuard device, if it has one.
     pub wireguard: Option<WireguardEnd>,
+    /// Nothing has been removed since the daemon's start, so the kernel may still lead to tasks that have ended.
+    pub is_warming_up: bool,
 }
 
 /// Called after each pass.

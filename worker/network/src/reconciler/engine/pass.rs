@@ -54,7 +54,7 @@ impl Engine {
         self.served &= self.member.is_some() || !self.failed.is_empty();
         let failed_networks = self.failed_networks(&desired);
         self.last = Some((desired, Arc::clone(view)));
-        Outcome { table, failed_networks, wireguard: self.wireguard }
+        Outcome { table, failed_networks, wireguard: self.wireguard, is_warming_up: self.warm_up.is_some() }
     }
 
     /// Updates what the desired state depends on beside assignments and gossip. Returns the current service table.
