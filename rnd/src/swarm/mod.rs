@@ -217,7 +217,8 @@ impl NodeContext {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.paths.swarm())?;
             durable::save(path, &text, PRIVATE)
         };
-        write().map_err(|e| ApiError::internal(format!("cannot write {}: {e}", path.display())))
+        runtime::blocking(write)
+            .map_err(|e| ApiError::internal(format!("cannot write {}: {e}", path.display())))
     }
 
     /// `swarm init`.
@@ -279,8 +280,7 @@ impl NodeContext {
     ) -> Result<Member, ApiError> {
         // Remains of an earlier membership would be mistaken for this one's.
         self.forget().map_err(internal)?;
-        let saved = files
-            .save(&identity.current())
+        let saved = runtime::blocking(|| files.save(&identity.current()))
             .map_err(|e| ApiError::internal(e.to_string()))
             .and_then(|()| self.remember(&membership));
         let started = match saved {
