@@ -21,7 +21,8 @@ while read -r commit _; do
     echo "building $commit, once"
     source=$dir/build/$commit
     mkdir -p "$source/programs"
-    git archive "$commit" | tar -x -C "$source"
+    # With the commit's time, Cargo would take the files as unchanged since the build of the previous release.
+    git archive "$commit" | tar -x --touch -C "$source"
     # Started in this clone, Cargo links the RocksDB of scripts/rocksdb.sh instead of compiling it again.
     from=$source
     [ "$(rocksdb Cargo.lock)" != "$(rocksdb "$source/Cargo.lock")" ] || from=$PWD
