@@ -18,6 +18,9 @@ use crate::{scheduler::constraint, store::state::State};
 /// Maximum number of replicas of a service, and of completions of a job. Every manager holds each task in memory.
 pub const MAX_REPLICAS: u64 = 100_000;
 
+/// Most aliases of a service on one network. Every node with a task there has two names for each.
+const MOST_ALIASES: usize = 4096;
+
 /// Checks a new service, and replaces the names of its networks by ids.
 pub fn create(state: &State, spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     super::name("service", "rnctl service create --name NAME IMAGE", &spec.name)?;
@@ -178,6 +181,14 @@ fn networks(state: &State, object: &str, configs: &mut [NetworkAttachmentConfig]
         let id = network.id.as_str();
         if configs[..i].iter().any(|other| other.target == id) {
             return Err(ApiError::invalid(format!("{object}: network {} is given twice", network.spec.name)));
+        }
+        if configs[i].aliases.len() > MOST_ALIASES {
+            return Err(ApiError::invalid(format!(
+                "{object}: {} aliases on network {}, but at most {MOST_ALIASES} are possible",
+                configs[i].aliases.len(),
+                network.spec.name
+            ))
+            .help("an alias such as *.example stands for all names with that ending"));
         }
         for alias in &configs[i].aliases {
             if !rules::is_alias(alias) {
