@@ -100,7 +100,7 @@ fn shim(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<()> {
 fn serve(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<Vec<attach::Client>> {
     let listener = listen(&spec.run_dir.join(SOCKET_FILE))?;
     let console = spec.terminal.then(|| listen(&spec.run_dir.join(create::CONSOLE_FILE))).transpose()?;
-    let (pid, streams, until_exec) = make(spec, &contents, console)?;
+    let (pid, streams, until_exec) = make(spec, &contents, &listener, console)?;
     // The container has them now; this frees the memory.
     drop(contents);
     // Must happen before the program runs, because a socket belongs to the cgroup in which its process was when it was
@@ -174,6 +174,7 @@ fn pipe() -> Result<(OwnedFd, OwnedFd)> {
 fn make(
     spec: &ShimSpec,
     contents: &[Vec<u8>],
+    listener: &UnixListener,
     console: Option<UnixListener>,
 ) -> Result<(Pid, monitor::Streams, OwnedFd)> {
     let (answer, answer_in) = pipe()?;
@@ -189,6 +190,9 @@ fn make(
         ForkResult::Child => {
             // Otherwise this copy of its write end would keep the input from ever ending.
             drop((answer, stdin));
+            // The container's process would keep this copy until it is started, and a killed shim would seem to be alive.
+            // SAFETY: this process ends below, without using or dropping the listener.
+            unsafe { libc::close(listener.as_raw_fd()) };
             let answer_in = fs::File::from(answer_in);
             let filling = || (&answer_in).write_all(b"\n");
             let result = create::create(spec, contents, stdin_out, [stdout_in, stderr_in], filling);

@@ -1,6 +1,7 @@
 //! Containers survive their daemon.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{Read, Write},
     os::fd::OwnedFd,
@@ -165,6 +166,34 @@ async fn a_container_whose_shim_does_not_answer_is_left_alone() {
     lab.runtime.signal(&id, libc::SIGKILL).await.unwrap();
     assert_eq!(lab.runtime.wait(&id).await.unwrap().signal, Some(libc::SIGKILL));
     lab.runtime.delete(&id, false).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_whose_shim_is_killed_before_its_start_ends() {
+    if skip() {
+        return;
+    }
+    let lab = Lab::new().await;
+    let config = lab.sh("sleep 1000");
+    let id = config.id.clone();
+    let pid = lab.runtime.create(config).await.unwrap().state.pid().unwrap();
+    // Not by its command line, which the container's process still shares.
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:\t")).unwrap().parse().unwrap();
+    let sockets = |pid: i32| -> BTreeSet<String> {
+        let files = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
+        let targets = files.filter_map(|file| Some(fs::read_link(file.path()).ok()?.display().to_string()));
+        targets.filter(|target| target.starts_with("socket:")).collect()
+    };
+    // A daemon that connects after the shim's end would be neither refused nor answered.
+    assert!(
+        !sockets(shim).is_empty() && sockets(pid).is_disjoint(&sockets(shim)),
+        "it keeps the shim's socket"
+    );
+    kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
+    assert_eq!(lab.runtime.wait(&id).await.unwrap().code, 137);
+    lab.runtime.delete(&id, false).await.unwrap();
+    assert_eq!(lab.leftovers(), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
