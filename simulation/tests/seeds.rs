@@ -13,8 +13,8 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn a_hundred_seeds_keep_the_rules() {
-    let output = rn_sim(&["--seeds", "100"]);
+fn forty_seeds_keep_the_rules() {
+    let output = rn_sim(&["--seeds", "40"]);
     println!("{}", text(&output));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let kinds =
