@@ -95,7 +95,8 @@ const ROUNDS: &[&[(Place, &str)]] = &[
 
 /// Prints what a namespace has, without what the kernel numbers, counts or learns by itself.
 const LOOK: &str = r"
-    nft -s list ruleset | grep -v expires
+    nft -s list ruleset | awk '/flags dynamic/ { learnt = 1 } !learnt; /^\t}/ { learnt = 0 }'
+    echo table none
     ip -o link | sed -E 's/^[0-9]+: //; s/@[a-z0-9]+//; s/\\.*//; s/,/+/g'
     ip -o addr show scope global | cut -d: -f2-
     ip route show table all | grep -v 'fe80::\|ff00::\|^anycast'
@@ -117,8 +118,7 @@ fn look(ns: &Path) -> Result<BTreeSet<String>> {
         if ["table ", "chain ", "set ", "map "].iter().any(|kind| part.starts_with(kind)) {
             within = part;
         }
-        // What `ip` prints comes after the last chain, whichever that is.
-        parts.insert(if part.contains("dev ") { part.to_owned() } else { format!("{within}: {part}") });
+        parts.insert(format!("{within}: {part}"));
     }
     Ok(parts)
 }
@@ -142,6 +142,7 @@ impl Scene {
         host.rnctl(&["run", "-d", "-p", "8082:80", IMAGE, "rn-testd"])?;
         cluster.wait_running("near", 1)?;
         cluster.wait_running("far", 1)?;
+        host.rnctl(&["wait", "--converged"])?;
         let near = cluster.container(host, "near")?;
         let task = host.rnctl(&["inspect", "--format", "{{.NetworkSettings.SandboxKey}}", &near])?;
         let places = [host.ns.path(), host.exec_root().join(format!("netns/ov-{network}")), task.into()];
@@ -226,7 +227,11 @@ fn tables_are_repaired_by_a_new_daemon_and_by_a_locked_one() -> Result<()> {
     scene.cluster.hosts[0].stop(Signal::SIGKILL)?;
     sh(&scene.places[Node as usize], "nft flush table inet rn-mesh; nft flush table inet rn-gateway")?;
     scene.cluster.hosts[0].start()?;
-    scene.is_repaired(&whole).context("flushed while no daemon ran")?;
+    scene.carries_packets().context("flushed while no daemon ran")?;
+    // A new daemon removes nothing at first, not even what it has added itself before it knew the other nodes.
+    wait::until("it is as it was", wait::LONG, || {
+        (scene.look()? == whole).then_some(()).context("it differs")
+    })?;
 
     let host = &mut scene.cluster.hosts[0];
     host.rnctl(&["swarm", "update", "--autolock"])?;

@@ -245,16 +245,16 @@ fn thousands_of_aliases_and_ports_work_and_more_are_refused() -> Result<()> {
     cluster.wait_answers(20000)?;
     ensure!(descriptors()? < before + 300, "{before} file descriptors became {}", descriptors()?);
 
+    // Not by `says`, which would print all the aliases.
+    let refused = |args: &[&str], words: &str| {
+        let (_, why) = host.rnctl_fails(args)?;
+        ensure!(why.contains(words), "{why}");
+        Ok(())
+    };
     let create = ["service", "create", "-d", "--name", "more"];
-    host.says(
-        &[&create[..], &["--network", &network(aliases(4097, "")), IMAGE]].concat(),
-        &["at most 4096"],
-    )?;
-    host.says(
-        &[&create[..], &["-p", "30000-38192:40000-48192", IMAGE]].concat(),
-        &["too many published ports"],
-    )?;
+    refused(&[&create[..], &["--network", &network(aliases(4097, "")), IMAGE]].concat(), "at most 4096")?;
+    refused(&[&create[..], &["-p", "30000-38192:40000-48192", IMAGE]].concat(), "too many published ports")?;
     let own: Vec<_> = aliases(3000, "").iter().map(|alias| format!("--network-alias={alias}")).collect();
     let run = ["run", "--network", "app"].into_iter().chain(own.iter().map(String::as_str));
-    host.says(&run.chain([IMAGE, "true"]).collect::<Vec<_>>(), &["3000 aliases take more than 32768 bytes"])
+    refused(&run.chain([IMAGE, "true"]).collect::<Vec<_>>(), "3000 aliases take more than 32768 bytes")
 }
