@@ -332,7 +332,7 @@ async fn who_has_ended_needs_its_port_no_more() {
 #[tokio::test]
 async fn a_node_is_on_a_network_until_its_last_endpoint_is_withdrawn() {
     let node = start("a", &[]).await;
-    let is_on = |view: &PeerView| view.nodes[&node.id].networks.contains(&net());
+    let is_on = |view: &Arc<PeerView>| view.nodes[&node.id].networks.contains(&net());
     node.gossip.join(net());
     node.gossip.publish(record("t1", EndpointState::Ready)).await;
     node.gossip.leave(net());
