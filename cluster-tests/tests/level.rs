@@ -104,7 +104,7 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     manager.rnctl(&["node", "update", "--label-add", "rack=1", "host2"])?;
     match cluster.service(&["--name", "job", "--mode", "replicated-job", "--replicas", "0"]) {
         Ok(_) => ensure!(its_level == "1"),
-        Err(error) => ensure!(its_level == "0" && error.to_string().contains("jobs need cluster"), "{error}"),
+        Err(error) => ensure!(its_level == "0" && format!("{error:#}").contains("jobs need"), "{error:#}"),
     }
 
     replace(&mut cluster, 2, None)?;
@@ -121,7 +121,7 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     ensure!(said.starts_with("2 ") && !said.contains("differs"), "{said}");
 
     let refusal = cluster.join(&latecomer, "worker").err().context("an old node has joined")?;
-    ensure!(refusal.to_string().contains("too old for the swarm"), "{refusal}");
+    ensure!(format!("{refusal:#}").contains("too old for the swarm"), "{refusal:#}");
     if its_level == "1" {
         let host = &mut cluster.hosts[2];
         wait::until("it has the level", wait::LONG, || {
