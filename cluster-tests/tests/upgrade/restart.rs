@@ -149,3 +149,17 @@ fn no_name_is_unknown_while_a_daemon_starts() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_bridges_table_with_other_rules_is_replaced() -> Result<()> {
+    let mut cluster = Cluster::with_image(1)?;
+    let host = &mut cluster.hosts[0];
+    rnctl(host, "network create lan")?;
+    rnctl(host, &format!("run -d --name web --network lan -p 8080:80 {IMAGE} rn-testd"))?;
+    host.stop(Signal::SIGTERM)?;
+    cluster_tests::lan::run(host.ns.command("nft").args(["flush", "table", "inet", "rn-bridge"]))?;
+    host.start()?;
+    rnctl(host, "wait --converged --timeout 60s")?;
+    let addr = SocketAddr::new(host.v4(), 8080);
+    wait::until("it answers", wait::SHORT, || probe::get_from(&cluster.client.path(), addr, "/").map(drop))
+}

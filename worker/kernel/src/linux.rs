@@ -222,6 +222,7 @@ impl LinuxKernel {
             }
         }
         nft::run(ns, &ruleset.script())?;
+        nft::update_elements(ns, ruleset.family, &ruleset.table, &ruleset.beyond_script())?;
         if let Some(template) = Template::of(ns, ruleset)? {
             let mut templates = lock(&self.templates);
             if templates.len() >= TEMPLATES {

@@ -214,6 +214,11 @@ pub struct Element {
 }
 
 impl Element {
+    /// Whether nft's language can say it. It has no word for the empty name, which stands for "no device".
+    fn has_text(&self) -> bool {
+        !self.key.iter().any(|part| matches!(part, Part::IfName(name) if name.is_empty()))
+    }
+
     /// An element of a set.
     pub fn key(key: impl Into<Vec<Part>>) -> Self {
         Self { key: key.into(), value: None }
@@ -277,15 +282,27 @@ impl Ruleset {
         sum.as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect()
     }
 
+    /// The elements that [`Self::script`] leaves out.
+    pub(crate) fn beyond_script(&self) -> Vec<ElementChange> {
+        let change = |(set, list): &(String, Vec<Element>)| ElementChange {
+            set: set.clone(),
+            del: Vec::new(),
+            add: list.iter().filter(|element| !element.has_text()).cloned().collect(),
+        };
+        self.elements.iter().map(change).filter(|change| !change.add.is_empty()).collect()
+    }
+
     /// The nft script that replaces the table in one transaction.
     pub fn script(&self) -> String {
         let Self { family, table, body, elements } = self;
         let mut out = format!("add table {family} {table}\ndelete table {family} {table}\n");
         out +=
             &format!("table {family} {table} {{\nchain {DIGEST_PREFIX}{} {{ }}\n{body}\n}}\n", self.digest());
-        for (set, list) in elements.iter().filter(|(_, list)| !list.is_empty()) {
-            let list: Vec<String> = list.iter().map(Element::to_string).collect();
-            out += &format!("add element {family} {table} {set} {{ {} }}\n", list.join(", "));
+        for (set, list) in elements {
+            let list: Vec<String> = list.iter().filter(|e| e.has_text()).map(Element::to_string).collect();
+            if !list.is_empty() {
+                out += &format!("add element {family} {table} {set} {{ {} }}\n", list.join(", "));
+            }
         }
         out
     }
