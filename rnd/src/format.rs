@@ -89,8 +89,10 @@ pub fn revert(paths: &Paths) -> Result<()> {
         files.extend(["record.json", "exit.json"].map(|name| container.join(name)));
     }
     let is_read = |path: &&PathBuf| {
-        let is_damaged = path.extension().is_some_and(|extension| extension == "damaged");
-        !is_damaged && fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0)
+        // Not what was set aside, nor room that is reserved.
+        let kinds = ["json", "pb", "crt", "key", "next"];
+        let is_known = path.extension().is_none_or(|extension| kinds.iter().any(|kind| extension == *kind));
+        is_known && fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0)
     };
     for path in files.iter().filter(is_read) {
         let Some(content) = durable::load(path)? else { continue };
