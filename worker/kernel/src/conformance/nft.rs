@@ -275,6 +275,7 @@ chain translated {
                 let open = k.linux.namespace(&b).unwrap();
                 let template = k.linux.template(&ruleset).expect("the table was read back");
                 template.apply(&open, &ruleset).unwrap();
+                crate::nft::seal::seal(&open, ruleset.family, &ruleset.table).unwrap();
                 assert_eq!(first, nft(&b));
             }
             k.linux.execute(&ruleset_step(&b)).unwrap();
