@@ -10,7 +10,7 @@ use super::{
     EndpointState, KeyRing,
     codec::Codec,
     notice::Message,
-    sealed::{Channel, DatagramOpener, DropReason},
+    sealed::{Channel, DatagramOpener},
     wire::Serialiser,
 };
 
@@ -54,13 +54,4 @@ async fn released_datagrams_are_read_whole() {
             states.is_superset(&[None, Some(EndpointState::Ready), Some(EndpointState::Draining)].into())
         );
     }
-}
-
-#[test]
-fn a_later_format_is_told_from_garbage() {
-    let (ring, mut datagrams) = capture(RELEASED[1]);
-    datagrams[0][0] += 1;
-    let mut opener = DatagramOpener::new("me".parse().unwrap());
-    assert_eq!(opener.open(&ring, &mut datagrams[0], Instant::now()), None);
-    assert_eq!(opener.dropped.keys().collect::<Vec<_>>(), [&DropReason::UnknownFormat]);
 }

@@ -71,8 +71,6 @@ impl Channel {
 pub(super) enum DropReason {
     #[error("malformed")]
     Malformed,
-    #[error("in a format that this release does not know")]
-    UnknownFormat,
     #[error("sealed with a key that is not in the ring")]
     UnknownKey,
     #[error("its seal is broken")]
@@ -202,9 +200,6 @@ impl DatagramOpener {
         datagram: &mut [u8],
         now: Instant,
     ) -> Result<Option<Received>, DropReason> {
-        if datagram.first().is_some_and(|version| *version > VERSION) {
-            return Err(DropReason::UnknownFormat);
-        }
         let header = Header::parse(datagram).ok_or(DropReason::Malformed)?;
         let Header { node, lamport, generation, boot, counter, len } = header;
         if node == self.me {
