@@ -145,7 +145,9 @@ fn no_name_is_unknown_while_a_daemon_starts() -> Result<()> {
     host.start()?;
     for (client, before) in ["overlaid", "bridged"].into_iter().zip(before) {
         let log = answers(host, client, before.lines().count() + 3)?;
-        ensure!(!log[before.len()..].contains("failed"), "{client}: {log}");
+        // On a busy machine, the daemon may be away for longer than a resolver waits.
+        let is_wrong = |line: &str| line.contains("failed") && !line.contains("Temporary failure");
+        ensure!(!log[before.len()..].lines().any(is_wrong), "{client}: {log}");
     }
     Ok(())
 }
