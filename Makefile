@@ -118,6 +118,8 @@ bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=th
 
 check: deps ## check formatting, lints and licences without changing anything
 	cargo fmt --all --check
+	@scripts/deps.sh shellcheck
+	shellcheck scripts/releases.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; \
 	 else echo "SKIPPED: cargo deny is not installed (cargo install cargo-deny)"; fi
