@@ -9,7 +9,22 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, docker::CLIENT, host::binary, image::IMAGE, lan::run, probe, wait};
+use cluster_tests::{Cluster, Host, docker::CLIENT, host::binary, image::IMAGE, lan::run, probe, wait};
+
+/// Prints a node's log and the state of its network, which are gone when the test has failed.
+fn show_state(host: &Host, node: &str) {
+    let log = host.try_rnctl(&["logs", "--tail", "100", node]);
+    let log = log.map(|log| String::from_utf8_lossy(&[log.stdout, log.stderr].concat()).into_owned());
+    eprintln!("--- {node}: log\n{}", log.unwrap_or_else(|e| format!("{e:#}")));
+    let pid = host.rnctl(&["inspect", "--format", "{{.State.Pid}}", node]).unwrap_or_default();
+    for line in ["ip address", "ip route show table all", "ip neigh", "bridge fdb", "nft list ruleset"] {
+        let mut command = Command::new("nsenter");
+        let said = run(command.arg(format!("--net=/proc/{pid}/ns/net")).args(line.split(' ')));
+        let said =
+            said.map_or_else(|e| format!("{e:#}"), |said| String::from_utf8_lossy(&said.stdout).into_owned());
+        eprintln!("--- {node}: {line}\n{said}");
+    }
+}
 
 #[test]
 fn a_swarm_in_containers_serves_on_each_of_them() -> Result<()> {
@@ -40,7 +55,8 @@ fn a_swarm_in_containers_serves_on_each_of_them() -> Result<()> {
             tally.assert_clean(node)?;
             ensure!(tally.by_task().len() == 3, "{:?}", tally.by_task());
             Ok(())
-        })?;
+        })
+        .inspect_err(|_| nodes.iter().for_each(|(node, _)| show_state(host, node)))?;
     }
 
     // After a restart of a node's container, its tasks run again.

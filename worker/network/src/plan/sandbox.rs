@@ -347,12 +347,14 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     let again =
         want.iter().filter(|r| made.contains(r.dev.as_str()) && seen.is_some_and(|s| s.routes.contains(r)));
     let again: Vec<Step> = again.map(|r| Step::AddRoute { ns: ns.clone(), route: r.clone() }).collect();
-    // Another rn daemon may have routes in another runtime's namespace.
-    let is_ours = |r: &Route| !is_borrowed || interfaces.iter().any(|i| i.ifname == r.dev);
+    // Routes and rules carry rn's mark but no daemon's id, and another daemon may run in this container or serve it too.
+    let is_ours = |r: &Route| interfaces.iter().any(|i| i.ifname == r.dev);
     d.routes(&want, |r| is_ours(r) && !is_its_own(r) && (!made.contains(r.dev.as_str()) || want.contains(r)));
     d.steps.extend(again);
     let rules: BTreeSet<Rule> = interfaces.iter().flat_map(|i| rules(i)).collect();
-    d.rules(&rules, |rule| !is_borrowed || rules.iter().any(|ours| ours.from == rule.from));
+    d.rules(&rules, |rule| {
+        rule.table == ANSWERS && (!is_borrowed || rules.iter().any(|ours| ours.from == rule.from))
+    });
     for (link, neigh) in fast_path::neighbours(sandbox) {
         let known =
             d.link(link).filter(|_| !made.contains(link)).and_then(|link| link.neigh.get(&neigh.addr));

@@ -1,4 +1,4 @@
-//! Namespaces that belong to another container runtime: we only add, keep and remove our own objects there.
+//! Namespaces that belong to another container runtime, or have a daemon of their own: we only add, keep and remove our own objects there.
 
 use proto::model::{ContainerId, SubnetAddr};
 
@@ -50,6 +50,25 @@ fn what_others_have_in_a_borrowed_namespace_is_not_touched() {
     let plan = pass(&kernel, &desired(&w), &mut known, &Focus::All(true));
     assert!(plan.steps().any(|s| matches!(s, Step::ReleaseNetns { .. })), "it is not ours to delete");
     assert!(!plan.steps().any(|s| matches!(s, Step::DeleteNetns { .. })));
+}
+
+#[test]
+fn routes_and_rules_of_a_daemon_in_a_container_are_not_touched() {
+    let mut w = World::seen_by("a");
+    w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
+    let id = w.container("node", &["one"], 2, 0);
+    let (kernel, mut known, d) = (kernel(), Known::new(), desired(&w));
+    pass(&kernel, &d, &mut known, &Focus::All(true));
+    let (ns, table): (Ns, _) = (d.sandboxes[&id].netns.clone().into(), d.names.mesh_routes);
+    let fwmark = Some(d.marks.rule());
+    kernel.tamper(|all| {
+        let place = all.get_mut(&ns).unwrap();
+        place.links.extend(foreign().links);
+        place.routes.insert(Route { table, ..Route::on_link("10.0.0.0/24".parse().unwrap(), "docker0") });
+        let family = kernel::IpFamily::V4;
+        place.rules.insert(kernel::Rule { family, pref: 90, fwmark, from: None, to: None, table });
+    });
+    assert_empty(&pass(&kernel, &d, &mut known, &Focus::All(true)), "a pass beside another daemon");
 }
 
 #[test]
