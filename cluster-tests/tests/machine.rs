@@ -324,6 +324,40 @@ fn clients_that_leave_a_silent_container_leave_nothing_open() -> Result<()> {
 }
 
 #[test]
+fn clients_that_leave_a_silent_exec_are_disconnected() -> Result<()> {
+    const CLIENTS: usize = 20;
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    run(host, &format!("run -d --name main --network none {IMAGE} sleep 600"))?;
+    let connections = || -> Result<usize> {
+        let sockets = fs::read_to_string(format!("/proc/{}/net/unix", host.pid().context("no daemon")?))?;
+        Ok(sockets.lines().filter(|line| line.ends_with("/rn.sock")).count())
+    };
+    // The daemon's end of a connection belongs to the client's namespace.
+    let connect = || lan::enter(&host.ns.path(), || host.connect())?;
+    let mut clients = Vec::new();
+    for tty in [false, true].repeat(CLIENTS / 2) {
+        let exec = json!({"Cmd": ["sleep", "600"], "AttachStdin": true, "AttachStdout": true, "Tty": tty});
+        let created = host.http_json("POST", "/containers/main/exec", &exec.to_string())?;
+        let created: serde_json::Value = serde_json::from_str(&created.body)?;
+        let id = created["Id"].as_str().context("no id")?;
+        let head = "Host: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json";
+        let mut stream = connect()?;
+        write!(stream, "POST /exec/{id}/start HTTP/1.1\r\n{head}\r\nContent-Length: 2\r\n\r\n{{}}")?;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status)?;
+        ensure!(status.ends_with(b"101"), "{}", String::from_utf8_lossy(&status));
+        clients.push(stream);
+    }
+    ensure!(connections()? > CLIENTS);
+    drop(clients);
+    wait::until("only the listener is left", wait::SHORT, || {
+        ensure!(connections()? == 1, "{} sockets", connections()?);
+        Ok(())
+    })
+}
+
+#[test]
 fn text_of_users_stays_text() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -23,7 +24,7 @@ use super::{
     Answer, Api,
     request::{Json, Key, Params, Version},
     respond::{json as answer, json_with},
-    streams::{Connection, Reader, Writer, media_type, piece, size},
+    streams::{Connection, Gone, Reader, Writer, media_type, piece, size},
 };
 
 /// How long the exit code of an ended process can be queried (as in dockerd).
@@ -227,16 +228,15 @@ pub async fn start(
                 attach_stderr: false,
                 ..wanted
             };
-            let code = carry(session, &quiet, true, Box::new(tokio::io::empty()), &mut None).await;
+            let (nothing, gone) = (Box::new(tokio::io::empty()), async {}.boxed());
+            let code = carry(session, &quiet, true, nothing, &mut None, gone).await;
             execs.ended(&id, code, &runtime);
         });
         return Ok(axum::response::Response::default());
     }
     connection.stream(media_type(start.tty, version), move |reader, writer, gone| async move {
-        // The process continues without its client, and its exit code is still wanted.
-        drop(gone);
         let mut writer = Some(writer);
-        let code = carry(session, &wanted, start.tty, reader, &mut writer).await;
+        let code = carry(session, &wanted, start.tty, reader, &mut writer, gone).await;
         // Before the stream ends, because clients then ask for the exit code.
         execs.ended(&id, code, &runtime);
         if let Some(mut writer) = writer {
@@ -274,6 +274,7 @@ async fn carry(
     raw: bool,
     reader: Reader,
     writer: &mut Option<Writer>,
+    gone: Gone,
 ) -> i32 {
     // Closed without a result: the supervising process is gone, and so is the container.
     let exit = session.exit.map(|code| (code.unwrap_or(137), Instant::now())).shared();
@@ -290,6 +291,7 @@ async fn carry(
             tokio::select! {
                 () = both => {}
                 () = feed_pipe(reader, stdin) => {}
+                never = release(gone, &out) => match never {},
             }
             discard(stdout);
             discard(stderr);
@@ -303,6 +305,7 @@ async fn carry(
                 tokio::select! {
                     () = pass(&mut from, &exit, wrap, wanted.attach_stdout, &out) => false,
                     () = type_in(reader, to, keys, wanted.attach_stdin) => true,
+                    never = release(gone, &out) => match never {},
                 }
             };
             if detached && let Some(mut writer) = writer.take() {
@@ -321,6 +324,13 @@ fn discard(mut from: impl AsyncRead + Send + Unpin + 'static) {
 }
 
 type Out<'a> = tokio::sync::Mutex<&'a mut Option<Writer>>;
+
+/// Lets go of a client that has disconnected. A silent process would keep its socket open for as long as it runs.
+async fn release(gone: Gone, out: &Out<'_>) -> Infallible {
+    gone.await;
+    **out.lock().await = None;
+    std::future::pending().await
+}
 
 /// Forwards output until its end, or until [`REST`] after the process has ended; keeps reading if nobody wants it.
 async fn pass(
@@ -364,6 +374,7 @@ async fn feed_pipe(mut reader: Reader, stdin: Option<impl AsyncWrite + Unpin>) {
         let _ = tokio::io::copy(&mut reader, &mut stdin).await;
         let _ = stdin.shutdown().await;
     }
+    drop(reader);
     std::future::pending::<()>().await;
 }
 
@@ -388,6 +399,7 @@ async fn type_in(
             return;
         }
     }
+    drop(reader);
     let _to = to;
     std::future::pending::<()>().await;
 }
