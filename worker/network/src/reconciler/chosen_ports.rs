@@ -8,7 +8,7 @@ use std::{
 
 use proto::model::Port;
 
-use crate::workload::WorkloadId;
+use crate::{error::NetworkError, workload::WorkloadId};
 
 /// The numbers of each workload's host-mode ports, in order.
 #[derive(Default)]
@@ -39,29 +39,53 @@ impl ChosenPorts {
         self.ports.get(workload).map_or(&[], Vec::as_slice)
     }
 
-    /// Stores the ports of a workload.
-    pub fn remember(&mut self, workload: &WorkloadId, ports: Vec<Port>) {
-        if self.of(workload) != ports {
-            self.ports.insert(workload.clone(), ports);
-            self.save();
+    /// Stores the ports of a workload. If that fails, nothing is remembered.
+    pub fn remember(&mut self, workload: &WorkloadId, ports: Vec<Port>) -> Result<(), NetworkError> {
+        if self.of(workload) == ports {
+            return Ok(());
         }
+        self.ports.insert(workload.clone(), ports);
+        self.save().inspect_err(|_| _ = self.ports.remove(workload))
     }
 
-    /// Deletes the ports of a workload that has ended.
+    /// Deletes the ports of a workload that has ended. That works without space: nobody reads the entry of such a workload, and
+    /// the next write that succeeds drops it.
     pub fn forget(&mut self, workload: &WorkloadId) {
-        if self.ports.remove(workload).is_some() {
-            self.save();
+        if self.ports.remove(workload).is_some()
+            && let Err(error) = self.save()
+        {
+            tracing::debug!(%error, "the published ports of an ended container are still on disk");
         }
     }
 
-    fn save(&self) {
-        let Some(path) = &self.path else { return };
+    fn save(&self) -> Result<(), NetworkError> {
+        let Some(path) = &self.path else { return Ok(()) };
         let write = || {
             path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
             durable::save(path, &serde_json::to_vec(&self.ports)?, durable::PRIVATE)
         };
-        if let Err(error) = write() {
-            tracing::warn!(path = %path.display(), %error, "cannot store the published ports of running containers");
+        write().map_err(|error| NetworkError::State { path: path.clone(), reason: error.to_string() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proto::model::ContainerId;
+
+    use super::*;
+
+    #[test]
+    fn ports_are_refused_until_they_are_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, id) = (dir.path().join("state"), WorkloadId::Container(ContainerId::random()));
+        let mut chosen = ChosenPorts::open(&state);
+        std::fs::File::create(&state).unwrap();
+        for _ in 0..2 {
+            assert!(matches!(chosen.remember(&id, vec![40_000]), Err(NetworkError::State { .. })));
         }
+        std::fs::remove_file(&state).unwrap();
+        chosen.remember(&id, vec![40_000]).unwrap();
+        assert_eq!(ChosenPorts::open(&state).of(&id), [40_000]);
     }
 }

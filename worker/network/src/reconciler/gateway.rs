@@ -161,11 +161,12 @@ impl GatewayStore {
             .ok_or(NetworkError::GatewayFull(self.stored.subnets.v4))?;
         self.stored.last = number;
         self.stored.numbers.insert(workload.clone(), number);
-        self.stored.save(&self.path)?;
+        // Otherwise the next attempt would find the number, and succeed without storing it.
+        self.stored.save(&self.path).inspect_err(|_| _ = self.stored.numbers.remove(workload))?;
         Ok(number)
     }
 
-    /// Releases the workload's number.
+    /// Releases the workload's number. That works without space: the next write that succeeds stores it.
     pub fn forget(&mut self, workload: &WorkloadId) {
         if self.stored.numbers.remove(workload).is_some()
             && let Err(error) = self.stored.save(&self.path)
@@ -255,6 +256,21 @@ mod tests {
                     eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
                     eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
         assert_eq!(routed(text), ["172.18.0.0/16".parse().unwrap()]);
+    }
+
+    #[test]
+    fn number_is_refused_until_it_is_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let subnets = GatewaySubnets { v4: "192.168.0.0/29".parse().unwrap(), v6: unique_local() };
+        let mut store =
+            GatewayStore::new(dir.path().join("missing/gateway.json"), Stored::empty(subnets), None);
+        let task = WorkloadId::Task(TaskId::random());
+        for _ in 0..2 {
+            assert!(matches!(store.number(&task), Err(NetworkError::State { .. })));
+        }
+        std::fs::create_dir(dir.path().join("missing")).unwrap();
+        let number = store.number(&task).unwrap();
+        assert_eq!(Stored::load(&store.path).unwrap().unwrap().numbers[&task], number);
     }
 
     #[test]

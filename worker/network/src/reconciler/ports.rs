@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     desired::{HostPort, way_out},
+    error::NetworkError,
     workload::{Owner, Workload, WorkloadId},
 };
 
@@ -127,7 +128,7 @@ impl Ports {
         networks: &[Arc<Network>],
         by_gateway: bool,
         runs: bool,
-    ) -> Result<Vec<PortConfig>, PortConflict> {
+    ) -> Result<Vec<PortConfig>, NetworkError> {
         let ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host);
         if by_gateway {
             return self.bind_for(workload, ports.cloned().collect(), runs);
@@ -158,7 +159,7 @@ impl Ports {
         workload: &Workload,
         mut ports: Vec<PortConfig>,
         runs: bool,
-    ) -> Result<Vec<PortConfig>, PortConflict> {
+    ) -> Result<Vec<PortConfig>, NetworkError> {
         let (how, runs) = match workload.owner {
             Owner::Task(_) | Owner::User { .. } => (Hold::Alone, runs),
             Owner::Runtime { .. } => (Hold::WithRuntime, workload.status.state == TaskState::Running),
@@ -172,7 +173,15 @@ impl Ports {
         }
         let bound = self.bind(&workload.id, &workload.described(), ports.iter(), how, runs)?;
         if chooses {
-            self.chosen.remember(&workload.id, bound.iter().map(|port| port.published).collect());
+            match self.chosen.remember(&workload.id, bound.iter().map(|port| port.published).collect()) {
+                Ok(()) => {}
+                Err(error) if runs => tracing::warn!(%error, "a running container may get other ports again"),
+                // It would get other ports from the next daemon, without a restart that tells its clients.
+                Err(error) => {
+                    self.workloads.remove(&workload.id);
+                    return Err(error);
+                }
+            }
         }
         if !bound.is_empty() {
             self.taken.insert(workload.id.clone(), (workload.described(), bound.clone()));
