@@ -2,11 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::process::Command;
+use std::{process::Command, thread, time::Instant};
 
-use anyhow::{Result, ensure};
-use cluster_tests::{Client, Cluster, image::IMAGE, inventory::Inventory, lan::run, wait};
-use nix::sys::signal::Signal;
+use anyhow::{Result, bail, ensure};
+use cluster_tests::{Client, Cluster, bench::memory, image::IMAGE, inventory::Inventory, lan::run, wait};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 /// The gateway bridge, which stays after `swarm leave`, as in Docker.
 const STAYS: &[&str] = &["rn_gwbridge", "rn-user", "172.18.", "rn-gateway"];
@@ -40,6 +43,35 @@ fn service_rm_network_rm_and_swarm_leave_leave_nothing() -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+#[test]
+fn swarm_leave_leaves_nothing_of_a_container_that_is_being_created() -> Result<()> {
+    let cluster = Cluster::daemons(2)?;
+    let worker = &cluster.hosts[1];
+    let clean = Inventory::of(worker)?;
+    cluster.form(1)?;
+    cluster.import()?;
+    thread::scope(|scope| {
+        // Begins first and never pauses, since the shim needs only some tens of milliseconds.
+        let catching = scope.spawn(|| {
+            let start = Instant::now();
+            while start.elapsed() < wait::LONG {
+                if let Some(shim) = memory::processes("rn-shim", worker.dir())?.into_iter().min() {
+                    return Ok(kill(Pid::from_raw(shim), Signal::SIGSTOP).map(|()| Pid::from_raw(shim))?);
+                }
+            }
+            bail!("no shim was started")
+        });
+        cluster.service(&["--constraint", "node.role==worker"])?;
+        let shim = catching.join().unwrap()?;
+        let leaving = scope.spawn(|| worker.rnctl(&["swarm", "leave"]));
+        let left = cluster.wait_ready(1);
+        // It is gone if it was stopped too late, and then killed.
+        let _ = kill(shim, Signal::SIGCONT);
+        left.and(leaving.join().unwrap())
+    })?;
+    wait::until("the worker is clean", wait::SHORT, || Inventory::of(worker)?.assert_only(&clean, STAYS))
 }
 
 /// Runs the Debian package's `postrm purge`. By then, the daemon and its program are gone.

@@ -378,8 +378,13 @@ impl Engine {
         let mut work = self.0.work.lock().await;
         work.relay.shutdown().await;
         // Ends before the requests that it makes, so that none is left unanswered.
-        work.supervisor.shutdown().await;
+        self.abort_supervisor(&mut work).await;
         self.0.reconciler.suspend().await;
+    }
+
+    async fn abort_supervisor(&self, work: &mut Work) {
+        let _held = self.0.runtime.hold_creation().await;
+        work.supervisor.shutdown().await;
     }
 
     /// Leaves the swarm: stops and removes its tasks, and removes its networks. Containers started by hand have been
@@ -400,12 +405,13 @@ impl Engine {
         if tokio::time::timeout(patience, ended).await.is_err() {
             tracing::warn!("tasks did not end within {} s; killing them", patience.as_secs());
         }
+        // First, or a task that was about to get its container would still get it.
+        self.abort_supervisor(&mut work).await;
         for record in self.task_records() {
-            if let Err(error) = self.0.runtime.delete(&record.id, true).await {
+            if let Err(error) = self.0.runtime.delete_with_volumes(&record.id).await {
                 tracing::warn!(container = %record.id, %error, "cannot remove a task's container");
             }
         }
-        work.supervisor.shutdown().await;
         drop(work);
         let mut status = self.0.reconciler.status();
         let gone = async {

@@ -25,7 +25,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use proto::model::{ContainerId, ContainerSpec, NodeId, Payload, Resources, ServiceId, Shares, TaskId};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 mod blocking;
 mod bundle;
@@ -399,6 +399,13 @@ pub trait Runtime: Send + Sync + 'static {
     /// Creates a container, ready to start; after an error nothing is left of it. If there is a container with this id that
     /// has ended, it is prepared for another run: its files and log are kept, and after an error it stays as it was.
     async fn create(&self, config: ContainerConfig) -> Result<Container>;
+
+    /// Waits until no container is being created, and lets none be created while the result lives. Whoever aborts callers of
+    /// [`Runtime::create`] holds it, since that would leave a shim of which nobody knows. None after ten seconds: the next
+    /// daemon removes what is aborted then.
+    async fn hold_creation(&self) -> Option<OwnedRwLockWriteGuard<()>> {
+        None
+    }
 
     /// Starts a created container and returns its first process.
     async fn start(&self, id: &ContainerId) -> Result<i32>;

@@ -150,7 +150,7 @@ impl Engine {
         }
     }
 
-    /// Enters a swarm. Removes sandboxes on its networks that are not in `keep`. On a node that has served before, removals
+    /// Enters a swarm. Removes sandboxes of tasks, and on its networks, that are not in `keep`. On a node that has served before, removals
     /// wait for a while, because gossip does not know all other nodes yet.
     pub fn enter(&mut self, member: Member, keep: &[WorkloadId]) -> Result<(), NetworkError> {
         self.store()?;
@@ -173,7 +173,9 @@ impl Engine {
 
     /// Resets the state that belongs to another membership, or to none.
     fn forget(&mut self, keep: &[WorkloadId]) {
-        let of_swarm = |s: &&LocalSandbox| s.networks.iter().any(|n| n.spec.scope() == NetworkScope::Swarm);
+        let of_swarm = |s: &&LocalSandbox| {
+            s.workload.task().is_some() || s.networks.iter().any(|n| n.spec.scope() == NetworkScope::Swarm)
+        };
         let gone = self.local.sandboxes.values().filter(of_swarm);
         let gone = gone.map(|s| s.workload.id.clone()).filter(|id| !keep.contains(id));
         for id in gone.collect::<Vec<_>>() {

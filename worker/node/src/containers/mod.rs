@@ -417,12 +417,14 @@ impl Containers {
     /// The membership is suspended because the daemon stops or its address changes. Containers and their networks continue.
     pub async fn pause(&self) {
         self.0.cni.pause();
+        let _held = self.0.runtime.hold_creation().await;
         self.0.access.send_replace(SwarmAccess::Detached);
         self.settled().await;
     }
 
     /// The node leaves the swarm: containers continue without its networks.
     pub async fn unplug(&self) {
+        let _held = self.0.runtime.hold_creation().await;
         self.0.access.send_replace(SwarmAccess::Left);
         self.0.cni.unplug().await;
         self.settled().await;

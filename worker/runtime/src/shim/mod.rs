@@ -21,7 +21,7 @@ use futures::stream::{BoxStream, StreamExt};
 use proto::model::{ContainerId, ContainerSpec, Resources, Shares};
 use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request};
 use tokio::{
-    sync::{RwLock, mpsc, watch},
+    sync::{OwnedRwLockWriteGuard, RwLock, mpsc, watch},
     task::spawn_blocking,
 };
 use tokio_stream::wrappers::ReceiverStream;
@@ -61,6 +61,8 @@ pub use volumes::Volume;
 const RECORD_FILE: &str = "record.json";
 /// A killed container is gone within milliseconds, unless the kernel is stuck.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
+/// How long [`Runtime::hold_creation`] waits. Filling a new volume may take much longer.
+const CREATION_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 struct Entry {
@@ -104,6 +106,8 @@ pub struct ShimRuntime {
     waiting: Mutex<BTreeMap<ContainerId, Vec<attach::Waiting>>>,
     /// Locked for reading while a container is created, and for writing while images, volumes or cgroups are removed.
     making: RwLock<()>,
+    /// Locked for reading while a container is created, and for writing by [`Runtime::hold_creation`].
+    creation: Arc<RwLock<()>>,
     /// Protects the files of containers that do not run: one user at a time, and no start meanwhile.
     files: KeyedLocks<ContainerId>,
     /// Forwards output to the receivers of log drivers.
@@ -144,6 +148,7 @@ impl ShimRuntime {
             arrivals: watch::Sender::default(),
             waiting: Mutex::default(),
             making: RwLock::default(),
+            creation: Arc::default(),
             files: KeyedLocks::default(),
             forwarding: Forwarding::default(),
             editing: Arc::default(),
@@ -344,6 +349,7 @@ impl Runtime for ShimRuntime {
         drop(spawn_blocking(cgroup::expect_migration));
         // Lock `files` before `making`, as everywhere.
         let _files = self.files.lock(&config.id).await;
+        let _creation = self.creation.read().await;
         let making = self.making.read().await;
         let known = self.table().containers.contains_key(&config.id);
         let created = if known { self.renew(config).await } else { self.make(config).await };
@@ -352,6 +358,10 @@ impl Runtime for ShimRuntime {
             self.remove_unused_groups();
         }
         created
+    }
+
+    async fn hold_creation(&self) -> Option<OwnedRwLockWriteGuard<()>> {
+        tokio::time::timeout(CREATION_LIMIT, self.creation.clone().write_owned()).await.ok()
     }
 
     async fn start(&self, id: &ContainerId) -> Result<i32> {
