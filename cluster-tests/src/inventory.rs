@@ -30,7 +30,7 @@ impl Inventory {
         add("rule", &inside("ip", &["rule"])?);
         add("rule6", &inside("ip", &["-6", "rule"])?);
         // Ignore what the kernel adds by itself. Anycast addresses come with forwarding, which stays enabled.
-        // Link-local addresses appear after a delay.
+        // Link-local addresses appear after a delay, and so does `linkdown`.
         let kernels =
             |line: &str| line.contains("expires") || line.contains("anycast") || line.contains("fe80::");
         for (kind, family) in [("route", "-4"), ("route6", "-6")] {
@@ -40,7 +40,7 @@ impl Inventory {
                 &routes
                     .lines()
                     .filter(|l| !kernels(l))
-                    .map(|l| l.trim_end().trim_end_matches(" linkdown"))
+                    .map(|l| l.replace(" linkdown", ""))
                     .collect::<Vec<_>>()
                     .join("\n"),
             );
