@@ -1,6 +1,9 @@
 //! An encrypted overlay between the hosts of a cluster (namespaces or virtual machines), and what is seen of it on the wire.
 
-use std::{net::UdpSocket, time::Duration};
+use std::{
+    net::{SocketAddr, UdpSocket},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use skip::Need;
@@ -10,7 +13,7 @@ use crate::{
     bench::task::Task,
     interrupt,
     lan::enter,
-    wait,
+    probe, wait,
     wire::{Pings, Wire},
 };
 
@@ -137,6 +140,22 @@ impl Encrypted {
             for _ in 0..4 * cluster.hosts.len() {
                 host.exec(&container, &["wget", "-q", "-O", "/dev/null", "http://web/bytes/200000"])?;
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that datagrams to the virtual IPs, which pass the overlay's load balancer, reach every task from each. The hosts have
+    /// to be namespaces of this machine.
+    pub fn is_balanced(&self, cluster: &Cluster) -> Result<()> {
+        for (host, v4) in cluster.hosts.iter().flat_map(|host| [(host, true), (host, false)]) {
+            let task = Task::of(cluster, host, "web", NETWORK)?;
+            let vip = SocketAddr::new(task.resolve("web", v4)?, 80);
+            wait::until(&format!("all tasks answer {} at {vip}", task.name), wait::LONG, || {
+                let tally = probe::udp_many(&task.netns, vip, 4 * cluster.hosts.len())?;
+                tally.assert_clean("UDP")?;
+                ensure!(tally.by_task().len() == cluster.hosts.len(), "{:?}", tally.by_task());
+                Ok(())
+            })?;
         }
         Ok(())
     }

@@ -103,6 +103,7 @@ fn is_sealed(method: Method, packets: u64) -> Result<()> {
     cluster.import()?;
     let mut encrypted = Encrypted::on(&cluster, method)?;
     encrypted.is_used(&cluster)?;
+    encrypted.is_balanced(&cluster)?;
     encrypted.flood(&cluster, packets / 4)?;
     encrypted.ping(&cluster)?;
     let policies = |cluster: &Cluster| -> Result<String> {

@@ -1,4 +1,4 @@
-//! SCTP through the routing mesh. Many kernels can translate SCTP but have no sockets for it. So this test implements
+//! SCTP through the routing mesh and to virtual IPs. Many kernels can translate SCTP but have no sockets for it. So this test implements
 //! both ends itself, up to the first two packets of an association (RFC 9260).
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, lan, wait};
+use cluster_tests::{Cluster, bench::task::Task, lan, wait};
 use socket2::{Domain, Protocol, Socket, Type};
 
 const SCTP: i32 = 132;
@@ -95,38 +95,49 @@ fn ask(client: &Path, to: SocketAddr) -> Result<IpAddr> {
     })?
 }
 
-#[test]
-fn an_association_keeps_the_clients_address() -> Result<()> {
-    let cluster = Cluster::with_image(2)?;
-    let here = ["--constraint", "node.hostname==host1"];
-    cluster.service(&[&["--name", "m3ua", "--publish", "2905:2905/sctp"], &here[..]].concat())?;
-    cluster.wait_running("m3ua", 1)?;
-    let (running, list) = cluster.running("m3ua")?;
-    let task = running[0].0.rsplit('.').next().context(list)?;
-    let netns = cluster.hosts[0].exec_root().join("netns").join(task);
+/// Runs `asking` while a task answers over both families.
+fn serving(task: &Task, asking: impl FnOnce() -> Result<()>) -> Result<()> {
     // A kernel that has SCTP sockets finds none for the port, and would answer first, with an ABORT chunk (type 6).
     let silence =
         "table inet t { chain c { type filter hook output priority 0; meta l4proto 132 @th,96,8 6 drop; }; }";
-    lan::run(lan::command(&netns, "nft").arg(silence))?;
-    let (client, done) = (cluster.client.path(), AtomicBool::new(false));
+    lan::run(lan::command(&task.netns, "nft").arg(silence))?;
+    let done = &AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let servers = [true, false].map(|v4| {
-            scope.spawn({
-                let (netns, done) = (&netns, &done);
-                move || serve(netns, v4, done)
-            })
-        });
-        let asked = cluster.everywhere(2905).into_iter().try_for_each(|addr| {
-            let seen = wait::until(&format!("{addr}/sctp answers"), wait::SHORT, || ask(&client, addr))?;
-            let own: IpAddr = cluster.client_addr(addr.ip());
-            ensure!(seen == own, "{addr}: the task saw {seen}");
-            println!("{addr}/sctp: the task saw {seen}");
-            Ok(())
-        });
+        let servers = [true, false].map(|v4| scope.spawn(move || serve(&task.netns, v4, done)));
+        let asked = asking();
         done.store(true, Ordering::Relaxed);
         for server in servers {
             server.join().expect("a server's thread")?;
         }
         asked
+    })
+}
+
+/// Waits until `to` answers, and checks that the task has seen the address `own`.
+fn is_seen_as(client: &Path, to: SocketAddr, own: IpAddr) -> Result<()> {
+    let seen = wait::until(&format!("{to}/sctp answers"), wait::SHORT, || ask(client, to))?;
+    ensure!(seen == own, "{to}: the task saw {seen}");
+    Ok(())
+}
+
+#[test]
+fn an_association_keeps_the_clients_address() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    cluster.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
+    let here = ["--network", "app", "--constraint", "node.hostname==host1"];
+    cluster.service(&[&["--name", "m3ua", "--publish", "2905:2905/sctp"], &here[..]].concat())?;
+    cluster.service(&["--name", "peer", "--network", "app", "--mode", "global"])?;
+    cluster.wait_running("m3ua", 1)?;
+    cluster.wait_running("peer", 2)?;
+    serving(&Task::of(&cluster, &cluster.hosts[0], "m3ua", "app")?, || {
+        for addr in cluster.everywhere(2905) {
+            is_seen_as(&cluster.client.path(), addr, cluster.client_addr(addr.ip()))?;
+        }
+        for (host, v4) in cluster.hosts.iter().flat_map(|host| [(host, true), (host, false)]) {
+            let peer = Task::of(&cluster, host, "peer", "app")?;
+            let vip = wait::until("the name is known", wait::SHORT, || peer.resolve("m3ua", v4))?;
+            is_seen_as(&peer.netns, SocketAddr::new(vip, 2905), peer.addr(v4)?)?;
+        }
+        Ok(())
     })
 }
