@@ -51,6 +51,15 @@ fn a_machine_comes_back_as_it_was() -> Result<()> {
             ensure!(machines.all[0].sh(socket)? == before, "a container that has it mounted is alone now");
             state(machines).map(drop)
         })?;
+        step("a mounted socket leads to the daemon after a stop and a start", || {
+            run(machines, &format!("run -d --name proxy -v /run/rn/rn.sock:/api.sock {IMAGE} rn-testd"))?;
+            let pid = run(machines, "inspect --format {{.State.Pid}} proxy")?;
+            machines.all[0].sh("systemctl stop rnd && systemctl start rnd")?;
+            machines.wait_daemon(0)?;
+            let ask = format!("rnctl -H unix:///proc/{pid}/root/api.sock version");
+            wait::until("the container reaches it", wait::SHORT, || machines.all[0].sh(&ask))?;
+            run(machines, "rm -f proxy").map(drop)
+        })?;
         step("reboot", || {
             machines.all[0].reboot()?;
             answers(machines)
