@@ -59,10 +59,10 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	cargo build --workspace $(STARTED) --tests
 	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted:: the_flowtable_is_closed)
-	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted flowtable ipvlan macvlan)) \
+	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted flowtable ipvlan macvlan sctp transparency)) \
 		-- --test-threads=1 $(if $(ONLY),--include-ignored $(ONLY))
 
-# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, packages.
+# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
 test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some)
 	@scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio
@@ -105,7 +105,7 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 BENCHES := containers published docker_api convergence throughput round_trips names footprint readiness scale failover starved updates \
            sandbox backends kernel raft_writes control_plane
 
-bench: deps ## run all benchmarks, each with a baseline (needs root; about twenty minutes)
+bench: deps ## run the benchmarks, each with a baseline (needs root; about half an hour)
 	cargo build --workspace --profile bench $(STARTED) --bench '*'
 	@failed=; for bench in $(BENCHES); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \

@@ -9,6 +9,8 @@ pub enum Unit {
     Time,
     /// Bytes. Less is better.
     Bytes,
+    /// Things that are held. Less is better.
+    Count,
     /// Bits per second.
     Bits,
     /// Operations per second.
@@ -17,7 +19,7 @@ pub enum Unit {
 
 impl Unit {
     fn less_is_better(self) -> bool {
-        matches!(self, Self::Time | Self::Bytes)
+        matches!(self, Self::Time | Self::Bytes | Self::Count)
     }
 
     /// A value with a readable unit.
@@ -28,6 +30,7 @@ impl Unit {
             Self::Time if value < 1.0 => format!("{:.1} ms", value * 1e3),
             Self::Time => format!("{value:.2} s"),
             Self::Bytes => format!("{:.1} MB", value / 1e6),
+            Self::Count => format!("{value:.0}"),
             Self::Bits if value < 1e9 => format!("{:.0} Mbit/s", value / 1e6),
             Self::Bits => format!("{:.2} Gbit/s", value / 1e9),
             Self::Rate if value < 1e4 => format!("{value:.0} /s"),
