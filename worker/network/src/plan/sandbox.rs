@@ -16,7 +16,7 @@ use kernel::{
 use proto::model::SubnetAddr;
 
 use super::{
-    ETHERNET, Layers, Obstacle, Planner, TableKey, Unit, UnitKey, callers,
+    ETHERNET, Layers, Obstacle, Plan, Planner, TableKey, Unit, UnitKey, callers,
     diff::Diff,
     elements::{self, Elements},
     fast_path, known, plugin, resolver, rulesets,
@@ -379,6 +379,21 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         }
     }
     unit
+}
+
+impl Plan {
+    /// The plan without replacements of an earlier version's tables in sandboxes, for a daemon that has just started. It knows
+    /// neither all backends nor the resolvers' ports yet, so its own tables would refuse what those still serve.
+    pub fn keeping_sandbox_tables(mut self, observed: &Observed) -> Self {
+        let replaces = |step: &Step| {
+            let Step::ApplyRuleset { ns, ruleset } = step else { return false };
+            let key = (ruleset.family, ruleset.table.clone());
+            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&key)?.digest.as_ref());
+            ruleset.body == RULESET.body && seen.is_some_and(|digest| *digest != ruleset.digest())
+        };
+        self.units.iter_mut().for_each(|unit| unit.steps.retain(|step| !replaces(step)));
+        self
+    }
 }
 
 /// Updates only the elements of its tables.

@@ -49,3 +49,22 @@ fn a_daemon_that_has_just_started_keeps_older_tables_and_creates_missing_ones() 
     assert_eq!(applied(&plan), [Family::Netdev, Family::Inet]);
     assert_eq!(applied(&plan.keeping_mesh_tables(&observed)), [Family::Netdev]);
 }
+
+#[test]
+fn a_daemon_that_has_just_started_keeps_an_older_table_of_a_sandbox() {
+    let mut w = World::seen_by("a");
+    w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
+    let id = w.container("web", &["one"], 2, 0);
+    w.local.sandboxes.get_mut(&id).unwrap().translation = crate::desired::Translation::Table;
+    let (kernel, desired, all) = (kernel(), desired(&w), Focus::All(true));
+    pass(&kernel, &desired, &mut Known::new(), &all);
+    let (ns, family, table) = crate::plan::sandbox::table_key(&desired.sandboxes[&id]);
+    kernel.tamper(|namespaces| {
+        let tables = &mut namespaces.get_mut(&ns).unwrap().tables;
+        tables.get_mut(&(family, table.clone())).unwrap().digest = Some("older".into());
+    });
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &all)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &all);
+    assert!(plan.steps().any(|step| matches!(step, Step::ApplyRuleset { .. })));
+    assert_empty(&plan.keeping_sandbox_tables(&observed), "the first pass");
+}

@@ -133,7 +133,11 @@ impl Engine {
         let plan = plan::plan(desired, observed, &self.known, focus);
         self.execute(match may_remove {
             true => plan,
-            false => plan.without_removals().keeping_mesh_tables(observed).keeping_elements(observed),
+            false => plan
+                .without_removals()
+                .keeping_mesh_tables(observed)
+                .keeping_sandbox_tables(observed)
+                .keeping_elements(observed),
         })
     }
 
