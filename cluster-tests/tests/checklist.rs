@@ -244,12 +244,16 @@ fn overlays_have_their_options() -> Result<()> {
         )?;
         s.serve("web", "--network app --mode global", 2)?;
         let app = s.inspect("network inspect -v app")?;
-        let first = json!({"Subnet": "10.20.0.0/24", "IPRange": "10.20.0.128/25", "Gateway": "10.20.0.254"});
-        same(
-            "S34",
-            [&app["IPAM"]["Config"][0], &app["IPAM"]["Config"][1]["Subnet"]],
-            [&first, &json!("10.21.0.0/24")],
-        )?;
+        // Docker's client sends the subnets in random order. Tasks get addresses from whichever comes first.
+        let mut subnets = app["IPAM"]["Config"].as_array().context("S34")?.clone();
+        let in_use =
+            if app["IPAM"]["Config"][0]["Subnet"] == "10.20.0.0/24" { "10.20.0.1" } else { "10.21.0." };
+        subnets.sort_by_key(|subnet| subnet["Subnet"].to_string());
+        let expected = [
+            json!({"Subnet": "10.20.0.0/24", "IPRange": "10.20.0.128/25", "Gateway": "10.20.0.254"}),
+            json!({"Subnet": "10.21.0.0/24", "Gateway": "10.21.0.1"}),
+        ];
+        same("S34", subnets, expected.into())?;
         let fields = "Name Id Created Scope Driver EnableIPv6 Internal Attachable Ingress ConfigFrom ConfigOnly Containers Options";
         fields
             .split(' ')
@@ -260,7 +264,7 @@ fn overlays_have_their_options() -> Result<()> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let tasks: BTreeSet<_> =
             web["Tasks"].as_array().context("S74")?.iter().map(|t| text(&t["EndpointIP"])).collect();
-        ensure!(tasks.len() == 2 && tasks.iter().all(|addr| addr.starts_with("10.20.0.1")), "S34: {tasks:?}");
+        ensure!(tasks.len() == 2 && tasks.iter().all(|addr| addr.starts_with(in_use)), "S34: {tasks:?}");
         same("S50", s.resolve(&task, "web")?, [text(&web["VIP"])].into())?;
         same("S50", s.resolve(&task, "tasks.web")?, tasks)?;
 
