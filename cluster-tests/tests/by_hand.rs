@@ -3,10 +3,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::{fs, os::unix::fs::PermissionsExt, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt, process::Stdio, time::Duration};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Host, image::IMAGE, wait};
+use cluster_tests::{Cluster, Host, bench::memory, image::IMAGE, wait};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ON_HOST: [&str; 2] = ["--network", "host"];
@@ -208,11 +212,59 @@ fn a_container_whose_shim_was_killed_tells_when_it_ran() -> Result<()> {
     let pid: i32 = inspect(host, "lost", "{{.State.Pid}}")?.parse()?;
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let parent: i32 = stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().parse()?;
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(parent), nix::sys::signal::Signal::SIGKILL)?;
+    kill(Pid::from_raw(parent), Signal::SIGKILL)?;
     shows(host, "lost", "Exited (137) ")?;
     let state = inspect(host, "lost", "{{.State.StartedAt}} {{.State.Error}}")?;
     ensure!(state.starts_with(&started) && state.contains("shim"), "{state}");
     host.rnctl(&["rm", "lost"]).map(drop)
+}
+
+/// While a container is being created: the shim's child that creates it, and the process `cloned` that it has made.
+fn creator_and_clone(host: &Host, cloned: &str) -> Option<[Pid; 2]> {
+    let field = |pid: i32, name: &str| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+    };
+    let family = memory::processes("rn-shim", host.dir()).ok()?;
+    let named = |name: &str, pid: &i32| field(*pid, "Name:").is_some_and(|its| its == name);
+    let clone = *family.iter().find(|pid| named(cloned, pid))?;
+    let is_sibling = |pid: &i32| field(*pid, "PPid:") == field(clone, "PPid:");
+    let creator = *family.iter().find(|pid| named("rn-shim", pid) && is_sibling(pid))?;
+    Some([creator, clone].map(Pid::from_raw))
+}
+
+/// The OOM killer may choose that process. libcontainer's processes outlive it, and keep its pipes open.
+#[test]
+fn start_fails_at_once_if_the_creating_process_is_killed() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let (helper, init) = ("youki:[1:INTER]", "youki:[2:INIT]");
+    for (cloned, terminal) in [(helper, "--tty=false"), (init, "--tty=false"), (init, "--tty")] {
+        // Both exist for some milliseconds only, so it may take several starts to catch them.
+        let said = wait::until("a start is caught", wait::LONG, || {
+            let args = ["run", "--rm", terminal, "--network", "none", IMAGE, "true"];
+            let mut run = host.rnctl_command(&args)?.stderr(Stdio::piped()).spawn()?;
+            while run.try_wait()?.is_none() {
+                if let Some([creator, clone]) = creator_and_clone(host, cloned) {
+                    // Either may have ended meanwhile.
+                    let _ = kill(clone, Signal::SIGSTOP);
+                    let _ = kill(creator, Signal::SIGKILL);
+                    let _ = kill(clone, Signal::SIGCONT);
+                    break;
+                }
+            }
+            let output = run.wait_with_output()?;
+            ensure!(!output.status.success(), "it was too quick");
+            Ok(String::from_utf8(output.stderr)?)
+        })?;
+        ensure!(said.contains("the process that makes the container died"), "{cloned} {terminal}: {said}");
+        wait::until("its processes are gone", wait::SHORT, || {
+            let left = memory::processes("rn-shim", host.dir())?;
+            ensure!(left.is_empty(), "{left:?}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// The timeout and the signal of `stop` have priority over the container's own.

@@ -36,7 +36,7 @@ use nix::{
 };
 use shim_wire::ExecSpec;
 
-use crate::{cgroup, program};
+use crate::{cgroup, pidfd, program};
 
 /// Magic number of the file system for pseudo-terminals (`linux/magic.h`).
 const DEVPTS_MAGIC: i64 = 0x1cd1;
@@ -59,7 +59,7 @@ pub fn exec(request: &Path) -> Result<u8> {
 
     // From here on, processes in the container must not access this one through /proc: it still belongs to the host.
     prctl::set_dumpable(false).context("become undumpable")?;
-    let target = pidfd(exec.pid)?;
+    let target = pidfd::open(Pid::from_raw(exec.pid)).map_err(|_| anyhow!("the container is not running"))?;
     let (pid_out, pid_in) = pipe2(OFlag::O_CLOEXEC).context("pipe")?;
     // SAFETY: this process has one thread.
     match unsafe { fork() }.context("fork")? {
@@ -108,14 +108,6 @@ fn code_of(pid: Pid) -> Result<u8> {
         };
         return Ok(u8::try_from(code).unwrap_or(u8::MAX));
     }
-}
-
-fn pidfd(pid: i32) -> Result<OwnedFd> {
-    // SAFETY: takes two numbers and makes a descriptor.
-    let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    let fd = Errno::result(fd).map_err(|_| anyhow!("the container is not running"))?;
-    // SAFETY: the kernel has just made this descriptor for us.
-    Ok(unsafe { OwnedFd::from_raw_fd(i32::try_from(fd)?) })
 }
 
 /// Connects to a socket, even if its path is longer than a socket address can hold.

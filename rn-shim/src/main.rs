@@ -14,6 +14,7 @@ mod attach;
 mod cgroup;
 mod control;
 mod create;
+mod creator;
 mod device_filter;
 mod error_log;
 mod exec;
@@ -21,6 +22,7 @@ mod files;
 mod logfile;
 mod monitor;
 mod mounts;
+mod pidfd;
 mod program;
 mod run;
 

@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io::{self, Read},
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+        fd::{AsFd, OwnedFd},
         unix::net::UnixListener,
     },
     path::{Path, PathBuf},
@@ -30,6 +30,7 @@ use crate::{
     cgroup,
     control::{Connection, Incoming},
     logfile::{Lines, LogFile, now_nanos},
+    pidfd,
 };
 
 /// How long to wait for remaining output after the last process has ended, in ms.
@@ -147,7 +148,7 @@ impl Monitor {
             notify: spec.run_dir.join(STATE_DIR).join(&spec.id).join(NOTIFY_FILE),
             listener,
             pid,
-            pidfd: pidfd_open(pid)?,
+            pidfd: pidfd::open(pid).context("pidfd_open")?,
             until_exec: Some(until_exec),
             status: Status::Created { pid: pid.as_raw() },
             sources,
@@ -317,7 +318,7 @@ impl Monitor {
             Ok(Request::Attach { .. }) => Err("attaching is for the connection to do".to_owned()),
             Ok(Request::Start) => self.start(),
             Ok(Request::Signal { signal }) => {
-                pidfd_send_signal(&self.pidfd, signal).map_err(|error| error.to_string())
+                pidfd::send_signal(&self.pidfd, signal).map_err(|error| error.to_string())
             }
             Ok(Request::Park { name, .. }) => {
                 self.parked.insert(name, incoming.fds);
@@ -438,27 +439,4 @@ pub fn save(dir: &Path, status: &ExitStatus) -> Result<()> {
     let path = dir.join(EXIT_FILE);
     durable::save_reserved(&path, &serde_json::to_vec(status)?, durable::PUBLIC)
         .with_context(|| format!("write {}", path.display()))
-}
-
-fn pidfd_open(pid: Pid) -> Result<OwnedFd> {
-    // SAFETY: takes two numbers and makes a descriptor.
-    let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid.as_raw(), 0) };
-    let fd = i32::try_from(Errno::result(fd).context("pidfd_open")?).context("pidfd_open")?;
-    // SAFETY: the kernel has just made this descriptor for us.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
-}
-
-fn pidfd_send_signal(pidfd: &impl AsFd, signal: i32) -> Result<(), Errno> {
-    let fd: BorrowedFd<'_> = pidfd.as_fd();
-    // SAFETY: no memory is passed (the siginfo pointer is null, which the call allows).
-    let sent = unsafe {
-        libc::syscall(
-            libc::SYS_pidfd_send_signal,
-            fd.as_raw_fd(),
-            signal,
-            std::ptr::null::<libc::siginfo_t>(),
-            0,
-        )
-    };
-    Errno::result(sent).map(drop)
 }

@@ -2,35 +2,31 @@
 
 use std::{
     fs,
-    io::{Read, Write},
+    io::Write,
     os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
-        unix::{
-            fs::DirBuilderExt,
-            net::{UnixListener, UnixStream},
-        },
+        fd::AsRawFd,
+        unix::{fs::DirBuilderExt, net::UnixListener},
     },
     path::Path,
 };
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use nix::{
-    errno::Errno,
-    fcntl::OFlag,
-    poll::{PollFd, PollFlags, PollTimeout},
     sys::{
         prctl,
         signal::{SigHandler, Signal, signal},
-        wait::waitpid,
     },
-    unistd::{ForkResult, Pid, dup2_stderr, dup2_stdout, fork, pipe2, setsid},
+    unistd::{ForkResult, dup2_stderr, dup2_stdout, fork, setsid},
 };
 use shim_wire::{CREATED, EXIT_FILE, ExitStatus, SOCKET_FILE, SPEC_FILE, STARTED_FILE, ShimSpec};
 
-use crate::{attach, cgroup, create, device_filter, files, logfile::now_nanos, monitor};
-
-/// Time limit for creating a container, in ms, without the time to fill its new volumes. Normally it takes 20.
-const CREATE_LIMIT: u16 = 60_000;
+use crate::{
+    attach, cgroup, create,
+    creator::{self, kill},
+    device_filter, files,
+    logfile::now_nanos,
+    monitor,
+};
 
 /// Runs a container from its creation to its end. In the calling process this returns at once; the shim is its child.
 pub fn run(dir: &Path) -> Result<()> {
@@ -100,7 +96,7 @@ fn shim(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<()> {
 fn serve(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<Vec<attach::Client>> {
     let listener = listen(&spec.run_dir.join(SOCKET_FILE))?;
     let console = spec.terminal.then(|| listen(&spec.run_dir.join(create::CONSOLE_FILE))).transpose()?;
-    let (pid, streams, until_exec) = make(spec, &contents, &listener, console)?;
+    let (pid, streams, until_exec) = creator::make(spec, &contents, &listener, console)?;
     // The container has them now; this frees the memory.
     drop(contents);
     // Must happen before the program runs, because a socket belongs to the cgroup in which its process was when it was
@@ -128,11 +124,6 @@ fn serve(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<Vec<atta
     writeln!(std::io::stdout(), "{CREATED}").context("tell the daemon")?;
     release_standard_streams()?;
     monitor.run()
-}
-
-fn kill(pid: Pid) {
-    let _ = nix::sys::signal::kill(pid, Signal::SIGKILL);
-    let _ = waitpid(pid, None);
 }
 
 /// Leaves the daemon's session, so that signals to it do not reach the shim.
@@ -163,148 +154,6 @@ fn listen(path: &Path) -> Result<UnixListener> {
     let dir = fs::File::open(parent).with_context(what)?;
     let short = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
     UnixListener::bind(short).with_context(what)
-}
-
-fn pipe() -> Result<(OwnedFd, OwnedFd)> {
-    pipe2(OFlag::O_CLOEXEC).context("pipe")
-}
-
-/// Creates the container in a child process, which frees its memory when it ends. Returns the container's first process, its
-/// streams, and a pipe that is closed when that process executes the container's program.
-fn make(
-    spec: &ShimSpec,
-    contents: &[Vec<u8>],
-    listener: &UnixListener,
-    console: Option<UnixListener>,
-) -> Result<(Pid, monitor::Streams, OwnedFd)> {
-    let (answer, answer_in) = pipe()?;
-    let (stdout, stdout_in) = pipe()?;
-    let (stderr, stderr_in) = pipe()?;
-    let (stdin_out, stdin) = match spec.stdin && !spec.terminal {
-        true => pipe().map(|(out, stdin)| (Some(out), Some(stdin)))?,
-        false => (None, None),
-    };
-    // SAFETY: this process has one thread.
-    let child = match unsafe { fork() }.context("fork")? {
-        ForkResult::Parent { child } => child,
-        ForkResult::Child => {
-            // Otherwise this copy of its write end would keep the input from ever ending.
-            drop((answer, stdin));
-            // The container's process would keep this copy until it is started, and a killed shim would seem to be alive.
-            // SAFETY: this process ends below, without using or dropping the listener.
-            unsafe { libc::close(listener.as_raw_fd()) };
-            let answer_in = fs::File::from(answer_in);
-            let filling = || (&answer_in).write_all(b"\n");
-            let result = create::create(spec, contents, stdin_out, [stdout_in, stderr_in], filling);
-            let text = match result {
-                Ok(pid) => format!("{pid}\n"),
-                Err(error) => format!("{}\n", format!("{error:#}").replace('\n', " ")),
-            };
-            let _ = (&answer_in).write_all(text.as_bytes());
-            // SAFETY: ends this process without running what belongs to the parent (buffers, destructors).
-            unsafe { libc::_exit(0) }
-        }
-    };
-    drop((answer_in, stdin_out, stdout_in, stderr_in));
-    let mut answer = fs::File::from(answer);
-    // An empty line says that it begins to fill volumes, which may take long, and another one that they are full.
-    let mut text = read_line(&mut answer, child, CREATE_LIMIT.into())?;
-    if text == "\n" {
-        text = read_line(&mut answer, child, PollTimeout::NONE)?;
-    }
-    let mut master = None;
-    if text == "\n" {
-        if let Some(listener) = console {
-            master = receive_master(&listener, &answer)?;
-        }
-        text = read_line(&mut answer, child, CREATE_LIMIT.into())?;
-    }
-    let _ = waitpid(child, None);
-    let pid = match text.trim().parse::<i32>() {
-        Ok(pid) if pid > 0 => Pid::from_raw(pid),
-        _ if text.is_empty() => bail!("the process that makes the container died"),
-        _ => bail!("{}", text.trim()),
-    };
-    match (spec.terminal, master) {
-        (false, _) => Ok((pid, monitor::Streams::Pipes { stdin, stdout, stderr }, answer.into())),
-        (true, Some(master)) => Ok((pid, monitor::Streams::Terminal(master), answer.into())),
-        (true, None) => {
-            kill(pid);
-            bail!("the container did not return its terminal")
-        }
-    }
-}
-
-/// Reads a line, with a time limit; empty if the pipe ends. It cannot wait for that end, since the container's first process
-/// holds a copy until it is started. An error if the daemon stops waiting: its successor creates the container anew in the same
-/// directories.
-fn read_line(answer: &mut fs::File, child: Pid, limit: PollTimeout) -> Result<String> {
-    use std::os::fd::AsFd;
-    let mut text = Vec::new();
-    // Not more, because the next line may be there already.
-    let mut byte = [0];
-    // A pipe to the daemon.
-    let daemon = std::io::stdout();
-    loop {
-        let mut ready =
-            [PollFd::new(answer.as_fd(), PollFlags::POLLIN), PollFd::new(daemon.as_fd(), PollFlags::empty())];
-        match nix::poll::poll(&mut ready, limit) {
-            Err(Errno::EINTR) => continue,
-            Err(error) => return Err(error).context("poll"),
-            Ok(0) => {
-                kill(child);
-                bail!("creating the container took more than a minute");
-            }
-            Ok(_) if ready[1].revents().is_some_and(|events| events.contains(PollFlags::POLLERR)) => {
-                kill(child);
-                bail!("the daemon no longer waits for the container");
-            }
-            Ok(_) => {}
-        }
-        match answer.read(&mut byte).context("read from the process that makes the container")? {
-            0 => break,
-            _ => text.extend(byte),
-        }
-        if text.ends_with(b"\n") {
-            break;
-        }
-    }
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-/// Receives the master side of the terminal from the container's first process; `None` if creating the container fails
-/// before that.
-fn receive_master(listener: &UnixListener, answer: &fs::File) -> Result<Option<OwnedFd>> {
-    use std::os::fd::AsFd;
-    let mut ready =
-        [PollFd::new(listener.as_fd(), PollFlags::POLLIN), PollFd::new(answer.as_fd(), PollFlags::POLLIN)];
-    while let Err(Errno::EINTR) = nix::poll::poll(&mut ready, CREATE_LIMIT) {}
-    let connected =
-        ready.first().and_then(|fd| fd.revents()).is_some_and(|events| events.contains(PollFlags::POLLIN));
-    if !connected {
-        return Ok(None);
-    }
-    let (stream, _) = listener.accept().context("accept on the console socket")?;
-    // The process connects early and sends much later; if it fails in between, the connection is closed.
-    receive_descriptor(&stream)
-}
-
-fn receive_descriptor(stream: &UnixStream) -> Result<Option<OwnedFd>> {
-    use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
-    let mut bytes = [0; 4096];
-    let mut space = nix::cmsg_space!([RawFd; 1]);
-    let mut iov = [std::io::IoSliceMut::new(&mut bytes)];
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut iov, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)
-        .context("receive the terminal")?;
-    for control in message.cmsgs().context("receive the terminal")? {
-        if let ControlMessageOwned::ScmRights(fds) = control
-            && let Some(fd) = fds.first()
-        {
-            // SAFETY: the kernel has just made this descriptor for us.
-            return Ok(Some(unsafe { OwnedFd::from_raw_fd(*fd) }));
-        }
-    }
-    Ok(None)
 }
 
 /// The daemon reads our standard output and error until they are closed.
