@@ -103,6 +103,8 @@ pub struct LocalSandbox {
     pub translation: Translation,
     /// Its resolver, once it listens.
     pub dns: Option<DnsPorts>,
+    /// An earlier daemon has set it up, and this one does not know the resolver's ports yet.
+    pub is_inherited: bool,
     /// A process in the namespace of the workload's previous run, which belongs to a container that shares its network.
     pub guest: Option<i32>,
 }
@@ -310,6 +312,8 @@ pub struct Sandbox {
     pub translation: Translation,
     /// Its resolver.
     pub dns: Option<DnsPorts>,
+    /// See [`LocalSandbox::is_inherited`].
+    pub is_inherited: bool,
     /// See [`LocalSandbox::guest`].
     pub guest: Option<i32>,
     /// Who may open connections to it over its overlays.

@@ -223,6 +223,7 @@ impl World {
             host_ports: ports,
             translation: Translation::Table,
             dns: None,
+            is_inherited: false,
             guest: None,
         };
         self.local.sandboxes.insert(id.clone(), sandbox);
@@ -376,6 +377,7 @@ impl World {
                     host_ports: vec![],
                     translation: Translation::Table,
                     dns: None,
+                    is_inherited: false,
                     guest: None,
                 },
             );

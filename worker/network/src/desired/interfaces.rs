@@ -228,6 +228,7 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         gateway,
         translation: s.translation,
         dns: s.dns,
+        is_inherited: s.is_inherited,
         guest: s.guest,
         callers: Callers::default(),
     }

@@ -37,7 +37,7 @@ impl Sandbox {
     pub(super) fn same_shape(&self, other: &Self) -> bool {
         (&self.netns, &self.interfaces, &self.gateway, self.translation)
             == (&other.netns, &other.interfaces, &other.gateway, other.translation)
-            && self.fast_path == other.fast_path
+            && (&self.fast_path, self.is_inherited) == (&other.fast_path, other.is_inherited)
             && discriminant(&self.callers) == discriminant(&other.callers)
     }
 }
@@ -364,15 +364,18 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     }
 
     unit.known.tables.extend(resolver::plan(&mut d, p, sandbox));
+    let table = (Family::Inet, rulesets::SANDBOX_TABLE.to_owned());
+    let has_table = seen.map(|seen| seen.tables.contains_key(&table));
     match sandbox.translation {
+        // It leads DNS queries to the sockets that the shim has kept; ours would refuse them.
+        Translation::Table if sandbox.is_inherited && has_table == Some(true) => {}
         Translation::Table => {
             let table = d.table(&RULESET, layers(sandbox, vips), p.known, |_| true, &mut p.cache);
             unit.known.tables.extend([table]);
         }
         Translation::Sockets => {
             // A namespace that others have kept alive may still have a table from before.
-            let table = (Family::Inet, rulesets::SANDBOX_TABLE.to_owned());
-            if seen.map_or(sandbox.guest.is_some(), |seen| seen.tables.contains_key(&table)) {
+            if has_table.unwrap_or(sandbox.guest.is_some()) {
                 let (family, table) = table;
                 d.steps.push(Step::DeleteTable { ns: ns.clone(), family, table });
             }
@@ -382,8 +385,8 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
 }
 
 impl Plan {
-    /// The plan without replacements of an earlier version's tables in sandboxes, for a daemon that has just started. It knows
-    /// neither all backends nor the resolvers' ports yet, so its own tables would refuse what those still serve.
+    /// The plan without replacements of an earlier version's tables in sandboxes, for a daemon that has just started. It does not
+    /// know all backends yet, so its own tables would refuse what those still serve.
     pub fn keeping_sandbox_tables(mut self, observed: &Observed) -> Self {
         let replaces = |step: &Step| {
             let Step::ApplyRuleset { ns, ruleset } = step else { return false };

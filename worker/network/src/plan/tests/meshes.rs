@@ -68,3 +68,27 @@ fn a_daemon_that_has_just_started_keeps_an_older_table_of_a_sandbox() {
     assert!(plan.steps().any(|step| matches!(step, Step::ApplyRuleset { .. })));
     assert_empty(&plan.keeping_sandbox_tables(&observed), "the first pass");
 }
+
+#[test]
+fn inherited_sandbox_keeps_its_table_until_the_resolvers_ports_are_known() {
+    let mut w = World::seen_by("a");
+    w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
+    let id = w.container("web", &["one"], 2, 0);
+    let mut with = |dns: Option<u16>| {
+        let sandbox = w.local.sandboxes.get_mut(&id).unwrap();
+        sandbox.translation = crate::desired::Translation::Table;
+        sandbox.dns = dns.map(|port| crate::desired::DnsPorts { udp: port, tcp: port });
+        sandbox.is_inherited = dns.is_none();
+        desired(&w)
+    };
+    let (before, inherited, served) = (with(Some(7)), with(None), with(Some(8)));
+    let (kernel, all) = (kernel(), Focus::All(true));
+    pass(&kernel, &before, &mut Known::new(), &all);
+    let planned = |desired, focus: &Focus| {
+        let observed = kernel.observe(&scope(desired, &Known::new(), focus)).unwrap();
+        plan(desired, &observed, &Known::new(), focus)
+    };
+    assert_empty(&planned(&inherited, &all), "the first pass");
+    let next = planned(&served, &Focus::between(&inherited, &served));
+    assert!(next.steps().next().is_some(), "the table must follow the new ports");
+}

@@ -35,12 +35,22 @@ impl Engine {
         };
         let before = self.local.sandboxes.get(&workload.id);
         let dns = before.and_then(|s| s.dns);
+        let is_inherited = before.map_or(runs, |s| s.is_inherited);
         let host_ports = match before {
             Some(s) if !s.host_ports.is_empty() => s.host_ports.clone(),
             _ => self.ports.publish(&workload, &networks, gateway_host.is_some(), runs)?,
         };
         let (id, translation) = (workload.id.clone(), self.translation(&workload));
-        let sandbox = LocalSandbox { workload, networks, gateway_host, host_ports, translation, dns, guest };
+        let sandbox = LocalSandbox {
+            workload,
+            networks,
+            gateway_host,
+            host_ports,
+            translation,
+            dns,
+            is_inherited,
+            guest,
+        };
         self.local.sandboxes.insert(id, sandbox);
         self.table.local_changed();
         Ok(())
@@ -85,7 +95,7 @@ impl Engine {
 
     pub fn set_dns(&mut self, workload: &WorkloadId, ports: DnsPorts) {
         if let Some(sandbox) = self.local.sandboxes.get_mut(workload) {
-            sandbox.dns = Some(ports);
+            (sandbox.dns, sandbox.is_inherited) = (Some(ports), false);
             // The namespace is restored. The process id is no longer needed, and may be reused soon.
             sandbox.guest = None;
         }
