@@ -13,6 +13,7 @@ use cluster_tests::{
     Client, Cluster, Host, Namespace,
     host::binary,
     image::IMAGE,
+    lan::run,
     podman::{PODMAN, Podman},
     probe, wait,
 };
@@ -173,6 +174,28 @@ impl Caller<'_> {
 
 fn on(version: &str, network: &str) -> Value {
     json!({"cniVersion": version, "name": network})
+}
+
+#[test]
+fn del_tells_when_it_cannot_be_stored_and_the_rest_can_still_be_removed() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let pod = Namespace::new("pod")?;
+    let caller = Caller { host, container: "pod", netns: pod.path().display().to_string() };
+    for (ifname, network) in [("eth0", "one"), ("eth1", "two")] {
+        host.rnctl(&["network", "create", network])?;
+        caller.done("ADD", ifname, &on("1.0.0", network))?;
+    }
+    let records = host.exec_root().join("cni");
+    run(Command::new("mount").args(["--bind", "-o", "ro"]).args([&records, &records]))?;
+    let answer = caller.ask("DEL", "eth1", &on("1.0.0", "two"));
+    run(Command::new("umount").arg(&records))?;
+    let (ok, said) = answer?;
+    ensure!(!ok && said.to_string().contains("cannot be stored"), "{said}");
+    caller.done("DEL", "eth1", &on("1.0.0", "two"))?;
+    caller.done("DEL", "eth0", &on("1.0.0", "one"))?;
+    ensure!(std::fs::read_dir(&records)?.next().is_none(), "a record is left");
+    host.rnctl(&["network", "rm", "one", "two"]).map(drop)
 }
 
 /// A runtime that uses the plugin wrongly gets an error that says why, and leaves nothing behind.

@@ -104,14 +104,14 @@ pub async fn check(State(api): State<Api>, Json(key): Json<CniInterfaceKey>) -> 
 
 /// `POST /rn/cni/del`.
 pub async fn delete(State(api): State<Api>, Json(key): Json<CniInterfaceKey>) -> Answer {
-    api.daemon.containers.cni().delete(&key.container_id, &key.if_name).await;
+    api.daemon.containers.cni().delete(&key.container_id, &key.if_name).await?;
     done()
 }
 
 /// `POST /rn/cni/gc`.
 pub async fn collect(State(api): State<Api>, Json(collect): Json<CniCollect>) -> Answer {
     let valid = collect.valid.into_iter().map(|key| (key.container_id, key.if_name)).collect();
-    api.daemon.containers.cni().collect(&collect.config, &valid).await;
+    api.daemon.containers.cni().collect(&collect.config, &valid).await?;
     done()
 }
 

@@ -284,8 +284,21 @@ impl CniContainers {
         Ok(info)
     }
 
-    /// Removes interfaces of a container. What fails now is done by the next check.
-    async fn remove(&self, mut container: CniContainer, is_meant: impl Fn(&CniInterface) -> bool) {
+    /// Removes interfaces of a container for a caller that has nobody to tell of a failure.
+    async fn remove(&self, container: CniContainer, is_meant: impl Fn(&CniInterface) -> bool) {
+        let id = container.id.clone();
+        if let Err(error) = self.try_remove(container, is_meant).await {
+            tracing::warn!(container = %id, %error, "cannot store the state of a container");
+        }
+    }
+
+    /// Removes interfaces of a container. What the kernel refuses now is done by the next check. They are removed even if that
+    /// cannot be stored, so that a runtime gets on to the last interface, whose removal needs no room.
+    async fn try_remove(
+        &self,
+        mut container: CniContainer,
+        is_meant: impl Fn(&CniInterface) -> bool,
+    ) -> io::Result<()> {
         let gone: Vec<CniInterface> = container.interfaces.extract_if(.., |i| is_meant(i)).collect();
         let swarm = self.member();
         let task = container.task.clone();
@@ -308,18 +321,15 @@ impl CniContainers {
         for interface in gone.iter().filter(|i| i.addrs.is_some()) {
             self.0.networks.leave(&interface.network, &container.id);
         }
-        let id = container.id.clone();
         if let (Some(swarm), Some(task)) = (swarm, task) {
             if container.task.is_none() {
                 swarm.reports.report(task.clone(), void("its container has left the swarm's networks"));
                 let _ = timeout(TELLING, swarm.reports.delivered(|t| *t == task)).await;
             } else if gone.iter().any(|i| i.addrs.is_none()) {
-                tokio::spawn(self.clone().update_attachment(id.clone()));
+                tokio::spawn(self.clone().update_attachment(container.id.clone()));
             }
         }
-        if let Err(error) = self.keep(container) {
-            tracing::warn!(container = %id, %error, "cannot store the state of a container");
-        }
+        self.keep(container).map(drop)
     }
 
     /// Tells the managers which of the swarm's networks a container is still on. They may take a while.
@@ -335,31 +345,41 @@ impl CniContainers {
     }
 
     /// Removes an interface, if it exists.
-    pub async fn delete(&self, runtime_id: &str, ifname: &str) {
-        let (this, id, ifname) = (self.clone(), container_id(runtime_id), ifname.to_owned());
+    ///
+    /// # Errors
+    /// Its removal cannot be stored.
+    pub async fn delete(&self, runtime_id: &str, ifname: &str) -> Result<(), ApiError> {
+        let (this, id, name) = (self.clone(), container_id(runtime_id), ifname.to_owned());
         let done = tokio::spawn(async move {
             let _mine = this.0.locks.lock(&id).await;
-            if let Some(known) =
-                this.get(&id).filter(|known| known.interfaces.iter().any(|i| i.ifname == ifname))
-            {
-                this.remove(CniContainer::clone(&known), |i| i.ifname == ifname).await;
+            match this.get(&id).filter(|known| known.interfaces.iter().any(|i| i.ifname == name)) {
+                Some(known) => this.try_remove(CniContainer::clone(&known), |i| i.ifname == name).await,
+                None => Ok(()),
             }
         });
-        if let Err(error) = done.await {
-            tracing::error!(%error, "cannot remove an interface");
-        }
+        done.await.map_err(internal)?.map_err(|error| {
+            ApiError::internal(format!(
+                "{ifname} of container {runtime_id} is removed, but that cannot be stored: {error}"
+            ))
+            .help("remove the container's other interfaces too, or it returns with the next daemon")
+        })
     }
 
     /// Removes all interfaces of a CNI configuration except `valid` ones (container and interface, by the runtime's names).
-    pub async fn collect(&self, config: &str, valid: &BTreeSet<(String, String)>) {
+    ///
+    /// # Errors
+    /// The first removal that cannot be stored. The others are done nevertheless.
+    pub async fn collect(&self, config: &str, valid: &BTreeSet<(String, String)>) -> Result<(), ApiError> {
+        let mut result = Ok(());
         for container in self.list() {
             for interface in container.interfaces.iter().filter(|i| i.config == config) {
                 if !valid.contains(&(container.runtime_id.clone(), interface.ifname.clone())) {
                     tracing::info!(container = %container.id, ifname = interface.ifname, "no longer valid: removed");
-                    self.delete(&container.runtime_id, &interface.ifname).await;
+                    result = result.and(self.delete(&container.runtime_id, &interface.ifname).await);
                 }
             }
         }
+        result
     }
 
     /// Checks an interface.
