@@ -108,8 +108,13 @@ impl Api {
         for (service, _) in self.services().await? {
             used.extend(service.spec.task.networks.into_iter().map(|n| n.target));
         }
-        for task in self.tasks().await?.into_iter().filter(|t| !t.status.state.is_terminal()) {
-            used.extend(task.spec.networks.into_iter().map(|n| n.target));
+        let others = self.networks().await?.into_keys().map(|id| id.to_string());
+        let networks: Vec<String> = others.filter(|id| !used.contains(id)).collect();
+        if !networks.is_empty() {
+            let tasks = self.tasks_of(pb::ListTasksRequest { networks, ..Default::default() }).await?;
+            for task in tasks.into_iter().filter(|t| !t.status.state.is_terminal()) {
+                used.extend(task.spec.networks.into_iter().map(|n| n.target));
+            }
         }
         Ok(used)
     }
@@ -210,7 +215,11 @@ pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> An
     if query.flag("verbose") && found.scope == "swarm" && found.id != HOST_NETWORK {
         found.services = Some(match api.services().await {
             Ok(services) => {
-                let endpoints = network::endpoints(&found, &api.attached().await?, &api.nodes().await?);
+                // No task's spec names the ingress network.
+                let networks = if found.ingress { Vec::new() } else { vec![found.id.clone()] };
+                let request = pb::ListTasksRequest { attached: true, networks, ..Default::default() };
+                let endpoints =
+                    network::endpoints(&found, &api.tasks_of(request).await?, &api.nodes().await?);
                 let services: Vec<_> = services.iter().map(|(service, _)| service.into()).collect();
                 network::services_on(&found, &services, endpoints)
             }

@@ -27,16 +27,11 @@ impl Api {
     }
 
     /// All tasks.
-    pub(super) async fn tasks(&self) -> Result<Vec<Task>, Refusal> {
+    async fn tasks(&self) -> Result<Vec<Task>, Refusal> {
         self.tasks_of(pb::ListTasksRequest::default()).await
     }
 
-    /// Everything with addresses on the swarm's networks: tasks, and containers started by hand.
-    pub(super) async fn attached(&self) -> Result<Vec<Task>, Refusal> {
-        self.tasks_of(pb::ListTasksRequest { attached: true, ..Default::default() }).await
-    }
-
-    async fn tasks_of(&self, request: pb::ListTasksRequest) -> Result<Vec<Task>, Refusal> {
+    pub(super) async fn tasks_of(&self, request: pb::ListTasksRequest) -> Result<Vec<Task>, Refusal> {
         all(self.control().list_tasks(request).await?.into_inner().tasks)
     }
 
@@ -80,7 +75,7 @@ fn narrowed(filters: &Filters, meant: &FilterObjects<'_>) -> Option<pb::ListTask
         named.filter(|s| filters.labels("label", &s.spec.labels)).map(|s| s.id.clone()).collect()
     });
     let services = keys(labelled.as_ref().or(meant.services.as_ref()))?;
-    Some(pb::ListTasksRequest { services, nodes: keys(meant.nodes.as_ref())?, attached: false })
+    Some(pb::ListTasksRequest { services, nodes: keys(meant.nodes.as_ref())?, ..Default::default() })
 }
 
 /// `GET /tasks`.
