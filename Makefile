@@ -21,7 +21,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel install dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release install dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -72,7 +72,7 @@ test-vm: deps ## test reboots, power failures and network failures on virtual ma
 	cargo test --workspace --test vm -- --ignored --nocapture --test-threads=1 $(THEME)
 
 # The released commits are built once for all clones. A new line in cluster-tests/data/releases also gets its frozen fixtures.
-test-upgrade: export RN_RELEASES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rn/releases
+test-upgrade bench-release: export RN_RELEASES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rn/releases
 test-upgrade: export RN_RELEASE = $(COMMIT)
 test-upgrade: deps ## take swarms from each released version to this build and back, under traffic (COMMIT=id: only from this one)
 	@scripts/releases.sh $(RN_RELEASES)
@@ -115,6 +115,12 @@ bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=th
 	@scripts/deps.sh flex bison bc ipvsadm
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
+
+# Not optimised, like the released programs beside it. The packets pass only through the kernel.
+bench-release: deps ## compare the throughput of virtual IPs with that of the last release
+	@scripts/releases.sh $(RN_RELEASES)
+	cargo build --workspace $(STARTED)
+	cargo test --workspace --bench release
 
 check: deps ## check formatting, lints and licences without changing anything
 	cargo fmt --all --check
