@@ -245,7 +245,7 @@ fn overlays_have_their_options() -> Result<()> {
         s.serve("web", "--network app --mode global", 2)?;
         let app = s.inspect("network inspect -v app")?;
         // Docker's client sends the subnets in random order. Tasks get addresses from whichever comes first.
-        let mut subnets = app["IPAM"]["Config"].as_array().context("S34")?.clone();
+        let mut subnets = [0, 1].map(|n| app["IPAM"]["Config"][n].clone());
         let in_use =
             if app["IPAM"]["Config"][0]["Subnet"] == "10.20.0.0/24" { "10.20.0.1" } else { "10.21.0." };
         subnets.sort_by_key(|subnet| subnet["Subnet"].to_string());
@@ -253,7 +253,7 @@ fn overlays_have_their_options() -> Result<()> {
             json!({"Subnet": "10.20.0.0/24", "IPRange": "10.20.0.128/25", "Gateway": "10.20.0.254"}),
             json!({"Subnet": "10.21.0.0/24", "Gateway": "10.21.0.1"}),
         ];
-        same("S34", subnets, expected.into())?;
+        same("S34", subnets, expected)?;
         let fields = "Name Id Created Scope Driver EnableIPv6 Internal Attachable Ingress ConfigFrom ConfigOnly Containers Options";
         fields
             .split(' ')
