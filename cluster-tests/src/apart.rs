@@ -1,12 +1,7 @@
 //! Debian packages that change a machine's files and network. Each is installed in its own copy of the file system and
 //! runs in a host's namespace.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::Arc,
-};
+use std::{fs, path::PathBuf, process::Command, sync::Arc};
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -14,6 +9,7 @@ use tempfile::TempDir;
 use crate::{
     host::target_dir,
     lan::{Namespace, run},
+    repository,
 };
 
 /// An installed package, as an overlay on this machine's file system. Dropping it discards everything that the package wrote.
@@ -29,7 +25,7 @@ pub struct Apart {
 /// The package cannot be downloaded.
 pub fn package(name: &str) -> Result<PathBuf> {
     let dir = target_dir()?.join("apart").join(name);
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/install-apart.sh");
+    let script = repository::path("scripts/install-apart.sh");
     run(Command::new(script).arg(&dir).arg(name))?;
     Ok(dir.join("layer"))
 }

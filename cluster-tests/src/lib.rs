@@ -8,6 +8,7 @@
 //! * [`vm`]: the same hosts as virtual machines with their own kernel and disk. Only `make test-vm` boots them.
 //! * [`cgroup`]: limits the CPU time of hosts. [`encrypted`]: an encrypted overlay between hosts.
 //! * [`image`]: the images that tasks run, made from Debian packages and this build's own test server.
+//! * [`repository`]: scripts and data in the clone.
 //!
 //! Clients and other programs:
 //!
@@ -59,6 +60,7 @@ pub mod probe;
 pub mod prometheus;
 pub mod pty;
 pub mod registry;
+pub mod repository;
 pub mod stray;
 pub mod translated;
 pub mod updates;

@@ -9,7 +9,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Host, docker::CLIENT, host::binary, image::IMAGE, lan::run, probe, wait};
+use cluster_tests::{
+    Cluster, Host, docker::CLIENT, host::binary, image::IMAGE, lan::run, probe, repository, wait,
+};
 
 /// Prints a node's log and the state of its network, which are gone when the test has failed.
 fn show_state(host: &Host, node: &str) {
@@ -33,7 +35,7 @@ fn a_swarm_in_containers_serves_on_each_of_them() -> Result<()> {
     let client = binary("rnctl")?;
     let programs = client.parent().context("a program has a folder")?;
     let script = |words: &[&str]| -> Result<String> {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/kind/cluster.sh");
+        let path = repository::path("deploy/kind/cluster.sh");
         let mut command = host.ns.command(path);
         command.env("RN_HOST", host.socket()).env("RN", &client).env("BIN", programs).args(words);
         Ok(String::from_utf8(run(&mut command)?.stdout)?)
@@ -83,12 +85,13 @@ fn a_swarm_by_compose() -> Result<()> {
     }
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
-    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
+    let deploy = repository::path("deploy");
     let root = host.dir().join("node.tar").display().to_string();
     let programs = binary("rnctl")?;
     let programs = programs.parent().context("a program has a folder")?;
     run(Command::new("sh")
-        .args(["-ec", "\"$1\"/kind/image.sh \"$2\" >\"$3\"", "sh", deploy])
+        .args(["-ec", "\"$1\"/kind/image.sh \"$2\" >\"$3\"", "sh"])
+        .arg(&deploy)
         .arg(programs)
         .arg(&root))?;
     let entrypoint = "ENTRYPOINT [\"/entrypoint.sh\"]";
@@ -97,7 +100,7 @@ fn a_swarm_by_compose() -> Result<()> {
     let compose = |words: &str| -> Result<String> {
         let mut command = host.ns.command("docker-compose");
         command.env("DOCKER_HOST", host.socket()).env("HOME", host.dir()).stdin(Stdio::null());
-        command.args(["--ansi", "never", "-p", "nodes", "-f"]).arg(format!("{deploy}/compose/compose.yml"));
+        command.args(["--ansi", "never", "-p", "nodes", "-f"]).arg(deploy.join("compose/compose.yml"));
         Ok(String::from_utf8(run(command.args(words.split(' ')))?.stdout)?)
     };
     compose("up -d --scale worker=2")?;

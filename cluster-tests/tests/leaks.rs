@@ -5,7 +5,9 @@
 use std::{process::Command, thread, time::Instant};
 
 use anyhow::{Result, bail, ensure};
-use cluster_tests::{Client, Cluster, bench::memory, image::IMAGE, inventory::Inventory, lan::run, wait};
+use cluster_tests::{
+    Client, Cluster, bench::memory, image::IMAGE, inventory::Inventory, lan::run, repository, wait,
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -90,9 +92,9 @@ fn a_purge_leaves_nothing_of_ours_and_everything_else() -> Result<()> {
 
     cluster.hosts[0].stop(Signal::SIGTERM)?;
     let host = &cluster.hosts[0];
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/debian/postrm");
+    let script = repository::path("deploy/debian/postrm");
     let purge = || -> Command {
-        let mut command = host.ns.command(script);
+        let mut command = host.ns.command(&script);
         command.arg("purge").args([host.data_root(), host.exec_root()]);
         command
     };

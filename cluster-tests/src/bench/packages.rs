@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 
-use crate::{host::target_dir, lan::run};
+use crate::{host::target_dir, lan::run, repository};
 
 /// Unpacks these packages into a directory below cargo's target directory, and returns its path.
 ///
@@ -16,7 +16,7 @@ use crate::{host::target_dir, lan::run};
 /// A package cannot be downloaded.
 pub fn unpacked(packages: &[&str]) -> Result<PathBuf> {
     let dir = target_dir()?.join("packages");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/unpack.sh");
+    let script = repository::path("scripts/unpack.sh");
     run(Command::new(script).arg(&dir).args(packages))?;
     Ok(dir)
 }

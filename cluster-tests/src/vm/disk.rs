@@ -12,10 +12,8 @@ use skip::Need;
 use crate::{
     host::{binary, target_dir},
     lan::run,
+    repository,
 };
-
-/// The root of the repository.
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The need for the emulator.
 pub fn emulator() -> Need<'static> {
@@ -44,7 +42,7 @@ fn foreign_libraries(program: &Path) -> Result<Vec<PathBuf>> {
 /// `bin`, what a machine's root lacks to run the daemon in `libraries`, and `rn.deb` if it exists.
 pub fn programs(path: &Path) -> Result<()> {
     let tree = path.with_extension("tree");
-    let source = Path::new(SOURCE);
+    let source = repository::path(".");
     let built = binary("rnd")?;
     let built = built.parent().context("a program has a folder")?;
     run(Command::new(source.join("scripts/install.sh")).args([built, &tree]))?;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::Host;
+use cluster_tests::{Host, repository};
 
 use crate::shown::{self, Shown};
 
@@ -45,11 +45,11 @@ impl Release {
 
     /// The archive of a data root that it has written.
     pub fn frozen_root(self) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/frozen/{}.tar.gz", self.commit))
+        repository::path(&format!("cluster-tests/data/frozen/{}.tar.gz", self.commit))
     }
 
     /// The directory with what its shim has read, written and answered.
     pub fn frozen_shim(self) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../rn-shim/wire/tests/frozen").join(self.commit)
+        repository::path("rn-shim/wire/tests/frozen").join(self.commit)
     }
 }

@@ -7,7 +7,7 @@ use cluster_tests::{
     Cluster,
     host::binary,
     lan::run,
-    probe,
+    probe, repository,
     vm::{self, Machines},
     wait,
 };
@@ -28,7 +28,7 @@ fn form(machines: &Machines) -> Result<()> {
     let program = dir.path().join("on");
     fs::write(&program, on)?;
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/vagrant/swarm.sh");
+    let script = repository::path("deploy/vagrant/swarm.sh");
     let output = run(Command::new(script).args(MACHINES).env("INTERFACE", "eth0").env("ON", &program))?;
     print!("{}", String::from_utf8_lossy(&output.stdout));
     machines.cluster.wait_ready(3)

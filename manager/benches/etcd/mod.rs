@@ -46,8 +46,11 @@ impl Etcd {
         let failed = |e: io::Error| e.to_string();
         // Next to cargo's output, like the packages of the other benchmarks.
         let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("packages");
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/unpack.sh");
-        let unpacked = Command::new(script).arg(&packages).arg("etcd-server").output().map_err(failed)?;
+        let unpacked = Command::new("../scripts/unpack.sh")
+            .arg(&packages)
+            .arg("etcd-server")
+            .output()
+            .map_err(failed)?;
         if !unpacked.status.success() {
             return Err(String::from_utf8_lossy(&unpacked.stderr).trim().to_owned());
         }

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::{fs, path::PathBuf};
+use std::fs;
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use shim_wire::{
 
 /// This file of each release that has it.
 fn frozen(name: &str) -> Vec<Vec<u8>> {
-    let releases = fs::read_dir(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/frozen")).unwrap();
+    let releases = fs::read_dir("tests/frozen").unwrap();
     let all: Vec<_> = releases.filter_map(|dir| fs::read(dir.unwrap().path().join(name)).ok()).collect();
     assert!(!all.is_empty(), "{name}");
     all

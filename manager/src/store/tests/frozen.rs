@@ -20,7 +20,7 @@ use crate::{
 
 /// The frozen bytes of `name`.
 fn frozen(name: &str, now: &[u8]) -> Vec<u8> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/frozen").join(format!("{name}.bin"));
+    let path = PathBuf::from(format!("tests/frozen/{name}.bin"));
     if !path.exists() && std::env::var_os("RN_FREEZE").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, now).unwrap();
