@@ -14,9 +14,12 @@ trap 'exit 143' TERM INT
     printf 'cd %q\n' "$PWD"
     printf '%q ' "$@"
 } >"$out/command"
+# The kernel has one CPU, and each system call is a switch between two processes of this machine. That is several times as fast
+# if both stay on the same CPU.
+cpu=$(awk '{print $39}' /proc/self/stat)
 # The kernel's memory is a sparse file in TMPDIR. Warnings are logged, because they may explain why the kernel hangs later.
-TMPDIR=/dev/shm "$RN_KERNEL" mem="${RN_KERNEL_MEMORY:-8G}" root=/dev/root rootfstype=hostfs rootflags=/ ro loglevel=5 \
-    init="$here/init" rn.out="$out" con=null con0=fd:0,fd:1 </dev/null 2>"$out/log" &
+TMPDIR=/dev/shm taskset -c "$cpu" "$RN_KERNEL" mem="${RN_KERNEL_MEMORY:-8G}" root=/dev/root rootfstype=hostfs rootflags=/ ro \
+    loglevel=5 init="$here/init" rn.out="$out" con=null con0=fd:0,fd:1 </dev/null 2>"$out/log" &
 kernel=$!
 wait "$kernel" || true
 [ ! -s "$out/skips" ] || cat "$out/skips" >>"${RN_SKIPS:-/dev/stderr}"
