@@ -6,6 +6,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     path::{Path, PathBuf},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -251,4 +252,29 @@ fn restart_locked(host: &mut Host) -> Result<()> {
     let state = host.rnctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?;
     ensure!(state == "locked", "{state}");
     Ok(())
+}
+
+/// Reloading a firewall flushes all tables. Overlays need none on the node, so only their repair could lose a packet.
+#[test]
+fn repairing_a_flushed_firewall_loses_no_packet_of_an_overlay() -> Result<()> {
+    let scene = Scene::new()?;
+    let [node, _, task] = &scene.places;
+    thread::scope(|scope| {
+        let reloads = scope.spawn(|| {
+            (0..5).try_for_each(|_| {
+                sh(node, "nft flush ruleset")?;
+                wait::until("the filter of VXLAN is back", REPAIR, || {
+                    sh(node, "nft list set inet rn-vxlan member4 | grep elements").map(drop)
+                })
+            })
+        });
+        lan::enter(task, || {
+            let socket = probe::udp_from(0, scene.vip)?;
+            while !reloads.is_finished() {
+                probe::ask(&socket)?;
+            }
+            anyhow::Ok(())
+        })??;
+        reloads.join().unwrap()
+    })
 }

@@ -49,10 +49,5 @@ pub(super) fn plan(d: &mut Diff<'_>, p: &mut Planner<'_>, sandbox: &Sandbox) -> 
         }
         return None;
     };
-    if is_there {
-        return Some(d.table(&RULESET, layers, p.known, |_| true, &mut p.cache));
-    }
-    // The task may already have connections, so the allowed callers must be in the table from the beginning.
-    d.at_once(&RULESET, &layers);
-    Some(((ns, family, table), layers))
+    Some(d.allow_list(&RULESET, layers, p.known, &mut p.cache))
 }

@@ -152,6 +152,22 @@ impl<'a> Diff<'a> {
         self.steps.push(Step::ApplyRuleset { ns: self.ns.clone(), ruleset });
     }
 
+    /// Like [`Self::table`], for one that drops whatever its elements do not allow. Traffic may be flowing already, or still
+    /// after a flush of the firewall, so it never exists without them.
+    pub fn allow_list(
+        &mut self,
+        ruleset: &Ruleset,
+        layers: Layers,
+        known: &Known,
+        cache: &mut ChangeCache,
+    ) -> (TableKey, Layers) {
+        if self.seen.is_some_and(|s| s.tables.contains_key(&(ruleset.family, ruleset.table.clone()))) {
+            return self.table(ruleset, layers, known, |_| true, cache);
+        }
+        self.at_once(ruleset, &layers);
+        ((self.ns.clone(), ruleset.family, ruleset.table.clone()), layers)
+    }
+
     /// Creates or updates a table with these elements. `sound` tells whether the table in the kernel is complete.
     pub fn table(
         &mut self,
@@ -172,7 +188,7 @@ impl<'a> Diff<'a> {
         } else if seen.is_some() {
             self.at_once(ruleset, &layers);
         } else {
-            // The table is not in use yet, so add the elements separately: netlink is much faster than text.
+            // Empty, it is no worse than missing. So add the elements separately: netlink is much faster than text.
             self.steps.push(Step::ApplyRuleset { ns, ruleset: ruleset.clone() });
             self.steps.extend(update(&key, &layers, Some(Arc::default()), known, cache));
         }

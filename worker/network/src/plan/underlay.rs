@@ -53,7 +53,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         Some(senders) => {
             let ruleset = rulesets::underlay(&desired.names, desired.underlay.port);
             let layers = layers(desired, senders);
-            unit.known.tables.extend([d.table(&ruleset, layers, p.known, |_| true, &mut p.cache)]);
+            unit.known.tables.extend([d.allow_list(&ruleset, layers, p.known, &mut p.cache)]);
         }
         None if desired.settled => d.no_table(family, &table),
         None => {}
