@@ -27,13 +27,13 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 deps: ## install missing Debian packages, and Rust with rustup
-	@scripts/deps.sh --tests
-	@scripts/rocksdb.sh $(ROCKSDB) --for-cargo
+	@deploy/scripts/deps.sh --tests
+	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-cargo
 
 # Without the tests' packages: on a machine that runs a cluster, nobody wants their services (a registry, Prometheus, a resolver).
 build-deps:
-	@scripts/deps.sh
-	@scripts/rocksdb.sh $(ROCKSDB) --for-cargo
+	@deploy/scripts/deps.sh
+	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-cargo
 
 build: build-deps ## build the programs for development; `install` builds optimised ones
 	cargo build --workspace $(PROGRAMS)
@@ -48,14 +48,14 @@ demo-down: ## stop a demo that was started with KEEP=1
 test: deps ## build and run every test (needs root: namespaces, containers)
 	cargo build --workspace $(STARTED) --tests
 	@rm -f $(SKIPS)
-	@RN_SKIPS=$(SKIPS) scripts/test.sh; status=$$?; \
+	@RN_SKIPS=$(SKIPS) deploy/scripts/test.sh; status=$$?; \
 	if [ -s $(SKIPS) ]; then echo "$$(wc -l <$(SKIPS)) tests were skipped:"; sort $(SKIPS); fi; exit $$status
 
 # Builds Debian's kernel, with ESP, netem, ipvlan, 802.1q and so on, as user-mode Linux (x86-64), and runs test programs on it.
 test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel/linux
 test-kernel bench-kernel: export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER = $(CURDIR)/cluster-tests/kernel/run.sh
 test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions)
-	@scripts/deps.sh flex bison bc
+	@deploy/scripts/deps.sh flex bison bc
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	cargo build --workspace $(STARTED) --tests
 	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted:: the_flowtable_is_closed)
@@ -65,9 +65,9 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
 test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some)
-	@scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio
+	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio
 	@cluster-tests/vm/image.sh $(CARGO_TARGET_DIR)/vm
-	$(if $(filter packages,$(THEME)),@scripts/package.sh deb $(PACKAGES) $(ROCKSDB))
+	$(if $(filter packages,$(THEME)),@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB))
 	cargo build --workspace $(STARTED) --bin rn-vm
 	cargo test --workspace --test vm -- --ignored --nocapture --test-threads=1 $(THEME)
 
@@ -75,13 +75,13 @@ test-vm: deps ## test reboots, power failures and network failures on virtual ma
 test-upgrade bench-release: export RN_RELEASES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rn/releases
 test-upgrade: export RN_RELEASE = $(COMMIT)
 test-upgrade: deps ## take swarms from each released version to this build and back, under traffic (COMMIT=id: only from this one)
-	@scripts/releases.sh $(RN_RELEASES)
+	@deploy/scripts/releases.sh $(RN_RELEASES)
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --no-fail-fast --test upgrade --test level -- --ignored --nocapture --test-threads=1
 
 test-clients: deps ## run the test suites of docker-py and bollard against rnd (needs root, PyPI, crates.io)
 	cargo build --workspace $(PROGRAMS)
-	@scripts/test-clients.sh $(BIN)
+	@deploy/scripts/test-clients.sh $(BIN)
 
 # Each simulation runs a whole cluster in one process, on a simulated network, disk and clock. The same seed gives the same run.
 sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands
@@ -93,10 +93,10 @@ chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n
 	cargo build --workspace $(STARTED) --bin rn-chaos
 	$(BIN)/rn-chaos $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0)) --rounds $(or $(ROUNDS),3) $(if $(KEEP),--keep)
 
-# Without a sanitizer, since that would need the nightly toolchain. fuzz/ is a workspace of its own.
+# Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own.
 fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the targets
 	@cargo fuzz --version >/dev/null 2>&1 || { echo "install it first: cargo install cargo-fuzz" >&2; exit 1; }
-	@cd fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
+	@cd cluster-tests/fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
 	  mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
 	  cargo fuzz run --sanitizer none $(TARGET) corpus/$(TARGET) seeds/$(TARGET) -- \
 	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
@@ -112,20 +112,20 @@ bench: deps ## run the benchmarks, each with a baseline (needs root; about half 
 	if [ -n "$$failed" ]; then echo "could not measure:$$failed" >&2; exit 1; fi
 
 bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
-	@scripts/deps.sh flex bison bc ipvsadm
+	@deploy/scripts/deps.sh flex bison bc ipvsadm
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
 
 # Not optimised, like the released programs beside it. The packets pass only through the kernel.
 bench-release: deps ## compare the throughput of virtual IPs with that of the last release
-	@scripts/releases.sh $(RN_RELEASES)
+	@deploy/scripts/releases.sh $(RN_RELEASES)
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --bench release
 
 check: deps ## check formatting, lints and licences without changing anything
 	cargo fmt --all --check
-	@scripts/deps.sh shellcheck
-	shellcheck scripts/releases.sh
+	@deploy/scripts/deps.sh shellcheck
+	shellcheck deploy/scripts/releases.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; \
 	 else echo "SKIPPED: cargo deny is not installed (cargo install cargo-deny)"; fi
@@ -135,15 +135,15 @@ fmt: ## format the code
 
 install: build-deps ## build optimised programs and install them with the systemd unit below PREFIX (/usr/local)
 	cargo build --release --workspace $(PROGRAMS)
-	@scripts/install.sh $(RELEASE) '$(DESTDIR)' $(PREFIX)
+	@deploy/scripts/install.sh $(RELEASE) '$(DESTDIR)' $(PREFIX)
 	@echo "installed; start it, or replace the old one, with: systemctl daemon-reload && systemctl enable rnd && systemctl restart rnd"
 
 # Uses a build directory of its own and takes longer than install: the C++ library and RocksDB are linked statically.
-dist: build-deps ## build an archive for other machines: programs, manual pages, systemd unit, scripts/install.sh
-	@scripts/package.sh archive $(PACKAGES) $(ROCKSDB)
+dist: build-deps ## build an archive for other machines: programs, manual pages, systemd unit, deploy/scripts/install.sh
+	@deploy/scripts/package.sh archive $(PACKAGES) $(ROCKSDB)
 
 deb: build-deps ## build a Debian package for this release of Debian and newer ones
-	@scripts/package.sh deb $(PACKAGES) $(ROCKSDB)
+	@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB)
 
 clean: ## remove the build directory
 	rm -rf $(CURDIR)/target

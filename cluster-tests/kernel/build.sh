@@ -16,7 +16,7 @@ echo "building $source as a program in $dir: eight minutes, once"
 work=$(mktemp -d --tmpdir="$dir")
 trap 'rm -rf "$work"' EXIT
 
-"$here/../../scripts/unpack.sh" "$work" "$source"
+"$here/../../deploy/scripts/unpack.sh" "$work" "$source"
 tar -C "$work" -xf "$work/usr/src/$source.tar.xz"
 cd "$work/$source"
 {

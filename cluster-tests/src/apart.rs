@@ -25,7 +25,7 @@ pub struct Apart {
 /// The package cannot be downloaded.
 pub fn package(name: &str) -> Result<PathBuf> {
     let dir = target_dir()?.join("apart").join(name);
-    let script = repository::path("scripts/install-apart.sh");
+    let script = repository::path("deploy/scripts/install-apart.sh");
     run(Command::new(script).arg(&dir).arg(name))?;
     Ok(dir.join("layer"))
 }

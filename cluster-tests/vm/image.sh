@@ -29,7 +29,7 @@ trap 'rm -rf "$work"' EXIT
 
 # The kernel for clouds has all network features but few drivers.
 kernel=$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ { print $2; exit }')
-"$here/../../scripts/unpack.sh" "$work/kernel" "$kernel"
+"$here/../../deploy/scripts/unpack.sh" "$work/kernel" "$kernel"
 release=${kernel#linux-image-}
 
 root=$work/root

@@ -33,7 +33,7 @@ const CAP_BPF: u32 = 39;
 pub enum Need<'a> {
     /// The user is root.
     Root,
-    /// A program in `PATH`, and the Debian package that contains it. `scripts/deps.sh` installs it.
+    /// A program in `PATH`, and the Debian package that contains it. `deploy/scripts/deps.sh` installs it.
     Tool {
         /// The program's name.
         program: &'a str,

@@ -1,5 +1,5 @@
 //! A quick variant of fuzzing, for unit tests: calls a parser with valid input, all its prefixes, and mutations of it.
-//! Every run uses the same input. The fuzz targets in `fuzz/` do this thoroughly.
+//! Every run uses the same input. The fuzz targets in `cluster-tests/fuzz/` do this thoroughly.
 
 /// Calls `parse` with each seed, each prefix of a seed, and `rounds` mutations of each seed. With `RN_SMOKE=n` in the
 /// environment, there are `n` mutations in total. If `parse` panics, its input is printed.

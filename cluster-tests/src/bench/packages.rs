@@ -16,7 +16,7 @@ use crate::{host::target_dir, lan::run, repository};
 /// A package cannot be downloaded.
 pub fn unpacked(packages: &[&str]) -> Result<PathBuf> {
     let dir = target_dir()?.join("packages");
-    let script = repository::path("scripts/unpack.sh");
+    let script = repository::path("deploy/scripts/unpack.sh");
     run(Command::new(script).arg(&dir).args(packages))?;
     Ok(dir)
 }

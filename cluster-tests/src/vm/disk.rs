@@ -45,7 +45,7 @@ pub fn programs(path: &Path) -> Result<()> {
     let source = repository::path(".");
     let built = binary("rnd")?;
     let built = built.parent().context("a program has a folder")?;
-    run(Command::new(source.join("scripts/install.sh")).args([built, &tree]))?;
+    run(Command::new(source.join("deploy/scripts/install.sh")).args([built, &tree]))?;
     fs::create_dir(tree.join("bin"))?;
     for name in ["rn-vm", "rn-testd"] {
         fs::copy(binary(name)?, tree.join("bin").join(name))?;

@@ -50,6 +50,6 @@ impl Release {
 
     /// The directory with what its shim has read, written and answered.
     pub fn frozen_shim(self) -> PathBuf {
-        repository::path("rn-shim/wire/tests/frozen").join(self.commit)
+        repository::path("worker/shim/wire/tests/frozen").join(self.commit)
     }
 }

@@ -46,7 +46,7 @@ impl Etcd {
         let failed = |e: io::Error| e.to_string();
         // Next to cargo's output, like the packages of the other benchmarks.
         let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("packages");
-        let unpacked = Command::new("../scripts/unpack.sh")
+        let unpacked = Command::new("../deploy/scripts/unpack.sh")
             .arg(&packages)
             .arg("etcd-server")
             .output()

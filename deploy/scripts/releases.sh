@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Builds the released commits that cluster-tests/data/releases lists, each once.
 #
-#   scripts/releases.sh DIR    leaves rnd, rn-shim and rnctl in DIR/COMMIT
+#   deploy/scripts/releases.sh DIR    leaves rnd, rn-shim and rnctl in DIR/COMMIT
 set -euo pipefail
 mkdir -p "$1"
 dir=$(realpath "$1")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 programs=(rnd rn-shim rnctl)
 
 rocksdb() { # the version in a lock file
@@ -23,7 +23,7 @@ while read -r commit _; do
     mkdir -p "$source/programs"
     # With the commit's time, Cargo would take the files as unchanged since the build of the previous release.
     git archive "$commit" | tar -x --touch -C "$source"
-    # Started in this clone, Cargo links the RocksDB of scripts/rocksdb.sh instead of compiling it again.
+    # Started in this clone, Cargo links the RocksDB of deploy/scripts/rocksdb.sh instead of compiling it again.
     from=$source
     [ "$(rocksdb Cargo.lock)" != "$(rocksdb "$source/Cargo.lock")" ] || from=$PWD
     (cd "$from" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --workspace "${programs[@]/#/--bin=}" \

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs missing packages for building, testing and running rn. Needs Debian 12 or newer.
 #
-#   scripts/deps.sh [--tests] [PACKAGE...]     --tests: also what all tests and benchmarks need; PACKAGE: what only some targets need
+#   deploy/scripts/deps.sh [--tests] [PACKAGE...]     --tests: also what all tests and benchmarks need; PACKAGE: what only some targets need
 set -euo pipefail
 
 packages=(

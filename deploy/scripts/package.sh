@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Builds an archive for any distribution, or a Debian package, with the same programs.
 #
-#   scripts/package.sh archive|deb DIR ROCKSDB     writes it to DIR; DIR/build is kept for the next build. For ROCKSDB, see
-#                                                  scripts/rocksdb.sh
+#   deploy/scripts/package.sh archive|deb DIR ROCKSDB     writes it to DIR; DIR/build is kept for the next build. For ROCKSDB, see
+#                                                  deploy/scripts/rocksdb.sh
 set -euo pipefail
 what=$1
-source=$(realpath "$(dirname "$0")/..")
+source=$(realpath "$(dirname "$0")/../..")
 mkdir -p "$2/static" "$3"
 dir=$(realpath "$2")
 rocksdb=$(realpath "$3")
@@ -17,7 +17,7 @@ programs=(rnd rnctl rn-shim rn-cni)
 ln -sf "$(g++ -print-file-name=libstdc++.a)" "$dir/static/libstdc++.a"
 export CARGO_TARGET_DIR=$dir/build CARGO_ENCODED_RUSTFLAGS=-Lnative=$dir/static CARGO_PROFILE_RELEASE_STRIP=symbols
 cd "$source"
-scripts/rocksdb.sh "$rocksdb"
+deploy/scripts/rocksdb.sh "$rocksdb"
 if [ -e "$rocksdb/librocksdb.a" ]; then
     export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_INCLUDE_DIR=$rocksdb/include ROCKSDB_STATIC=1
 else
@@ -32,7 +32,7 @@ for program in "${programs[@]}"; do
         case $library in
             libc.so.6 | libm.so.6 | libgcc_s.so.1 | libseccomp.so.2 | ld-linux*) ;;
             *)
-                echo "$program needs $library, which other machines may not have: see how scripts/package.sh links" >&2
+                echo "$program needs $library, which other machines may not have: see how deploy/scripts/package.sh links" >&2
                 exit 1
                 ;;
         esac
@@ -49,10 +49,11 @@ make_archive() {
     rm -rf "$tree"
     mkdir -p "$tree"/{bin,scripts}
     cp "${programs[@]/#/$bin/}" "$tree/bin"
-    cp scripts/install.sh "$tree/scripts"
+    ln -s ../deploy/scripts/install.sh "$tree/scripts"
     cp -r LICENSE README.md docs deploy "$tree"
     # These only work in a clone of the repository.
     rm -rf "$tree"/deploy/{debian,vagrant}
+    find "$tree/deploy/scripts" -type f ! -name install.sh -delete
     cat >"$tree/INSTALL" <<INSTALL
 rn $version for Linux on $(uname -m)
 
@@ -79,7 +80,7 @@ make_deb() {
     fi
     # The files apart from the programs, in the directories where the package installs them. rnd/Cargo.toml lists them.
     rm -rf "$bin/package"
-    scripts/install.sh "$bin" "$bin/package" /usr
+    deploy/scripts/install.sh "$bin" "$bin/package" /usr
     local file
     file=$dir/rn_$version-1_$(dpkg --print-architecture).deb
     cargo deb --quiet --no-build --package rnd --output "$file"

@@ -2,7 +2,7 @@
 # Installs Debian packages into an overlay over this machine's files. Tests run programs in it that change /etc; the machine itself stays
 # unchanged.
 #
-#   scripts/install-apart.sh DIR PACKAGE...     DIR/layer holds them afterwards
+#   deploy/scripts/install-apart.sh DIR PACKAGE...     DIR/layer holds them afterwards
 set -euo pipefail
 dir=$1; shift
 mark="$dir/.$(echo "$*" | tr ' ' '+')"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Installs the programs with the systemd unit, manual pages and shell completions.
 #
-#   scripts/install.sh [BIN_DIR [DESTDIR [PREFIX]]]     default for BIN_DIR: the archive that contains this script
+#   deploy/scripts/install.sh [BIN_DIR [DESTDIR [PREFIX]]]     default for BIN_DIR: the archive that contains this script
 set -euo pipefail
-here=$(dirname "$0")
-bin=${1-$here/../bin} destination=${2-} prefix=${3-/usr/local}
+here=$(dirname "$(realpath "$0")")
+bin=${1-$here/../../bin} destination=${2-} prefix=${3-/usr/local}
 
 # The programs write their own manual pages. If the C library does not fit, this fails before anything is installed.
 if ! said=$("$bin/rnctl" --version 2>&1); then
@@ -23,7 +23,7 @@ install -d "$destination$prefix/bin" "$destination$units" "$destination/etc/rn" 
 install -m 0755 "$bin"/{rnd,rn-shim,rnctl} "$destination$prefix/bin"
 # The default directory for CNI plugins.
 install -m 0755 "$bin/rn-cni" "$destination$plugins"
-sed "s|@PREFIX@|$prefix|g" "$here/../deploy/systemd/rnd.service" >"$destination$units/rnd.service"
+sed "s|@PREFIX@|$prefix|g" "$here/../systemd/rnd.service" >"$destination$units/rnd.service"
 
 install -d "$share"/man/man{1,8} "$share/bash-completion/completions" "$share/fish/vendor_completions.d" "$destination$zsh"
 # Remove pages of commands that no longer exist.

@@ -2,7 +2,7 @@
 #![no_main]
 
 #[allow(dead_code)]
-#[path = "../../rnctl/src/parse/mod.rs"]
+#[path = "../../../rnctl/src/parse/mod.rs"]
 mod parse;
 
 use libfuzzer_sys::fuzz_target;

@@ -2,13 +2,13 @@
 # Builds RocksDB as a static library, from the sources in the crate librocksdb-sys. That crate would compile its 340 files one by one,
 # which takes an hour of CPU time, mostly for the same headers. Here, several files share a compilation, which takes about 8 minutes.
 #
-#   scripts/rocksdb.sh DIR             leaves librocksdb.a and include/ in DIR
-#   scripts/rocksdb.sh DIR --for-cargo   also writes .cargo/config.toml, so that Cargo links this library in all builds of this clone
+#   deploy/scripts/rocksdb.sh DIR             leaves librocksdb.a and include/ in DIR
+#   deploy/scripts/rocksdb.sh DIR --for-cargo   also writes .cargo/config.toml, so that Cargo links this library in all builds of this clone
 #
 # With --for-cargo, nothing is done if ROCKSDB_LIB_DIR is set, or if this clone has another .cargo/config.toml.
 set -euo pipefail
-config=$(realpath "$(dirname "$0")/..")/.cargo/config.toml
-marker="# Written by scripts/rocksdb.sh."
+config=$(realpath "$(dirname "$0")/../..")/.cargo/config.toml
+marker="# Written by deploy/scripts/rocksdb.sh."
 # For other processors, the crate knows the flags.
 [ "$(uname -m)" = x86_64 ] || exit 0
 if [ "${2-}" = --for-cargo ]; then
@@ -17,7 +17,7 @@ if [ "${2-}" = --for-cargo ]; then
 fi
 mkdir -p "$1"
 dir=$(realpath "$1")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 sources() { # of a crate
     cargo metadata --quiet --format-version 1 --locked --filter-platform x86_64-unknown-linux-gnu | grep -o "\"[^\"]*/$1-[0-9][^/\"]*/Cargo.toml\"" | sed -n 1p | xargs dirname

@@ -2,7 +2,7 @@
 # Unpacks Debian packages without installing them, so that programs for tests and benchmarks are not started as services
 # of this machine.
 #
-#   scripts/unpack.sh DIR PACKAGE...
+#   deploy/scripts/unpack.sh DIR PACKAGE...
 set -euo pipefail
 dir=$1; shift
 mkdir -p "$dir"

@@ -2,10 +2,10 @@
 #![no_main]
 
 #[allow(dead_code)]
-#[path = "../../rnd/src/config/mod.rs"]
+#[path = "../../../rnd/src/config/mod.rs"]
 mod config;
 #[allow(dead_code)]
-#[path = "../../rnd/src/host.rs"]
+#[path = "../../../rnd/src/host.rs"]
 mod host;
 
 use libfuzzer_sys::fuzz_target;

@@ -3,11 +3,11 @@
 # network namespace with only a loopback interface. Images come from local registries, one of which replaces Docker Hub. Known failures are
 # listed in cluster-tests/clients/SUITE.txt with their reasons. The run fails if another test fails, or if one of these passes.
 #
-#   scripts/test-clients.sh BIN_DIR [SUITE [ARGUMENT...]]     arguments: pytest's, or names of bollard's test files
-#   AT=dockerd scripts/test-clients.sh …                      the same against Debian's dockerd, to see what passes there
+#   deploy/scripts/test-clients.sh BIN_DIR [SUITE [ARGUMENT...]]     arguments: pytest's, or names of bollard's test files
+#   AT=dockerd deploy/scripts/test-clients.sh …                      the same against Debian's dockerd, to see what passes there
 set -euo pipefail
 bin=$(realpath "$1"); shift
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 suites=(docker-py bollard)
 if [ $# -gt 0 ]; then suites=("$1"); shift; fi
 cache=$(dirname "$bin")/clients
@@ -212,7 +212,7 @@ sys.exit(bool(new or mended or not outcome))
 COMPARE
 }
 
-[ "$at" = rnd ] || "$root/scripts/unpack.sh" "$cache/dockerd" docker.io containerd runc
+[ "$at" = rnd ] || "$root/deploy/scripts/unpack.sh" "$cache/dockerd" docker.io containerd runc
 export bin cache image at
 export -f inside clean_up own_etc serve_images run_docker_py run_bollard
 code=0

@@ -63,23 +63,25 @@ mod tests {
     #[test]
     fn archives_with_slips() {
         let seeds: [&[u8]; 9] = [
-            include_bytes!("../../fuzz/seeds/tar/v7"),
-            include_bytes!("../../fuzz/seeds/tar/ustar"),
-            include_bytes!("../../fuzz/seeds/tar/gnu"),
-            include_bytes!("../../fuzz/seeds/tar/oldgnu"),
-            include_bytes!("../../fuzz/seeds/tar/pax-0.0"),
-            include_bytes!("../../fuzz/seeds/tar/pax-0.1"),
-            include_bytes!("../../fuzz/seeds/tar/pax-1.0"),
-            include_bytes!("../../fuzz/seeds/tar/bsd"),
-            include_bytes!("../../fuzz/seeds/tar/python"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/v7"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/ustar"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/gnu"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/oldgnu"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/pax-0.0"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/pax-0.1"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/pax-1.0"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/bsd"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/tar/python"),
         ];
         smoke::smoke(seeds, 500, tar);
     }
 
     #[test]
     fn records_with_slips() {
-        let seeds: [&[u8]; 2] =
-            [include_bytes!("../../fuzz/seeds/pax/one"), include_bytes!("../../fuzz/seeds/pax/two")];
+        let seeds: [&[u8]; 2] = [
+            include_bytes!("../../../cluster-tests/fuzz/seeds/pax/one"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/pax/two"),
+        ];
         smoke::smoke(seeds, 5000, pax);
     }
 }
