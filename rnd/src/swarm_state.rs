@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use docker_api::membership::JoinRequest;
+use docker_api::swarm::membership::JoinRequest;
 use proto::error::ApiError;
 use tokio::{
     sync::{RwLock, watch},

@@ -3,7 +3,7 @@
 use proto::error::{ApiError, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::version::ApiVersion;
+use crate::request::version::ApiVersion;
 
 /// Since this version, the message for not removing a running container is different; scripts look for it.
 const SHORT_WORDS: ApiVersion = ApiVersion::minor(44);

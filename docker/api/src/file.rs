@@ -10,7 +10,7 @@ use proto::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{filters::Filters, json::empty, swarm::ObjectMeta};
+use crate::{json::empty, request::filters::Filters, swarm::ObjectMeta};
 
 /// Filters of the lists.
 pub const FILTERS: [&str; 4] = ["id", "label", "name", "names"];

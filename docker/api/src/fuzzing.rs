@@ -4,8 +4,18 @@ use proto::model;
 use serde_json::Value;
 
 use crate::{
-    auth, build, cni, connect, container_create, event, file, json, membership, network, node, query::Query,
-    service, service_spec, swarm, version, volume,
+    build,
+    container::create,
+    file,
+    image::auth,
+    json,
+    network::{self, cni, connect},
+    node,
+    request::{query::Query, version},
+    service::{self, spec},
+    swarm::{self, membership},
+    system::event,
+    volume,
 };
 
 /// Parses the bytes as the version in a path, as query parameters, as each header, as a Dockerfile, and as the body of each
@@ -17,7 +27,7 @@ pub fn request(bytes: &[u8]) {
             let _ = build::expand::words(&instruction.rest, &|name: &str| Some(name.to_owned()));
         }
     }
-    let _ = json::read::<service_spec::ServiceSpec>(bytes).map(model::ServiceSpec::try_from);
+    let _ = json::read::<spec::ServiceSpec>(bytes).map(model::ServiceSpec::try_from);
     let _ = json::read::<node::DockerNodeSpec>(bytes).map(model::NodeSpec::try_from);
     let _ = json::read::<network::NetworkCreateRequest>(bytes).map(model::NetworkSpec::try_from);
     let _ = json::read::<file::FileSpec>(bytes).map(model::FileSpec::try_from);
@@ -29,7 +39,7 @@ pub fn request(bytes: &[u8]) {
     let _ = json::read::<volume::VolumeCreate>(bytes).map(|volume| volume.check());
     let _ = json::read::<auth::AuthConfig>(bytes).map(auth::AuthConfig::check);
     if let Ok(body) = json::read::<Value>(bytes) {
-        let _ = container_create::read(body.clone(), "name");
+        let _ = create::read(body.clone(), "name");
         let _ = connect::Connect::read(body);
     }
 }
@@ -44,7 +54,7 @@ fn parameters(text: &str) {
     for known in [&event::FILTERS[..], &node::FILTERS, &network::FILTERS, &file::FILTERS] {
         let _ = query.filters(known);
     }
-    if let Ok(filters) = crate::filters::Filters::parse(text) {
+    if let Ok(filters) = crate::request::filters::Filters::parse(text) {
         let _ = (node::check_filters(&filters), service::check_filters(&filters));
         let _ = network::check_filters(&filters);
     }

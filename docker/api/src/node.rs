@@ -9,10 +9,10 @@ use proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    filters::Filters,
-    generic::{self, GenericResource},
     json::empty,
+    request::filters::Filters,
     rn::NodeExtra,
+    service::generic::{self, GenericResource},
     swarm::{ObjectMeta, TlsInfo},
 };
 

@@ -9,14 +9,16 @@ use proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    attached_network::AttachedNetwork,
-    endpoint::PortConfig,
-    filters::Filters,
-    generic::{self, GenericResource},
     json::empty,
+    network::attached::AttachedNetwork,
+    request::filters::Filters,
     rn::{TaskAddress, TaskExtra},
-    service::with_prefix,
-    service_spec::TaskSpec,
+    service::{
+        endpoint::PortConfig,
+        generic::{self, GenericResource},
+        spec::TaskSpec,
+        with_prefix,
+    },
     swarm::{ObjectMeta, ObjectVersion},
     time,
 };

@@ -10,7 +10,7 @@ use proto::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{filters::Filters, json::means_something, time};
+use crate::{json::means_something, request::filters::Filters, time};
 
 /// Filters of `GET /volumes`.
 pub const FILTERS: [&str; 4] = ["dangling", "driver", "label", "name"];

@@ -30,7 +30,7 @@ mod transport;
 
 use std::{pin::pin, time::Duration};
 
-use docker_api::version::ApiVersion;
+use docker_api::request::version::ApiVersion;
 use http::{Method, header};
 use tokio::time::timeout;
 

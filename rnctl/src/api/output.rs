@@ -1,7 +1,7 @@
 //! The input and output of programs, over a connection to the daemon.
 
 use bytes::BytesMut;
-use docker_api::frames::{self, Output};
+use docker_api::container::frames::{self, Output};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf, WriteHalf};
 

@@ -3,7 +3,7 @@
 use std::{io::IsTerminal, time::Duration};
 
 use clap::Args;
-use docker_api::detach_keys::DetachKeys;
+use docker_api::container::detach_keys::DetachKeys;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 

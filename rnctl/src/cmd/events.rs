@@ -1,7 +1,7 @@
 //! `events`.
 
 use clap::Args;
-use docker_api::event::EventMessage;
+use docker_api::system::event::EventMessage;
 
 use crate::{
     api::Client,
@@ -39,7 +39,7 @@ fn stamp(text: &str) -> Result<String, Failure> {
 
 /// Runs `events` until the given time or an interrupt.
 pub async fn run(rn: &Client, args: EventsArgs) -> Result<(), Failure> {
-    let filters = Filters::parse(&args.filter, &docker_api::event::FILTERS)?;
+    let filters = Filters::parse(&args.filter, &docker_api::system::event::FILTERS)?;
     let format = match args.format.as_deref() {
         None | Some("") => None,
         Some("json") => Some(Format::parse("{{json .}}")?),

@@ -1,7 +1,7 @@
 //! `exec`.
 
 use clap::Args;
-use docker_api::detach_keys::DetachKeys;
+use docker_api::container::detach_keys::DetachKeys;
 use proto::exit_code;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Read, Write};
 
 use clap::Args;
-use docker_api::auth::{AuthConfig, AuthStatus};
+use docker_api::image::auth::{AuthConfig, AuthStatus};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use proto::model::RegistryAuth;
 

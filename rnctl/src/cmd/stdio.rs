@@ -2,7 +2,7 @@
 
 use std::os::fd::AsFd;
 
-use docker_api::{detach_keys::DetachKeys, frames::Output};
+use docker_api::container::{detach_keys::DetachKeys, frames::Output};
 use nix::sys::termios::{self, SetArg, Termios};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},

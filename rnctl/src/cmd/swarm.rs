@@ -7,10 +7,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use docker_api::{
-    membership::{InitRequest, JoinRequest},
     node::DockerNode,
     rn::RaisedLevel,
-    swarm::{ExternalCa, Swarm, SwarmSpec, UnlockKey},
+    swarm::{
+        ExternalCa, Swarm, SwarmSpec, UnlockKey,
+        membership::{InitRequest, JoinRequest},
+    },
     system::SystemInfo,
 };
 use proto::parse::address;

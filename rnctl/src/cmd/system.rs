@@ -5,8 +5,8 @@ mod prune;
 
 use clap::{Args, Subcommand};
 use docker_api::{
+    request::version::ApiVersion,
     system::{SystemInfo, SystemVersion, go_arch},
-    version::ApiVersion,
 };
 
 use super::events;

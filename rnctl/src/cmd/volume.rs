@@ -170,7 +170,7 @@ async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
 async fn prune(rn: &Client, args: PruneArgs) -> Result<(), Failure> {
     let mut filters = Filters::parse(&args.filter, &["label", "label!"])?;
     // Before version 1.42, daemons always remove all volumes and do not support this filter.
-    if args.all && rn.version() >= docker_api::version::ApiVersion::minor(42) {
+    if args.all && rn.version() >= docker_api::request::version::ApiVersion::minor(42) {
         filters = filters.with("all", "true");
     }
     let which = if args.all { "all" } else { "anonymous" };

@@ -1,8 +1,8 @@
 //! Parses values of flags that only standalone containers have.
 
-use docker_api::{
+use docker_api::container::{
     bind,
-    container_config::{Device, DeviceRequest, RestartPolicy, ThrottleDevice, WeightDevice},
+    config::{Device, DeviceRequest, RestartPolicy, ThrottleDevice, WeightDevice},
 };
 use proto::parse::size;
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use docker_api::endpoint;
+use docker_api::service::endpoint;
 use proto::{
     error::ApiError,
     model::{PortConfig, PublishMode},

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use docker_api::{
-    generic::GenericResource, node::DockerNode, policy::UpdateConfig, resources::Resources, service::Service,
-    service_spec::TaskSpec,
+    node::DockerNode,
+    service::{
+        Service, generic::GenericResource, policy::UpdateConfig, resources::Resources, spec::TaskSpec,
+    },
 };
 use proto::{model::Timestamp, parse::duration};
 

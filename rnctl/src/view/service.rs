@@ -1,10 +1,10 @@
 //! Formats services.
 
-use docker_api::{
+use docker_api::service::{
+    Service,
     endpoint::PortConfig,
     reach,
-    service::Service,
-    service_spec::{Mode, TaskSpec},
+    spec::{Mode, TaskSpec},
 };
 use proto::error::ApiError;
 

@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use docker_api::{membership::JoinRequest, query::Query, service::Service};
+use docker_api::{request::query::Query, service::Service, swarm::membership::JoinRequest};
 use http::{HeaderValue, StatusCode, request::Parts};
 use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};

@@ -7,7 +7,7 @@ use axum::{
     response::Response,
     routing::{get, post},
 };
-use docker_api::frames::{Output, frame};
+use docker_api::container::frames::{Output, frame};
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};

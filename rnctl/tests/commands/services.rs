@@ -10,11 +10,12 @@ use axum::{
     routing::{get, post},
 };
 use docker_api::{
-    frames::{Output, frame},
-    log_line::{self, LogSelection, Origin},
+    container::{
+        frames::{Output, frame},
+        log_line::{self, LogSelection, Origin},
+    },
     rn::{Convergence, ServiceExtra, TaskExtra, Unsettled},
-    service::{Service, ServiceCreateResponse, ServiceStatus, ServiceUpdateResponse},
-    service_spec::ServiceSpec,
+    service::{Service, ServiceCreateResponse, ServiceStatus, ServiceUpdateResponse, spec::ServiceSpec},
     task::{self, Task, TaskStatus},
 };
 use futures::stream;

@@ -6,9 +6,11 @@ use axum::{
     routing::{get, post},
 };
 use docker_api::{
-    membership::{InitRequest, JoinRequest},
     node::{DockerNode, DockerNodeSpec, EngineDescription, ManagerStatus, NodeDescription, NodeStatus},
-    swarm::{JoinTokens, Swarm},
+    swarm::{
+        JoinTokens, Swarm,
+        membership::{InitRequest, JoinRequest},
+    },
     system::{PeerNode, SwarmInfo, SystemInfo, SystemVersion},
 };
 

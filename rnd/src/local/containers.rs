@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use docker_api::{
-    container::{self, ContainerNetwork},
-    container_inspect::{self, ContainerDetail, HealthCheck},
+use docker_api::container::{
+    self, ContainerNetwork,
+    inspect::{self, ContainerDetail, HealthCheck},
 };
 use futures::{StreamExt, stream::BoxStream};
 use network::{reconciler::Status, workload::WorkloadId};
@@ -189,14 +189,14 @@ fn mount_point(point: MountPoint) -> container::MountPoint {
     }
 }
 
-fn report(report: HealthReport) -> container_inspect::HealthReport {
+fn report(report: HealthReport) -> inspect::HealthReport {
     let check = |c: Check| HealthCheck {
         start_nanos: c.start,
         end_nanos: c.end,
         exit_code: c.exit_code,
         output: c.output,
     };
-    container_inspect::HealthReport {
+    inspect::HealthReport {
         status: report.health.as_str().into(),
         failing_streak: report.failing_streak,
         log: report.log.into_iter().map(check).collect(),

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use docker_api::event;
+use docker_api::system::event;
 use futures::{
     StreamExt,
     stream::{self, BoxStream},

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use docker_api::membership::JoinRequest;
+use docker_api::swarm::membership::JoinRequest;
 use manager::store::error::Shortage;
 use proto::error::{ApiError, Kind};
 

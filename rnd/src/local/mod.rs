@@ -17,7 +17,7 @@ use std::{
 };
 
 use certs::{LockError, UnlockKey};
-use docker_api::membership::Init;
+use docker_api::swarm::membership::Init;
 use proto::{
     error::ApiError,
     model::{NodeId, NodeState},

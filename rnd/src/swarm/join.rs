@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use certs::{Connector, JoinToken, SharedIdentity, Target, join, transport::DialOptions};
-use docker_api::membership::{Join, JoinRequest};
+use docker_api::swarm::membership::{Join, JoinRequest};
 use manager::run::Start;
 use proto::{
     error::ApiError,

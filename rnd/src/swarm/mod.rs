@@ -24,7 +24,7 @@ use std::{
 
 use anyhow::Context;
 use certs::{CertificateDir, LockError, SharedIdentity, UnlockKey, disk::DiskError};
-use docker_api::membership::Init;
+use docker_api::swarm::membership::Init;
 use durable::{PRIVATE, ReadError};
 use manager::{
     api::validate::cluster::Limits,

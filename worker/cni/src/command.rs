@@ -1,6 +1,6 @@
 //! The commands of the CNI specification.
 
-use docker_api::cni::{CniAdd, CniCollect, CniInterfaceKey, CniResult};
+use docker_api::network::cni::{CniAdd, CniCollect, CniInterfaceKey, CniResult};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 

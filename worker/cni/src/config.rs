@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use docker_api::cni::{CniInterfaceKey, CniPort};
+use docker_api::network::cni::{CniInterfaceKey, CniPort};
 use proto::model::Mac;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use docker_api::cni::{CniIp, CniResult};
+use docker_api::network::cni::{CniIp, CniResult};
 use serde_json::{Map, Value, json};
 
 /// A version of the specification.
@@ -51,7 +51,7 @@ impl Version {
                 }
             }
         } else {
-            let interface = |i: &docker_api::cni::CniInterface| {
+            let interface = |i: &docker_api::network::cni::CniInterface| {
                 let mut interface = json!({"name": i.name, "mac": i.mac, "sandbox": i.sandbox});
                 if self >= Self::NEWEST {
                     interface["mtu"] = i.mtu.into();
@@ -95,7 +95,7 @@ fn one_family(ip: &CniIp, result: &CniResult) -> Value {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use docker_api::cni::{CniDns, CniInterface, CniRoute};
+    use docker_api::network::cni::{CniDns, CniInterface, CniRoute};
 
     use super::*;
 

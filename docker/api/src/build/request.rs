@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    auth::{AuthConfig, BASE64},
-    container_fields::{HOST_CONFIG, refuse_others},
-    query::Query,
+    container::fields::{HOST_CONFIG, refuse_others},
+    image::auth::{AuthConfig, BASE64},
+    request::query::Query,
 };
 
 /// The header with the client's credentials for all registries.

@@ -106,7 +106,7 @@ mod tests {
         for both in [r#"{"name":"a","Name":"b"}"#, r#"{"Name":"b","name":"a"}"#] {
             assert_eq!(read::<Thing>(both.as_bytes()).unwrap().name, "b", "{both}");
         }
-        let labels: crate::service_spec::ServiceSpec = read(br#"{"labels":{"a":"1","A":"2"}}"#).unwrap();
+        let labels: crate::service::spec::ServiceSpec = read(br#"{"labels":{"a":"1","A":"2"}}"#).unwrap();
         assert_eq!(labels.labels.len(), 2, "keys of maps are data");
     }
 

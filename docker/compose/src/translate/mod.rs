@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use docker_api::{
     network::{Ipam, IpamSubnet, NetworkCreateRequest},
-    service_spec::ServiceSpec,
+    service::spec::ServiceSpec,
 };
 
 use crate::{

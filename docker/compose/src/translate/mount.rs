@@ -1,7 +1,7 @@
 //! Mounts.
 
 use docker_api::{
-    mount::{BindOptions, Mount, TmpfsOptions, VolumeOptions},
+    service::mount::{BindOptions, Mount, TmpfsOptions, VolumeOptions},
     swarm::Driver,
 };
 use serde_json::json;

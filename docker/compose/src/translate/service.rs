@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use docker_api::{
-    container_spec::{ContainerSpec, DnsConfig, HealthConfig, Ulimit},
-    endpoint::{EndpointSpec, PortConfig},
-    file_reference::{ConfigReference, FileTarget, SecretReference},
-    generic::{Discrete, GenericResource},
-    policy::{RestartPolicy, UpdateConfig},
-    resources::{ResourceRequirements, Resources},
-    service_spec::{
-        Global, Mode, NetworkAttachment, Placement, PlacementPreference, Replicated, ReplicatedJob,
-        ServiceSpec, Spread, TaskSpec,
+    service::{
+        container_spec::{ContainerSpec, DnsConfig, HealthConfig, Ulimit},
+        endpoint::{EndpointSpec, PortConfig},
+        file_reference::{ConfigReference, FileTarget, SecretReference},
+        generic::{Discrete, GenericResource},
+        policy::{RestartPolicy, UpdateConfig},
+        resources::{ResourceRequirements, Resources},
+        spec::{
+            Global, Mode, NetworkAttachment, Placement, PlacementPreference, Replicated, ReplicatedJob,
+            ServiceSpec, Spread, TaskSpec,
+        },
     },
     swarm::Driver,
 };

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use docker_api::{
-    container_config::{
+    container::config::{
         ContainerConfig, Endpoint, HostConfig, Ipam, LogConfig, NetworkingConfig, PortBinding, Words,
     },
-    mount::Mount,
+    service::mount::Mount,
 };
 use proto::model::{BRIDGE_NETWORK, ContainerSpec, EndpointSettings, HOST_NETWORK, Millis, NO_NETWORK};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use clap::Parser;
-use docker_api::container_create::{self, ContainerCreateRequest};
+use docker_api::container::create::{self, ContainerCreateRequest};
 use proto::{model, pb};
 
 use super::*;
@@ -29,7 +29,7 @@ fn wanted(line: &str) -> ContainerCreateRequest {
     let args = args(line);
     let attached = args.attached();
     let body = serde_json::to_value(args.config(attached).unwrap()).unwrap();
-    container_create::read(body, "web").unwrap()
+    create::read(body, "web").unwrap()
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
-use docker_api::archive::STAT_HEADER;
+use docker_api::container::archive::STAT_HEADER;
 use futures::StreamExt;
 use serde_json::Value;
 

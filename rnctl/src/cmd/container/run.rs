@@ -2,7 +2,7 @@
 
 use std::{io::Write, path::Path};
 
-use docker_api::{container_config::ContainerConfig, version::ApiVersion};
+use docker_api::{container::config::ContainerConfig, request::version::ApiVersion};
 use proto::exit_code;
 use serde_json::{Value, json};
 

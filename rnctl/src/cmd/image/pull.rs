@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE};
 use clap::Args;
-use docker_api::auth::AuthConfig;
+use docker_api::image::auth::AuthConfig;
 use serde_json::Value;
 
 use super::progress::{self, Display};

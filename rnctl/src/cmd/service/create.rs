@@ -1,7 +1,7 @@
 //! `service create`.
 
 use clap::Args;
-use docker_api::{reach, service::ServiceCreateResponse};
+use docker_api::service::{ServiceCreateResponse, reach};
 use proto::{
     model::{ReplicatedJob, ServiceMode, ServiceSpec, TaskSpec},
     parse::generic,

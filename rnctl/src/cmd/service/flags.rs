@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
-use docker_api::resources;
+use docker_api::service::resources;
 use proto::model::{
     self, Caller, ConfigId, ContainerSpec, EndpointSpec, FileReference, Millis, Mount,
     NetworkAttachmentConfig, Placement, PortConfig, RestartPolicy, SecretId, TaskSpec, Ulimit, UpdateConfig,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use docker_api::reach;
+use docker_api::service::reach;
 use proto::{
     model::{
         Caller, ConfigId, EndpointSpec, FileReference, Mount, NetworkAttachmentConfig, PortConfig, SecretId,

@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use docker_api::{frames::Output, log_line::Line, service_spec::TaskSpec, task::Task};
+use docker_api::{
+    container::{frames::Output, log_line::Line},
+    service::spec::TaskSpec,
+    task::Task,
+};
 
 use super::{names, tasks};
 use crate::{

@@ -20,8 +20,7 @@ use clap::{Args, Subcommand};
 use docker_api::{
     network::NetworkInspect,
     node::DockerNode,
-    service::{Service, ServiceUpdateResponse},
-    service_spec::ServiceSpec,
+    service::{Service, ServiceUpdateResponse, spec::ServiceSpec},
     task::Task,
 };
 use proto::{error::Kind, model::Timestamp};

@@ -11,9 +11,11 @@ use std::{
 };
 
 use docker_api::{
-    policy::RestartPolicy,
-    service::{Service, UpdateStatusJson},
-    service_spec::{Mode, TaskSpec},
+    service::{
+        Service, UpdateStatusJson,
+        policy::RestartPolicy,
+        spec::{Mode, TaskSpec},
+    },
     task::Task,
 };
 use proto::model::{TaskState, UpdateState};

@@ -1,6 +1,6 @@
 //! The secrets and configs in a spec.
 
-use docker_api::{file::File, service_spec::ServiceSpec};
+use docker_api::{file::File, service::spec::ServiceSpec};
 
 use crate::{api::Client, exit::Failure};
 

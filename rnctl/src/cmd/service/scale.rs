@@ -1,7 +1,7 @@
 //! `service scale`.
 
 use clap::Args;
-use docker_api::service_spec::{Mode, Replicated, ReplicatedJob, ServiceSpec};
+use docker_api::service::spec::{Mode, Replicated, ReplicatedJob, ServiceSpec};
 
 use super::{Edit, WaitFlags, change, progress};
 use crate::{api::Client, exit::Failure, output};

@@ -1,7 +1,10 @@
 //! `service update` and `service rollback`.
 
 use clap::Args;
-use docker_api::{network::NetworkInspect, reach, service::Service};
+use docker_api::{
+    network::NetworkInspect,
+    service::{Service, reach},
+};
 use proto::{
     error::ApiError,
     model::{EndpointSpec, HOST_NETWORK, ServiceMode, ServiceSpec},
@@ -102,7 +105,7 @@ impl UpdateArgs {
             }
             return roll_back(service);
         }
-        let mut edited = docker_api::service_spec::ServiceSpec::from(&spec);
+        let mut edited = docker_api::service::spec::ServiceSpec::from(&spec);
         if let Some(key) = of_ports.keys().find(|key| edited.labels.contains_key(*key)) {
             let message = format!("--publish-add and label {key} are for the same port");
             return Err(Failure::usage("service update", message));

@@ -9,8 +9,7 @@ use compose_file::translate::{self, IMAGE};
 use docker_api::{
     file::{File, FileCreateResponse, FileSpec},
     network::{NetworkCreateResponse, NetworkInspect},
-    service::{Service, ServiceCreateResponse, ServiceUpdateResponse},
-    service_spec::ServiceSpec,
+    service::{Service, ServiceCreateResponse, ServiceUpdateResponse, spec::ServiceSpec},
 };
 
 use super::{DeployArgs, ResolveImage, files::Stack, members, must_manage, ports, remove, wait};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use docker_api::{endpoint::PortConfig, service::Service, service_spec::ServiceSpec};
+use docker_api::service::{Service, endpoint::PortConfig, spec::ServiceSpec};
 
 /// Numbers and protocols, without the ports that the managers choose.
 fn numbers(ports: &[PortConfig]) -> BTreeSet<(u32, &str)> {
@@ -49,7 +49,7 @@ pub(super) fn is_held_over(spec: &ServiceSpec, there: &[Service]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use docker_api::endpoint::EndpointSpec;
+    use docker_api::service::endpoint::EndpointSpec;
 
     use super::*;
 

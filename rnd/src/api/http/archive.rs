@@ -1,7 +1,7 @@
 //! Copying files to and from containers.
 
 use axum::{body::Body, extract::State, response::Response};
-use docker_api::archive::{self, Changed, PathStat, STAT_HEADER};
+use docker_api::container::archive::{self, Changed, PathStat, STAT_HEADER};
 use futures::StreamExt;
 use http::{HeaderValue, header};
 use proto::{

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ::network::desired::Interface;
 use axum::extract::State;
-use docker_api::cni::{
+use docker_api::network::cni::{
     CniAdd, CniCollect, CniDns, CniInterface, CniInterfaceKey, CniIp, CniResult, CniRoute,
 };
 use kernel::IpFamily;

@@ -2,11 +2,12 @@
 
 use axum::extract::{Path, State};
 use docker_api::{
-    container::{self, Bounds, Container, ListedContainer},
-    container_create,
-    container_inspect::{self, Inspected},
+    container::{
+        self, Bounds, Container, ListedContainer, create,
+        inspect::{self, Inspected},
+    },
     error,
-    filters::Filters,
+    request::filters::Filters,
 };
 use http::StatusCode;
 use node::containers::Definition;
@@ -69,7 +70,7 @@ impl Api {
         let image = definition.spec.as_ref().map(|spec| spec.image.as_str()).unwrap_or_default();
         let image = self.daemon.runtime.images().resolve(image).ok();
         let exposed = image.iter().flat_map(|image| image.document.config.exposed_ports.keys());
-        let of_image = container_create::exposed(exposed);
+        let of_image = create::exposed(exposed);
         // Invalid ports in an image are ignored.
         for port in definition.exposed.clone().into_iter().chain(of_image.unwrap_or_default()) {
             let same = |p: &pb::PortConfig| (p.target_port, p.protocol) == (port.target_port, port.protocol);
@@ -170,7 +171,7 @@ pub async fn create(State(api): State<Api>, query: Params, Json(body): Json<Valu
         ))
         .into());
     }
-    let mut wanted = container_create::read(body, query.text("name"))?;
+    let mut wanted = create::read(body, query.text("name"))?;
     if wanted.publish_all {
         api.publish_all(&mut wanted.definition);
     }
@@ -203,7 +204,7 @@ pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> An
     let image = image.and_then(|text| serde_json::from_str::<ImageConfig>(&text).ok());
     let image_config = image.unwrap_or_default().config;
     let size = if query.flag("size") { Some(api.size(&detail.container).await) } else { None };
-    answer(&container_inspect::inspect(Inspected { detail, definition, image_config, size }))
+    answer(&inspect::inspect(Inspected { detail, definition, image_config, size }))
 }
 
 /// `DELETE /containers/{id}`. With `v`, the container's anonymous volumes too.

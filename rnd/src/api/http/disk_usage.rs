@@ -1,7 +1,7 @@
 //! Disk usage.
 
 use axum::extract::State;
-use docker_api::disk_usage::{self, DiskUsage, ObjectTypes};
+use docker_api::system::disk_usage::{self, DiskUsage, ObjectTypes};
 use proto::{error::ApiError, model::Timestamp};
 use runtime::{Runtime, ShimRuntime};
 

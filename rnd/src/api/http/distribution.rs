@@ -2,9 +2,11 @@
 
 use axum::extract::State;
 use docker_api::{
-    auth,
-    distribution::{self, DistributionInspect},
     error::PAGE_NOT_FOUND,
+    image::{
+        auth,
+        distribution::{self, DistributionInspect},
+    },
 };
 use http::HeaderMap;
 use proto::{error::ApiError, parse::InvalidReference};

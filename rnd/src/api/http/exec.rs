@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::{body::Body, extract::FromRequest, extract::State};
-use docker_api::{detach_keys::DetachKeys, frames::Output as To};
+use docker_api::container::{detach_keys::DetachKeys, frames::Output as To};
 use futures::FutureExt;
 use http::{Request, StatusCode};
 use proto::{error::ApiError, model::ContainerId};

@@ -3,7 +3,7 @@
 use axum::{extract::State, response::Response};
 use docker_api::{
     file::{self, File, FileCreateResponse, FileSpec},
-    filters::Filters,
+    request::filters::Filters,
 };
 use http::StatusCode;
 use proto::{

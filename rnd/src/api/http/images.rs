@@ -8,10 +8,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use docker_api::{
-    auth,
     error::PAGE_NOT_FOUND,
-    filters::Filters,
-    image::{self, failure},
+    image::{self, auth, failure},
+    request::filters::Filters,
 };
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{extract::State, response::Response};
-use docker_api::{container_update, stats};
+use docker_api::container::{stats, update};
 use futures::stream;
 use node::containers::DefinitionUpdate;
 use proto::{
@@ -59,7 +59,7 @@ fn made(id: &ContainerId, result: Result<(), RuntimeError>) -> Result<(), ApiErr
 /// `POST /containers/{id}/update`.
 pub async fn update(State(api): State<Api>, Key(key): Key, Json(body): Json<Value>) -> Answer {
     let id = api.local.by_hand(&key)?;
-    let change = container_update::read(body)?;
+    let change = update::read(body)?;
     let restart = change.restart.map(|text| text.parse());
     let update = DefinitionUpdate {
         nano_cpus: change.nano_cpus,

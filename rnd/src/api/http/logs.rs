@@ -2,9 +2,11 @@
 
 use axum::extract::State;
 use docker_api::{
-    frames::{self, Output},
-    log_line::{self, Lines, LogSelection, Origin},
-    version::ApiVersion,
+    container::{
+        frames::{self, Output},
+        log_line::{self, Lines, LogSelection, Origin},
+    },
+    request::version::ApiVersion,
 };
 use futures::{StreamExt, stream};
 use proto::{

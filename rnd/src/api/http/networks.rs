@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ::network::workload::WorkloadId;
 use axum::{extract::State, response::Response};
 use docker_api::{
-    connect::{Connect, Disconnect},
-    network::{self, NetworkCreateRequest, NetworkCreateResponse, NetworkInspect, NetworkPruneResponse},
+    network::{
+        self, NetworkCreateRequest, NetworkCreateResponse, NetworkInspect, NetworkPruneResponse,
+        connect::{Connect, Disconnect},
+    },
     rn::NetworkUpdate,
 };
 use http::StatusCode;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use docker_api::{auth, image, push};
+use docker_api::image::{self, auth, push};
 use futures::StreamExt;
 use http::HeaderMap;
 use proto::{error::ApiError, parse::InvalidReference};

@@ -6,7 +6,10 @@ use axum::{
     body::Body,
     extract::{FromRequest, FromRequestParts, Path, Request},
 };
-use docker_api::{json, query::Query, version::ApiVersion};
+use docker_api::{
+    json,
+    request::{query::Query, version::ApiVersion},
+};
 use http::{header, request::Parts};
 use proto::error::{ApiError, Kind};
 use serde::de::DeserializeOwned;

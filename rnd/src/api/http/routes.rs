@@ -10,7 +10,7 @@ use axum::{
 };
 use docker_api::{
     error::PAGE_NOT_FOUND,
-    version::{self, ApiVersion},
+    request::version::{self, ApiVersion},
 };
 use http::{HeaderValue, Request, Uri, header, uri::PathAndQuery};
 use proto::error::ApiError;

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{extract::State, response::Response};
 use docker_api::{
-    auth,
-    service::{self, ServiceCreateResponse, ServiceStatus, ServiceUpdateResponse},
-    service_spec::{self, ServiceSpec},
+    image::auth,
+    service::{
+        self, ServiceCreateResponse, ServiceStatus, ServiceUpdateResponse,
+        spec::{self, ServiceSpec},
+    },
 };
 use http::{HeaderMap, StatusCode};
 use proto::{
@@ -104,9 +106,9 @@ pub async fn create(State(api): State<Api>, headers: HeaderMap, Json(spec): Json
     let mut spec = model::ServiceSpec::try_from(spec)?;
     spec.task.container.pull_auth = credentials(&headers)?;
     if spec.name.is_empty() {
-        spec.name = service_spec::invented_name(rand::random());
+        spec.name = spec::invented_name(rand::random());
     }
-    let warnings = service_spec::warnings(&spec);
+    let warnings = spec::warnings(&spec);
     let request = pb::CreateServiceRequest { spec: Some((&spec).into()) };
     let made = api.control().create_service(request).await?.into_inner();
     json_with(StatusCode::CREATED, &ServiceCreateResponse { id: made.id, warnings })
@@ -142,7 +144,7 @@ pub async fn update(
     } else {
         let mut spec = model::ServiceSpec::try_from(spec)?;
         spec.task.container.pull_auth = credentials(&headers)?;
-        warnings = service_spec::warnings(&spec);
+        warnings = spec::warnings(&spec);
         Some((&spec).into())
     };
     api.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;

@@ -7,10 +7,12 @@ use std::{
 
 use axum::{body::Body, extract::State};
 use docker_api::{
-    detach_keys::DetachKeys,
-    frames::{self, Output as To},
-    log_line::{self, LogSelection, Origin},
-    version::ApiVersion,
+    container::{
+        detach_keys::DetachKeys,
+        frames::{self, Output as To},
+        log_line::{self, LogSelection, Origin},
+    },
+    request::version::ApiVersion,
 };
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use http::{HeaderValue, Request, StatusCode, header};

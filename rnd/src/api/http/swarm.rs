@@ -2,9 +2,11 @@
 
 use axum::{extract::State, response::Response};
 use docker_api::{
-    membership::{InitRequest, JoinRequest},
     rn::RaisedLevel,
-    swarm::{Swarm, SwarmSpec, UnlockKey},
+    swarm::{
+        Swarm, SwarmSpec, UnlockKey,
+        membership::{InitRequest, JoinRequest},
+    },
 };
 use proto::{
     model::{Cluster, ClusterSpec},

@@ -2,9 +2,11 @@
 
 use axum::{body::Body, extract::State, response::Response};
 use docker_api::{
-    auth::{AuthConfig, AuthStatus},
-    event::{self, EventMessage},
-    system,
+    image::auth::{AuthConfig, AuthStatus},
+    system::{
+        self,
+        event::{self, EventMessage},
+    },
 };
 use futures::StreamExt;
 use http::{HeaderValue, StatusCode, header};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use docker_api::{
-    filters::Filters,
+    request::filters::Filters,
     task::{self, FilterObjects},
 };
 use proto::{
@@ -122,7 +122,7 @@ mod tests {
         let json = serde_json::json!({
             "Name": id, "Labels": {"stack": stack}, "TaskTemplate": {"ContainerSpec": {"Image": "web"}},
         });
-        let spec: docker_api::service_spec::ServiceSpec = serde_json::from_value(json).unwrap();
+        let spec: docker_api::service::spec::ServiceSpec = serde_json::from_value(json).unwrap();
         Service {
             id: id.parse().unwrap(),
             meta: Meta::default(),

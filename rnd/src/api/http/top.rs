@@ -1,7 +1,7 @@
 //! Processes in a container.
 
 use axum::extract::State;
-use docker_api::top;
+use docker_api::container::top;
 use proto::error::ApiError;
 use runtime::{ContainerState, Runtime};
 use tokio::process::Command;

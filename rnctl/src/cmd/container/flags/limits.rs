@@ -1,7 +1,7 @@
 //! Resource limits of a container.
 
 use clap::Args;
-use docker_api::container_config::{HostConfig, ThrottleDevice, WeightDevice};
+use docker_api::container::config::{HostConfig, ThrottleDevice, WeightDevice};
 use proto::model::Ulimit;
 
 use crate::parse::{
@@ -89,7 +89,7 @@ impl LimitFlags {
         host.ulimits = self
             .ulimit
             .into_iter()
-            .map(|u| docker_api::container_spec::Ulimit { name: u.name, hard: u.hard, soft: u.soft })
+            .map(|u| docker_api::service::container_spec::Ulimit { name: u.name, hard: u.hard, soft: u.soft })
             .collect();
         host.nano_cpus = signed(self.cpus);
         host.cpu_shares = self.cpu_shares;

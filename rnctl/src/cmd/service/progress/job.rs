@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use docker_api::{service::Service, service_spec::Mode, task::Task};
+use docker_api::{
+    service::{Service, spec::Mode},
+    task::Task,
+};
 use proto::model::TaskState;
 
 use super::{MAX_LINES, POLL, Place, is_over_by_itself, tasks};
@@ -150,9 +153,11 @@ pub(super) async fn follow(rn: &Client, id: &str, mut display: Display) -> Resul
 #[cfg(test)]
 mod tests {
     use docker_api::{
-        policy::RestartPolicy,
-        service::JobStatus,
-        service_spec::{Global, ReplicatedJob, ServiceSpec},
+        service::{
+            JobStatus,
+            policy::RestartPolicy,
+            spec::{Global, ReplicatedJob, ServiceSpec},
+        },
         swarm::ObjectVersion,
         task::TaskStatus,
     };

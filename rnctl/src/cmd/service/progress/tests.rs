@@ -3,7 +3,7 @@
 use docker_api::{
     node::Platform,
     rn::{Condition, ServiceExtra, TaskExtra},
-    service_spec::{Global, Placement, Replicated, ServiceSpec},
+    service::spec::{Global, Placement, Replicated, ServiceSpec},
     swarm::Driver,
     task::TaskStatus,
 };

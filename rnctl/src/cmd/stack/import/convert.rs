@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use docker_api::{
-    endpoint::PortConfig,
     network::{Ipam, NetworkCreateRequest, NetworkInspect},
-    service::Service,
-    service_spec::ServiceSpec,
+    service::{Service, endpoint::PortConfig, spec::ServiceSpec},
 };
 use proto::{
     error::ApiError,

@@ -4,8 +4,7 @@ use docker_api::{
     file::{FileCreateResponse, FileSpec},
     network::{NetworkCreateRequest, NetworkCreateResponse},
     node::DockerNode,
-    service::ServiceCreateResponse,
-    service_spec::ServiceSpec,
+    service::{ServiceCreateResponse, spec::ServiceSpec},
 };
 
 use super::plan::{Decision, Entry, Step};

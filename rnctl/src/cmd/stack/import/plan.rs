@@ -8,11 +8,13 @@ use std::{
 use compose_file::translate::NAMESPACE;
 use docker_api::{
     file::{Data, File, FileSpec},
-    mount::Mount,
     network::{NetworkCreateRequest, NetworkInspect},
     node::DockerNode,
-    service::Service,
-    service_spec::{Replicated, ServiceSpec},
+    service::{
+        Service,
+        mount::Mount,
+        spec::{Replicated, ServiceSpec},
+    },
 };
 use ipnet::IpNet;
 use proto::{

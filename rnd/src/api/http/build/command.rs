@@ -1,6 +1,6 @@
 //! `RUN`: runs a command in a container, whose changes become a layer.
 
-use docker_api::{build::dockerfile::Instruction, container_create};
+use docker_api::{build::dockerfile::Instruction, container::create};
 use node::containers::Until;
 use proto::model::ContainerId;
 use runtime::{AttachOptions, ImageDocument, ImagePin, Output};
@@ -73,7 +73,7 @@ impl Build {
             "Image": image, "Entrypoint": [""], "Cmd": words, "Env": env, "Healthcheck": {"Test": ["NONE"]},
             "HostConfig": self.request.host_config,
         });
-        let wanted = container_create::read(body, "")?;
+        let wanted = create::read(body, "")?;
         let id = self.api.local.create_container(wanted.definition)?;
         let done = self.run_to_its_end(&id, words).await;
         let layer = match done {

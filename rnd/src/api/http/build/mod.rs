@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 
 use axum::{body::Body, extract::State};
 use docker_api::{
-    auth::AuthConfig,
     build::{
-        self, dockerfile,
-        dockerfile::Instruction,
+        self,
+        dockerfile::{self, Instruction},
         expand, ignore,
         request::{self, BuildRequest},
     },
+    image::auth::AuthConfig,
 };
 use futures::StreamExt;
 use http::HeaderMap;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     network::{ConfigReference, Ipam, IpamSubnet},
-    version::ApiVersion,
+    request::version::ApiVersion,
 };
 
 /// Docker's option for IPv6; it takes precedence over `EnableIPv6`.

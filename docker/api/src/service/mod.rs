@@ -1,5 +1,16 @@
 //! Services.
 
+mod as_written;
+pub mod container_spec;
+pub mod endpoint;
+pub mod file_reference;
+pub mod generic;
+pub mod mount;
+pub mod policy;
+pub mod reach;
+pub mod resources;
+pub mod spec;
+
 use std::{collections::BTreeMap, net::IpAddr};
 
 use proto::{
@@ -9,11 +20,13 @@ use proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    endpoint::{EndpointSpec, PortConfig},
-    filters::Filters,
     json::empty,
+    request::filters::Filters,
     rn::{Condition, ServiceExtra},
-    service_spec::{ServiceSpec, with_defaults},
+    service::{
+        endpoint::{EndpointSpec, PortConfig},
+        spec::{ServiceSpec, with_defaults},
+    },
     swarm::{ObjectMeta, ObjectVersion},
     time,
 };
@@ -229,5 +242,4 @@ pub struct ServiceUpdateResponse {
 }
 
 #[cfg(test)]
-#[path = "service_tests.rs"]
 mod tests;

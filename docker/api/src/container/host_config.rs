@@ -9,7 +9,7 @@ use proto::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    container_config::{Device, HostConfig},
+    container::config::{Device, HostConfig},
     json::fields_of,
 };
 

@@ -3,7 +3,7 @@
 use proto::{error::ApiError, model};
 use serde::{Deserialize, Serialize};
 
-use crate::{generic::GenericResource, json::empty};
+use crate::{json::empty, service::generic::GenericResource};
 
 /// Limits and reservations of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -9,12 +9,12 @@ use proto::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    as_written::AsWritten,
-    container::{Container, host_ips, is_published, mounts, network_mode, networks, protocol},
-    container_spec::HealthConfig,
+    container::{
+        Container, as_written::AsWritten, host_config, host_ips, is_published, mounts, network_mode,
+        networks, protocol,
+    },
     json::fields_of,
-    machine,
-    mount::Mount,
+    service::{container_spec::HealthConfig, mount::Mount},
     time::{rfc3339, rfc3339_nanos},
 };
 
@@ -349,7 +349,7 @@ fn host_config(
         "Init": own.init,
     });
     host_config.extend(fields_of(set));
-    host_config.extend(machine::show(&own.machine, limits.memory_bytes));
+    host_config.extend(host_config::show(&own.machine, limits.memory_bytes));
     written.host_config(&mut host_config);
     host_config.into()
 }

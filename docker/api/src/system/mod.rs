@@ -1,17 +1,20 @@
 //! Information about the daemon and its host.
 
+pub mod disk_usage;
+pub mod event;
+
 use std::collections::BTreeMap;
 
 use proto::model::{DRIVERS, GenericResources, LOG_DRIVERS, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    generic::{self, GenericResource},
     json::empty,
+    request::version::ApiVersion,
     rn::{MemberExtra, VersionExtra},
+    service::generic::{self, GenericResource},
     swarm::ClusterInfo,
     time,
-    version::ApiVersion,
 };
 
 /// The answer to `GET /version`.

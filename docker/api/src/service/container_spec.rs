@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    file_reference::{ConfigReference, SecretReference},
     json::empty,
-    mount::Mount,
-    service_written::privileges,
+    service::{
+        as_written::privileges,
+        file_reference::{ConfigReference, SecretReference},
+        mount::Mount,
+    },
     time,
 };
 

@@ -10,8 +10,7 @@ use serde_json::Value;
 use crate::{
     json::{empty, means_something},
     node::Platform,
-    reach,
-    service_spec::ServiceSpec,
+    service::{reach, spec::ServiceSpec},
     time,
 };
 

@@ -19,7 +19,7 @@ use proto::{
     model::{Caller, EndpointSpec, Port, PortConfig, PortOptions, Protocol},
 };
 
-use crate::endpoint;
+use crate::service::endpoint;
 
 const PUBLISH: &str = "rn.publish.";
 const ISOLATE: &str = "rn.isolate";

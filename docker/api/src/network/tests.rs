@@ -3,7 +3,7 @@
 use proto::model::{NetworkScope, NetworkSpec, OverlayOptions};
 
 use super::*;
-use crate::{json::read, version::ApiVersion};
+use crate::{json::read, request::version::ApiVersion};
 
 fn spec(body: &str) -> Result<NetworkSpec, ApiError> {
     read::<NetworkCreateRequest>(body.as_bytes())?.try_into()

@@ -1,4 +1,4 @@
-//! The body of `POST /containers/create`. Clients write it, and [`crate::container_create`] reads it.
+//! The body of `POST /containers/create`. Clients write it, and [`crate::container::create`] reads it.
 //!
 //! Some fields are only used when talking to other daemons. The daemon refuses these by name before it reads the rest.
 
@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    container_spec::{HealthConfig, Ulimit},
     json::empty,
-    mount::Mount,
+    service::{
+        container_spec::{HealthConfig, Ulimit},
+        mount::Mount,
+    },
 };
 
 /// The body of `POST /containers/create`.

@@ -14,13 +14,15 @@ use proto::{
 use serde_json::Value;
 
 use crate::{
-    as_written,
-    bind::{bind, tmpfs},
-    container_config::{ContainerConfig, Endpoint, PortBinding, RestartPolicy},
-    container_fields::{CONFIG, HOST_CONFIG, refuse_others},
-    container_spec::{HealthConfig, isolation},
+    container::{
+        as_written,
+        bind::{bind, tmpfs},
+        config::{ContainerConfig, Endpoint, PortBinding, RestartPolicy},
+        fields::{CONFIG, HOST_CONFIG, refuse_others},
+        host_config,
+    },
     json::misfit,
-    machine,
+    service::container_spec::{HealthConfig, isolation},
 };
 
 /// A request for a new container.
@@ -59,7 +61,7 @@ pub fn read(body: Value, name: &str) -> Result<ContainerCreateRequest, ApiError>
 impl ContainerConfig {
     fn wanted(self, name: &str) -> Result<ContainerCreateRequest, ApiError> {
         let host = self.host_config;
-        let (machine, nano_cpus) = (machine::read(&host)?, machine::nano_cpus(&host)?);
+        let (machine, nano_cpus) = (host_config::read(&host)?, host_config::nano_cpus(&host)?);
         let ports = ports(&host.port_bindings)?;
         let exposed = exposed(self.exposed_ports.keys())?;
         let mut mounts: Vec<model::Mount> = host.binds.iter().map(|b| bind(b)).collect::<Result<_, _>>()?;
@@ -313,5 +315,4 @@ fn both_families(ports: &mut Vec<model::PortConfig>) {
 }
 
 #[cfg(test)]
-#[path = "container_create_tests.rs"]
 mod tests;

@@ -1,11 +1,18 @@
 //! Images.
 
+pub mod auth;
+pub mod distribution;
+pub mod push;
+
 use std::collections::BTreeMap;
 
 use proto::{error::ApiError, model::Timestamp};
 use serde_json::{Value, json};
 
-use crate::{filters::Filters, time, version::ApiVersion};
+use crate::{
+    request::{filters::Filters, version::ApiVersion},
+    time,
+};
 
 /// Filters of `GET /images/json`.
 pub const FILTERS: [&str; 6] = ["before", "dangling", "label", "reference", "since", "until"];

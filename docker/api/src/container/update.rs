@@ -3,7 +3,10 @@
 use proto::{error::ApiError, model::Shares};
 use serde_json::Value;
 
-use crate::{container_config::HostConfig, container_fields::refuse_others, json::misfit, machine};
+use crate::{
+    container::{config::HostConfig, fields::refuse_others, host_config},
+    json::misfit,
+};
 
 /// Changes to a container; fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,12 +55,12 @@ pub fn read(body: Value) -> Result<Change, ApiError> {
         Ok(value) => Ok(Some(value)),
         Err(_) => Err(ApiError::invalid(format!("invalid {name}: {value}: it cannot be negative"))),
     };
-    let nano_cpus = machine::nano_cpus(&body)?;
+    let nano_cpus = host_config::nano_cpus(&body)?;
     Ok(Change {
         nano_cpus: (nano_cpus != 0 || body.cpu_quota < 0).then_some(nano_cpus),
         memory_bytes: amount("Memory", body.memory)?,
         pids: pids.then(|| u64::try_from(body.pids_limit).unwrap_or_default()),
-        shares: machine::shares(&body)?,
+        shares: host_config::shares(&body)?,
         restart: Some(body.restart_policy.text()?).filter(|text| !text.is_empty()),
     })
 }

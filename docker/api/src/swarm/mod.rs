@@ -1,5 +1,7 @@
 //! The swarm: its settings, root CA and join tokens.
 
+pub mod membership;
+
 use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -425,5 +427,4 @@ impl std::fmt::Debug for UnlockKey {
 }
 
 #[cfg(test)]
-#[path = "swarm_tests.rs"]
 mod tests;

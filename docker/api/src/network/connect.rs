@@ -5,8 +5,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    container_config::Endpoint,
-    container_fields::{ENDPOINT, refuse_others},
+    container::{
+        config::Endpoint,
+        fields::{ENDPOINT, refuse_others},
+    },
     json::misfit,
 };
 

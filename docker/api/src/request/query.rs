@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use proto::error::ApiError;
 
-use crate::{filters::Filters, time};
+use crate::{request::filters::Filters, time};
 
 /// The decoded parameters. If one is repeated, the first counts, as in Go's `FormValue`.
 #[derive(Debug, Clone, Default)]

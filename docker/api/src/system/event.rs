@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::filters::Filters;
+use crate::request::filters::Filters;
 
 /// Filters of the event list.
 pub const FILTERS: [&str; 14] = [

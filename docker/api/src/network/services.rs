@@ -8,7 +8,7 @@ use std::{
 use proto::model::{self, PublishMode};
 use serde::{Deserialize, Serialize};
 
-use crate::{endpoint::PortConfig, network::NetworkInspect};
+use crate::{network::NetworkInspect, service::endpoint::PortConfig};
 
 /// A service on a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

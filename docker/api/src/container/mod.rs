@@ -1,5 +1,20 @@
 //! Containers, and the list of containers.
 
+pub mod archive;
+mod as_written;
+pub mod bind;
+pub mod config;
+pub mod create;
+pub mod detach_keys;
+mod fields;
+pub mod frames;
+mod host_config;
+pub mod inspect;
+pub mod log_line;
+pub mod stats;
+pub mod top;
+pub mod update;
+
 use std::collections::BTreeMap;
 
 use proto::{
@@ -9,7 +24,7 @@ use proto::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::{filters::Filters, time};
+use crate::{request::filters::Filters, time};
 
 /// Filters of `GET /containers/json`.
 pub const FILTERS: [&str; 14] = [

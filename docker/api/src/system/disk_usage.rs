@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     container::{self, ListedContainer},
     image::{self, Image},
-    version::ApiVersion,
+    request::version::ApiVersion,
     volume::VolumeInfo,
 };
 

@@ -10,15 +10,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    container_spec::ContainerSpec,
-    endpoint::EndpointSpec,
-    generic,
     json::{empty, means_something},
     node::Platform,
-    policy::{RestartPolicy, UpdateConfig},
-    reach,
-    resources::{ResourceRequirements, Resources, shares, swap},
-    service_written::Written,
+    service::{
+        as_written::Written,
+        container_spec::ContainerSpec,
+        endpoint::EndpointSpec,
+        generic,
+        policy::{RestartPolicy, UpdateConfig},
+        reach,
+        resources::{ResourceRequirements, Resources, shares, swap},
+    },
     swarm::Driver,
 };
 
@@ -422,5 +424,4 @@ pub fn invented_name(random: u64) -> String {
 }
 
 #[cfg(test)]
-#[path = "service_spec_tests.rs"]
 mod tests;

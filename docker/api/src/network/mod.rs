@@ -1,5 +1,11 @@
 //! Networks.
 
+pub mod attached;
+pub mod cni;
+pub mod connect;
+mod create;
+mod services;
+
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
@@ -13,11 +19,11 @@ use proto::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{filters::Filters, json::empty, rn::NetworkExtra, time};
-pub use crate::{
-    network_create::{NetworkCreateRequest, NetworkCreateResponse, OPTION_IPV6, warnings},
-    network_services::{NetworkEndpoint, ServiceInfo, TaskInfo, endpoints, services_on},
+pub use crate::network::{
+    create::{NetworkCreateRequest, NetworkCreateResponse, OPTION_IPV6, warnings},
+    services::{NetworkEndpoint, ServiceInfo, TaskInfo, endpoints, services_on},
 };
+use crate::{json::empty, request::filters::Filters, rn::NetworkExtra, time};
 
 /// Filters of the network list.
 pub const FILTERS: [&str; 7] = ["id", "name", "label", "driver", "scope", "type", "dangling"];
@@ -263,5 +269,4 @@ pub fn matches(network: &NetworkInspect, filters: &Filters, used: bool) -> bool 
 }
 
 #[cfg(test)]
-#[path = "network_tests.rs"]
 mod tests;

@@ -1,0 +1,5 @@
+//! What all requests have in their URL.
+
+pub mod filters;
+pub mod query;
+pub mod version;
