@@ -257,5 +257,4 @@ fn endpoint(settings: EndpointSettings) -> Endpoint {
 }
 
 #[cfg(test)]
-#[path = "config_tests.rs"]
 mod tests;

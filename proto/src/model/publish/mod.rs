@@ -283,5 +283,4 @@ impl FromStr for Caller {
 }
 
 #[cfg(test)]
-#[path = "publish_tests.rs"]
 mod tests;
