@@ -11,6 +11,8 @@ RELEASE := $(CARGO_TARGET_DIR)/release
 PROGRAMS := --bin rnd --bin rn-shim --bin rnctl --bin rn-cni
 # Programs that the tests and benchmarks run.
 STARTED := $(PROGRAMS) --bin rn-testd --bin rn-test-plugin
+# The programs of the cluster tests.
+SUBJECTS := containers docker network operations services swarm
 # Tests that cannot run on this machine are listed here. With RN_REQUIRE=1 they fail if the machine could run them.
 SKIPS := $(CARGO_TARGET_DIR)/skipped
 # Output directory of `dist` and `deb`.
@@ -58,9 +60,9 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	@deploy/scripts/deps.sh flex bison bc
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	cargo build --workspace $(STARTED) --tests
-	$(if $(TESTS),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted:: the_flowtable_is_closed)
-	cargo test --workspace --no-fail-fast $(addprefix --test ,$(or $(TESTS),bad_lines encrypted flowtable ipvlan macvlan sctp transparency)) \
-		-- --test-threads=1 $(if $(ONLY),--include-ignored $(ONLY))
+	$(if $(TESTS)$(ONLY),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted:: the_flowtable_is_closed)
+	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
+		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted flowtable ipvlan macvlan sctp transparency)))
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
@@ -77,7 +79,7 @@ test-upgrade: export RN_RELEASE = $(COMMIT)
 test-upgrade: deps ## take swarms from each released version to this build and back, under traffic (COMMIT=id: only from this one)
 	@deploy/scripts/releases.sh $(RN_RELEASES)
 	cargo build --workspace $(STARTED)
-	cargo test --workspace --no-fail-fast --test upgrade --test level -- --ignored --nocapture --test-threads=1
+	cargo test --workspace --no-fail-fast --test operations -- --ignored --nocapture --test-threads=1
 
 test-clients: deps ## run the test suites of docker-py and bollard against rnd (needs root, PyPI, crates.io)
 	cargo build --workspace $(PROGRAMS)

@@ -24,6 +24,7 @@
 //! * [`probe`]: connections and queries from inside a namespace, without a process for each.
 //! * [`connection`]: a TCP connection of which the test holds both ends.
 //! * [`http_load`]: many clients at once; every request is accounted for. [`updates`]: updates a service under such a load.
+//! * [`shutdown`]: shuts a machine down under such a load.
 //! * [`stray`]: packets of a connection that connection tracking rejects.
 //! * [`translated`]: makes connections of this process behave like those of a container.
 //! * [`wire`]: what crosses the segment, whether it is encrypted, and whether packets are lost.
@@ -61,6 +62,7 @@ pub mod prometheus;
 pub mod pty;
 pub mod registry;
 pub mod repository;
+pub mod shutdown;
 pub mod stray;
 pub mod translated;
 pub mod updates;

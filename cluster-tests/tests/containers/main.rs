@@ -1,0 +1,14 @@
+//! Containers, images and volumes of one machine.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod cni;
+mod commands;
+mod flags;
+mod foreground;
+mod images;
+mod log_drivers;
+mod logs;
+mod networking;
+mod standalone;
+mod storage;

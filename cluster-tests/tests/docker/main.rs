@@ -1,0 +1,19 @@
+//! Docker's API, judged by Docker's own client and daemon, and by other tools.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod connect;
+mod containers;
+mod files;
+mod hostile;
+mod http;
+mod images;
+mod live;
+mod overlays;
+mod rnctl_at_dockerd;
+mod secrets;
+mod stack;
+mod stack_import;
+mod swarm;
+mod tls;
+mod tools;

@@ -1,0 +1,253 @@
+//! Third-party network and IPAM drivers that speak Docker's plugin protocol, with `rnctl` and with `docker`.
+
+use std::{
+    fs::{self, OpenOptions},
+    process::{Child, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{Client, Cluster, Host, host::binary, image::IMAGE, probe, wait};
+use nix::sys::signal::Signal;
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// A plugin that runs on a host.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Starts the plugin `third`. `scope` is `local` or `global`.
+fn start(host: &Host, scope: &str) -> Result<Running> {
+    let sockets = host.exec_root().join("plugins");
+    fs::create_dir_all(&sockets)?;
+    let socket = sockets.join("third.sock");
+    let _ = fs::remove_file(&socket);
+    let log = OpenOptions::new().create(true).append(true).open(host.dir().join("plugin.log"))?;
+    let mut command = host.ns.command(binary("rn-test-plugin")?);
+    let child =
+        command.arg(&socket).arg(scope).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+    let running = Running(child);
+    wait::until("the plugin listens", LIMIT, || {
+        std::os::unix::net::UnixStream::connect(&socket).map(drop).context("it does not")
+    })?;
+    Ok(running)
+}
+
+fn links(host: &Host) -> Result<String> {
+    let output = host.ns.command("ip").args(["-br", "link"]).output()?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Networks of a plugin support names, published ports, restarts of the daemon and restarts of the plugin.
+#[test]
+fn a_network_of_a_third_party_is_one_like_others() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let outside = cluster.client.path();
+    let host = &mut cluster.hosts[0];
+    let mut plugin = start(host, "local")?;
+    for client in Client::all() {
+        let run = |line: &str| client.run(host, line);
+        run("network create -d third --ipam-driver third --opt colour=red net3")?;
+        let shown = run("network inspect net3")?;
+        for words in ["\"Driver\": \"third\"", "10.66.0.0/24", "\"colour\": \"red\"", "\"Scope\": \"local\""]
+        {
+            ensure!(shown.contains(words), "{words}: {shown}");
+        }
+        ensure!(run("info")?.contains(" third"), "it is among the drivers");
+        client.serve(host, "one", "--hostname one --network net3 -p 8080:80 -p 80")?;
+        client.serve(host, "two", "--hostname two --network net3 --ip 10.66.0.9")?;
+        client.serve(host, "other", "--hostname other")?;
+        ensure!(run("exec one rn-testd get two:80")?.starts_with("two "), "by name");
+        let inside = run("exec two ip addr")?;
+        ensure!(inside.contains("10.66.0.9/24") && inside.contains("eth0"), "{inside}");
+        ensure!(run("exec two ip route")?.contains("default via 10.66.0.1"), "the driver's gateway");
+        ensure!(run("exec two ip route")?.contains("10.123.0.0/16"), "the driver's route");
+        // The driver publishes the ports, and reports the number that it has chosen.
+        ensure!(probe::get_from(&outside, (host.v4(), 8080).into(), "/")?.starts_with("one "));
+        let ports = run("port one 80")?;
+        let chosen = ports.lines().filter_map(|l| l.rsplit(':').next()?.parse().ok()).find(|p| *p != 8080);
+        let chosen: u16 = chosen.with_context(|| format!("a second port: {ports}"))?;
+        ensure!(probe::get_from(&outside, (host.v4(), chosen).into(), "/")?.starts_with("one "));
+
+        run("network connect net3 other")?;
+        ensure!(run("exec other rn-testd get two:80")?.starts_with("two "), "connected while it runs");
+        run("network disconnect net3 other")?;
+        let inside = run("exec other ip addr")?;
+        ensure!(!inside.contains("10.66.0."), "its interface has gone back: {inside}");
+        client.fails(host, "network rm net3", "active endpoints")?;
+        run("restart -t 0 two")?;
+        host.wait_served("two")?;
+        ensure!(run("exec one rn-testd get two:80")?.starts_with("two "), "after a restart");
+        run("rm -f one two other")?;
+        run("network rm net3")?;
+        let left = links(host)?;
+        ensure!(!left.contains("tp"), "the driver has everything back: {left}");
+    }
+
+    // The network works after a restart of the daemon.
+    host.rnctl(&["network", "create", "-d", "third", "--ipam-driver", "third", "net3"])?;
+    for name in ["one", "two"] {
+        Client::Rnctl.serve(host, name, &format!("--hostname {name} --network net3"))?;
+    }
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        host.stop(signal)?;
+        host.start()?;
+        wait::until("they still know each other", LIMIT, || {
+            ensure!(host.exec("one", &["rn-testd", "get", "two:80"])?.starts_with("two "));
+            Ok(())
+        })?;
+    }
+    // The plugin is stopped while a container is removed. What it could not release then, it is asked to release after
+    // the daemon's next start.
+    drop(plugin);
+    host.rnctl(&["rm", "-f", "one"])?;
+    ensure!(links(host)?.contains("tpp"));
+    plugin = start(host, "local")?;
+    host.stop(Signal::SIGTERM)?;
+    host.start()?;
+    host.rnctl(&["rm", "-f", "two"])?;
+    wait::until("all has been given back", LIMIT, || {
+        let left = links(host)?;
+        ensure!(!left.contains("tpp"), "{left}");
+        Ok(())
+    })?;
+    drop(plugin);
+    Ok(())
+}
+
+/// If a plugin returns nonsense, hangs or dies, the error names it, and other networks are not affected.
+#[test]
+fn a_plugin_that_lies_hangs_or_dies_is_named_and_keeps_nobody_else() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    host.says(
+        &["network", "create", "-d", "third", "net3"],
+        &["could not find plugin third", "/run/docker/plugins"],
+    )?;
+    host.says(&["network", "create", "--ipam-driver", "third", "net3"], &["could not find plugin third"])?;
+    let plugin = start(host, "local")?;
+    let create =
+        |name: &str, opt: &str| host.rnctl(&["network", "create", "-d", "third", "--opt", opt, name]);
+    host.says(
+        &["network", "create", "-d", "third", "--opt", "lie=refuse", "x"],
+        &["plugin third", "no room for it"],
+    )?;
+    host.says(&["network", "create", "-d", "third", "--scope", "swarm", "x"], &["scope"])?;
+    ensure!(!host.rnctl(&["network", "ls"])?.contains(" x "), "nothing of it is left");
+    let run = |name: &str| ["run", "--rm", "--network", name, IMAGE, "true"].map(str::to_owned);
+    for (lie, words) in [
+        ("address", "it has changed the address"),
+        ("device", "does not exist on this machine"),
+        ("uplink", "which the machine itself"),
+        ("gateway", "its gateway 10.99.99.1 is in no subnet"),
+        ("json", "NetworkDriver.Join: its answer cannot be used"),
+    ] {
+        create(lie, &format!("lie={lie}"))?;
+        let args = run(lie);
+        host.says(&args.each_ref().map(String::as_str), &["plugin third", words])?;
+        host.rnctl(&["network", "rm", lie])?;
+        ensure!(!links(host)?.contains("tp"), "{lie}: {}", links(host)?);
+    }
+    host.rnctl(&["network", "create", "--ipam-driver", "third", "--ipam-opt", "lie=outside", "out"])?;
+    host.says(
+        &["run", "--rm", "--network", "out", IMAGE, "true"],
+        &["plugin third", "10.66.1.2/24 is outside of 10.66.0.0/24"],
+    )?;
+    host.rnctl(&["network", "rm", "out"])?;
+
+    // While the plugin hangs, other networks still work.
+    create("slow", "lie=hang")?;
+    let said = wait::until("others are done before it", wait::LONG, || {
+        let mut waiting = host
+            .rnctl_command(&["run", "--rm", "--network", "slow", IMAGE, "true"])?
+            .stderr(Stdio::piped())
+            .spawn()?;
+        host.rnctl(&["network", "create", "quick"])?;
+        host.rnctl(&["run", "--rm", "--network", "quick", IMAGE, "true"])?;
+        host.rnctl(&["network", "rm", "quick"])?;
+        // On a very busy machine, this may take as long as the daemon waits for a plugin. Then it is repeated.
+        let hangs = waiting.try_wait()?.is_none();
+        let said = waiting.wait_with_output()?;
+        ensure!(hangs, "they had to wait");
+        Ok(said)
+    })?;
+    let text = String::from_utf8_lossy(&said.stderr).into_owned();
+    ensure!(text.contains("plugin third: NetworkDriver.Join: it did not answer within 10 s"), "{text}");
+
+    drop(plugin);
+    host.says(&["run", "--rm", "--network", "slow", IMAGE, "true"], &["plugin third", "does not answer"])?;
+    host.says(&["network", "rm", "slow"], &["plugin third", "does not answer", "start plugin third"])?;
+    // If the plugin was uninstalled, its network can be removed without it.
+    fs::remove_file(host.exec_root().join("plugins/third.sock"))?;
+    host.rnctl(&["network", "rm", "slow"])?;
+    Ok(())
+}
+
+/// rn cannot install plugins. The error of `plugin install` and similar commands says how the daemon finds them.
+#[test]
+fn who_wants_to_install_a_plugin_hears_how_they_are_found() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    ensure!(host.rnctl(&["plugin", "ls"])? == "ID        NAME      DESCRIPTION   ENABLED");
+    ensure!(host.rnctl(&["plugin", "ls", "-q", "--no-trunc", "-f", "enabled=true"])?.is_empty());
+    for line in [
+        "inspect vieux/sshfs",
+        "install --grant-all-permissions vieux/sshfs DEBUG=1",
+        "enable --timeout 5 vieux/sshfs",
+        "disable -f vieux/sshfs",
+        "rm vieux/sshfs another",
+        "create --compress vieux/sshfs ./sshfs",
+        "push vieux/sshfs",
+        "set vieux/sshfs DEBUG=1",
+        "upgrade vieux/sshfs",
+    ] {
+        let args: Vec<&str> = std::iter::once("plugin").chain(line.split(' ')).collect();
+        host.says(&args, &["plugins cannot be installed in rn", "/run/docker/plugins"])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_third_partys_network_spans_the_swarm() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let _plugins = cluster.hosts.iter().map(|host| start(host, "global")).collect::<Result<Vec<_>>>()?;
+    for client in Client::all() {
+        let [one, two] = [&cluster.hosts[0], &cluster.hosts[1]];
+        client.run(one, "network create -d third --attachable wide")?;
+        ensure!(client.run(one, "network inspect wide")?.contains("\"Scope\": \"swarm\""));
+        cluster.service(&["--name", "web", "--network", "wide", "--mode", "global"])?;
+        cluster.wait_running("web", 2)?;
+        client.serve(two, "hand", "--hostname hand --network wide")?;
+        for host in [one, two] {
+            let task = cluster.container(host, "web")?;
+            wait::until("from each machine to the other", LIMIT, || {
+                ensure!(host.exec(&task, &["rn-testd", "get", "hand:80"])?.starts_with("hand "));
+                let there = host.exec(&task, &["nslookup", "tasks.web"])?;
+                // The first address is the resolver's. It is shown with a port.
+                let addrs =
+                    there.lines().filter_map(|l| l.strip_prefix("Address: ")).filter(|a| !a.contains(':'));
+                for addr in addrs {
+                    host.exec(&task, &["rn-testd", "get", &format!("{}:80", addr.trim())])?;
+                }
+                Ok(())
+            })?;
+        }
+        client.run(two, "rm -f hand")?;
+        one.rnctl(&["service", "rm", "web"])?;
+        client.run(one, "network rm wide")?;
+        for host in [one, two] {
+            wait::until("nothing of it is left", LIMIT, || {
+                let left = links(host)?;
+                ensure!(!left.contains("tp"), "{}: {left}", host.name);
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,17 @@
+//! Running rn: restarts, upgrades, damage, shortages, and what `deploy` sets up.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod chaos;
+mod damage;
+mod input_limits;
+mod kind;
+mod leaks;
+mod level;
+mod monitoring;
+mod restarts;
+mod shared_host;
+mod shortages;
+mod shutdown;
+mod start_up;
+mod upgrade;

@@ -1,0 +1,155 @@
+//! Services are updated while clients send requests, and no request fails.
+
+use std::{collections::BTreeSet, net::SocketAddr, thread, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{
+    Cluster, http_load,
+    lan::enter,
+    probe::{self, Answer},
+    updates::{SIZE, Updates, WEB},
+    wait,
+};
+
+fn replaced_under_load(order: &str) -> Result<()> {
+    Updates::new(order)?.replaced_under_load(order)
+}
+
+#[test]
+fn a_service_is_replaced_stop_first_without_a_failed_request() -> Result<()> {
+    replaced_under_load("stop-first")
+}
+
+#[test]
+fn a_service_is_replaced_start_first_without_a_failed_request() -> Result<()> {
+    replaced_under_load("start-first")
+}
+
+/// The task's answer to a client's first packet is lost, and then the task is being stopped. It must still receive the
+/// client's next packet.
+#[test]
+fn who_was_answered_before_a_task_is_to_stop_is_served() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    cluster.service(&["--name", WEB, "--publish", "8080:80"])?;
+    cluster.wait_running(WEB, 1)?;
+    let (client, addr) = (cluster.client.path(), SocketAddr::new(host.v4(), 8080));
+    let ask = || probe::get_from(&client, addr, "/");
+    wait::until("it answers", wait::SHORT, || ask().map(drop))?;
+    cluster.lan.deafen(&host.port, &cluster.client_port)?;
+    thread::scope(|scope| {
+        let asked = scope.spawn(ask);
+        thread::sleep(Duration::from_millis(100));
+        host.rnctl(&["service", "scale", "-d", &format!("{WEB}=0")])?;
+        thread::sleep(Duration::from_millis(300));
+        cluster.lan.hear()?;
+        asked.join().unwrap().context("the client that was answered").map(drop)
+    })
+}
+
+/// A node is cut off during an update. Only requests that its tasks were handling fail, and connections that clients
+/// keep to them. All others are answered, and nothing fails when the node returns.
+#[test]
+fn a_node_is_cut_off_in_mid_update_and_only_what_was_under_way_to_it_fails() -> Result<()> {
+    let updates = Updates::new("stop-first")?;
+    let cluster = &updates.cluster;
+    let (manager, lost) = (cluster.manager(), &cluster.hosts[2]);
+    let storm = updates.storm(&[0, 1], SIZE)?;
+    storm.wait_for(500);
+    let before = cluster.running(WEB)?.0;
+    manager.rnctl(&["service", "update", "-d", "--force", WEB])?;
+    wait::until("one task is replaced", wait::SHORT, || {
+        let now = cluster.running(WEB)?.0;
+        ensure!(now.iter().any(|t| !before.contains(t)));
+        Ok(())
+    })?;
+    cluster.lan.cut(&lost.port)?;
+    let cut = storm.elapsed();
+    // The isolated node keeps running its tasks. A task's host name is the short id of its container.
+    let ids = lost.rnctl(&["ps", "-a", "--format", "{{.ID}} {{.Names}}"])?;
+    let ids: Vec<&str> =
+        ids.lines().filter(|l| l.contains(&format!(" {WEB}."))).filter_map(|l| l.split(' ').next()).collect();
+    wait::until("the update is done without that node", 2 * wait::LONG, || {
+        let (now, list) = cluster.running(WEB)?;
+        let here =
+            now.iter().filter(|(name, node)| node != "host3" && !before.iter().any(|(b, _)| b == name));
+        ensure!(here.count() == 3, "{list}");
+        Ok(())
+    })?;
+    storm.wait_for(500);
+    let healed = storm.elapsed();
+    cluster.lan.heal(&lost.port)?;
+    wait::until("the node is back, and what it ran too long is gone", wait::LONG, || {
+        let left = lost.containers()?;
+        ensure!(!left.iter().any(|n| n.starts_with(&format!("{WEB}."))), "{left:?}");
+        Ok(())
+    })?;
+    storm.wait_for(500);
+    let report = storm.stop()?;
+    let under_way = Duration::from_millis(200);
+    let (theirs, others): (Vec<_>, Vec<_>) = report.failures.iter().cloned().partition(|f| match &f.task {
+        Some(task) => f.began < healed && ids.contains(&task.as_str()),
+        None => f.began <= cut + under_way && f.began + http_load::PATIENCE >= cut,
+    });
+    println!(
+        "{} requests; cut off at {cut:?}: {} failed that were under way to that node, {} others; slowest {:?}",
+        report.done(),
+        theirs.len(),
+        others.len(),
+        report.slowest
+    );
+    ensure!(others.is_empty(), "{}", http_load::describe(&others));
+    // Each kept connection fails once. The number of new connections that fail depends on the load of the machine, so
+    // it is not checked.
+    let kept = theirs.iter().filter(|f| f.keep_alive).count();
+    ensure!(kept <= SIZE.keep_alive, "{}", http_load::describe(&theirs));
+    Ok(())
+}
+
+/// A client that sends datagrams without a pause from one socket keeps its entry in conntrack alive. That leads to the old
+/// task, or to the node itself if there was no service yet.
+#[test]
+fn datagrams_from_one_socket_go_to_who_has_the_port_now() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let manager = cluster.manager();
+    let on = |host: usize| format!("node.hostname=={}", cluster.hosts[host].name);
+    let sockets = enter(&cluster.client.path(), || {
+        cluster.everywhere(8080).into_iter().map(|addr| probe::udp_from(0, addr)).collect::<Result<Vec<_>>>()
+    })??;
+    let nobody_answers = || -> Result<()> {
+        for socket in &sockets {
+            socket.set_read_timeout(Some(Duration::from_millis(100)))?;
+            ensure!(probe::ask(socket).is_err(), "{:?} answers", socket.peer_addr());
+        }
+        Ok(())
+    };
+    let mut earlier = BTreeSet::new();
+    let mut another_answers = |where_from: &str| -> Result<()> {
+        let mut answers = BTreeSet::new();
+        for socket in &sockets {
+            let what = format!("{:?} answers {where_from}", socket.peer_addr());
+            answers.insert(wait::until(&what, wait::SHORT, || {
+                let task = Answer::parse(&probe::ask(socket)?)?.task;
+                ensure!(!earlier.contains(&task), "the old task");
+                Ok(task)
+            })?);
+        }
+        ensure!(answers.len() == 1, "{answers:?}");
+        earlier.append(&mut answers);
+        Ok(())
+    };
+    let create = || cluster.service(&["--name", "web", "--publish", "8080:80/udp", "--constraint", &on(0)]);
+
+    nobody_answers()?;
+    create()?;
+    another_answers("from the first node")?;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let update = ["service", "update", "--constraint-rm", &on(from), "--constraint-add", &on(to), "web"];
+        manager.rnctl(&update)?;
+        another_answers("from the other node")?;
+    }
+    manager.rnctl(&["service", "rm", "web"])?;
+    wait::until("the port is closed", wait::SHORT, nobody_answers)?;
+    create()?;
+    another_answers("for another service")
+}

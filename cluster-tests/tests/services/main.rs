@@ -1,0 +1,15 @@
+//! Services and their tasks: options, placement, readiness and updates.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod converged;
+mod drain;
+mod flags;
+mod health;
+mod jobs;
+mod objects;
+mod placement;
+mod readiness;
+mod refusals;
+mod secrets;
+mod update;

@@ -1,0 +1,14 @@
+//! Nodes and managers: membership, elections and certificates.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod clocks;
+mod external_ca;
+mod identity;
+mod interrupted;
+mod intruders;
+mod leadership;
+mod managers;
+mod membership;
+mod nodes;
+mod terms;
