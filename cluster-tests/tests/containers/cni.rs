@@ -198,7 +198,7 @@ fn del_tells_when_it_cannot_be_stored_and_the_rest_can_still_be_removed() -> Res
 
 /// A runtime that uses the plugin wrongly gets an error that says why, and leaves nothing behind.
 #[test]
-fn callers_hear_what_is_wrong_and_leave_nothing_behind() -> Result<()> {
+fn cni_errors_name_their_cause_and_leak_nothing() -> Result<()> {
     let cluster = Cluster::daemons(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "--subnet", "10.44.0.0/24", "app"])?;

@@ -199,7 +199,7 @@ fn a_container_becomes_an_image_and_lends_its_volumes() -> Result<()> {
 
 /// `system df` and `system prune`.
 #[test]
-fn the_disk_is_told_of_and_cleaned() -> Result<()> {
+fn system_df_reports_usage_and_prune_frees_it() -> Result<()> {
     let cluster = machine()?;
     let host = cluster.manager();
     host.rnctl(&["create", "--name", "idle", "--network", "host", "-v", "/data", IMAGE, "true"])?;

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 /// Impossible options of services and containers are refused by the command itself, not later by a node.
 #[test]
-fn what_cannot_be_is_refused_where_it_is_typed() -> Result<()> {
+fn invalid_options_are_refused_at_creation() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
@@ -82,7 +82,7 @@ fn what_cannot_be_is_refused_where_it_is_typed() -> Result<()> {
 }
 
 #[test]
-fn volumes_are_what_their_options_say() -> Result<()> {
+fn volume_options_take_effect() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
@@ -160,7 +160,7 @@ fn a_volume_that_was_made_with_options_has_them_for_everybody() -> Result<()> {
 
 /// A missing source directory is created for `-v`, but for `--mount` only with `bind-create-src`, as with Docker.
 #[test]
-fn a_directory_that_is_not_there_is_made_for_those_who_want_it() -> Result<()> {
+fn missing_bind_source_is_created_on_request() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     let missing = |name: &str| host.dir().join(name).join("data").display().to_string();
@@ -207,7 +207,7 @@ impl Drop for Shared<'_> {
 
 /// Bind propagation: a file system that is mounted on the machine later appears in containers that requested this.
 #[test]
-fn what_the_machine_mounts_later_is_seen_where_that_was_asked_for() -> Result<()> {
+fn mount_propagation_shows_later_mounts() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     let dir = host.dir().join("tree");
@@ -265,7 +265,7 @@ fn what_the_machine_mounts_later_is_seen_where_that_was_asked_for() -> Result<()
 
 /// An empty option (`--entrypoint ''`, `-e NAME=`) is not the same as a missing one.
 #[test]
-fn empty_is_not_absent() -> Result<()> {
+fn empty_options_differ_from_absent_ones() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
@@ -304,7 +304,7 @@ fn empty_is_not_absent() -> Result<()> {
 
 /// Templates in the options of services work like Go's, which Docker uses.
 #[test]
-fn templates_are_gos() -> Result<()> {
+fn templates_follow_go_syntax() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     let env = [

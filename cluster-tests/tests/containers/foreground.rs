@@ -132,7 +132,7 @@ fn a_slow_reader_slows_the_program_and_one_that_is_gone_does_not() -> Result<()>
 }
 
 #[test]
-fn what_is_typed_reaches_the_program() -> Result<()> {
+fn stdin_reaches_the_program() -> Result<()> {
     let cluster = machine()?;
     let host = cluster.manager();
     // A prompt has no newline, but must arrive immediately.
@@ -183,7 +183,7 @@ fn what_is_typed_reaches_the_program() -> Result<()> {
 
 /// Two attached clients receive the same output.
 #[test]
-fn two_who_are_attached_see_the_same() -> Result<()> {
+fn attached_clients_get_the_same_output() -> Result<()> {
     let cluster = machine()?;
     let host = cluster.manager();
     let mut first = run(host, &["--name", "shown", "-i"], "while read x; do echo $x; done; exit 4")?;

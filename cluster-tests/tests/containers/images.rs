@@ -226,7 +226,7 @@ fn files(dir: &Path) -> Result<Vec<std::path::PathBuf>> {
 }
 
 #[test]
-fn events_tell_what_happens() -> Result<()> {
+fn events_report_changes() -> Result<()> {
     let cluster = swarm(1)?;
     let manager = cluster.manager();
     cluster.import()?;

@@ -75,7 +75,7 @@ fn a_syslog_server_gets_each_line_once() -> Result<()> {
 
 /// `logs --details` shows the labels and environment variables that `--log-opt` selects.
 #[test]
-fn lines_are_told_with_labels_and_variables() -> Result<()> {
+fn log_details_have_labels_and_variables() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     let driver = ["--log-opt", "labels=tier", "--log-opt", "env=A,B", "--env", "A=1,2", "--network", "host"];
@@ -100,7 +100,7 @@ fn lines_are_told_with_labels_and_variables() -> Result<()> {
 
 /// Rotated log files are compressed, and `logs` reads them like the current one.
 #[test]
-fn older_files_are_packed_and_read_as_others() -> Result<()> {
+fn rotated_logs_are_compressed_and_readable() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     let limits = ["--log-opt", "max-size=20k", "--log-opt", "max-file=3"];

@@ -96,7 +96,7 @@ fn a_long_line_is_one_line() -> Result<()> {
 
 /// `--since`, `--until` and `-t` accept and print times in the client's time zone.
 #[test]
-fn times_are_the_users() -> Result<()> {
+fn log_times_are_read_in_the_clients_zone() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let script = "echo one; read x; echo two";
@@ -189,7 +189,7 @@ fn files_have_the_size_that_was_asked_for() -> Result<()> {
 }
 
 #[test]
-fn who_follows_a_service_sees_the_tasks_to_come() -> Result<()> {
+fn service_logs_follow_new_tasks() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();
     let script = "echo from $(hostname) of $GENERATION; sleep 600";

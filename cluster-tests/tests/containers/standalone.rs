@@ -157,7 +157,7 @@ fn states_times_and_exit_codes_are_dockers() -> Result<()> {
 
 /// If a container's program cannot be started, its state has Docker's exit code (126, 127 or 128) and the reason.
 #[test]
-fn one_that_did_not_start_has_dockers_exit_code_and_says_why() -> Result<()> {
+fn failed_start_has_dockers_exit_code_and_a_reason() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let dir = tempfile::tempdir()?;

@@ -37,7 +37,7 @@ fn inspect(host: &Host, container: &str, template: &str) -> Result<String> {
 
 /// `docker run` shows all output, passes on input, and exits with the container's code.
 #[test]
-fn what_runs_in_the_foreground_is_heard_and_ends_as_it_ends() -> Result<()> {
+fn foreground_run_relays_output_and_exit_code() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -85,7 +85,7 @@ fn what_runs_in_the_foreground_is_heard_and_ends_as_it_ends() -> Result<()> {
 
 /// `docker run -it`: size of the window, detach keys, exit code.
 #[test]
-fn a_terminal_is_one() -> Result<()> {
+fn tty_flag_allocates_a_terminal() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -131,7 +131,7 @@ fn a_terminal_is_one() -> Result<()> {
 }
 
 #[test]
-fn a_container_lives_as_docker_says() -> Result<()> {
+fn container_lifecycle_matches_docker() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -324,7 +324,7 @@ fn logs_are_followed_to_the_end_and_waits_miss_nothing() -> Result<()> {
 }
 
 #[test]
-fn images_come_are_named_and_go() -> Result<()> {
+fn images_are_added_tagged_and_removed() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

@@ -86,7 +86,7 @@ fn copies(host: &Host, container: &str, runs: bool) -> Result<()> {
 }
 
 #[test]
-fn files_go_in_and_out_whether_it_runs_or_not() -> Result<()> {
+fn cp_works_on_running_and_stopped_containers() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -127,7 +127,7 @@ fn files_go_in_and_out_whether_it_runs_or_not() -> Result<()> {
 
 /// Files copied into a container that never ran are still there after a restart of the daemon.
 #[test]
-fn what_was_prepared_outlives_the_daemon() -> Result<()> {
+fn copied_files_survive_a_daemon_restart() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -161,7 +161,7 @@ fn what_was_prepared_outlives_the_daemon() -> Result<()> {
 
 /// `docker diff` and `docker export`.
 #[test]
-fn changes_are_told_and_exported() -> Result<()> {
+fn diff_and_export_show_changes() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

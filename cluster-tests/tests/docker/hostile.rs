@@ -288,7 +288,7 @@ fn a_thousand_connections_keep_nobody_out_and_are_hung_up_on() -> Result<()> {
 
 /// Requests that never end (headers, JSON, archives) are refused after a while, and are not buffered in memory.
 #[test]
-fn what_never_ends_is_not_kept() -> Result<()> {
+fn endless_requests_are_not_buffered() -> Result<()> {
     const LENGTH: usize = 100 << 20;
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();

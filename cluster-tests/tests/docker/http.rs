@@ -7,7 +7,7 @@ use cluster_tests::{Cluster, registry::Registry, wait};
 
 /// Clients choose the API version by the headers of `/_ping`.
 #[test]
-fn a_ping_tells_clients_whom_they_speak_to() -> Result<()> {
+fn ping_identifies_the_daemon() -> Result<()> {
     let cluster = Cluster::daemons(1)?;
     let host = cluster.manager();
     for method in ["GET", "HEAD"] {
@@ -134,7 +134,7 @@ fn events_come_as_they_happen_and_from_the_past() -> Result<()> {
 
 /// `GET /distribution/NAME/json`, which Docker's client uses to find an image's digest and platforms.
 #[test]
-fn what_a_registry_says_of_a_name_is_passed_on() -> Result<()> {
+fn distribution_inspect_relays_the_registrys_answer() -> Result<()> {
     let cluster = Cluster::daemons_with(1, &["--insecure-registry", "10.77.0.0/24"])?;
     let host = cluster.manager();
     let dir = tempfile::tempdir()?;

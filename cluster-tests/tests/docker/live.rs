@@ -177,7 +177,7 @@ fn names_and_limits_change_while_it_runs() -> Result<()> {
 
 /// `docker stats`.
 #[test]
-fn what_a_container_uses_is_told() -> Result<()> {
+fn stats_report_usage() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -212,7 +212,7 @@ fn what_a_container_uses_is_told() -> Result<()> {
 
 /// `docker restart` keeps a container with `--rm`, which is only removed when it is stopped.
 #[test]
-fn a_restart_does_not_remove_what_goes_when_it_ends() -> Result<()> {
+fn restart_keeps_an_auto_remove_container() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -283,7 +283,7 @@ fn a_container_without_a_network_has_its_loopback_interface() -> Result<()> {
 }
 
 #[test]
-fn stops_and_networks_are_told_of() -> Result<()> {
+fn events_report_stops_and_networks() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -308,7 +308,7 @@ fn stops_and_networks_are_told_of() -> Result<()> {
 
 /// The events and states of `exec`, exposed ports, and the filters of `docker ps`.
 #[test]
-fn further_processes_and_ports_are_told_of() -> Result<()> {
+fn execs_and_ports_are_reported() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -363,7 +363,7 @@ fn further_processes_and_ports_are_told_of() -> Result<()> {
 
 /// `docker system df`.
 #[test]
-fn what_is_on_the_disk_is_told() -> Result<()> {
+fn system_df_reports_usage() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

@@ -1,5 +1,4 @@
 //! Docker's documentation of overlay networks and the routing mesh, typed as it stands: once with `rnctl`, once with `docker`.
-//! The numbers are those of `docs/coverage.md`, which names a more thorough test for each.
 
 use std::{collections::BTreeSet, fmt::Debug, net::SocketAddr, path::Path};
 
@@ -88,8 +87,8 @@ fn with_each_client(hosts: fn(usize) -> Result<Cluster>, scenario: fn(&Swarm) ->
     })
 }
 
-fn same<T: PartialEq + Debug>(row: &str, seen: T, wanted: T) -> Result<()> {
-    ensure!(seen == wanted, "{row}: {seen:?} instead of {wanted:?}");
+fn same<T: PartialEq + Debug>(what: &str, seen: T, wanted: T) -> Result<()> {
+    ensure!(seen == wanted, "{what}: {seen:?} instead of {wanted:?}");
     Ok(())
 }
 
@@ -97,9 +96,9 @@ fn same<T: PartialEq + Debug>(row: &str, seen: T, wanted: T) -> Result<()> {
 fn a_swarm_forms_with_a_data_path_of_its_own_behind_a_firewall() -> Result<()> {
     with_each_client(Cluster::without_swarm, |s| {
         let (manager, worker) = (s.manager(), s.worker());
-        s.fails("network create -d overlay app", "not a swarm manager").context("S31")?;
+        s.fails("network create -d overlay app", "not a swarm manager")?;
 
-        // S30, S47: a second cable, which alone may carry VXLAN. Nothing else is open between the hosts.
+        // A second cable, which alone may carry VXLAN. Nothing else is open between the hosts.
         ip(&format!(
             "-n {} link add data type veth peer name data netns {}",
             manager.ns.name(),
@@ -131,13 +130,13 @@ fn a_swarm_forms_with_a_data_path_of_its_own_behind_a_firewall() -> Result<()> {
         s.cluster.wait_ready(2)?;
         for (role, name) in [("manager", "host1"), ("worker", "host2")] {
             same(
-                "S76",
+                "role filter",
                 s.run(&format!("node ls --filter role={role} --format {{{{.Hostname}}}}"))?,
                 name.into(),
             )?;
         }
         for host in [manager, worker] {
-            wait::until("S28", wait::SHORT, || {
+            wait::until("the default networks exist", wait::SHORT, || {
                 let all = s.networks(host)?;
                 ensure!(
                     all.contains("ingress:overlay:swarm") && all.contains("rn_gwbridge:bridge:local"),
@@ -147,17 +146,17 @@ fn a_swarm_forms_with_a_data_path_of_its_own_behind_a_firewall() -> Result<()> {
             })?;
         }
 
-        s.run("network create -d overlay app").context("S32")?;
-        same("S75", s.networks(worker)?.contains("app:overlay:swarm"), false)?;
+        s.run("network create -d overlay app")?;
+        same("the overlay on the worker", s.networks(worker)?.contains("app:overlay:swarm"), false)?;
         s.serve("web", "--network app --mode global -p 8080:80", 2)?;
-        same("S75", s.networks(worker)?.contains("app:overlay:swarm"), true)?;
-        s.cluster.tasks_reach_each_other("web").context("S30, S47")?;
-        same("S30, S47", s.answering(worker, 8080)?, [2, 0])?;
+        same("the overlay on the worker", s.networks(worker)?.contains("app:overlay:swarm"), true)?;
+        s.cluster.tasks_reach_each_other("web")?;
+        same("the data path", s.answering(worker, 8080)?, [2, 0])?;
         let routes = s.run(&format!("exec {} ip route", s.cluster.container(manager, "web")?))?;
-        ensure!(routes.contains("default via 10.11.0.1"), "S40: {routes}");
+        ensure!(routes.contains("default via 10.11.0.1"), "the gateway: {routes}");
         s.run("service rm web")?;
-        wait::until("S75", wait::LONG, || {
-            same("S75", s.networks(worker)?.contains("app:overlay:swarm"), false)
+        wait::until("the overlay on the worker", wait::LONG, || {
+            same("the overlay on the worker", s.networks(worker)?.contains("app:overlay:swarm"), false)
         })
     })
 }
@@ -167,7 +166,11 @@ fn services_publish_ports() -> Result<()> {
     with_each_client(Cluster::with_image, |s| {
         let (manager, worker) = (s.manager(), s.worker());
         s.serve("quiet", "", 1)?;
-        same("S29", s.inspect("service inspect quiet")?["Endpoint"]["VirtualIPs"].get(0), None)?;
+        same(
+            "virtual IP without ports",
+            s.inspect("service inspect quiet")?["Endpoint"]["VirtualIPs"].get(0),
+            None,
+        )?;
         let ports = "-p 8080:80 -p published=8081,target=80 -p 8082:80/udp -p published=8083,target=80,protocol=udp \
                      -p 8084:80/tcp -p 8084:80/udp";
         s.serve("web", &format!("--replicas 2 --constraint node.hostname==host1 {ports}"), 2)?;
@@ -175,37 +178,37 @@ fn services_publish_ports() -> Result<()> {
             for (port, wanted) in
                 [(8080, [2, 0]), (8081, [2, 0]), (8082, [0, 2]), (8083, [0, 2]), (8084, [2, 2])]
             {
-                same(&format!("S41 to S43, S45: {port} of {}", host.name), s.answering(host, port)?, wanted)?;
+                same(&format!("port {port} of {}", host.name), s.answering(host, port)?, wanted)?;
             }
         }
         let endpoint = s.inspect("service inspect web")?["Endpoint"].take();
         same(
-            "S29, S79",
+            "the virtual IP's network",
             &endpoint["VirtualIPs"][0]["NetworkID"],
             &s.inspect("network inspect ingress")?["Id"],
         )?;
         for port in [&endpoint["Spec"]["Ports"][0], &endpoint["Ports"][0]] {
             same(
-                "S79",
+                "port",
                 port,
                 &json!({"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}),
             )?;
         }
-        s.fails(&format!("service create -d --no-resolve-image -p 8080:80 {IMAGE}"), "web").context("S80")?;
+        s.fails(&format!("service create -d --no-resolve-image -p 8080:80 {IMAGE}"), "web")?;
 
         s.run("service update -d --publish-rm published=8080,target=80 --publish-add 8085:80 web")?;
         s.settle("web", 2)?;
-        same("S44", [s.answering(worker, 8080)?, s.answering(worker, 8085)?], [[0, 0], [2, 0]])?;
+        same("changed ports", [s.answering(worker, 8080)?, s.answering(worker, 8085)?], [[0, 0], [2, 0]])?;
 
         s.serve(
             "each",
             "--mode global --endpoint-mode dnsrr --publish mode=host,published=9090,target=80",
             2,
         )?;
-        same("S46, S78", [s.answering(manager, 9090)?, s.answering(worker, 9090)?], [[1, 0]; 2])?;
+        same("host mode", [s.answering(manager, 9090)?, s.answering(worker, 9090)?], [[1, 0]; 2])?;
         s.serve("own", "--network host --constraint node.hostname==host2", 1)?;
-        wait::until("it listens", wait::SHORT, || same("S51", s.answering(worker, 80)?, [1, 1]))?;
-        same("S51", s.answering(manager, 80)?, [0, 0])
+        wait::until("it listens", wait::SHORT, || same("host network", s.answering(worker, 80)?, [1, 1]))?;
+        same("host network", s.answering(manager, 80)?, [0, 0])
     })
 }
 
@@ -214,20 +217,19 @@ fn the_ingress_network_is_replaced() -> Result<()> {
     with_each_client(Cluster::with_image, |s| {
         let create = "network create --driver overlay --ingress --subnet=10.11.0.0/16 --gateway=10.11.0.2 \
                       --opt com.docker.network.driver.mtu=1200 my-ingress";
-        s.fails(create, "already present").context("S38")?;
-        s.fails(&format!("run --rm --network ingress {IMAGE} true"), "not manually attachable")
-            .context("S48")?;
+        s.fails(create, "already present")?;
+        s.fails(&format!("run --rm --network ingress {IMAGE} true"), "not manually attachable")?;
         s.serve("web", "", 1)?;
         let asked = s.client.confirm(s.manager(), "network rm ingress")?;
-        ensure!(asked.contains("WARNING! Before removing the routing-mesh network"), "S38: {asked}");
+        ensure!(asked.contains("WARNING! Before removing the routing-mesh network"), "ingress: {asked}");
 
-        s.serve("other", "", 1).context("S39")?;
-        s.fails("service update -d --publish-add 8080:80 web", "no ingress network").context("S39")?;
-        s.fails("network create -d overlay --ingress --attachable mesh", "attachable").context("S48")?;
+        s.serve("other", "", 1)?;
+        s.fails("service update -d --publish-add 8080:80 web", "no ingress network")?;
+        s.fails("network create -d overlay --ingress --attachable mesh", "attachable")?;
         s.run(create)?;
         s.run("service update -d --publish-add 8080:80 web")?;
         s.cluster.hosts.iter().try_for_each(|host| {
-            wait::until("it answers", wait::LONG, || same("S38", s.answering(host, 8080)?, [1, 0]))
+            wait::until("it answers", wait::LONG, || same("ingress", s.answering(host, 8080)?, [1, 0]))
         })
     })
 }
@@ -251,41 +253,44 @@ fn overlays_have_their_options() -> Result<()> {
             json!({"Subnet": "10.20.0.0/24", "IPRange": "10.20.0.128/25", "Gateway": "10.20.0.254"}),
             json!({"Subnet": "10.21.0.0/24", "Gateway": "10.21.0.1"}),
         ];
-        same("S34", subnets, expected)?;
+        same("subnets", subnets, expected)?;
         let fields = "Name Id Created Scope Driver EnableIPv6 Internal Attachable Ingress ConfigFrom ConfigOnly Containers Options";
         fields
             .split(' ')
-            .try_for_each(|field| same(&format!("S74: {field}"), app[field].is_null(), false))?;
-        same("S74", app["Peers"].as_array().map(Vec::len), Some(2))?;
+            .try_for_each(|field| same(&format!("inspect: {field}"), app[field].is_null(), false))?;
+        same("inspect", app["Peers"].as_array().map(Vec::len), Some(2))?;
 
         let (web, task) = (&app["Services"]["web"], Task::of(&s.cluster, worker, "web", "app")?);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let tasks: BTreeSet<_> =
-            web["Tasks"].as_array().context("S74")?.iter().map(|t| text(&t["EndpointIP"])).collect();
-        ensure!(tasks.len() == 2 && tasks.iter().all(|addr| addr.starts_with(in_use)), "S34: {tasks:?}");
-        same("S50", s.resolve(&task, "web")?, [text(&web["VIP"])].into())?;
-        same("S50", s.resolve(&task, "tasks.web")?, tasks)?;
+            web["Tasks"].as_array().context("no tasks")?.iter().map(|t| text(&t["EndpointIP"])).collect();
+        ensure!(tasks.len() == 2 && tasks.iter().all(|addr| addr.starts_with(in_use)), "subnets: {tasks:?}");
+        same("DNS", s.resolve(&task, "web")?, [text(&web["VIP"])].into())?;
+        same("DNS", s.resolve(&task, "tasks.web")?, tasks)?;
 
         s.client.serve(worker, "alone", "--network app -p 8080:80 -p 8080:80/udp -p 8080:80/sctp")?;
-        s.client.run(worker, "exec alone rn-testd get web:80").context("S33")?;
-        same("S49", [s.answering(worker, 8080)?, s.answering(manager, 8080)?], [[1, 1], [0, 0]])?;
+        s.client.run(worker, "exec alone rn-testd get web:80")?;
+        same(
+            "a container's ports",
+            [s.answering(worker, 8080)?, s.answering(manager, 8080)?],
+            [[1, 1], [0, 0]],
+        )?;
 
         s.run("network create -d overlay --internal inner")?;
-        s.fails(&format!("run --rm --network inner {IMAGE} true"), "not manually attachable")
-            .context("S32")?;
+        s.fails(&format!("run --rm --network inner {IMAGE} true"), "not manually attachable")?;
         s.run("service update -d --update-parallelism 0 --network-add inner --network-rm app web")?;
-        let task = wait::until("S77", wait::LONG, || {
+        let task = wait::until("changed networks", wait::LONG, || {
             let task = Task::of(&s.cluster, worker, "web", "inner")?;
-            same("S77", (task.addrs.len(), s.resolve(&task, "tasks.web")?.len()), (2, 2))?;
+            same("changed networks", (task.addrs.len(), s.resolve(&task, "tasks.web")?.len()), (2, 2))?;
             Ok(task)
         })?;
-        same("S77", s.client.run(worker, "exec alone rn-testd get web:80").is_ok(), false)?;
+        same("changed networks", s.client.run(worker, "exec alone rn-testd get web:80").is_ok(), false)?;
         let routes = s.client.run(worker, &format!("exec {} ip route", task.name))?;
-        ensure!(!routes.contains("default"), "S71: {routes}");
+        ensure!(!routes.contains("default"), "a way out: {routes}");
 
         // `encrypted.rs` listens on the wire.
         s.run("network create --opt encrypted --driver overlay --attachable sealed")?;
         let sealed = s.inspect("network inspect sealed")?;
-        same("S36, S37", [&sealed["Options"]["encrypted"], &sealed["Attachable"]], [&json!(""), &json!(true)])
+        same("options", [&sealed["Options"]["encrypted"], &sealed["Attachable"]], [&json!(""), &json!(true)])
     })
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, bench::dockerd::Dockerd, docker::CLIENT, image::IMAGE, wait};
 
 #[test]
-fn what_a_docker_swarm_has_is_made_here_and_runs() -> Result<()> {
+fn import_recreates_a_docker_swarm() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

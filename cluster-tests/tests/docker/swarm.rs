@@ -286,7 +286,7 @@ fn networks_are_made_looked_at_and_removed() -> Result<()> {
 
 /// `docker service create`, `scale`, `update` and `rollback` wait and show progress. The service then answers.
 #[test]
-fn services_converge_before_ones_eyes_and_answer() -> Result<()> {
+fn services_show_progress_and_answer() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

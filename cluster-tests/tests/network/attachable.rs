@@ -321,7 +321,7 @@ fn at_once(host: &Host, n: usize, args: &[&str]) -> Vec<Result<String>> {
 
 /// Of several parallel `create` commands with the same name, exactly one succeeds.
 #[test]
-fn of_many_that_ask_at_once_one_gets_the_name() -> Result<()> {
+fn concurrent_creates_give_a_name_to_one() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = &cluster.hosts[0];
     for round in 0..5 {

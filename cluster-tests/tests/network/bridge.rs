@@ -45,7 +45,7 @@ fn containers_on_the_default_bridge_have_addresses_and_no_names() -> Result<()> 
 
 /// On a network created by the user, containers resolve each other's names, and others cannot reach them.
 #[test]
-fn a_network_of_ones_own_has_names_and_is_a_world_of_its_own() -> Result<()> {
+fn user_defined_bridge_has_names_and_is_isolated() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     for client in Client::all() {
@@ -151,7 +151,7 @@ fn ports_are_published_on_all_addresses_or_one_and_a_conflict_names_its_holder()
 
 /// Networks, containers and published ports survive restarts of the daemon, joining and leaving a swarm, and a reboot.
 #[test]
-fn they_outlive_the_daemon_a_swarm_and_a_reboot() -> Result<()> {
+fn bridges_survive_a_restart_a_swarm_and_a_reboot() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     let host = &mut cluster.hosts[0];
     host.rnctl(&["network", "create", "--subnet", "10.44.0.0/24", "app"])?;

@@ -64,7 +64,7 @@ fn bridges_are_kept_apart_and_their_containers_too_where_that_is_asked_for() -> 
 
 /// The gateway mode determines which ports are reachable from outside, and the source address of outgoing connections.
 #[test]
-fn a_gateway_mode_says_who_is_reached_from_outside_and_as_whom_they_go_there() -> Result<()> {
+fn gateway_mode_sets_reachability_and_source_address() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let (client, port) = (&cluster.client, &cluster.client_port);
@@ -107,7 +107,7 @@ fn a_gateway_mode_says_who_is_reached_from_outside_and_as_whom_they_go_there() -
 }
 
 #[test]
-fn a_published_port_answers_whoever_may_ask_on_both_families() -> Result<()> {
+fn published_port_answers_on_both_families() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let outside = cluster.client.path();
@@ -140,7 +140,7 @@ fn a_published_port_answers_whoever_may_ask_on_both_families() -> Result<()> {
 
 /// When a container publishes a UDP port, clients that keep their socket reach it, whoever had the port before, or nobody.
 #[test]
-fn a_datagram_goes_to_who_has_the_port_now() -> Result<()> {
+fn udp_follows_a_ports_new_owner() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let own = SocketAddr::new(host.v4(), 8080);

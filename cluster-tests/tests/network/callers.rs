@@ -29,7 +29,7 @@ fn refused(host: &Host, container: &str) -> Result<()> {
 }
 
 #[test]
-fn a_service_answers_whom_it_lets_in() -> Result<()> {
+fn allow_from_admits_only_named_callers() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();
     manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;

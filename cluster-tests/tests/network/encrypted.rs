@@ -62,24 +62,24 @@ fn arms(host: &Host, method: Method) -> Result<String> {
 }
 
 #[test]
-fn nothing_is_heard_in_the_clear_and_nothing_is_lost() -> Result<()> {
+fn esp_sends_no_clear_text_and_loses_nothing() -> Result<()> {
     is_sealed(Method::Esp, 0)
 }
 
 #[test]
-fn behind_wireguard_nothing_is_heard_and_nothing_is_lost() -> Result<()> {
+fn wireguard_sends_no_clear_text_and_loses_nothing() -> Result<()> {
     is_sealed(Method::Wireguard, 0)
 }
 
 #[test]
 #[ignore = "takes a quarter of an hour: make test-kernel TESTS=encrypted ONLY=million"]
-fn none_of_a_million_packets_is_heard_in_the_clear() -> Result<()> {
+fn esp_encrypts_a_million_packets() -> Result<()> {
     is_sealed(Method::Esp, 1_000_000)
 }
 
 #[test]
 #[ignore = "as above"]
-fn behind_wireguard_none_of_a_million_packets_is_heard() -> Result<()> {
+fn wireguard_encrypts_a_million_packets() -> Result<()> {
     is_sealed(Method::Wireguard, 1_000_000)
 }
 

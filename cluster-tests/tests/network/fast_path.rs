@@ -179,7 +179,7 @@ fn connections_survive_when_it_is_turned_on_and_when_the_daemon_restarts() -> Re
 }
 
 #[test]
-fn what_others_remove_is_restored() -> Result<()> {
+fn fast_path_is_restored_after_removal() -> Result<()> {
     with_mesh(&[], |mesh| {
         let (listener, host) = (mesh.listen()?, mesh.tasks_host().ns.path());
         let connections = mesh.connect(&listener)?;

@@ -108,7 +108,7 @@ fn the_administrators_rules_come_first_and_stay_as_they_are() -> Result<()> {
 
 /// After `nft flush ruleset`, published ports answer again within a second, and open connections survive.
 #[test]
-fn what_somebody_flushes_is_back_before_it_is_missed() -> Result<()> {
+fn flushed_rules_are_restored() -> Result<()> {
     let (cluster, _outside) = one_machine(&[])?;
     publish(&cluster, "web")?;
     let host = cluster.manager();

@@ -112,7 +112,7 @@ fn a_new_firewall_rule_applies_to_open_connections() -> Result<()> {
 }
 
 #[test]
-fn it_ends_with_the_daemon_and_the_connections_go_on() -> Result<()> {
+fn flowtable_ends_with_the_daemon_and_connections_go_on() -> Result<()> {
     with_connections(|cluster, connections| {
         let host = &mut cluster.hosts[1];
         host.stop(Signal::SIGKILL)?;

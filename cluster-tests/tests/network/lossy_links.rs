@@ -138,7 +138,7 @@ fn the_leader_is_parted_and_comes_back(updates: &mut Updates) -> Result<()> {
 }
 
 #[test]
-fn bad_lines_take_time_and_nothing_else() -> Result<()> {
+fn lossy_links_delay_but_fail_nothing() -> Result<()> {
     if skip::unless(&[Need::Root, Need::Namespaces, Need::Netem]) {
         return Ok(());
     }

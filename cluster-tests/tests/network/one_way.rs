@@ -20,7 +20,7 @@ fn noticed(cluster: &Cluster, host: usize, lines: usize) -> Result<()> {
 }
 
 #[test]
-fn no_request_goes_where_it_is_lost() -> Result<()> {
+fn requests_avoid_a_one_way_link() -> Result<()> {
     let cluster = Cluster::with_image(3)?;
     cluster.service(&["--name", "web", "--replicas", "3", "--publish", "8080:80"])?;
     cluster.wait_running("web", 3)?;

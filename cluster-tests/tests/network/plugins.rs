@@ -46,7 +46,7 @@ fn links(host: &Host) -> Result<String> {
 
 /// Networks of a plugin support names, published ports, restarts of the daemon and restarts of the plugin.
 #[test]
-fn a_network_of_a_third_party_is_one_like_others() -> Result<()> {
+fn plugin_network_works_like_a_built_in_one() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     let outside = cluster.client.path();
     let host = &mut cluster.hosts[0];
@@ -191,7 +191,7 @@ fn a_plugin_that_lies_hangs_or_dies_is_named_and_keeps_nobody_else() -> Result<(
 
 /// rn cannot install plugins. The error of `plugin install` and similar commands says how the daemon finds them.
 #[test]
-fn who_wants_to_install_a_plugin_hears_how_they_are_found() -> Result<()> {
+fn plugin_install_explains_discovery() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     ensure!(host.rnctl(&["plugin", "ls"])? == "ID        NAME      DESCRIPTION   ENABLED");

@@ -118,7 +118,7 @@ fn services_share_a_port_by_address_interface_and_node() -> Result<()> {
 
 /// The options `prefer=local`, `affinity=client-ip` and `weight` of published ports.
 #[test]
-fn connections_go_to_whom_they_are_meant_for() -> Result<()> {
+fn connections_follow_balancing_options() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let each = ["--mode", "global", "--hostname", "{{.Node.Hostname}}"];
     let publish = |name: &str, port: &str| {
@@ -172,7 +172,7 @@ fn connections_go_to_whom_they_are_meant_for() -> Result<()> {
 
 /// Ports in host mode with `host_ip`.
 #[test]
-fn a_port_of_the_node_is_at_the_address_that_is_said() -> Result<()> {
+fn host_mode_port_binds_the_given_address() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     ip(&format!("-n {} addr add 10.77.0.200/24 dev eth0", host.ns.name()))?;
@@ -193,7 +193,7 @@ fn a_port_of_the_node_is_at_the_address_that_is_said() -> Result<()> {
 
 /// Docker's client has no flags for these options, so they can also be set by service labels.
 #[test]
-fn dockers_client_says_it_by_labels() -> Result<()> {
+fn labels_set_port_options_for_dockers_client() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }

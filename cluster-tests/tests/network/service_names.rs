@@ -77,7 +77,7 @@ fn one_name_means_another_service_in_each_stack() -> Result<()> {
 
 /// Wildcard aliases (`*.example`) and SRV records.
 #[test]
-fn endings_and_ports_are_asked_for_by_dns() -> Result<()> {
+fn wildcard_aliases_and_srv_records_resolve() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "-d", "overlay", "app"])?;
@@ -174,7 +174,7 @@ fn a_service_has_the_virtual_address_that_its_user_wants() -> Result<()> {
 
 /// A replacement task gets the addresses of its predecessor.
 #[test]
-fn who_takes_a_slot_has_its_address() -> Result<()> {
+fn replacement_task_keeps_its_slots_address() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();
     manager.rnctl(&["network", "create", "-d", "overlay", "app"])?;

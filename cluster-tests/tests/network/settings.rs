@@ -270,7 +270,7 @@ fn a_mistake_is_named_by_line_and_changes_nothing() -> Result<()> {
 
 /// After SIGHUP, new settings apply to new containers and networks. The log names those that need a restart.
 #[test]
-fn sighup_changes_what_can_be_changed_for_what_begins_from_then_on() -> Result<()> {
+fn sighup_reloads_live_settings() -> Result<()> {
     let m = Machine::new(r#"{"labels": ["rack=1"], "mtu": 1500}"#)?;
     let addr = m.host().v4().to_string();
     m.run(&format!("swarm init --advertise-addr {addr}"))?;
@@ -313,7 +313,7 @@ fn sighup_changes_what_can_be_changed_for_what_begins_from_then_on() -> Result<(
 
 /// The settings `icc`, `ip-masq`, `ip`, `allow-direct-routing` and `bridge-accept-fwmark`.
 #[test]
-fn who_reaches_containers_on_the_default_bridge_and_as_whom_they_leave() -> Result<()> {
+fn default_bridge_settings_set_reachability_and_source_address() -> Result<()> {
     let m = Machine::new(
         r#"{"bip": "10.42.0.1/24", "bip6": "fd42::1/64", "icc": false, "ip-masq": false, "ip": "127.0.0.1",
             "allow-direct-routing": true, "bridge-accept-fwmark": "0x100/0x100"}"#,

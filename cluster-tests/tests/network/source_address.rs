@@ -13,7 +13,7 @@ use cluster_tests::{
 const CONNECTIONS: usize = 1000;
 
 #[test]
-fn a_thousand_connections_in_every_cell() -> Result<()> {
+fn mesh_keeps_the_source_on_every_path() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     cluster.service(&["--name", "web", "--publish", "8080:80", "--publish", "8080:80/udp"])?;
     cluster.wait_running("web", 1)?;
@@ -48,7 +48,7 @@ fn a_thousand_connections_in_every_cell() -> Result<()> {
 }
 
 #[test]
-fn from_the_node_itself_and_from_tasks() -> Result<()> {
+fn mesh_answers_the_node_and_its_tasks() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     cluster.service(&["--name", "web", "--replicas", "2", "--publish", "8080:80"])?;
     cluster.wait_running("web", 2)?;

@@ -124,7 +124,7 @@ fn an_internal_network_has_names_and_no_way_out() -> Result<()> {
 }
 
 #[test]
-fn networks_and_services_say_who_has_which_address() -> Result<()> {
+fn inspect_shows_the_owners_of_addresses() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();
     manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;

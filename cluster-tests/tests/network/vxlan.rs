@@ -147,7 +147,7 @@ fn serve(cluster: &Cluster) -> Result<()> {
 
 /// VXLAN frames from outside of the swarm and from containers are dropped. Members' frames arrive, also after a change of address.
 #[test]
-fn strangers_and_tasks_inject_nothing_and_members_go_on() -> Result<()> {
+fn vxlan_is_accepted_from_members_only() -> Result<()> {
     let mut cluster = Cluster::swarm(2)?;
     serve(&cluster)?;
     ensure!(vxlan_from(&cluster.hosts[0])? == "members (1 other addresses)");
@@ -211,7 +211,7 @@ fn strangers_and_tasks_inject_nothing_and_members_go_on() -> Result<()> {
 }
 
 #[test]
-fn over_ipv6_too() -> Result<()> {
+fn vxlan_over_ipv6_is_accepted_from_members_only() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let [first, second] = cluster.hosts.as_slice() else { unreachable!() };
     first.rnctl(&["swarm", "init", "--advertise-addr", &first.v6().to_string()])?;

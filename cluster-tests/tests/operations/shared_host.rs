@@ -21,7 +21,7 @@ fn answers(cluster: &Cluster, port: u16) -> Result<()> {
 
 /// With different ports and `--shared-namespace`, two daemons can share a machine.
 #[test]
-fn two_daemons_bear_each_other_once_they_are_told() -> Result<()> {
+fn two_daemons_share_a_namespace_when_configured() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let first = &cluster.hosts[0];
     publish(first, 8080)?;

@@ -17,7 +17,7 @@ fn resolved(cluster: &Cluster, host: &Host) -> Result<usize> {
 }
 
 #[test]
-fn what_has_converged_answers_at_the_first_try() -> Result<()> {
+fn converged_service_answers_at_the_first_try() -> Result<()> {
     let cluster = Cluster::with_image(3)?;
     let manager = cluster.manager();
     manager.rnctl(&["network", "create", "-d", "overlay", "app"])?;

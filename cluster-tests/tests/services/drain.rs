@@ -28,7 +28,7 @@ fn a_service_is_replaced_start_first_without_a_failed_request() -> Result<()> {
 /// The task's answer to a client's first packet is lost, and then the task is being stopped. It must still receive the
 /// client's next packet.
 #[test]
-fn who_was_answered_before_a_task_is_to_stop_is_served() -> Result<()> {
+fn drain_serves_half_open_connections() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let host = cluster.manager();
     cluster.service(&["--name", WEB, "--publish", "8080:80"])?;
@@ -109,7 +109,7 @@ fn a_node_is_cut_off_in_mid_update_and_only_what_was_under_way_to_it_fails() -> 
 /// A client that sends datagrams without a pause from one socket keeps its entry in conntrack alive. That leads to the old
 /// task, or to the node itself if there was no service yet.
 #[test]
-fn datagrams_from_one_socket_go_to_who_has_the_port_now() -> Result<()> {
+fn udp_flow_follows_a_ports_new_owner() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();
     let on = |host: usize| format!("node.hostname=={}", cluster.hosts[host].name);

@@ -233,7 +233,7 @@ fn tasks_stop_as_asked_and_restart_as_their_policy_says() -> Result<()> {
 
 /// `service create` with `--restart-condition none` waits until the tasks have ended, and fails if one of them does.
 #[test]
-fn what_is_to_run_once_is_waited_for_to_its_end() -> Result<()> {
+fn one_shot_service_is_awaited_to_its_end() -> Result<()> {
     let cluster = Cluster::with_image(1)?;
     let manager = cluster.manager();
     let job = |name: &'static str, script: &'static str| {

@@ -194,7 +194,7 @@ fn every_key_of_a_constraint_is_known() -> Result<()> {
 
 /// Generic resources such as GPUs: each is assigned to one task that requests it.
 #[test]
-fn what_administrators_name_is_kept_for_tasks_that_ask_for_it() -> Result<()> {
+fn generic_resources_are_reserved_for_tasks() -> Result<()> {
     let cluster =
         Cluster::daemons_with(1, &["--node-generic-resource=gpu=a", "--node-generic-resource=gpu=b"])?;
     cluster.form(1)?;

@@ -13,12 +13,12 @@ fn replaced_under_load(order: &str) -> Result<()> {
 }
 
 #[test]
-fn what_listens_late_is_replaced_stop_first_without_a_failed_request() -> Result<()> {
+fn late_listener_is_replaced_stop_first_without_a_failed_request() -> Result<()> {
     replaced_under_load("stop-first")
 }
 
 #[test]
-fn what_listens_late_is_replaced_start_first_without_a_failed_request() -> Result<()> {
+fn late_listener_is_replaced_start_first_without_a_failed_request() -> Result<()> {
     replaced_under_load("start-first")
 }
 
@@ -55,7 +55,7 @@ fn create(cluster: &Cluster, name: &str, args: &[&str], image: &str, program: &[
 
 /// A task is running once it listens on its ports. If it does not within `--listen-timeout`, it counts as running with a warning.
 #[test]
-fn where_a_task_is_to_listen_is_waited_for_and_what_never_does_is_named() -> Result<()> {
+fn readiness_awaits_ports_and_names_a_silent_one() -> Result<()> {
     const LIMIT: &str = "15s";
     let cluster = Cluster::daemons_with(1, &["--listen-timeout", LIMIT])?;
     cluster.form(1)?;
@@ -121,7 +121,7 @@ fn where_a_task_is_to_listen_is_waited_for_and_what_never_does_is_named() -> Res
 }
 
 #[test]
-fn a_restart_of_the_daemon_neither_forgets_who_was_ready_nor_who_was_not() -> Result<()> {
+fn readiness_survives_a_daemon_restart() -> Result<()> {
     let mut cluster = Cluster::daemons_with(1, &["--listen-timeout", "40s"])?;
     cluster.form(1)?;
     cluster.import()?;

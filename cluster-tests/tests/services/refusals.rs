@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, host::binary, wait};
 
 #[test]
-fn outside_a_swarm_and_on_workers() -> Result<()> {
+fn swarm_commands_are_refused_without_a_manager() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let (one, two) = (&cluster.hosts[0], &cluster.hosts[1]);
     let info = one.rnctl(&["info"])?;

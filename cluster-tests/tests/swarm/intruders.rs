@@ -137,7 +137,7 @@ impl Attack<'_> {
 
 /// Requests with certificates of demoted managers, removed managers and workers are refused, whatever their headers say.
 #[test]
-fn certificates_of_those_who_are_no_managers_any_more_open_nothing() -> Result<()> {
+fn former_managers_certificates_are_refused() -> Result<()> {
     let mut cluster = Cluster::managed(4, 5)?;
     let worker = Intruder::stolen_from(&cluster.hosts[4])?;
     let manager = Intruder::stolen_from(&cluster.hosts[1])?;

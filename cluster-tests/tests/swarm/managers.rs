@@ -99,7 +99,7 @@ fn managers_join_are_promoted_and_demoted_and_all_of_them_serve() -> Result<()> 
 
 /// A manager without which there would be no majority cannot be demoted, and only leaves with `--force`.
 #[test]
-fn who_would_take_the_quorum_along_does_not_leave() -> Result<()> {
+fn leave_is_refused_if_it_loses_the_quorum() -> Result<()> {
     let mut cluster = Cluster::managed(3, 4)?;
     let leader = cluster.leader()?;
     let (one, two) = match leader {
@@ -292,7 +292,7 @@ fn a_manager_far_behind_is_sent_a_snapshot() -> Result<()> {
 /// Without a majority, a manager answers reads with a warning and refuses writes, while tasks serve. With a majority,
 /// it accepts writes again.
 #[test]
-fn without_a_quorum_it_answers_and_with_it_again_it_decides() -> Result<()> {
+fn reads_work_without_a_quorum_and_writes_resume_with_it() -> Result<()> {
     let mut cluster = Cluster::managed(3, 4)?;
     cluster.import()?;
     cluster.service(&["--name", "web", "--replicas", "3", "--publish", "8080:80"])?;

@@ -170,7 +170,7 @@ fn nodes_may_come_drained_and_take_tasks_once_they_are_active() -> Result<()> {
 
 /// `swarm leave` stops the node's tasks with their stop signal, and the managers know at once.
 #[test]
-fn who_leaves_lets_its_tasks_end_in_order() -> Result<()> {
+fn leave_stops_tasks_in_order() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
     let out = second.dir().join("out");

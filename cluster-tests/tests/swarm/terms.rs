@@ -64,7 +64,7 @@ fn a_manager_that_leads_again_keeps_every_task() -> Result<()> {
 
 /// After the leader was suspended, it does not declare nodes down because of heartbeats that it has missed itself.
 #[test]
-fn a_leader_that_was_stopped_gives_nobody_up() -> Result<()> {
+fn suspended_leader_declares_no_node_down() -> Result<()> {
     let mut cluster = Cluster::with_image(4)?;
     cluster.service(&["--name", "web", "--replicas", "4"])?;
     cluster.wait_running("web", 4)?;
@@ -100,7 +100,7 @@ fn a_leader_that_was_stopped_gives_nobody_up() -> Result<()> {
 
 /// If most nodes fall silent at once, the leader suspects its own network. It only declares a node down that remains silent.
 #[test]
-fn a_leader_whose_cable_was_pulled_gives_up_only_who_is_lost() -> Result<()> {
+fn isolated_leader_declares_only_lost_nodes_down() -> Result<()> {
     let mut cluster = Cluster::with_image(4)?;
     cluster.service(&["--name", "web", "--replicas", "3", "--constraint", "node.hostname!=host4"])?;
     cluster.wait_running("web", 3)?;
@@ -172,7 +172,7 @@ fn workers_follow_a_new_cluster_whose_manager_knew_less_than_they() -> Result<()
 
 /// Assignments that an earlier membership has left on disk are ignored in the next swarm.
 #[test]
-fn what_an_earlier_membership_has_left_is_not_the_next_ones() -> Result<()> {
+fn new_membership_ignores_the_previous_ones_files() -> Result<()> {
     let mut cluster = Cluster::with_image(2)?;
     // The index of the first swarm must be much higher than that of a new one.
     for n in 0..60 {

@@ -80,7 +80,7 @@ fn each_kind_of_network_has_its_files() -> Result<()> {
 
 /// The files change when the container is connected or disconnected. Lines that the user has added are kept.
 #[test]
-fn they_follow_a_containers_networks_and_keep_what_its_user_writes() -> Result<()> {
+fn etc_files_follow_networks_and_keep_edits() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     cluster.manager().rnctl(&["network", "create", "app"])?;
     for client in Client::all() {

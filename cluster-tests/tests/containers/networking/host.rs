@@ -9,7 +9,7 @@ use super::{LIMIT, has, inspect, sh};
 
 /// With `--network host`, a container has the machine's files and ports, and options that need its own network are refused.
 #[test]
-fn on_the_machines_network_a_container_is_the_machine() -> Result<()> {
+fn host_network_shares_the_machines_namespace() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let machine = fs::read_to_string("/etc/hosts")?;

@@ -6,7 +6,7 @@ use cluster_tests::{Client, Cluster, image::IMAGE, wait};
 use super::{LIMIT, has, inspect, sh};
 
 #[test]
-fn what_is_asked_for_is_in_the_container() -> Result<()> {
+fn endpoint_options_reach_the_interface() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "--ipv6", "--subnet", "10.50.0.0/24", "--subnet", "fd50::/64", "app"])?;

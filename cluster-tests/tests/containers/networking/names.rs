@@ -39,7 +39,7 @@ fn short(host: &Host, from: &str, words: &str) -> Result<String> {
 }
 
 #[test]
-fn containers_are_found_by_those_who_share_a_network() -> Result<()> {
+fn container_names_resolve_on_shared_networks() -> Result<()> {
     let cluster = three()?;
     let host = cluster.manager();
     let at = |container: &str, network: &str| address(Client::Rnctl, host, container, network);
@@ -88,7 +88,7 @@ fn wait_asked(ns: &Path) -> Result<()> {
 
 /// Queries that are sent while the daemon restarts are answered afterwards.
 #[test]
-fn a_question_waits_for_a_daemon_that_is_away() -> Result<()> {
+fn dns_query_waits_for_a_restarting_daemon() -> Result<()> {
     let mut cluster = three()?;
     let host = &mut cluster.hosts[0];
     let want = address(Client::Rnctl, host, "c2", "one")?;

@@ -11,7 +11,7 @@ fn join(client: Client, host: &Host, name: &str, other: &str) -> Result<String> 
 }
 
 #[test]
-fn all_of_a_network_is_shared_with_whoever_joins_it() -> Result<()> {
+fn container_mode_shares_the_whole_network() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "app"])?;
@@ -72,7 +72,7 @@ fn all_of_a_network_is_shared_with_whoever_joins_it() -> Result<()> {
 
 /// With `--network container:NAME`, options that would change the shared network are refused.
 #[test]
-fn what_belongs_to_a_network_belongs_to_whose_it_is() -> Result<()> {
+fn container_mode_refuses_network_options() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     host.rnctl(&["network", "create", "app"])?;
@@ -109,7 +109,7 @@ fn what_belongs_to_a_network_belongs_to_whose_it_is() -> Result<()> {
 }
 
 #[test]
-fn processes_and_memory_are_shared_with_whoever_joins_them() -> Result<()> {
+fn pid_and_ipc_namespaces_are_shared() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     let joining = format!("--pid container:db --ipc container:db {IMAGE}");
@@ -140,7 +140,7 @@ fn alone(client: Client, host: &Host) -> Result<()> {
 
 /// What happens to a container that shares another one's network when that one stops, restarts or is removed.
 #[test]
-fn a_guest_has_a_network_whenever_its_host_has_one() -> Result<()> {
+fn shared_network_follows_its_owners_restarts() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     cluster.manager().rnctl(&["network", "create", "app"])?;
     for client in Client::all() {
