@@ -21,6 +21,11 @@ PACKAGES := $(CARGO_TARGET_DIR)/packages
 ROCKSDB := $(CARGO_TARGET_DIR)/rocksdb
 PREFIX ?= /usr/local
 DESTDIR ?=
+# Cluster tests mostly wait, so there are more at a time than CPUs.
+JOBS ?= $(shell echo $$((2 * $$(nproc) + 1)))
+NEXTEST = cargo nextest run --workspace --config-file cluster-tests/nextest.toml --test-threads $(JOBS)
+# Installs a subcommand of Cargo if it is missing: name, version.
+cargo-tool = command -v cargo-$1 >/dev/null || cargo install --locked --debug cargo-$1@$2
 
 .DEFAULT_GOAL := help
 .PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release install dist deb clean
@@ -47,10 +52,12 @@ demo: deps ## run a swarm of three hosts with a service that answers on every no
 demo-down: ## stop a demo that was started with KEEP=1
 	$(BIN)/rn-demo --down
 
-test: deps ## build and run every test (needs root: namespaces, containers)
+test: deps ## build and run every test (needs root; ONLY=text: those with it in their name)
+	@$(call cargo-tool,nextest,0.9.132)
 	cargo build --workspace $(STARTED) --tests
+	$(if $(ONLY),,cargo test --workspace --doc --quiet)
 	@rm -f $(SKIPS)
-	@RN_SKIPS=$(SKIPS) deploy/scripts/test.sh; status=$$?; \
+	@RN_SKIPS=$(SKIPS) $(NEXTEST) $(ONLY); status=$$?; \
 	if [ -s $(SKIPS) ]; then echo "$$(wc -l <$(SKIPS)) tests were skipped:"; sort $(SKIPS); fi; exit $$status
 
 # Builds Debian's kernel, with ESP, netem, ipvlan, 802.1q and so on, as user-mode Linux (x86-64), and runs test programs on it.
@@ -124,10 +131,12 @@ bench-release: deps ## compare the throughput of virtual IPs with that of the la
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --bench release
 
-check: deps ## check formatting, lints and licences without changing anything
+check: deps ## check formatting, lints, dependencies and licences without changing anything
 	cargo fmt --all --check
 	@deploy/scripts/deps.sh shellcheck
-	shellcheck deploy/scripts/releases.sh
+	shellcheck deploy/scripts/{releases,unused-deps}.sh
+	@$(call cargo-tool,machete,0.9.1)
+	deploy/scripts/unused-deps.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; \
 	 else echo "SKIPPED: cargo deny is not installed (cargo install cargo-deny)"; fi

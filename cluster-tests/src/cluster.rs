@@ -4,7 +4,6 @@ use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -16,9 +15,6 @@ use crate::{
     lan::{Lan, Namespace, Port},
     wait,
 };
-
-/// Only one cluster exists at a time. Two of them would compete for the CPUs and distort each other's measurements.
-static TURN: Mutex<()> = Mutex::new(());
 
 /// Hosts on one segment. The first one is the manager.
 pub struct Cluster {
@@ -34,7 +30,6 @@ pub struct Cluster {
     dir: TempDir,
     /// Index of the host that gets the commands; at first the first host.
     asked: usize,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
@@ -58,13 +53,12 @@ impl Cluster {
 
     /// `n` hosts, each created by `make` from the segment, the directory for its files, and its name.
     pub(crate) fn of(n: usize, mut make: impl FnMut(&Lan, &Path, &str) -> Result<Host>) -> Result<Self> {
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let lan = Lan::new()?;
         let client = Namespace::new("client")?;
         let dir = tempfile::Builder::new().prefix("rn-test-").tempdir()?;
         let hosts = (1..=n).map(|k| make(&lan, dir.path(), &format!("host{k}"))).collect::<Result<_>>()?;
         let client_port = lan.plug(&client)?;
-        Ok(Self { hosts, client, client_port, lan, dir, asked: 0, _turn: turn })
+        Ok(Self { hosts, client, client_port, lan, dir, asked: 0 })
     }
 
     /// `n` hosts with the test image that are not in a swarm.

@@ -9,8 +9,10 @@ use anyhow::{Result, anyhow};
 
 use crate::interrupt;
 
-/// Pause between two attempts.
-const PERIOD: Duration = Duration::from_millis(20);
+/// The pause between two attempts is a tenth of the time waited so far, within these bounds. Most attempts start a
+/// process, which takes the CPU from what is waited for.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 /// Factor for all time limits and pauses.
 static PATIENCE: OnceLock<u32> = OnceLock::new();
@@ -39,7 +41,7 @@ pub fn until<T>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result
             Err(reason) if start.elapsed() > limit => {
                 return Err(anyhow!("not within {limit:?}: {what}: {reason:#}"));
             }
-            Err(_) => std::thread::sleep(PERIOD * times),
+            Err(_) => std::thread::sleep((start.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE) * times),
         }
     }
 }

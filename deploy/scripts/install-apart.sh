@@ -6,9 +6,12 @@
 set -euo pipefail
 dir=$1; shift
 mark="$dir/.$(echo "$*" | tr ' ' '+')"
+mkdir -p "$dir/layer" "$dir/work" "$dir/root"
+# Tests that run in parallel may need the same packages.
+exec 9>"$dir/.lock"
+flock 9
 [ -e "$mark" ] && exit
 export DEBIAN_FRONTEND=noninteractive
-mkdir -p "$dir/layer" "$dir/work" "$dir/root"
 mount -t overlay overlay -o "lowerdir=/,upperdir=$dir/layer,workdir=$dir/work" "$dir/root"
 trap 'umount -R -l "$dir/root"' EXIT
 mount -t proc proc "$dir/root/proc"
