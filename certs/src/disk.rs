@@ -15,7 +15,7 @@ use std::{
 };
 
 use durable::{PRIVATE, PUBLIC, ReadError};
-use proto::error::ApiError;
+use proto::error::{ApiError, Reason};
 
 use crate::{CertError, Identity, LockError, UnlockKey, lock};
 
@@ -67,6 +67,7 @@ impl From<DiskError> for ApiError {
     fn from(error: DiskError) -> Self {
         let message = error.to_string();
         match error {
+            DiskError::Locked(LockError::Locked) => ApiError::precondition(message).because(Reason::Locked),
             DiskError::Locked(_) => ApiError::precondition(message),
             // The key cannot be recreated, and the swarm still knows everything else about this node.
             DiskError::Read(ReadError::Damaged { .. })

@@ -13,7 +13,7 @@ use certs::{
     transport::{self, Lane},
 };
 use proto::{
-    error::{ApiError, with_causes},
+    error::{ApiError, Reason, with_causes},
     model::Cluster,
     pb::{
         self, ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -150,6 +150,9 @@ impl From<ManagerError> for ApiError {
             ManagerError::Join(error) => error,
             ManagerError::Initialise(error) => error.into(),
             ManagerError::Store(OpenError::TooNew(error)) => ApiError::precondition(error.to_string()),
+            ManagerError::Store(OpenError::Locked(certs::LockError::Locked)) => {
+                ApiError::precondition(error.to_string()).because(Reason::Locked)
+            }
             ManagerError::Stopped(error) => error.into(),
             ManagerError::Store(cause) if is_damage(&cause) => ApiError::internal(cause.to_string()).help(
                 "if there are other managers, let this node join again: rnctl swarm leave --force here, \

@@ -34,6 +34,35 @@ pub enum Kind {
     Internal,
 }
 
+/// What exactly went wrong, where a caller acts on more than the [`Kind`]. The names are sent: never change one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reason {
+    /// The node is in no swarm, is in one already, or is not a manager.
+    Membership,
+    /// The swarm has to be unlocked first.
+    Locked,
+    /// There is nothing to unlock.
+    NotLocked,
+    /// Another object still uses this one.
+    InUse,
+    /// The image is not on this node.
+    NoSuchImage,
+    /// The container cannot be removed while it runs.
+    ContainerRunning,
+    /// The container cannot be removed while it waits for its restart.
+    ContainerRestarting,
+    /// The program of a container or an exec does not exist.
+    ProgramNotFound,
+    /// The program exists but cannot be executed.
+    ProgramCannotRun,
+    /// A container or an exec did not start, and its program is not to blame.
+    StartFailed,
+    /// A reason of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
 /// A library's error with its causes, outermost first. Many libraries report only where it failed in their own text, and the
 /// reason in the cause's. Repeated text is left out.
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
@@ -59,42 +88,38 @@ pub struct ApiError {
     /// What the user can do about it, if anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
+    /// What callers decide by; they never read `message`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
 }
 
 macro_rules! constructors {
-    ($($(#[$doc:meta])* $name:ident => $kind:ident;)*) => {$(
-        $(#[$doc])*
+    ($($name:ident => $kind:ident;)*) => {$(
+        #[doc = concat!("[`Kind::", stringify!($kind), "`].")]
         pub fn $name(message: impl Into<String>) -> Self {
-            Self { kind: Kind::$kind, message: message.into(), help: None }
+            Self::new(Kind::$kind, message)
         }
     )*};
 }
 
 impl ApiError {
+    /// An error without help or reason.
+    pub fn new(kind: Kind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), help: None, reason: None }
+    }
+
     constructors! {
-        /// [`Kind::Invalid`].
         invalid => Invalid;
-        /// [`Kind::NotFound`].
         not_found => NotFound;
-        /// [`Kind::Conflict`].
         conflict => Conflict;
-        /// [`Kind::OutOfSequence`].
         out_of_sequence => OutOfSequence;
-        /// [`Kind::Precondition`].
         precondition => Precondition;
-        /// [`Kind::Exhausted`].
         exhausted => Exhausted;
-        /// [`Kind::Denied`].
         denied => Denied;
-        /// [`Kind::Removed`].
         removed => Removed;
-        /// [`Kind::Unavailable`].
         unavailable => Unavailable;
-        /// [`Kind::Timeout`].
         timeout => Timeout;
-        /// [`Kind::Unsupported`].
         unsupported => Unsupported;
-        /// [`Kind::Internal`].
         internal => Internal;
     }
 
@@ -102,6 +127,16 @@ impl ApiError {
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
         self
+    }
+
+    /// Adds the reason.
+    pub fn because(self, reason: Reason) -> Self {
+        Self { reason: Some(reason), ..self }
+    }
+
+    /// Whether this is its reason.
+    pub fn is(&self, reason: Reason) -> bool {
+        self.reason == Some(reason)
     }
 }
 

@@ -44,7 +44,7 @@ impl ApiError {
         if let Ok(error) = serde_json::from_slice::<Self>(status.details()) {
             return error;
         }
-        Self { kind: Kind::from_code(status.code()), message: status.message().to_owned(), help: None }
+        Self::new(Kind::from_code(status.code()), status.message())
     }
 }
 

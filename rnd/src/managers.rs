@@ -9,7 +9,7 @@ use std::{
 };
 
 use http::{Request, Response};
-use proto::error::ApiError;
+use proto::error::{ApiError, Reason};
 use tonic::body::Body;
 use tower::{Service, ServiceExt};
 
@@ -66,18 +66,21 @@ pub fn not_a_manager() -> ApiError {
         "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. \
          Please run this command on a manager node or promote the current node to a manager.",
     )
+    .because(Reason::Membership)
 }
 
 /// The error while this node's manager is starting.
 fn becoming_a_manager() -> ApiError {
-    ApiError::unavailable("this node is about to become a manager").help("try again in a second")
+    ApiError::unavailable("this node is about to become a manager")
+        .because(Reason::Membership)
+        .help("try again in a second")
 }
 
 /// The error outside of a swarm (Docker's message).
 pub fn not_in_a_swarm() -> ApiError {
     ApiError::precondition(
         "This node is not a swarm manager. Use \"rnctl swarm init\" or \"rnctl swarm join\" to connect this node to swarm and try again.",
-    )
+    ).because(Reason::Membership)
 }
 
 impl Service<Request<Body>> for Managers {

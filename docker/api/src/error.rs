@@ -1,6 +1,6 @@
 //! Converts errors to HTTP statuses and bodies, and back.
 
-use proto::error::{ApiError, Kind};
+use proto::error::{ApiError, Kind, Reason};
 use serde::{Deserialize, Serialize};
 
 use crate::request::version::ApiVersion;
@@ -16,29 +16,20 @@ pub struct ErrorResponse {
     /// What the user can do. Our addition; Docker's clients do not read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
+    /// What programs decide by. Our addition too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
 }
 
 /// The message for an unknown path, and for a method that a path does not have.
 pub const PAGE_NOT_FOUND: &str = "page not found";
 
-/// Messages about this machine's membership in the swarm start like this. Docker answers them with 503
-/// (`daemon/cluster/errors.go`).
-const MEMBERSHIP: [&str; 6] = [
-    "This node is not a swarm manager",
-    "This node is not part of a swarm",
-    "This node is already part of a swarm",
-    "swarm is not locked",
-    "Swarm is encrypted and needs to be unlocked",
-    "this node is about to become a manager",
-];
-
 /// The HTTP status of an error.
 pub fn status(error: &ApiError) -> u16 {
-    if MEMBERSHIP.iter().any(|begin| error.message.starts_with(begin)) {
-        // Docker's `errSwarmNotLocked` is a conflict, all others are "not available".
-        return if error.message.starts_with("swarm is not locked") { 409 } else { 503 };
-    }
     match error.kind {
+        // As in Docker's `daemon/cluster/errors.go`.
+        _ if error.is(Reason::Membership) || error.is(Reason::Locked) => 503,
+        _ if error.is(Reason::NotLocked) => 409,
         // Docker has no status for unsupported features.
         Kind::Invalid | Kind::Precondition | Kind::Unsupported => 400,
         Kind::Denied | Kind::Removed => 403,
@@ -53,34 +44,38 @@ pub fn status(error: &ApiError) -> u16 {
 
 /// The error for a container that was not removed, in the words of this API version.
 pub fn removal(error: ApiError, id: &str, version: ApiVersion) -> ApiError {
-    let state = error.message.split_once(": container is ").and_then(|(_, rest)| rest.split_once(": stop "));
-    match state {
-        Some((state, _)) if version < SHORT_WORDS => {
-            let message = format!(
-                "You cannot remove a {state} container {id}. Stop the container before attempting removal or force remove"
-            );
-            ApiError { message, ..error }
-        }
-        _ => error,
-    }
+    let state = match error.reason {
+        Some(Reason::ContainerRunning) if version < SHORT_WORDS => "running",
+        Some(Reason::ContainerRestarting) if version < SHORT_WORDS => "restarting",
+        _ => return error,
+    };
+    let message = format!(
+        "You cannot remove a {state} container {id}. Stop the container before attempting removal or force remove"
+    );
+    ApiError { message, ..error }
 }
 
 /// The body of an error. Commands in its message are changed to `docker …`.
 pub fn body(error: &ApiError) -> ErrorResponse {
-    ErrorResponse { message: error.message.replace("\"rnctl ", "\"docker "), help: error.help.clone() }
+    ErrorResponse {
+        message: error.message.replace("\"rnctl ", "\"docker "),
+        help: error.help.clone(),
+        reason: error.reason,
+    }
 }
 
 /// Parses an error that a daemon sent. Commands in its message are changed to `rnctl …`.
 pub fn read(status: u16, body: &[u8]) -> ApiError {
-    let said = serde_json::from_slice::<ErrorResponse>(body).ok();
-    let said = said.unwrap_or_else(|| {
+    let sent = serde_json::from_slice::<ErrorResponse>(body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(body).trim().to_owned();
         let message = if text.is_empty() { format!("HTTP status {status}, without a message") } else { text };
-        ErrorResponse { message, help: None }
+        ErrorResponse { message, help: None, reason: None }
     });
-    let of_membership = MEMBERSHIP.iter().any(|begin| said.message.starts_with(begin));
+    let reason = sent.reason.or_else(|| reason_in_text(&sent.message));
     let kind = match status {
-        _ if of_membership => Kind::Precondition,
+        _ if matches!(reason, Some(Reason::Membership | Reason::Locked | Reason::NotLocked)) => {
+            Kind::Precondition
+        }
         401 | 403 => Kind::Denied,
         404 => Kind::NotFound,
         409 => Kind::Conflict,
@@ -89,10 +84,35 @@ pub fn read(status: u16, body: &[u8]) -> ApiError {
         504 => Kind::Timeout,
         400..=499 => Kind::Invalid,
         // Docker has no status of its own for this.
-        _ if said.message.contains("update out of sequence") => Kind::OutOfSequence,
+        _ if sent.message.contains("update out of sequence") => Kind::OutOfSequence,
         _ => Kind::Internal,
     };
-    ApiError { kind, message: said.message.replace("\"docker ", "\"rnctl "), help: said.help }
+    ApiError { kind, message: sent.message.replace("\"docker ", "\"rnctl "), help: sent.help, reason }
+}
+
+/// dockerd and older releases of rnd send no reason, so it is read from Docker's wording, as Docker's client
+/// does. This is the only place that may do so.
+fn reason_in_text(message: &str) -> Option<Reason> {
+    const BEGINNINGS: [(&str, Reason); 7] = [
+        ("this node is not a swarm manager", Reason::Membership),
+        ("this node is not part of a swarm", Reason::Membership),
+        ("this node is already part of a swarm", Reason::Membership),
+        ("this node is about to become a manager", Reason::Membership),
+        ("swarm is encrypted and needs to be unlocked", Reason::Locked),
+        ("swarm is not locked", Reason::NotLocked),
+        ("no such image", Reason::NoSuchImage),
+    ];
+    const PARTS: [(&str, Reason); 6] = [
+        ("executable file not found", Reason::ProgramNotFound),
+        ("no such file or directory", Reason::ProgramNotFound),
+        ("permission denied", Reason::ProgramCannotRun),
+        ("is a directory", Reason::ProgramCannotRun),
+        ("exec format error", Reason::ProgramCannotRun),
+        ("in use", Reason::InUse),
+    ];
+    let message = message.to_lowercase();
+    let found = BEGINNINGS.iter().find(|(words, _)| message.starts_with(*words));
+    found.or_else(|| PARTS.iter().find(|(words, _)| message.contains(*words))).map(|(_, reason)| *reason)
 }
 
 #[cfg(test)]
@@ -106,9 +126,12 @@ mod tests {
             (ApiError::not_found("x"), 404),
             (ApiError::conflict("x"), 409),
             (ApiError::precondition("network x is in use by service y"), 400),
-            (ApiError::precondition("This node is not a swarm manager. Use …"), 503),
-            (ApiError::precondition("This node is not part of a swarm"), 503),
-            (ApiError::precondition("swarm is not locked"), 409),
+            (
+                ApiError::precondition("This node is not a swarm manager. Use …").because(Reason::Membership),
+                503,
+            ),
+            (ApiError::precondition("x").because(Reason::Locked), 503),
+            (ApiError::precondition("x").because(Reason::NotLocked), 409),
             (ApiError::out_of_sequence("update out of sequence"), 500),
             (ApiError::unavailable("no leader"), 503),
         ] {
@@ -123,7 +146,8 @@ mod tests {
             ApiError::not_found("x"),
             ApiError::conflict("x"),
             ApiError::denied("x"),
-            ApiError::precondition("This node is not a swarm manager. Use \"rnctl swarm init\" to"),
+            ApiError::precondition("This node is not a swarm manager. Use \"rnctl swarm init\" to")
+                .because(Reason::Membership),
             ApiError::out_of_sequence("rpc error: update out of sequence"),
             ApiError::unavailable("no leader"),
             ApiError::internal("x"),
@@ -137,11 +161,7 @@ mod tests {
 
     #[test]
     fn old_clients_find_the_words_that_they_look_for() {
-        let error = || {
-            ApiError::conflict(
-                "cannot remove container \"web\": container is running: stop the container before removing or force remove",
-            )
-        };
+        let error = || ApiError::conflict("it runs").because(Reason::ContainerRunning);
         let old = removal(error(), "1a2b", ApiVersion::minor(41));
         assert!(old.message.starts_with("You cannot remove a running container 1a2b. Stop"), "{old}");
         assert_eq!(removal(error(), "1a2b", ApiVersion::minor(44)), error());

@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 
-use proto::{error::ApiError, model::NodeId};
+use proto::{
+    error::{ApiError, Reason},
+    model::NodeId,
+};
 
 use super::command::Rejected;
 
@@ -51,7 +54,8 @@ impl From<Rejected> for ApiError {
             Rejected::NotFound(_) => ApiError::not_found(message),
             Rejected::OutOfSequence { .. } => ApiError::out_of_sequence(message),
             Rejected::NameTaken { .. } | Rejected::Taken { .. } => ApiError::conflict(message),
-            Rejected::InUse { .. } | Rejected::State(_) => ApiError::precondition(message),
+            Rejected::InUse { .. } => ApiError::precondition(message).because(Reason::InUse),
+            Rejected::State(_) => ApiError::precondition(message),
         }
     }
 }

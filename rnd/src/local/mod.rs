@@ -16,10 +16,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use certs::{LockError, UnlockKey};
+use certs::UnlockKey;
 use docker_api::swarm::membership::Init;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{NodeId, NodeState},
 };
 
@@ -124,12 +124,16 @@ impl Local {
         let daemon = self.daemon.clone();
         let context = &self.daemon.context;
         let locked = |swarm_state: &SwarmState| match swarm_state {
-            SwarmState::Inactive => Err(ApiError::precondition("This node is not part of a swarm")),
+            SwarmState::Inactive => {
+                Err(ApiError::precondition("This node is not part of a swarm").because(Reason::Membership))
+            }
             SwarmState::Failed(_) if context.is_locked() => Ok(()),
             SwarmState::Active(_)
             | SwarmState::Pending(_)
             | SwarmState::Failed(_)
-            | SwarmState::Changing(_) => Err(ApiError::precondition("swarm is not locked")),
+            | SwarmState::Changing(_) => {
+                Err(ApiError::precondition("swarm is not locked").because(Reason::NotLocked))
+            }
         };
         let unlock = async move |swarm_state| {
             let key = match key.parse::<UnlockKey>() {
@@ -138,7 +142,11 @@ impl Local {
             };
             match daemon.context.resume(Some(key)).await {
                 Ok(Some(member)) => (SwarmState::Active(Box::new(member)), Ok(())),
-                Ok(None) => (swarm_state, Err(ApiError::precondition("This node is not part of a swarm"))),
+                Ok(None) => (
+                    swarm_state,
+                    Err(ApiError::precondition("This node is not part of a swarm")
+                        .because(Reason::Membership)),
+                ),
                 Err(error) => (swarm_state, Err(error)),
             }
         };
@@ -162,7 +170,9 @@ impl Local {
         }
         let daemon = self.daemon.clone();
         let member = |swarm_state: &SwarmState| match swarm_state {
-            SwarmState::Inactive => Err(ApiError::precondition("This node is not part of a swarm")),
+            SwarmState::Inactive => {
+                Err(ApiError::precondition("This node is not part of a swarm").because(Reason::Membership))
+            }
             SwarmState::Failed(error) if !force => Err(error.clone()),
             SwarmState::Active(_)
             | SwarmState::Pending(_)
@@ -209,11 +219,11 @@ fn vacant(swarm_state: &SwarmState) -> Result<(), ApiError> {
     match swarm_state {
         SwarmState::Inactive => Ok(()),
         SwarmState::Pending(join) => Err(join.refusal()),
-        SwarmState::Failed(error) if error.message == LockError::Locked.to_string() => Err(error.clone()),
+        SwarmState::Failed(error) if error.is(Reason::Locked) => Err(error.clone()),
         SwarmState::Active(_) | SwarmState::Failed(_) | SwarmState::Changing(_) => {
             Err(ApiError::precondition(
                 "This node is already part of a swarm. Use \"rnctl swarm leave\" to leave this swarm and join another one.",
-            ))
+            ).because(Reason::Membership))
         }
     }
 }

@@ -34,7 +34,7 @@ use manager::{
 };
 use node::engine::Engine;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{NodeDescription, Protocol, Role},
 };
 use runtime::Events;
@@ -227,6 +227,7 @@ impl NodeContext {
             return Err(ApiError::precondition(
                 "This node is not part of a swarm: it has no state for a new cluster",
             )
+            .because(Reason::Membership)
             .help("leave out --force-new-cluster, or run it on a manager"));
         }
         let membership =

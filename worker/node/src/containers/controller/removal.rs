@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use proto::error::ApiError;
+use proto::error::{ApiError, Reason};
 use runtime::RuntimeError;
 use tokio::time::timeout;
 
@@ -25,6 +25,7 @@ impl ContainerController {
                 "cannot remove container {:?}: container is {how}: stop the container before removing or force remove",
                 self.definition.name
             ))
+            .because(if running { Reason::ContainerRunning } else { Reason::ContainerRestarting })
             .help(format!(
                 "stop it (rnctl stop {0}), or remove it anyway: rnctl rm -f {0}",
                 self.definition.name
