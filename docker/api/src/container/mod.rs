@@ -6,7 +6,7 @@ pub mod bind;
 pub mod config;
 pub mod create;
 pub mod detach_keys;
-mod fields;
+pub(crate) mod fields;
 pub mod frames;
 mod host_config;
 pub mod inspect;
