@@ -65,7 +65,7 @@ rn $version for Linux on $(uname -m)
 
 Needed: Linux 5.16, glibc $glibc, each or newer; libseccomp.so.2; the programs nft and ip; certificates of authorities in /etc/ssl/certs.
 
-  bin       the programs        docs      docs/README.md says which answers what
+  bin       the programs        docs      README.md says which answers what
   deploy    systemd, a first try in containers, Prometheus and Grafana
 INSTALL
     tar -C "$dir" --owner=0 --group=0 --sort=name -czf "$tree.tar.gz" "$name"

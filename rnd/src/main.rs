@@ -44,7 +44,7 @@ use reload::LogFilter;
 const LAST: Duration = Duration::from_millis(200);
 
 /// The log filter for a level. Hides the messages of the Raft library, which logs each failed message: they are counted
-/// instead (`docs/metrics.md`), and we log what they mean. chitchat warns whenever a node returns to a network. With a debug
+/// instead (`docs/reference/metrics.md`), and we log what they mean. chitchat warns whenever a node returns to a network. With a debug
 /// level, or if the filter names one of the libraries, their messages are shown.
 fn operators(level: &str) -> String {
     let debugs = |l: &str| matches!(l.trim().to_ascii_lowercase().as_str(), "debug" | "trace" | "4" | "5");

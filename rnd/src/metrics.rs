@@ -1,4 +1,4 @@
-//! Metrics for Prometheus at `/metrics` (`--metrics-addr`). `docs/metrics.md` describes them.
+//! Metrics for Prometheus at `/metrics` (`--metrics-addr`). `docs/reference/metrics.md` describes them.
 //!
 //! There are no counters here: each request reads the current values from the daemon's parts.
 

@@ -145,7 +145,7 @@ fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
         "tmpfs-mode" => tmpfs_mode(mount).map(drop),
         "tmpfs-uid" | "tmpfs-gid" => tmpfs_owner(mount, key).map(drop),
         _ => Err(ApiError::unsupported(format!("mount option '{key}' is not supported"))
-            .help("leave it out; docs/differences.md lists the differences from Docker")),
+            .help("leave it out; docs/reference/differences.md lists the differences from Docker")),
     }
 }
 

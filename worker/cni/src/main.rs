@@ -31,7 +31,7 @@ fn run() -> Result<Option<serde_json::Value>, (Version, CniError)> {
     let command = std::env::var("CNI_COMMAND").unwrap_or_default();
     if command.is_empty() {
         eprintln!(
-            "rn-cni {}: a CNI plugin, which container runtimes start; it speaks {}. See docs/cni.md",
+            "rn-cni {}: a CNI plugin, which container runtimes start; it speaks {}. See docs/guides/cni.md",
             env!("CARGO_PKG_VERSION"),
             version::names().join(", ")
         );

@@ -1,6 +1,6 @@
 //! The nftables tables, as text.
 //!
-//! A base chain is named after its hook, and after its priority if a table has several on one hook. `docs/packets.md`
+//! A base chain is named after its hook, and after its priority if a table has several on one hook. `docs/internals/packets.md`
 //! explains the chains. Names are part of a table's digest: a daemon that finds a table with different ones replaces it, in
 //! one transaction.
 //!
