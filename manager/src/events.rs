@@ -5,15 +5,15 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use proto::model::{Availability, FileSpec, Network, Node, NodeState, Role, Service, ServiceMode};
+use proto::model::{Availability, EventKind, FileSpec, Network, Node, NodeState, Role, Service, ServiceMode};
 
 use crate::store::{change::Edit, kind::Kind};
 
 /// An object was created, changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// [`Kind::NAME`].
-    pub kind: &'static str,
+    /// What it is about.
+    pub kind: EventKind,
     /// `create`, `update` or `remove`.
     pub action: &'static str,
     /// The object's id.
@@ -26,8 +26,8 @@ fn both<T>(edit: &Edit<T>) -> Option<(&T, &T)> {
     Some((edit.old.as_deref()?, edit.new.as_deref()?))
 }
 
-fn begin<K: Kind>(edit: &Edit<K>, name: &str) -> Option<ClusterEvent> {
-    let (kind, id) = (K::NAME, edit.either()?.id().to_string());
+fn begin<K: Kind>(kind: EventKind, edit: &Edit<K>, name: &str) -> Option<ClusterEvent> {
+    let id = edit.either()?.id().to_string();
     let action = match (&edit.old, &edit.new) {
         (None, Some(_)) => "create",
         (Some(_), Some(_)) => "update",
@@ -60,14 +60,14 @@ fn text<T: Display>(value: &T) -> String {
 
 /// Only the network's allocation can change, which is no event.
 pub(crate) fn network(edit: &Edit<Network>) -> Option<ClusterEvent> {
-    let happened = begin(edit, &edit.either()?.spec.name)?;
+    let happened = begin(EventKind::Network, edit, &edit.either()?.spec.name)?;
     let changed = both(edit).is_none_or(|(old, new)| old.spec != new.spec);
     changed.then_some(happened)
 }
 
 /// Events of a node: changes of state, availability, role, name and labels.
 pub(crate) fn node(edit: &Edit<Node>) -> Option<ClusterEvent> {
-    let mut happened = begin(edit, edit.either()?.hostname())?;
+    let mut happened = begin(EventKind::Node, edit, edit.either()?.hostname())?;
     let Some((old, new)) = both(edit) else { return Some(happened) };
     let state = |state: &NodeState| {
         match state {
@@ -96,13 +96,13 @@ pub(crate) fn node(edit: &Edit<Node>) -> Option<ClusterEvent> {
 }
 
 /// Events of a secret or a config.
-pub(crate) fn file<K: Kind>(edit: &Edit<K>, spec: &FileSpec) -> Option<ClusterEvent> {
-    begin(edit, &spec.name)
+pub(crate) fn file<K: Kind>(kind: EventKind, edit: &Edit<K>, spec: &FileSpec) -> Option<ClusterEvent> {
+    begin(kind, edit, &spec.name)
 }
 
 /// Events of a service: changes of its spec, and of the state of its update.
 pub(crate) fn service(edit: &Edit<Service>) -> Option<ClusterEvent> {
-    let mut happened = begin(edit, &edit.either()?.spec.name)?;
+    let mut happened = begin(EventKind::Service, edit, &edit.either()?.spec.name)?;
     let Some((old, new)) = both(edit) else { return Some(happened) };
     let progress = |service: &Service| service.update_status.as_ref().map(|status| status.state);
     // A state that is removed is no event: the spec has changed, or a paused update continues and soon has a state again.
@@ -142,7 +142,10 @@ mod tests {
     fn users_hear_of_what_they_or_the_world_did() {
         let old = fixtures::node(1);
         let created = event(&Change::Node(Edit { old: None, new: Some(Arc::new(old.clone())) })).unwrap();
-        assert_eq!((created.kind, created.action, created.id), ("node", "create", old.id.to_string()));
+        assert_eq!(
+            (created.kind, created.action, created.id),
+            (EventKind::Node, "create", old.id.to_string())
+        );
         let mut new = old.clone();
         new.meta.version = Revision(99);
         let edit = |new: &Node| {

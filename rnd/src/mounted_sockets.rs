@@ -23,7 +23,8 @@ use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sched::{CloneFlags, setns, unshare},
 };
-use runtime::{Container, MountPoint, Runtime};
+use proto::model::{MountKind, MountPoint};
+use runtime::{Container, Runtime};
 
 use crate::host::Listen;
 
@@ -48,7 +49,7 @@ pub async fn renew(hosts: &[Listen], runtime: &dyn Runtime) {
 
 fn renew_in(container: &Container, sockets: &[Metadata]) {
     let Some(pid) = container.state.pid() else { return };
-    for point in container.record.mounts.iter().filter(|point| point.kind == "bind") {
+    for point in container.record.mounts.iter().filter(|point| point.kind == MountKind::Bind) {
         // Files are compared, not paths: `/var/run` is `/run`, and `docker.sock` may be a link.
         let Ok(source) = fs::metadata(&point.source) else { continue };
         if !sockets.iter().any(|socket| is_same(socket, &source)) {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use node::defaults::Defaults;
+use proto::model::EventKind;
 use runtime::{Event, RegistryConfig};
 use tokio::{signal::unix::Signal, sync::watch};
 
@@ -63,7 +64,7 @@ impl Reloader {
         if let SwarmState::Active(member) = &*daemon.swarm_state.read().await {
             member.worker.set_labels(&live.labels);
         }
-        let event = Event::local("daemon", "reload", &daemon.context.daemon_id)
+        let event = Event::local(EventKind::Daemon, "reload", &daemon.context.daemon_id)
             .with("name", &daemon.context.machine.hostname)
             .with("changed", now.join(","));
         self.live.send_replace(Arc::new(live));

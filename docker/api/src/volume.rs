@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{Mount, Timestamp},
+    model::{Mount, MountKind, Timestamp},
     rules::mount,
 };
 use serde::Deserialize;
@@ -52,7 +52,7 @@ impl VolumeCreate {
         }
         // The same rules as for a mount.
         mount::one(&Mount {
-            kind: "volume".into(),
+            kind: MountKind::Volume,
             target: "/volume".into(),
             driver_options: self.driver_opts.clone(),
             ..Mount::default()

@@ -11,8 +11,8 @@ use prost::Message;
 use proto::{
     convert::Malformed,
     model::{
-        Cluster, ClusterId, Config, ConfigId, IdempotencyKey, IdempotencyRecord, Meta, Network, NetworkId,
-        Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId,
+        Cluster, ClusterId, Config, ConfigId, EventKind, IdempotencyKey, IdempotencyRecord, Meta, Network,
+        NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId,
     },
     pb,
 };
@@ -357,7 +357,7 @@ impl Derived for Secret {
     }
 
     fn event(edit: &Edit<Self>) -> Option<ClusterEvent> {
-        events::file(edit, &edit.either()?.spec)
+        events::file(EventKind::Secret, edit, &edit.either()?.spec)
     }
 }
 
@@ -367,7 +367,7 @@ impl Derived for Config {
     }
 
     fn event(edit: &Edit<Self>) -> Option<ClusterEvent> {
-        events::file(edit, &edit.either()?.spec)
+        events::file(EventKind::Config, edit, &edit.either()?.spec)
     }
 }
 

@@ -153,7 +153,6 @@ same_fields! {
     BlockDeviceLimits { path, weight, read_bps, write_bps, read_iops, write_iops }
     DeviceMapping { path, inside, access }
     LogDriver { name, options }
-    Mount { kind, source, target, read_only, options, driver, driver_options, labels }
     NetworkAttachmentConfig { target, aliases, driver_opts }
     Placement { constraints, preferences, max_replicas }
     RegistryAuth { server, username, password }

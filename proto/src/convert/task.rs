@@ -9,6 +9,23 @@ use crate::{
     pb,
 };
 
+impl From<model::Mount> for pb::Mount {
+    fn from(m: model::Mount) -> Self {
+        let model::Mount { kind, source, target, read_only, options, driver, driver_options, labels } = m;
+        Self { kind: kind.to_string(), source, target, read_only, options, driver, driver_options, labels }
+    }
+}
+
+impl TryFrom<pb::Mount> for model::Mount {
+    type Error = Malformed;
+
+    fn try_from(p: pb::Mount) -> Result<Self, Malformed> {
+        let pb::Mount { kind, source, target, read_only, options, driver, driver_options, labels } = p;
+        let kind = parse("mounts.kind", &kind)?;
+        Ok(Self { kind, source, target, read_only, options, driver, driver_options, labels })
+    }
+}
+
 impl From<model::Healthcheck> for pb::Healthcheck {
     fn from(m: model::Healthcheck) -> Self {
         Self {
@@ -107,7 +124,7 @@ impl TryFrom<pb::ContainerSpec> for model::ContainerSpec {
             domainname: p.domainname,
             labels: p.labels,
             annotations: p.annotations,
-            mounts: into_all(p.mounts),
+            mounts: try_all(p.mounts)?,
             stop_signal: p.stop_signal,
             stop_grace_period: p.stop_grace_period.map(Millis),
             tty: p.tty,

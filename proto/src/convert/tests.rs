@@ -55,7 +55,7 @@ fn task_spec() -> TaskSpec {
             labels: labels(),
             annotations: labels(),
             mounts: vec![Mount {
-                kind: "bind".into(),
+                kind: MountKind::Bind,
                 source: "/a".into(),
                 target: "/b".into(),
                 read_only: true,

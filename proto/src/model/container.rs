@@ -2,28 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr};
 
-use super::{ConfigId, FileReference, LogDriver, MachineAccess, Millis, SecretId};
-
-/// A mount in the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Mount {
-    /// `bind`, `volume` or `tmpfs`.
-    pub kind: String,
-    /// Host path or volume name.
-    pub source: String,
-    /// Path in the container.
-    pub target: String,
-    /// Mounted read-only.
-    pub read_only: bool,
-    /// Further options, e.g. `bind-propagation`, `tmpfs-size`.
-    pub options: BTreeMap<String, String>,
-    /// Volume driver; empty = `local`, which keeps volumes on each node.
-    pub driver: String,
-    /// Options for the driver: `type`, `o` and `device` of the file system to mount as the volume.
-    pub driver_options: BTreeMap<String, String>,
-    /// A volume's labels.
-    pub labels: BTreeMap<String, String>,
-}
+use super::{ConfigId, FileReference, LogDriver, MachineAccess, Millis, Mount, SecretId};
 
 /// A health check. `test` as in Docker: `["NONE"]`, `["CMD", …]`, `["CMD-SHELL", "…"]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -10,6 +10,7 @@ mod container;
 mod digest;
 mod driver;
 mod endpoint;
+mod event;
 mod file;
 mod generic;
 mod id;
@@ -19,6 +20,7 @@ mod link;
 mod log;
 mod machine;
 mod meta;
+mod mount;
 mod network;
 mod node;
 mod publish;
@@ -32,7 +34,7 @@ pub use cluster::{
     Cluster, ClusterSpec, ExternalCa, GivenRoot, HOLD_LEVEL, KeySubsystem, NetworkKey, RaftTicks, RootCa,
     RootRotation, UnlockKey,
 };
-pub use container::{ContainerSpec, DnsConfig, Healthcheck, Mount, RegistryAuth, Ulimit};
+pub use container::{ContainerSpec, DnsConfig, Healthcheck, RegistryAuth, Ulimit};
 pub use digest::{EndpointDigest, endpoint_digest};
 pub use driver::{
     BridgeOptions, DRIVERS, DriverError, DriverInfo, GatewayMode, IpvlanFlag, IpvlanMode, IpvlanOptions,
@@ -40,6 +42,7 @@ pub use driver::{
     OPTION_MTU, OPTION_PARENT, OPTION_VNI, OverlayEncryption, OverlayOptions, PluginDriver, Routing,
 };
 pub use endpoint::{EndpointSettings, InterfaceSysctl};
+pub use event::EventKind;
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
 pub use id::{
@@ -55,6 +58,7 @@ pub use log::{
 };
 pub use machine::{BlockDeviceLimits, DeviceMapping, DeviceRule, MachineAccess, MachineNamespace, Shares};
 pub use meta::{Condition, Meta, Millis, Revision, Timestamp};
+pub use mount::{Mount, MountKind, MountPoint};
 pub use network::{IpamConfig, Network, NetworkAllocation, NetworkSpec, ROUTERS, Subnet};
 pub use node::{
     Availability, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState, NodeStatus,

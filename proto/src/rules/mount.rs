@@ -5,7 +5,11 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use crate::{error::ApiError, model::Mount, parse::size};
+use crate::{
+    error::ApiError,
+    model::{Mount, MountKind},
+    parse::size,
+};
 
 /// The built-in volume driver, which every node has.
 pub const LOCAL_DRIVER: &str = "local";
@@ -88,25 +92,20 @@ pub fn one(mount: &Mount) -> Result<(), ApiError> {
         return Err(invalid("the target must not contain \"..\"".into()));
     }
     let source = mount.source.as_str();
-    match mount.kind.as_str() {
-        "bind" if source.is_empty() => Err(invalid("source is required for a bind mount".into())),
-        "bind" if !source.starts_with('/') => {
+    match mount.kind {
+        MountKind::Bind if source.is_empty() => Err(invalid("source is required for a bind mount".into())),
+        MountKind::Bind if !source.starts_with('/') => {
             Err(invalid(format!("invalid bind mount source {source:?}: it must be an absolute path"))
                 .help("to mount a volume, use type=volume"))
         }
-        "tmpfs" if !source.is_empty() => Err(invalid("a tmpfs cannot have a source".into())),
-        "volume" if !source.is_empty() && !is_volume_name(source) => {
+        MountKind::Tmpfs if !source.is_empty() => Err(invalid("a tmpfs cannot have a source".into())),
+        MountKind::Volume if !source.is_empty() && !is_volume_name(source) => {
             Err(invalid(format!("{source:?} is not a volume name ([a-zA-Z0-9][a-zA-Z0-9_.-]*)"))
                 .help("to mount a directory of the host, use type=bind"))
         }
-        "bind" | "tmpfs" | "volume" => Ok(()),
-        "npipe" | "cluster" | "image" => {
-            Err(ApiError::unsupported(format!("mount type {:?} is not supported", mount.kind))
-                .help("use bind, volume or tmpfs"))
-        }
-        kind => Err(invalid(format!("unknown type {kind:?}")).help("use bind, volume or tmpfs")),
+        _ => Ok(()),
     }?;
-    if mount.kind != "volume"
+    if mount.kind != MountKind::Volume
         && !(mount.driver.is_empty() && mount.driver_options.is_empty() && mount.labels.is_empty())
     {
         return Err(invalid(format!("cannot mix 'volume-*' options with mount type '{}'", mount.kind)));
@@ -118,7 +117,7 @@ pub fn one(mount: &Mount) -> Result<(), ApiError> {
 }
 
 fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
-    let kind = mount.kind.as_str();
+    let kind = mount.kind;
     if key == "consistency" {
         // For Docker Desktop; on Linux the value makes no difference.
         return match value {
@@ -132,7 +131,7 @@ fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
             .help("mount the whole volume, and let the program use the subdirectory"));
     }
     match key.split_once('-') {
-        Some((prefix, _)) if ["bind", "volume", "tmpfs"].contains(&prefix) && prefix != kind => {
+        Some((prefix, _)) if prefix.parse::<MountKind>().is_ok_and(|of| of != kind) => {
             return Err(ApiError::invalid(format!("cannot mix '{key}' with mount type '{kind}'")));
         }
         _ => {}

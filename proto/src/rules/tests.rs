@@ -10,7 +10,7 @@ fn with(change: impl FnOnce(&mut ContainerSpec)) -> Result<(), String> {
 }
 
 fn mount(kind: &str, source: &str, target: &str) -> Mount {
-    Mount { kind: kind.into(), source: source.into(), target: target.into(), ..Mount::default() }
+    Mount { kind: kind.parse().unwrap(), source: source.into(), target: target.into(), ..Mount::default() }
 }
 
 #[test]
@@ -79,7 +79,6 @@ fn each_mistake_is_named() {
             Box::new(|c| c.mounts = vec![mount("tmpfs", "", "/a"), mount("tmpfs", "", "/a/")]),
             "duplicate mount point",
         ),
-        (Box::new(|c| c.mounts = vec![mount("nfs", "x", "/a")]), "unknown type"),
         (Box::new(|c| c.mounts = vec![mount("tmpfs", "x", "/a")]), "cannot have a source"),
         (Box::new(|c| c.mounts = vec![mount("volume", "/x", "/a")]), "not a volume name"),
         (Box::new(|c| c.hosts = vec!["db 10.0.0.1".into()]), "host entry"),
@@ -109,11 +108,11 @@ fn the_hosts_network_is_not_a_containers_to_change() {
 }
 
 fn mounted(text: &str) -> Mount {
-    let mut m = Mount { kind: "volume".into(), target: "/t".into(), ..Mount::default() };
+    let mut m = Mount { target: "/t".into(), ..Mount::default() };
     for pair in text.split(' ').filter(|pair| !pair.is_empty()) {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         match key {
-            "type" => m.kind = value.into(),
+            "type" => m.kind = value.parse().unwrap(),
             "source" => m.source = value.into(),
             "target" => m.target = value.into(),
             "ro" => m.read_only = true,
@@ -161,8 +160,6 @@ fn mounts_that_cannot() {
         ("type=bind", "source is required"),
         ("type=bind source=a", "absolute path"),
         ("type=tmpfs source=/a", "cannot have a source"),
-        ("type=nfs source=x", "unknown type"),
-        ("type=npipe source=x", "not supported"),
         ("source=a/b", "not a volume name"),
         ("source=.a", "not a volume name"),
         ("driver=rexray", "volume driver \"rexray\" is not supported"),

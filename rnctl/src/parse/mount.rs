@@ -8,7 +8,7 @@ use super::{csv, from_here, keyval, refusal};
 
 /// Parses a `--mount`.
 pub fn mount(text: &str) -> Result<Mount, String> {
-    let mut mount = Mount { kind: "volume".into(), ..Mount::default() };
+    let mut mount = Mount::default();
     for (key, value) in csv::pairs(text)? {
         let Some(value) = value else {
             match key.as_str() {
@@ -22,7 +22,7 @@ pub fn mount(text: &str) -> Result<Mount, String> {
         };
         let flag = |value: &str| rules::mount::boolean(&key, value).map_err(refusal);
         match key.as_str() {
-            "type" => mount.kind = value.to_lowercase(),
+            "type" => mount.kind = value.to_lowercase().parse().map_err(refusal)?,
             "source" | "src" => mount.source = from_here(&value),
             "target" | "dst" | "destination" => mount.target = value,
             "readonly" | "ro" => mount.read_only = flag(&value)?,
@@ -62,6 +62,8 @@ fn put(map: &mut BTreeMap<String, String>, text: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use proto::model::MountKind;
+
     use super::*;
 
     #[test]
@@ -70,7 +72,7 @@ mod tests {
         assert_eq!(
             bind,
             Ok(Mount {
-                kind: "bind".into(),
+                kind: MountKind::Bind,
                 source: "/a".into(),
                 target: "/b".into(),
                 read_only: true,
@@ -78,7 +80,7 @@ mod tests {
                 ..Mount::default()
             })
         );
-        assert!(mount("source=data,target=/d").is_ok_and(|m| m.kind == "volume"));
+        assert!(mount("source=data,target=/d").is_ok_and(|m| m.kind == MountKind::Volume));
         assert!(
             mount("type=bind,src=/a,dst=/b,bind-create-src").is_ok_and(|m| rules::mount::creates_source(&m))
         );

@@ -14,9 +14,7 @@ use proto::{
     model::{ContainerId, HOST_NETWORK, LogDriver},
     pb,
 };
-use runtime::{
-    Check, Container, ContainerState, HealthReport, LogLine, LogOptions, MountPoint, Runtime, Stream,
-};
+use runtime::{Check, Container, ContainerState, HealthReport, LogLine, LogOptions, Runtime, Stream};
 
 use super::{Local, container_networks::KnownNetworks};
 
@@ -52,7 +50,7 @@ impl Local {
             exit_code: definition.not_started().unwrap_or_default(),
             labels: spec.labels.clone(),
             networks: known.networks.by_hand(seen),
-            mounts: mounts.into_iter().map(mount_point).collect(),
+            mounts,
             ..Default::default()
         }
     }
@@ -177,18 +175,6 @@ impl Local {
     }
 }
 
-fn mount_point(point: MountPoint) -> container::MountPoint {
-    container::MountPoint {
-        kind: point.kind,
-        volume: point.volume,
-        source: point.source.display().to_string(),
-        target: point.target,
-        read_only: point.read_only,
-        sees_later_mounts: point.sees_later_mounts,
-        is_shared: point.is_shared,
-    }
-}
-
 fn report(report: HealthReport) -> inspect::HealthReport {
     let check = |c: Check| HealthCheck {
         start_nanos: c.start,
@@ -269,6 +255,6 @@ fn shown(
         networks,
         health: health.map(|h| h.health.as_str().into()).unwrap_or_default(),
         image_id: record.image_id,
-        mounts: record.mounts.into_iter().map(mount_point).collect(),
+        mounts: record.mounts,
     }
 }

@@ -72,7 +72,7 @@ fn from_now(at_nanos: u64) -> Duration {
 fn shown(event: Event) -> event::Event {
     event::Event {
         at_nanos: event.at_nanos,
-        kind: event.kind.into(),
+        kind: event.kind,
         action: event.action,
         id: event.id,
         attributes: event.attributes,

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use docker_api::image::{self, PullProgress};
 use futures::Stream;
-use proto::{error::ApiError, model::RegistryAuth};
+use proto::{
+    error::ApiError,
+    model::{EventKind, RegistryAuth},
+};
 use runtime::{
     Credentials, Event, Image, LayerStep, Platform, Progress, PruneFilter, Reference, Removed, RuntimeError,
 };
@@ -79,7 +82,7 @@ impl Local {
         to_its_end(async move {
             let removed = local.daemon.runtime.prune_images(filter).await?;
             local.removal_events(&removed);
-            let event = Event::local("image", "prune", "").with("reclaimed", removed.reclaimed);
+            let event = Event::local(EventKind::Image, "prune", "").with("reclaimed", removed.reclaimed);
             local.daemon.runtime.events().publish(event);
             Ok::<_, RuntimeError>(removed)
         })
@@ -136,7 +139,7 @@ impl Local {
                     }
                 };
                 let name = image.to_string();
-                let event = Event::local("image", "pull", &name).with("name", image.name());
+                let event = Event::local(EventKind::Image, "pull", &name).with("name", image.name());
                 daemon.runtime.events().publish(event);
                 let done = PullProgress::Done { digest: pulled.digest, newer: pulled.newer, name };
                 if sender.send(Ok(done)).await.is_err() {
@@ -157,7 +160,7 @@ impl Local {
     }
 
     pub(crate) fn image_event(&self, action: &str, id: &str, name: &str) {
-        let event = Event::local("image", action, id);
+        let event = Event::local(EventKind::Image, action, id);
         self.daemon.runtime.events().publish(if name.is_empty() { event } else { event.with("name", name) });
     }
 

@@ -7,6 +7,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use proto::model::EventKind;
 use tokio::sync::broadcast;
 
 /// How many events are kept (dockerd keeps 256).
@@ -17,8 +18,8 @@ const KEPT: usize = 1024;
 pub struct Event {
     /// Time in ns since the epoch.
     pub at_nanos: u64,
-    /// `container`, `image`, `network`, `node`, `service`.
-    pub kind: &'static str,
+    /// What it is about.
+    pub kind: EventKind,
     /// `create`, `start`, …
     pub action: String,
     /// The object's id; for images, a name if there is one.
@@ -31,7 +32,7 @@ pub struct Event {
 
 impl Event {
     /// An event of this node, now.
-    pub fn local(kind: &'static str, action: &str, id: &str) -> Self {
+    pub fn local(kind: EventKind, action: &str, id: &str) -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             at_nanos: u64::try_from(since.as_nanos()).unwrap_or(u64::MAX),
@@ -44,7 +45,7 @@ impl Event {
     }
 
     /// An event of the swarm, now.
-    pub fn swarm(kind: &'static str, action: &str, id: &str) -> Self {
+    pub fn swarm(kind: EventKind, action: &str, id: &str) -> Self {
         Self { swarm: true, ..Self::local(kind, action, id) }
     }
 
@@ -98,12 +99,12 @@ mod tests {
     fn each_event_comes_once() {
         let events = Events::default();
         for n in 0..KEPT + 5 {
-            events.publish(Event { at_nanos: n as u64, ..Event::local("image", "tag", "x") });
+            events.publish(Event { at_nanos: n as u64, ..Event::local(EventKind::Image, "tag", "x") });
         }
         let (past, mut rest) = events.subscribe(1000);
         let past: Vec<u64> = past.iter().map(|e| e.at_nanos).collect();
         assert_eq!(past, (1000..1029).collect::<Vec<_>>());
-        events.publish(Event { at_nanos: 5000, ..Event::local("image", "tag", "x") });
+        events.publish(Event { at_nanos: 5000, ..Event::local(EventKind::Image, "tag", "x") });
         assert_eq!(rest.try_recv().unwrap().at_nanos, 5000);
         assert!(rest.try_recv().is_err());
         assert_eq!(events.subscribe(0).0.len(), KEPT);

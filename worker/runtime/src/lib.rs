@@ -23,7 +23,9 @@ use std::{
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use proto::model::{ContainerId, ContainerSpec, NodeId, Payload, Resources, ServiceId, Shares, TaskId};
+use proto::model::{
+    ContainerId, ContainerSpec, MountPoint, NodeId, Payload, Resources, ServiceId, Shares, TaskId,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
@@ -120,7 +122,7 @@ pub struct TaskRef {
 
 /// Settings for a new container.
 #[derive(Debug, Clone)]
-pub struct ContainerConfig {
+pub struct NewContainer {
     /// Its id. The caller chooses it ([`ContainerId::random`]), so that the network can be prepared before the container
     /// exists.
     pub id: ContainerId,
@@ -159,26 +161,6 @@ pub struct ContainerFile {
     pub mode: u32,
     /// Its content.
     pub data: Payload,
-}
-
-/// A mount that the container's user or image asked for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MountPoint {
-    /// `bind`, `tmpfs` or `volume`.
-    pub kind: String,
-    /// A volume's name; empty for the others.
-    pub volume: String,
-    /// Path on the host; empty for `tmpfs`.
-    pub source: PathBuf,
-    /// Path in the container.
-    pub target: String,
-    /// Whether it is read-only.
-    pub read_only: bool,
-    /// Whether it shows file systems that the host mounts below the source later.
-    pub sees_later_mounts: bool,
-    /// Whether mounts propagate in both directions between the host and the container.
-    #[serde(default)]
-    pub is_shared: bool,
 }
 
 /// The description of a container that is stored in its directory.
@@ -398,7 +380,7 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Creates a container, ready to start; after an error nothing is left of it. If there is a container with this id that
     /// has ended, it is prepared for another run: its files and log are kept, and after an error it stays as it was.
-    async fn create(&self, config: ContainerConfig) -> Result<Container>;
+    async fn create(&self, config: NewContainer) -> Result<Container>;
 
     /// Waits until no container is being created, and lets none be created while the result lives. Whoever aborts callers of
     /// [`Runtime::create`] holds it, since that would leave a shim of which nobody knows. None after ten seconds: the next

@@ -1,6 +1,9 @@
 //! Mounts in text form: `Binds` and `Tmpfs`.
 
-use proto::{error::ApiError, model};
+use proto::{
+    error::ApiError,
+    model::{self, MountKind},
+};
 
 /// Parses `source:target[:options]`, or only a target.
 ///
@@ -18,14 +21,10 @@ pub fn bind(text: &str) -> Result<model::Mount, ApiError> {
     if !target.starts_with('/') {
         return Err(bad("mount path must be absolute".into()));
     }
-    let kind = if source.starts_with('/') { "bind" } else { "volume" };
-    let mut mount = model::Mount {
-        kind: kind.into(),
-        source: source.into(),
-        target: target.into(),
-        ..model::Mount::default()
-    };
-    if kind == "bind" {
+    let kind = if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
+    let mut mount =
+        model::Mount { kind, source: source.into(), target: target.into(), ..model::Mount::default() };
+    if kind == MountKind::Bind {
         // Docker creates missing sources only for mounts in this form.
         mount.options.insert("bind-create-src".into(), "true".into());
     }
@@ -50,7 +49,7 @@ pub fn bind(text: &str) -> Result<model::Mount, ApiError> {
 /// An option is not supported.
 pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
     let mut mount =
-        model::Mount { kind: "tmpfs".into(), target: target.to_owned(), ..model::Mount::default() };
+        model::Mount { kind: MountKind::Tmpfs, target: target.to_owned(), ..model::Mount::default() };
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
             None if matches!(option, "rw" | "nosuid" | "nodev") => {}

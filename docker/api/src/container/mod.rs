@@ -19,7 +19,10 @@ use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, EndpointSettings, HOST_NETWORK, NO_NETWORK, Protocol, Timestamp},
+    model::{
+        BRIDGE_NETWORK, EndpointSettings, HOST_NETWORK, MountKind, MountPoint, NO_NETWORK, Protocol,
+        Timestamp,
+    },
     pb::{PortConfig, PublishMode},
 };
 use serde_json::{Map, Value, json};
@@ -92,25 +95,6 @@ pub struct ContainerNetwork {
     pub wanted_addrs: Vec<String>,
     /// All settings of the user; `None` for tasks.
     pub settings: Option<EndpointSettings>,
-}
-
-/// A mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MountPoint {
-    /// `bind`, `tmpfs` or `volume`.
-    pub kind: String,
-    /// The volume's name.
-    pub volume: String,
-    /// Path on the host.
-    pub source: String,
-    /// Path in the container.
-    pub target: String,
-    /// Whether it cannot be written.
-    pub read_only: bool,
-    /// Whether it shows file systems that the host mounts below the source later.
-    pub sees_later_mounts: bool,
-    /// Whether mounts propagate in both directions between the host and the container.
-    pub is_shared: bool,
 }
 
 /// A container in a list.
@@ -199,14 +183,14 @@ pub(crate) fn mounts(container: &Container) -> Vec<Value> {
     let shown = container.mounts.iter().map(|mount| {
         let mut shown = json!({
             "Type": mount.kind,
-            "Source": mount.source,
+            "Source": mount.source.to_string_lossy(),
             "Destination": mount.target,
             "Mode": "",
             "RW": !mount.read_only,
-            "Propagation": match mount.kind.as_str() {
-                "bind" if mount.is_shared => "rshared",
-                "bind" if mount.sees_later_mounts => "rslave",
-                "bind" => "rprivate",
+            "Propagation": match mount.kind {
+                MountKind::Bind if mount.is_shared => "rshared",
+                MountKind::Bind if mount.sees_later_mounts => "rslave",
+                MountKind::Bind => "rprivate",
                 _ => "",
             },
         });
@@ -306,7 +290,7 @@ pub fn matches(listed: &ListedContainer, filters: &Filters, bounds: &Bounds) -> 
         })
     };
     let of_volume = |wanted: &str| {
-        c.mounts.iter().any(|m| [&m.volume, &m.target, &m.source].iter().any(|t| *t == wanted))
+        c.mounts.iter().any(|m| m.volume == wanted || m.target == wanted || m.source.as_os_str() == wanted)
     };
     // Compare image ids, since names change. If the container's image no longer exists, compare the name that it was created
     // with.
@@ -345,9 +329,9 @@ mod tests {
     fn mount(kind: &str, volume: &str, source: &str, target: &str) -> MountPoint {
         let text = str::to_owned;
         MountPoint {
-            kind: text(kind),
+            kind: kind.parse().unwrap(),
             volume: text(volume),
-            source: text(source),
+            source: source.into(),
             target: text(target),
             ..MountPoint::default()
         }

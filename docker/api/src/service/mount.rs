@@ -117,8 +117,9 @@ impl TryFrom<Mount> for model::Mount {
                 return Err(ApiError::unsupported(format!("{at}: {name} is not supported")));
             }
         }
+        let kind = if mount.kind.is_empty() { Ok(model::MountKind::Volume) } else { mount.kind.parse() };
         let mut made = model::Mount {
-            kind: if mount.kind.is_empty() { "volume".into() } else { mount.kind },
+            kind: kind.map_err(|e: ApiError| ApiError { message: format!("{at}: {}", e.message), ..e })?,
             source: mount.source,
             target: mount.target,
             read_only: mount.read_only,
@@ -232,7 +233,7 @@ impl From<&model::Mount> for Mount {
             options: exec.into_iter().chain(owner.into_iter().flatten()).collect(),
         };
         Self {
-            kind: mount.kind.clone(),
+            kind: mount.kind.to_string(),
             source: mount.source.clone(),
             target: mount.target.clone(),
             read_only: mount.read_only,
@@ -280,6 +281,8 @@ mod tests {
     #[test]
     fn what_is_not_there_is_refused_by_name() {
         for (body, words) in [
+            (r#"{"Type":"nfs","Target":"/a"}"#, r#"mount at "/a": unknown type "nfs""#),
+            (r#"{"Type":"npipe"}"#, r#"mount type "npipe" is not supported"#),
             (r#"{"ImageOptions":{"Subpath":"x"}}"#, "ImageOptions"),
             (r#"{"TmpfsOptions":{"SizeBytes":-1}}"#, "SizeBytes"),
             (r#"{"TmpfsOptions":{"Options":[["suid"]]}}"#, "TmpfsOptions.Options"),

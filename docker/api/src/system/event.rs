@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::model::EventKind;
 use serde::{Deserialize, Serialize};
 
 use crate::request::filters::Filters;
@@ -25,12 +26,12 @@ pub const FILTERS: [&str; 14] = [
 ];
 
 /// An event.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// Time in ns since the Unix epoch.
     pub at_nanos: u64,
-    /// Kind of the object: `container`, `image`, `network`, `node`, `service`, …
-    pub kind: String,
+    /// What it is about.
+    pub kind: EventKind,
     /// What happened: `create`, `die`, …
     pub action: String,
     /// The object's id.
@@ -84,15 +85,15 @@ pub struct EventActor {
 
 impl From<Event> for EventMessage {
     fn from(event: Event) -> Self {
-        let old = matches!(event.kind.as_str(), "container" | "image");
+        let old = matches!(event.kind, EventKind::Container | EventKind::Image);
         let nano = i64::try_from(event.at_nanos).unwrap_or(i64::MAX);
-        let from = event.attributes.get("image").filter(|_| event.kind == "container").cloned();
+        let from = event.attributes.get("image").filter(|_| event.kind == EventKind::Container).cloned();
         Self {
             status: if old { event.action.clone() } else { String::new() },
             id: if old { event.id.clone() } else { String::new() },
             from: from.unwrap_or_default(),
             actor: EventActor { id: event.id, attributes: event.attributes },
-            kind: event.kind,
+            kind: event.kind.as_str().into(),
             action: event.action,
             scope: event.scope,
             time: nano / 1_000_000_000,
@@ -150,10 +151,10 @@ mod tests {
 
     use super::*;
 
-    fn event(kind: &str, action: &str, id: &str, attributes: &[(&str, &str)]) -> EventMessage {
+    fn event(kind: EventKind, action: &str, id: &str, attributes: &[(&str, &str)]) -> EventMessage {
         EventMessage::from(Event {
             at_nanos: 1_500_000_000,
-            kind: kind.into(),
+            kind,
             action: action.into(),
             id: id.into(),
             attributes: attributes.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
@@ -163,18 +164,19 @@ mod tests {
 
     #[test]
     fn old_clients_find_what_they_read() {
-        let json = serde_json::to_value(event("container", "start", "abc", &[("image", "web:1")])).unwrap();
+        let json =
+            serde_json::to_value(event(EventKind::Container, "start", "abc", &[("image", "web:1")])).unwrap();
         assert_eq!(json["status"], "start");
         assert_eq!((json["id"].clone(), json["from"].clone()), ("abc".into(), "web:1".into()));
         assert_eq!((json["time"].clone(), json["timeNano"].clone()), (1.into(), 1_500_000_000.into()));
-        let json = serde_json::to_value(event("network", "create", "n1", &[])).unwrap();
+        let json = serde_json::to_value(event(EventKind::Network, "create", "n1", &[])).unwrap();
         assert!(json.get("status").is_none());
     }
 
     #[test]
     fn filters_choose() {
         let start = event(
-            "container",
+            EventKind::Container,
             "health_status: healthy",
             "abcdef",
             &[("name", "web"), ("image", "img:1"), ("a", "1")],

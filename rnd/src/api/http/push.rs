@@ -6,7 +6,7 @@ use axum::{extract::State, response::Response};
 use docker_api::image::{self, auth, push};
 use futures::StreamExt;
 use http::HeaderMap;
-use proto::{error::ApiError, parse::InvalidReference};
+use proto::{error::ApiError, model::EventKind, parse::InvalidReference};
 use runtime::{Credentials, Event, PushStep, Reference, RuntimeError, is_repository};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -115,7 +115,8 @@ fn lines(
             };
             let last = match result {
                 Ok(pushed) => {
-                    let event = Event::local("image", "push", &name.to_string()).with("name", name.name());
+                    let event =
+                        Event::local(EventKind::Image, "push", &name.to_string()).with("name", name.name());
                     daemon.runtime.events().publish(event);
                     push::done(name.tag().unwrap_or("latest"), &pushed.digest, pushed.size)
                 }

@@ -1,7 +1,10 @@
 //! `HostConfig.VolumesFrom`: a new container gets the mounts of another one.
 
-use proto::{error::ApiError, model::Mount, pb};
-use runtime::MountPoint;
+use proto::{
+    error::ApiError,
+    model::{Mount, MountKind, MountPoint},
+    pb,
+};
 
 use super::Api;
 
@@ -23,7 +26,7 @@ impl Api {
         for point in self.mount_points(key)? {
             let is_taken = spec.mounts.iter().any(|mount| mount.target == point.target);
             // A tmpfs belongs to its container.
-            if is_taken || point.kind == "tmpfs" {
+            if is_taken || point.kind == MountKind::Tmpfs {
                 continue;
             }
             let path = point.source.display().to_string();

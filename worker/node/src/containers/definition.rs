@@ -8,8 +8,8 @@ use proto::{
     error::ApiError,
     exit_code,
     model::{
-        ContainerId, ContainerSpec, EndpointSettings, NetworkId, PortConfig, Resources, Shares, SubnetAddr,
-        TaskId, Timestamp,
+        ContainerId, ContainerSpec, EndpointSettings, MountKind, NetworkId, PortConfig, Resources, Shares,
+        SubnetAddr, TaskId, Timestamp,
     },
     pb, rules,
 };
@@ -104,8 +104,11 @@ impl Definition {
 
     /// The volumes that it mounts by name, which may be anonymous ones of other containers.
     pub(super) fn volumes(&self) -> BTreeSet<String> {
-        let named =
-            self.spec.mounts.iter().filter(|mount| mount.kind == "volume" && !mount.source.is_empty());
+        let named = self
+            .spec
+            .mounts
+            .iter()
+            .filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
         named.map(|mount| mount.source.clone()).collect()
     }
 

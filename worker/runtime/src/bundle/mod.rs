@@ -5,12 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use proto::{model::MachineNamespace, parse::signal, rules};
+use proto::{
+    model::{MachineNamespace, MountPoint},
+    parse::signal,
+    rules,
+};
 use serde_json::{Value, json};
 use shim_wire::{CopyUp, DeviceAccess, Directory, SharedMount, VolumeMount};
 
 use super::{
-    ContainerConfig, MountPoint, Result, RuntimeError,
+    NewContainer, Result, RuntimeError,
     image::ImageConfig,
     resolution::{Machine, NameServers, PRISTINE, WITH_RESOLVER, hosts, resolv_conf},
     users::User,
@@ -33,7 +37,7 @@ const INIT_INSIDE: &str = "/sbin/docker-init";
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The container's settings.
-    pub config: &'a ContainerConfig,
+    pub config: &'a NewContainer,
     /// The image's settings.
     pub image: &'a ImageConfig,
     /// The user that it runs as.
@@ -369,7 +373,7 @@ fn sysctls(inputs: &Inputs<'_>) -> BTreeMap<String, String> {
     all
 }
 
-fn labels(config: &ContainerConfig, image: &ImageConfig) -> BTreeMap<String, String> {
+fn labels(config: &NewContainer, image: &ImageConfig) -> BTreeMap<String, String> {
     let mut labels = image.labels.clone();
     labels.extend(config.spec.labels.clone());
     if let Some(task) = &config.task {

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use proto::{
     error::ApiError,
-    model::{ContainerId, ContainerSpec, MachineNamespace, Mount},
+    model::{ContainerId, ContainerSpec, MachineNamespace, Mount, MountKind, MountPoint},
     rules::mount::{self, Propagation, Recursion, clean},
 };
 use serde_json::{Value, json};
 use shim_wire::{CopyUp, DEV_ASIDE, FILES_DIR, SharedMount, VolumeMount};
 
 use super::{INIT_INSIDE, Inputs};
-use crate::{MountPoint, Result, RuntimeError, image::ImageConfig, resolution};
+use crate::{Result, RuntimeError, image::ImageConfig, resolution};
 
 /// A container's mounts.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ fn volume_dir(volumes: &Path, name: &str) -> PathBuf {
 fn wanted(spec: &ContainerSpec, image: &ImageConfig) -> Vec<Mount> {
     let covered = |path: &str| spec.mounts.iter().any(|mount| clean(&mount.target) == clean(path));
     let of_image = image.volumes.keys().filter(|path| !covered(path)).map(|path| Mount {
-        kind: "volume".to_owned(),
+        kind: MountKind::Volume,
         target: path.clone(),
         ..Mount::default()
     });
@@ -60,14 +60,14 @@ fn wanted(spec: &ContainerSpec, image: &ImageConfig) -> Vec<Mount> {
 /// Where the `n`th of these mounts is on this host.
 fn point(volumes: &Path, id: &ContainerId, n: usize, mount: &Mount) -> MountPoint {
     let is = |propagation| mount::propagation(mount) == Ok(propagation);
-    let volume = match (mount.kind.as_str(), mount.source.as_str()) {
-        ("bind" | "tmpfs", _) => String::new(),
+    let volume = match (mount.kind, mount.source.as_str()) {
+        (MountKind::Bind | MountKind::Tmpfs, _) => String::new(),
         (_, "") => anonymous_volume(id, n),
         (_, name) => name.to_owned(),
     };
     MountPoint {
         source: if volume.is_empty() { PathBuf::from(&mount.source) } else { volume_dir(volumes, &volume) },
-        kind: mount.kind.clone(),
+        kind: mount.kind,
         volume,
         target: mount.target.clone(),
         read_only: mount.read_only,
@@ -184,8 +184,8 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
         |e: ApiError| RuntimeError::Invalid(format!("invalid mount at {:?}: {}", mount.target, e.message));
     mount::one(mount).map_err(invalid)?;
     let mut options = vec![if mount.read_only { "ro" } else { "rw" }];
-    match mount.kind.as_str() {
-        "bind" => {
+    match mount.kind {
+        MountKind::Bind => {
             out.sees_later_mounts |= point.sees_later_mounts;
             if point.is_shared {
                 out.shared.push(SharedMount { source: mount.source.clone(), target: mount.target.clone() });
@@ -200,7 +200,7 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
             out.binds.push((point.source.clone(), mount::creates_source(mount)));
             out.oci.push(bind(&point.source, &mount.target, &options));
         }
-        "tmpfs" => {
+        MountKind::Tmpfs => {
             let size = mount::tmpfs_size(mount).map_err(invalid)?.map(|bytes| format!("size={bytes}"));
             let mode = mount::tmpfs_mode(mount).map_err(invalid)?.unwrap_or(0o1777);
             let owner = |key| mount::tmpfs_owner(mount, key).map_err(invalid);
@@ -217,7 +217,7 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
                 .collect();
             out.oci.push(json!({ "type": "tmpfs", "source": "tmpfs", "destination": mount.target, "options": options }));
         }
-        _ => {
+        MountKind::Volume => {
             let dir = &point.source;
             options.push("rbind");
             out.oci.push(bind(dir, &mount.target, &options));

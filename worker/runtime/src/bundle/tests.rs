@@ -1,11 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use proto::model::{ContainerId, ContainerSpec, Mount, Resources, Ulimit};
+use proto::model::{ContainerId, ContainerSpec, Mount, MountKind, Resources, Ulimit};
 
 use super::*;
 
-fn config(spec: ContainerSpec) -> ContainerConfig {
-    ContainerConfig {
+fn config(spec: ContainerSpec) -> NewContainer {
+    NewContainer {
         id: "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             .parse::<ContainerId>()
             .unwrap(),
@@ -32,12 +32,12 @@ fn image() -> ImageConfig {
     }
 }
 
-fn compose_with(config: &ContainerConfig, uid: u32) -> Result<Bundle> {
+fn compose_with(config: &NewContainer, uid: u32) -> Result<Bundle> {
     compose_beside(config, uid, &BTreeMap::new())
 }
 
 fn compose_beside(
-    config: &ContainerConfig,
+    config: &NewContainer,
     uid: u32,
     joined: &BTreeMap<MachineNamespace, i32>,
 ) -> Result<Bundle> {
@@ -76,7 +76,7 @@ fn strings(value: &Value) -> Vec<&str> {
 #[test]
 fn in_the_machines_network_a_container_goes_by_its_name() {
     let own = bundle(ContainerSpec::default());
-    let host = compose_with(&ContainerConfig { netns: None, ..config(ContainerSpec::default()) }, 0).unwrap();
+    let host = compose_with(&NewContainer { netns: None, ..config(ContainerSpec::default()) }, 0).unwrap();
     let has_netns = |b: &Bundle| {
         let list = b.config["linux"]["namespaces"].as_array().unwrap();
         list.iter().any(|n| n["type"] == "network")
@@ -94,7 +94,7 @@ fn in_the_machines_network_a_container_goes_by_its_name() {
 fn in_another_containers_network_it_goes_by_its_name_and_has_its_files() {
     let container = ContainerId::random();
     let shared = Some(crate::SharedNetwork { container, hostname: "web".to_owned() });
-    let made = compose_with(&ContainerConfig { shared, ..config(ContainerSpec::default()) }, 0).unwrap();
+    let made = compose_with(&NewContainer { shared, ..config(ContainerSpec::default()) }, 0).unwrap();
     assert_eq!((made.hostname.as_str(), made.files.as_slice()), ("web", &[][..]));
     assert_eq!(made.config["linux"]["sysctl"], json!({}), "they are the other's");
     assert!(made.config["linux"]["namespaces"].to_string().contains("/run/rn/netns/t1"));
@@ -118,7 +118,7 @@ fn without_a_resolver_it_has_the_machines_name_servers_and_may_get_one_later() {
     };
     let name_servers = NameServers::Machine { ipv6: false };
     let addrs = vec!["172.17.0.2".parse().unwrap()];
-    let made = compose_with(&ContainerConfig { name_servers, addrs, ..config(spec) }, 0).unwrap();
+    let made = compose_with(&NewContainer { name_servers, addrs, ..config(spec) }, 0).unwrap();
     let file = |name: &str| &made.files.iter().find(|(n, _)| *n == name).unwrap().1;
     assert!(
         file("resolv.conf").contains("\nnameserver 192.0.2.54\n") && file(PRISTINE) == file("resolv.conf")
@@ -191,7 +191,7 @@ fn limits_confine_and_a_plain_user_holds_no_capability() {
 #[test]
 fn mounts_are_ordered_checked_and_resolved() {
     let mount = |kind: &str, source: &str, target: &str| Mount {
-        kind: kind.to_owned(),
+        kind: kind.parse().unwrap(),
         source: source.to_owned(),
         target: target.to_owned(),
         ..Mount::default()
@@ -223,7 +223,6 @@ fn mounts_are_ordered_checked_and_resolved() {
         mount("bind", "/ok", "/"),
         mount("bind", "/ok", "/a/../../b"),
         mount("volume", "../up", "/x"),
-        mount("nfs", "x", "/x"),
     ] {
         let spec = ContainerSpec { mounts: vec![wrong.clone()], ..ContainerSpec::default() };
         assert!(compose_with(&config(spec), 0).is_err(), "{wrong:?}");
@@ -233,7 +232,7 @@ fn mounts_are_ordered_checked_and_resolved() {
 #[test]
 fn what_is_mounted_at_dev_waits_until_libcontainer_has_made_devices() {
     let mount = |source: &str, target: &str| Mount {
-        kind: "bind".to_owned(),
+        kind: MountKind::Bind,
         source: source.to_owned(),
         target: target.to_owned(),
         ..Mount::default()
@@ -282,10 +281,10 @@ fn secrets_are_files_of_their_own_that_nobody_writes() {
     };
     let files = vec![file("/run/secrets/key"), file("/etc/app.conf")];
     let spec = ContainerSpec {
-        mounts: vec![Mount { kind: "tmpfs".to_owned(), target: "/run".to_owned(), ..Mount::default() }],
+        mounts: vec![Mount { kind: MountKind::Tmpfs, target: "/run".to_owned(), ..Mount::default() }],
         ..ContainerSpec::default()
     };
-    let made = compose_with(&ContainerConfig { files, ..config(spec) }, 0).unwrap();
+    let made = compose_with(&NewContainer { files, ..config(spec) }, 0).unwrap();
     let mounts = made.config["mounts"].as_array().unwrap();
     let last: Vec<_> = mounts[mounts.len() - 3..]
         .iter()

@@ -116,19 +116,19 @@ pub struct ImageDocument {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub container: String,
     /// The settings of that container; Docker's place for the name of its image.
-    #[serde(skip_serializing_if = "ContainerConfig::is_empty", deserialize_with = "null_is_empty")]
-    pub container_config: ContainerConfig,
+    #[serde(skip_serializing_if = "ImageContainer::is_empty", deserialize_with = "null_is_empty")]
+    pub container_config: ImageContainer,
 }
 
 /// The part of a container's settings that we keep.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct ContainerConfig {
+pub struct ImageContainer {
     /// The image's name.
     pub image: String,
 }
 
-impl ContainerConfig {
+impl ImageContainer {
     fn is_empty(&self) -> bool {
         self.image.is_empty()
     }

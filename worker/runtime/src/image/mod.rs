@@ -42,7 +42,7 @@ mod unpack;
 
 pub use archive::Loaded;
 pub use changes::apply as apply_change;
-pub use config::{ContainerConfig as ImageContainer, ImageConfig, ImageDocument};
+pub use config::{ImageConfig, ImageContainer, ImageDocument};
 pub use derive::BuildStep;
 pub use import::ImportOptions;
 use index::{Change, Index};

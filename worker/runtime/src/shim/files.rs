@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use proto::{
-    model::{ContainerId, ContainerSpec},
+    model::{ContainerId, ContainerSpec, MountKind},
     rules::mount::is_nocopy,
 };
 use serde_json::Value;
@@ -161,7 +161,8 @@ impl ShimRuntime {
         for point in self.mount_points(id, spec) {
             let wanted = mounts.iter().find(|mount| mount.target == point.target);
             // Volumes with driver options are mounted with the first run.
-            if point.kind == "tmpfs" || wanted.is_some_and(|mount| !mount.driver_options.is_empty()) {
+            if point.kind == MountKind::Tmpfs || wanted.is_some_and(|mount| !mount.driver_options.is_empty())
+            {
                 continue;
             }
             let is_volume = !point.volume.is_empty();

@@ -2,6 +2,7 @@
 
 use std::{io::Read, sync::Arc};
 
+use proto::model::EventKind;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{
@@ -115,8 +116,9 @@ impl ShimRuntime {
         let Ok(name) = reference.parse::<Reference>() else { return Err(missing) };
         match self.registries.ensure(&name, credentials.as_ref(), progress).await {
             Ok(()) => {
-                self.events
-                    .publish(Event::local("image", "pull", &name.to_string()).with("name", name.name()));
+                self.events.publish(
+                    Event::local(EventKind::Image, "pull", &name.to_string()).with("name", name.name()),
+                );
                 self.images.resolve_and_hold(reference)
             }
             Err(error @ RuntimeError::NoSuchImage { .. }) => Err(error),

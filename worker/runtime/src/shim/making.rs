@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{Entry, ShimRuntime, Table, lock, panicked, prepare};
 use crate::{
-    Container, ContainerConfig, ContainerFile, ContainerRecord, ContainerState, Result, RuntimeError,
-    blocking, cgroup::Group,
+    Container, ContainerFile, ContainerRecord, ContainerState, NewContainer, Result, RuntimeError, blocking,
+    cgroup::Group,
 };
 
 /// How long the creation of containers may be held up by somebody who waits until none is being created.
@@ -37,7 +37,7 @@ impl ShimRuntime {
     }
 
     /// Creates a new container.
-    pub(super) async fn make(&self, config: ContainerConfig) -> Result<Container> {
+    pub(super) async fn make(&self, config: NewContainer) -> Result<Container> {
         let reservation = Reservation::take(&self.table, &config.name)?;
         // If somebody has already accessed its files, its image was fixed at that time.
         let settled = self.table().prepared.get(&config.id).cloned();
@@ -120,7 +120,7 @@ impl ShimRuntime {
     }
 
     /// Prepares a container that has ended for another run; its files are kept.
-    pub(super) async fn renew(&self, config: ContainerConfig) -> Result<Container> {
+    pub(super) async fn renew(&self, config: NewContainer) -> Result<Container> {
         let (old, state) = self.record(&config.id)?;
         if state.pid().is_some() {
             let id = config.id.short().to_owned();

@@ -17,8 +17,9 @@ use std::{
 };
 
 use async_trait::async_trait;
+use binary::ShimBinary;
 use futures::stream::{BoxStream, StreamExt};
-use proto::model::{ContainerId, ContainerSpec, Resources, Shares};
+use proto::model::{ContainerId, ContainerSpec, EventKind, MountPoint, Resources, Shares};
 use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request};
 use tokio::{
     sync::{OwnedRwLockWriteGuard, RwLock, mpsc, watch},
@@ -27,10 +28,10 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    Container, ContainerConfig, ContainerDetail, ContainerRecord, ContainerState, Credentials, Event, Events,
-    ExecConfig, ExecSession, HealthReport, HostsEdit, Image, ImagePin, ImageStore, KeyedLocks, LogLine,
-    LogOptions, MountPoint, Progress, Registries, Removed, Result, Runtime, RuntimeError, blocking, bundle,
-    cgroup, forward::Forwarding, logs, private_dir,
+    Container, ContainerDetail, ContainerRecord, ContainerState, Credentials, Event, Events, ExecConfig,
+    ExecSession, HealthReport, HostsEdit, Image, ImagePin, ImageStore, KeyedLocks, LogLine, LogOptions,
+    NewContainer, Progress, Registries, Removed, Result, Runtime, RuntimeError, blocking, bundle, cgroup,
+    forward::Forwarding, logs, private_dir,
 };
 
 mod adopt;
@@ -51,7 +52,6 @@ mod resolution;
 mod volumes;
 
 pub use attach::{AttachOptions, Attached, AttachedInput, AttachedOutput, Output};
-use binary::ShimBinary;
 pub use config::ShimConfig;
 pub use files::{Pieces, Sender, streamed};
 pub use refresh::Freshness;
@@ -307,7 +307,7 @@ impl ShimRuntime {
 
 /// As in Docker, labels are among the event's attributes.
 fn container_event(action: &str, record: &ContainerRecord) -> Event {
-    let mut event = Event::local("container", action, record.id.as_str());
+    let mut event = Event::local(EventKind::Container, action, record.id.as_str());
     event.attributes.extend(record.labels.clone());
     event.with("image", &record.image).with("name", &record.name)
 }
@@ -344,7 +344,7 @@ impl Runtime for ShimRuntime {
         self.refresh(reference, credentials.as_ref(), progress).await
     }
 
-    async fn create(&self, config: ContainerConfig) -> Result<Container> {
+    async fn create(&self, config: NewContainer) -> Result<Container> {
         // Runs in the background.
         drop(spawn_blocking(cgroup::expect_migration));
         // Lock `files` before `making`, as everywhere.

@@ -14,8 +14,8 @@ use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, VolumeMount, cg
 
 use super::{RECORD_FILE, ShimConfig, bundle, devices, volumes};
 use crate::{
-    ContainerConfig, ContainerFile, ContainerRecord, Image, ImageStore, Logging, Result, RuntimeError,
-    health, image,
+    ContainerFile, ContainerRecord, Image, ImageStore, Logging, NewContainer, Result, RuntimeError, health,
+    image,
     logging::Subject,
     now_millis,
     resolution::{self, Machine},
@@ -34,7 +34,7 @@ pub fn prepare(
     shim_config: &ShimConfig,
     images: &ImageStore,
     image: &Image,
-    mut config: ContainerConfig,
+    mut config: NewContainer,
     joined: &BTreeMap<MachineNamespace, i32>,
 ) -> Result<ContainerRecord> {
     volumes::complete(&shim_config.volumes(), &mut config.spec.mounts);
@@ -132,7 +132,7 @@ fn compose(
     shim_config: &ShimConfig,
     images: &ImageStore,
     image: &Image,
-    config: &ContainerConfig,
+    config: &NewContainer,
     joined: &BTreeMap<MachineNamespace, i32>,
 ) -> Result<bundle::Bundle> {
     let layers_dir = &images.layers_dir();

@@ -6,6 +6,7 @@ use std::{
     time::Instant,
 };
 
+use proto::model::EventKind;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::{ShimRuntime, lock};
@@ -107,7 +108,8 @@ impl ShimRuntime {
         let here = self.images.id_of(&name.tagged());
         if here.is_none() || here != self.images.id_of(&there.to_string()) {
             self.registries.pull(name, credentials, &Platform::own(), progress).await?;
-            self.events.publish(Event::local("image", "pull", &name.to_string()).with("name", name.name()));
+            self.events
+                .publish(Event::local(EventKind::Image, "pull", &name.to_string()).with("name", name.name()));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use proto::{
-    model::{ContainerId, Mount},
+    model::{ContainerId, EventKind, Mount, MountKind},
     rules::mount::is_volume_name,
 };
 use serde::{Deserialize, Serialize};
@@ -72,8 +72,9 @@ impl VolumeMetadata {
 
 /// Adds the options of existing volumes to mounts that do not set any. Blocks.
 pub(super) fn complete(root: &Path, mounts: &mut [Mount]) {
-    let silent =
-        |m: &&mut Mount| m.kind == "volume" && m.driver_options.is_empty() && is_volume_name(&m.source);
+    let silent = |m: &&mut Mount| {
+        m.kind == MountKind::Volume && m.driver_options.is_empty() && is_volume_name(&m.source)
+    };
     for mount in mounts.iter_mut().filter(silent) {
         mount.driver_options = VolumeMetadata::read(root, &mount.source).options;
     }
@@ -196,7 +197,7 @@ impl ShimRuntime {
         }
         let data = dir.join("_data");
         fs::create_dir_all(&data).map_err(RuntimeError::io("create", &data))?;
-        self.events.publish(Event::local("volume", "create", name).with("driver", "local"));
+        self.events.publish(Event::local(EventKind::Volume, "create", name).with("driver", "local"));
         read(&root, name, &users).ok_or_else(|| no_such(name))
     }
 
@@ -229,7 +230,7 @@ impl ShimRuntime {
         let removed =
             spawn_blocking(move || fs::remove_dir_all(&doomed).map_err(RuntimeError::io("remove", &doomed)));
         removed.await.map_err(panicked)??;
-        self.events.publish(Event::local("volume", "destroy", name).with("driver", "local"));
+        self.events.publish(Event::local(EventKind::Volume, "destroy", name).with("driver", "local"));
         Ok(())
     }
 }
@@ -265,8 +266,11 @@ mod tests {
         fs::create_dir(root.path().join("data")).unwrap();
         image::save_record(&root.path().join("data").join(ABOUT), &serde_json::to_vec(&about).unwrap())
             .unwrap();
-        let mount =
-            |kind: &str, source: &str| Mount { kind: kind.into(), source: source.into(), ..Mount::default() };
+        let mount = |kind: &str, source: &str| Mount {
+            kind: kind.parse().unwrap(),
+            source: source.into(),
+            ..Mount::default()
+        };
         let own = Mount { driver_options: options("tmpfs"), ..mount("volume", "data") };
         let mut mounts = [mount("volume", "data"), mount("volume", "other"), mount("bind", "data"), own];
         complete(root.path(), &mut mounts);

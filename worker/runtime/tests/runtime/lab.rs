@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use proto::model::{ContainerId, ContainerSpec, Resources};
 use runtime::{
-    Chunks, ContainerConfig, ExecConfig, ExecIo, ImportOptions, LogLimits, LogOptions, NameServers, Runtime,
+    Chunks, ExecConfig, ExecIo, ImportOptions, LogLimits, LogOptions, NameServers, NewContainer, Runtime,
     ShimConfig, ShimRuntime, Stream, UnpackLimit,
 };
 use skip::Need;
@@ -153,12 +153,12 @@ impl Lab {
     }
 
     /// A container that runs `sh -c script`.
-    pub fn sh(&self, script: &str) -> ContainerConfig {
+    pub fn sh(&self, script: &str) -> NewContainer {
         config(&self.netns(), &["sh", "-c", script])
     }
 
     /// Creates and starts a container.
-    pub async fn run(&self, config: ContainerConfig) -> ContainerId {
+    pub async fn run(&self, config: NewContainer) -> ContainerId {
         let id = config.id.clone();
         self.runtime.create(config).await.unwrap();
         self.runtime.start(&id).await.unwrap();
@@ -166,7 +166,7 @@ impl Lab {
     }
 
     /// Runs a container until it ends, and returns its exit code and output.
-    pub async fn output(&self, config: ContainerConfig) -> (i32, String) {
+    pub async fn output(&self, config: NewContainer) -> (i32, String) {
         let id = self.run(config).await;
         let status = self.runtime.wait(&id).await.unwrap();
         let text = self.log(&id).await;
@@ -262,9 +262,9 @@ impl Drop for Lab {
 }
 
 /// A container with the defaults of these tests.
-pub fn config(netns: &Path, command: &[&str]) -> ContainerConfig {
+pub fn config(netns: &Path, command: &[&str]) -> NewContainer {
     let id = ContainerId::random();
-    ContainerConfig {
+    NewContainer {
         name: format!("test.{}", id.short()),
         id,
         task: None,

@@ -31,7 +31,12 @@ fn exec(list: &[&str]) -> ExecConfig {
 }
 
 fn mount(kind: &str, source: &str, target: &str) -> Mount {
-    Mount { kind: kind.to_owned(), source: source.to_owned(), target: target.to_owned(), ..Mount::default() }
+    Mount {
+        kind: kind.parse().unwrap(),
+        source: source.to_owned(),
+        target: target.to_owned(),
+        ..Mount::default()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,10 +75,12 @@ impl ContainerConfig {
             .volumes
             .into_keys()
             .filter(|target| !mounts.iter().any(|m| m.target == *target))
-            .map(|target| model::Mount { kind: "volume".into(), target, ..model::Mount::default() })
+            .map(|target| model::Mount { kind: model::MountKind::Volume, target, ..model::Mount::default() })
             .collect();
         mounts.extend(anonymous);
-        if !matches!(host.volume_driver.as_str(), "" | "local") && mounts.iter().any(|m| m.kind == "volume") {
+        if !matches!(host.volume_driver.as_str(), "" | "local")
+            && mounts.iter().any(|m| m.kind == model::MountKind::Volume)
+        {
             return Err(ApiError::unsupported(format!(
                 "HostConfig.VolumeDriver {:?} is not supported: rn only has the driver local",
                 host.volume_driver

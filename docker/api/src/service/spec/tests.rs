@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use proto::model::{
-    Caller, EndpointMode, FailureAction, Mount, PortConfig, PortOptions, Protocol, PublishMode,
+    Caller, EndpointMode, FailureAction, Mount, MountKind, PortConfig, PortOptions, Protocol, PublishMode,
     RestartCondition, UpdateOrder,
 };
 
@@ -147,7 +147,7 @@ prop_compose! {
             env: words,
             hostname: "h".into(),
             labels: BTreeMap::from([(label.clone(), String::new())]),
-            mounts: vec![Mount { kind: "tmpfs".into(), target: "/t".into(), ..Mount::default() }],
+            mounts: vec![Mount { kind: MountKind::Tmpfs, target: "/t".into(), ..Mount::default() }],
             stop_grace_period: grace.map(Millis),
             tty,
             init,

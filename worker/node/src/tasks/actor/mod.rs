@@ -11,7 +11,7 @@ use proto::{
     template::Context,
 };
 use runtime::{
-    Container, ContainerConfig, ContainerFile, ContainerRecord, ContainerState, ExitStatus, Health,
+    Container, ContainerFile, ContainerRecord, ContainerState, ExitStatus, Health, NewContainer,
     RuntimeError, TaskRef,
 };
 use tokio::sync::{mpsc, watch};
@@ -296,7 +296,7 @@ impl Actor {
         for record in self.records(EndpointState::Starting) {
             deps.gossip.publish(record).await;
         }
-        let config = ContainerConfig {
+        let config = NewContainer {
             id: id.clone(),
             name: self.workload.name.clone(),
             task: self.workload.task().map(|task| TaskRef {

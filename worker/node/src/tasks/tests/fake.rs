@@ -30,7 +30,7 @@ impl FakeRuntime {
     }
 
     pub(super) fn put(&self, task: &Task, state: ContainerState) {
-        let config = ContainerConfig {
+        let config = NewContainer {
             id: ContainerId::random(),
             name: task.name(),
             task: Some(TaskRef {
@@ -51,7 +51,7 @@ impl FakeRuntime {
         self.insert(config, state);
     }
 
-    pub(super) fn insert(&self, config: ContainerConfig, state: ContainerState) -> Container {
+    pub(super) fn insert(&self, config: NewContainer, state: ContainerState) -> Container {
         let record = ContainerRecord {
             hostname: config.id.short().to_owned(),
             id: config.id.clone(),
@@ -99,7 +99,7 @@ impl Runtime for FakeRuntime {
         Ok(fake_image(reference))
     }
 
-    async fn create(&self, config: ContainerConfig) -> RuntimeResult<Container> {
+    async fn create(&self, config: NewContainer) -> RuntimeResult<Container> {
         self.note("create");
         if let Some(creating) = &self.creating {
             creating.acquire().await.unwrap().forget();

@@ -19,8 +19,8 @@ use proto::model::{
     Attachment, NetworkId, Port, Protocol, Task, TaskAllocation, TaskId, TaskSpec, TaskState,
 };
 use runtime::{
-    Container, ContainerConfig, ContainerRecord, ContainerState, ExecConfig, ExecIo, ExecSession, ExitStatus,
-    HealthCheck, Image, LogLine, LogOptions, NameServers, Result as RuntimeResult, Runtime, RuntimeError,
+    Container, ContainerRecord, ContainerState, ExecConfig, ExecIo, ExecSession, ExitStatus, HealthCheck,
+    Image, LogLine, LogOptions, NameServers, NewContainer, Result as RuntimeResult, Runtime, RuntimeError,
     TaskRef,
 };
 use tokio::{

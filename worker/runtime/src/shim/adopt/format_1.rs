@@ -3,10 +3,11 @@
 
 use std::{fs, path::Path};
 
+use proto::model::{MountKind, MountPoint};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{ContainerRecord, MountPoint};
+use crate::ContainerRecord;
 
 /// A mount in the OCI configuration.
 #[derive(Deserialize)]
@@ -49,13 +50,13 @@ impl Mount {
         let source = Path::new(&self.source);
         let volume = source.parent().filter(|dir| source.ends_with("_data") && dir.parent() == Some(volumes));
         let (kind, volume, source) = match (self.kind.as_str(), volume) {
-            ("bind", Some(dir)) => ("volume", dir.file_name()?.to_str()?, source),
-            ("bind", None) => ("bind", "", source),
-            ("tmpfs", _) => ("tmpfs", "", Path::new("")),
+            ("bind", Some(dir)) => (MountKind::Volume, dir.file_name()?.to_str()?, source),
+            ("bind", None) => (MountKind::Bind, "", source),
+            ("tmpfs", _) => (MountKind::Tmpfs, "", Path::new("")),
             _ => return None,
         };
         Some(MountPoint {
-            kind: kind.to_owned(),
+            kind,
             volume: volume.to_owned(),
             source: source.to_owned(),
             target: self.destination.clone(),

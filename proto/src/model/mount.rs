@@ -1,0 +1,95 @@
+//! Mounts: what a user asks for, and where that is on a host.
+
+use std::{collections::BTreeMap, fmt, path::PathBuf, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::ApiError;
+
+/// What is mounted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MountKind {
+    /// A path of the host.
+    Bind,
+    /// A directory that the daemon keeps.
+    #[default]
+    Volume,
+    /// Memory.
+    Tmpfs,
+}
+
+impl MountKind {
+    /// Its name in `--mount`, on the wire and on disk.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Bind => "bind",
+            Self::Volume => "volume",
+            Self::Tmpfs => "tmpfs",
+        }
+    }
+}
+
+impl fmt::Display for MountKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for MountKind {
+    type Err = ApiError;
+
+    fn from_str(text: &str) -> Result<Self, ApiError> {
+        match text {
+            "bind" => Ok(Self::Bind),
+            "volume" => Ok(Self::Volume),
+            "tmpfs" => Ok(Self::Tmpfs),
+            "npipe" | "cluster" | "image" => {
+                Err(ApiError::unsupported(format!("mount type {text:?} is not supported")))
+            }
+            _ => Err(ApiError::invalid(format!("unknown type {text:?}"))),
+        }
+        .map_err(|error| error.help("use bind, volume or tmpfs"))
+    }
+}
+
+/// A mount in the container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Mount {
+    /// What is mounted.
+    pub kind: MountKind,
+    /// Host path or volume name.
+    pub source: String,
+    /// Path in the container.
+    pub target: String,
+    /// Mounted read-only.
+    pub read_only: bool,
+    /// Further options, e.g. `bind-propagation`, `tmpfs-size`.
+    pub options: BTreeMap<String, String>,
+    /// Volume driver; empty = `local`, which keeps volumes on each node.
+    pub driver: String,
+    /// Options for the driver: `type`, `o` and `device` of the file system to mount as the volume.
+    pub driver_options: BTreeMap<String, String>,
+    /// A volume's labels.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// Where a mount is on this host. Stored in the container's record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountPoint {
+    /// What is mounted.
+    pub kind: MountKind,
+    /// A volume's name; empty for the others.
+    pub volume: String,
+    /// Path on the host; empty for `tmpfs`.
+    pub source: PathBuf,
+    /// Path in the container.
+    pub target: String,
+    /// Whether it is read-only.
+    pub read_only: bool,
+    /// Whether it shows file systems that the host mounts below the source later.
+    pub sees_later_mounts: bool,
+    /// Whether mounts propagate in both directions between the host and the container.
+    #[serde(default)]
+    pub is_shared: bool,
+}
