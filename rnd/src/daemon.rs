@@ -137,7 +137,6 @@ impl Daemon {
             starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
             listen_timeout: config.listen_timeout.into(),
             runtime: runtime.clone(),
-            events: runtime.events().clone(),
         })?;
         runtime.forget_files(|id| engine.containers().watch(id).is_some()).await;
         for open in config.hosts.iter().filter(|l| l.is_open()) {

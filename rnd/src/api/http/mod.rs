@@ -92,6 +92,12 @@ pub struct Api {
     consoles: streams::Consoles,
 }
 
+impl axum::extract::FromRef<Api> for node::engine::Engine {
+    fn from_ref(api: &Api) -> Self {
+        api.daemon.engine.clone()
+    }
+}
+
 impl Api {
     /// The context for this daemon.
     pub fn new(daemon: Arc<Daemon>) -> Self {

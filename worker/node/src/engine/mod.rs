@@ -22,7 +22,7 @@ use proto::{
     error::ApiError,
     model::{NetworkDriver, Port},
 };
-use runtime::{ContainerRecord, Events, Runtime};
+use runtime::{ContainerRecord, Runtime, ShimRuntime};
 use tokio::{
     sync::{Mutex, mpsc, watch},
     task::JoinSet,
@@ -76,9 +76,7 @@ pub struct EngineConfig {
     /// How long to wait for a task without a health check to listen. After that it counts as ready. Zero = do not wait.
     pub listen_timeout: Duration,
     /// The container runtime.
-    pub runtime: Arc<dyn Runtime>,
-    /// Where to publish what happens to local networks.
-    pub events: Arc<Events>,
+    pub runtime: Arc<ShimRuntime>,
 }
 
 /// What a membership in a swarm provides to the engine.
@@ -116,7 +114,7 @@ struct Work {
 struct Inner {
     gateway_bridge: String,
     marks: Marks,
-    runtime: Arc<dyn Runtime>,
+    runtime: Arc<ShimRuntime>,
     containers: Containers,
     reconciler: Reconciler,
     networks: LocalNetworks,
@@ -191,7 +189,7 @@ impl Engine {
             plugins.clone(),
             netns_dir,
             defaults.clone(),
-            config.events,
+            runtime.events().clone(),
         );
         let network = Arc::new(DataPlane::new(
             reconciler.clone(),

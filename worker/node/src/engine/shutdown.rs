@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use runtime::ContainerRecord;
+use runtime::{ContainerRecord, Runtime};
 
 use super::{Engine, LEAVE};
 
