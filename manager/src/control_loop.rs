@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use proto::model::{Condition, Millis, Timestamp};
+use proto::model::{Condition, ConditionCode, Millis, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +56,7 @@ impl Plan {
         &mut self,
         object: ObjectId,
         conditions: &[Condition],
-        kind: &str,
+        code: ConditionCode,
         result: Result<T, E>,
         now: Timestamp,
     ) -> Option<T> {
@@ -64,9 +64,9 @@ impl Plan {
             Ok(value) => (Some(value), String::new()),
             Err(error) => (None, error.to_string()),
         };
-        let standing = conditions.iter().find(|c| c.kind == kind).map_or("", |c| c.message.as_str());
+        let standing = conditions.iter().find(|c| c.kind.code() == code).map_or("", |c| c.message.as_str());
         if standing != message {
-            let condition = Condition { kind: kind.to_owned(), message, since: now };
+            let condition = Condition { kind: code.into(), message, since: now };
             self.push(Command::SetCondition { object, condition });
         }
         value

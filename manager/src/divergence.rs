@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use proto::model::{NodeId, Timestamp};
+use proto::model::{ConditionCode, NodeId, Timestamp};
 use tokio::time::sleep;
 
 use crate::{
@@ -18,8 +18,6 @@ use crate::{
     },
 };
 
-/// Kind of the condition.
-const DIVERGED: &str = "diverged state";
 /// Interval between two comparisons.
 const PERIOD: Duration = Duration::from_secs(60);
 /// Delay before a leader's first comparison, and after one that came too late because the state had changed again.
@@ -28,7 +26,7 @@ const SOON: Duration = Duration::from_secs(5);
 /// A line for each manager that has the condition.
 pub fn warnings(state: &State) -> impl Iterator<Item = String> {
     state.nodes.values().filter_map(|node| {
-        let condition = node.conditions.iter().find(|c| c.kind == DIVERGED)?;
+        let condition = node.conditions.iter().find(|c| c.kind.code() == ConditionCode::StateDiverged)?;
         Some(format!("{}: {}", label(node), condition.message))
     })
 }
@@ -74,7 +72,13 @@ fn plan(state: &State, hashes: &[(NodeId, Hashes)], now: Timestamp) -> Plan {
             _ if node.raft_id == 0 => Ok(()),
             _ => continue,
         };
-        plan.settle(ObjectId::Node(node.id.clone()), &node.conditions, DIVERGED, verdict, now);
+        plan.settle(
+            ObjectId::Node(node.id.clone()),
+            &node.conditions,
+            ConditionCode::StateDiverged,
+            verdict,
+            now,
+        );
     }
     plan
 }

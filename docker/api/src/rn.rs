@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
-use proto::{model, pb};
+use proto::{
+    model::{self, ObjectKind},
+    pb,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{json::empty, network::IpamSubnet, service::VirtualIp, time};
@@ -11,21 +14,57 @@ use crate::{json::empty, network::IpamSubnet, service::VirtualIp, time};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Condition {
-    /// The cause: `allocation`, `placement`, `network`, `image`, …
+    /// Tells it from the object's others: `placement`, `port 8080/tcp`, …
     pub kind: String,
     /// An explanation for users.
     pub message: String,
     /// Since when.
     pub since: String,
+    /// The stable name. Text like the severity, so that a client shows those of a newer daemon.
+    pub code: String,
+    /// `info`, `warning` or `error`.
+    pub severity: String,
+    /// What the user can do.
+    pub help: String,
+    /// Conditions of related objects that can cause it.
+    pub explained_by: Vec<Cause>,
 }
 
-impl From<&model::Condition> for Condition {
-    fn from(condition: &model::Condition) -> Self {
-        Self {
-            kind: condition.kind.clone(),
-            message: condition.message.clone(),
-            since: time::rfc3339(condition.since),
-        }
+/// A condition that can explain another.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Cause {
+    /// The kind of object on which to look for it.
+    pub object: String,
+    /// The code to look for.
+    pub code: String,
+}
+
+impl Condition {
+    /// An object's conditions, with what follows from their codes.
+    pub fn all(object: ObjectKind, conditions: &[model::Condition]) -> Vec<Self> {
+        let shown = |condition: &model::Condition| {
+            let code = condition.kind.code();
+            let causes = code.explained_by(object).iter();
+            let causes =
+                causes.map(|(on, code)| Cause { object: on.as_str().into(), code: code.as_str().into() });
+            Self {
+                kind: condition.kind.to_string(),
+                message: condition.message.clone(),
+                since: time::rfc3339(condition.since),
+                code: code.as_str().into(),
+                severity: code.severity().as_str().into(),
+                help: code.help().into(),
+                explained_by: causes.collect(),
+            }
+        };
+        conditions.iter().map(shown).collect()
+    }
+
+    /// Code, severity and help as a line below the message; none from a daemon that sends no code.
+    pub fn advice(&self) -> Option<String> {
+        let Self { code, severity, help, .. } = self;
+        (!code.is_empty()).then(|| format!("  {code} ({severity}): {help}"))
     }
 }
 
@@ -44,7 +83,7 @@ pub struct NetworkExtra {
 impl NetworkExtra {
     /// For a network of the swarm; `None` if all fields are empty.
     pub fn of(network: &model::Network) -> Option<Self> {
-        let conditions = network.conditions.iter().map(Condition::from).collect();
+        let conditions = Condition::all(ObjectKind::Network, &network.conditions);
         let extra = Self { conditions, ..Self::default() };
         Some(extra).filter(|extra| !empty(extra))
     }
@@ -129,7 +168,7 @@ impl From<&model::Task> for TaskExtra {
             created_in: task.meta.created_in.0,
             reason: task.reason().to_owned(),
             addresses: Vec::new(),
-            conditions: task.conditions.iter().map(Condition::from).collect(),
+            conditions: Condition::all(ObjectKind::Task, &task.conditions),
         }
     }
 }
@@ -193,7 +232,7 @@ impl NodeExtra {
             underlay_mtu: description.map_or(0, |d| d.underlay_mtu),
             missing_features: description.map(|d| d.missing_features.clone()).unwrap_or_default(),
             ingress_addrs: node.ingress_addrs.clone(),
-            conditions: node.conditions.iter().map(Condition::from).collect(),
+            conditions: Condition::all(ObjectKind::Node, &node.conditions),
         };
         Some(extra).filter(|extra| !empty(extra))
     }

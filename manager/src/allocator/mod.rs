@@ -22,6 +22,3 @@ pub use network::further_subnets;
 pub use plan::Allocator;
 pub use published_ports::PublishedPorts;
 pub use working_set::{LastAllocated, WorkingSet};
-
-/// Kind of the conditions that the allocator sets.
-pub const CONDITION: &str = "allocation";

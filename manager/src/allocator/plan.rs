@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use proto::model::{Network, NetworkId, Node, Service, Task, TaskAllocation, Timestamp};
-
-use super::{
-    AllocateError, CONDITION, LastAllocated, WorkingSet, network, node, places::Predecessors, service, task,
+use proto::model::{
+    ConditionCode::NotAllocated, Network, NetworkId, Node, Service, Task, TaskAllocation, Timestamp,
 };
+
+use super::{AllocateError, LastAllocated, WorkingSet, network, node, places::Predecessors, service, task};
 use crate::{
     control_loop::Plan,
     store::{
@@ -37,7 +37,7 @@ impl Allocator {
         for network in &waiting.networks {
             let result = network::allocate(network, cluster, state, &mut set);
             let object = ObjectId::Network(network.id.clone());
-            if let Some(allocation) = plan.settle(object, &network.conditions, CONDITION, result, now) {
+            if let Some(allocation) = plan.settle(object, &network.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateNetwork { id: network.id.clone(), allocation });
             }
         }
@@ -49,7 +49,7 @@ impl Allocator {
             }
             let result = node::allocate(ingress, &mut set, &mut self.hints);
             let object = ObjectId::Node(node.id.clone());
-            if let Some(ingress_addrs) = plan.settle(object, &node.conditions, CONDITION, result, now) {
+            if let Some(ingress_addrs) = plan.settle(object, &node.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateNode { id: node.id.clone(), ingress_addrs });
             }
         }
@@ -60,7 +60,7 @@ impl Allocator {
                 refused.insert(&service.id, reason.clone());
             }
             let object = ObjectId::Service(service.id.clone());
-            if let Some(allocation) = plan.settle(object, &service.conditions, CONDITION, result, now) {
+            if let Some(allocation) = plan.settle(object, &service.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateService { id: service.id.clone(), allocation });
             }
         }
@@ -71,7 +71,7 @@ impl Allocator {
                 None => self.task(task, &before, ingress, state, &mut set),
             };
             let object = ObjectId::Task(task.id.clone());
-            if let Some(allocation) = plan.settle(object, &task.conditions, CONDITION, result, now) {
+            if let Some(allocation) = plan.settle(object, &task.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateTask { id: task.id.clone(), allocation });
             }
         }

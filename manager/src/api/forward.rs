@@ -20,7 +20,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use proto::{
     error::{ApiError, Kind},
-    model::NodeId,
+    model::{ConditionCode, NodeId},
 };
 use tokio::time::{Instant, timeout};
 use tonic::{body::Body, service::Routes, transport::Channel};
@@ -355,7 +355,8 @@ pub fn why_no_leader(store: &Store) -> ApiError {
     }
     let state = store.read();
     let others = state.nodes.values().filter(|node| node.raft_id != 0 && node.id != *store.node_id());
-    let short = others.filter(|node| node.conditions.iter().any(|c| c.kind == "disk"));
+    let short =
+        others.filter(|node| node.conditions.iter().any(|c| c.kind.code() == ConditionCode::DiskPressure));
     let short: Vec<&str> = short.map(|node| node.hostname()).collect();
     if short.is_empty() {
         return no_leader();

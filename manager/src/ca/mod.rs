@@ -19,8 +19,8 @@ use certs::{
 use proto::{
     error::ApiError,
     model::{
-        self, Availability, Cluster, Level, Meta, Node, NodeId, NodeKey, NodeSpec, NodeStatus, Role,
-        Timestamp,
+        self, Availability, Cluster, ConditionCode, Level, Meta, Node, NodeId, NodeKey, NodeSpec, NodeStatus,
+        Role, Timestamp,
     },
     pb::{self, ca_server},
 };
@@ -35,9 +35,6 @@ use crate::{
         state::State,
     },
 };
-
-/// Kind of a node's condition that explains why it gets no certificate.
-const CERTIFICATE: &str = "certificate";
 
 /// The CA service. Cheap to clone.
 #[derive(Clone)]
@@ -156,7 +153,7 @@ impl Ca {
         let Some(node) = state.nodes.get(id) else { return };
         let (object, mut plan) = (ObjectId::Node(id.clone()), Plan::default());
         let said = signed.as_ref().map(|_| ()).map_err(|error| &error.message);
-        plan.settle(object, &node.conditions, CERTIFICATE, said, Timestamp::now());
+        plan.settle(object, &node.conditions, ConditionCode::CertificateNotIssued, said, Timestamp::now());
         for command in plan.commands {
             if let Err(error) = self.store.propose_one(command).await {
                 tracing::debug!(node = %id, %error, "cannot store a condition of the node");

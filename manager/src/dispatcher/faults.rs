@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use proto::{
-    model::{Condition, Node, NodeId, NodeState, PublishMode, Service, Timestamp},
-    pb::Fault,
+    model::{
+        Condition, ConditionCode, ConditionKind, Node, NodeId, NodeState, PublishMode, Service, Timestamp,
+    },
+    pb,
 };
 
 use super::sessions::Progress;
@@ -15,37 +17,36 @@ use crate::store::{
     state::State,
 };
 
-/// Prefix of conditions that nodes report; the managers' loops set the others.
-const PORT: &str = "port ";
-const FIREWALL: &str = "firewall";
-const DISK: &str = "disk";
-/// A key of the encrypted networks has been used for half of its lifetime on a node. The key manager then creates new ones
-/// early.
-pub const WORN_KEY: &str = "worn key";
 /// Limits on what a node can report: number of faults, and length of each in bytes.
 const FAULTS: usize = 64;
 const TEXT: usize = 512;
 
-fn is_own(kind: &str) -> bool {
-    kind.starts_with(PORT) || [FIREWALL, DISK, WORN_KEY].contains(&kind)
+/// A fault as the leader keeps it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fault {
+    kind: ConditionKind,
+    message: String,
+}
+
+/// Whether nodes report this kind. The managers' loops set the others, and maybe those of later releases.
+fn is_own(kind: &ConditionKind) -> bool {
+    use ConditionCode::{DiskPressure, FirewallDrops, KeyWorn, PortInUse};
+    matches!(kind.code(), PortInUse | FirewallDrops | DiskPressure | KeyWorn)
 }
 
 /// The reported faults within those limits, with one per kind, since a node has one condition per kind. Two would replace
 /// each other for ever.
-pub fn bounded(faults: Vec<Fault>) -> Vec<Fault> {
-    let cut = |mut fault: Fault| {
-        fault.kind.truncate(fault.kind.floor_char_boundary(TEXT));
-        fault.message.truncate(fault.message.floor_char_boundary(TEXT));
-        fault
-    };
+pub fn bounded(faults: Vec<pb::Fault>) -> Vec<Fault> {
+    let cut = |text: &str| text[..text.floor_char_boundary(TEXT)].to_owned();
+    let faults = faults.iter().map(|f| Fault { kind: cut(&f.kind).into(), message: cut(&f.message) });
     let mut kinds = BTreeSet::new();
-    let own = faults.into_iter().filter(|f| is_own(&f.kind) && !f.message.is_empty()).map(cut);
+    let own = faults.filter(|f| is_own(&f.kind) && !f.message.is_empty());
     own.filter(|f| kinds.insert(f.kind.clone())).take(FAULTS).collect()
 }
 
 /// The first fault that prevents convergence. A firewall that the administrator closed on purpose does not.
 pub fn first(progress: &Progress) -> Option<&str> {
-    let mut ports = progress.faults.iter().flatten().filter(|f| f.kind.starts_with(PORT));
+    let mut ports = progress.faults.iter().flatten().filter(|f| f.kind.code() == ConditionCode::PortInUse);
     ports.next().map(|f| f.message.as_str())
 }
 
@@ -54,8 +55,8 @@ pub fn plan(state: &State, said: impl Fn(&NodeId) -> Option<Vec<Fault>>, now: Ti
     let mut commands = Vec::new();
     for node in state.nodes.values() {
         let Some(said) = said(&node.id) else { continue };
-        let mut set = |kind: &str, message: &str| {
-            let condition = Condition { kind: kind.to_owned(), message: message.to_owned(), since: now };
+        let mut set = |kind: &ConditionKind, message: &str| {
+            let condition = Condition { kind: kind.clone(), message: message.to_owned(), since: now };
             commands.push(Command::SetCondition { object: ObjectId::Node(node.id.clone()), condition });
         };
         for fault in &said {
@@ -76,7 +77,7 @@ pub fn shown(state: &State, service: &Service) -> Service {
     let ports = service.allocation.iter().flat_map(|a| &a.ports).filter(|p| p.mode == PublishMode::Ingress);
     let mut shown = service.clone();
     for port in ports {
-        let kind = format!("{PORT}{}/{}", port.published, port.protocol);
+        let kind = ConditionKind::port(port.published, port.protocol);
         let on = |node: &Node| {
             let condition = node.conditions.iter().find(|c| c.kind == kind)?;
             Some((format!("{}: {}", node.hostname(), condition.message), condition.since))
@@ -122,7 +123,7 @@ mod tests {
             let count = commands.len();
             fixture::must(&mut state, commands, at);
             let node = state.nodes.get("n1").unwrap();
-            let kinds: Vec<String> = node.conditions.iter().map(|c| c.kind.clone()).collect();
+            let kinds: Vec<String> = node.conditions.iter().map(|c| c.kind.to_string()).collect();
             (count, kinds)
         };
         let all = |kinds: &[&str]| kinds.iter().map(|k| (*k).to_owned()).collect::<Vec<_>>();
@@ -137,6 +138,8 @@ mod tests {
 
     #[test]
     fn what_is_not_a_nodes_own_to_say_is_passed_by_and_the_rest_is_bounded() {
+        let sent = |f: Fault| pb::Fault { kind: f.kind.into(), message: f.message };
+        let bounded = |faults: Vec<Fault>| bounded(faults.into_iter().map(sent).collect());
         let odd = [fault("allocation", "mine"), fault("port 80/tcp", "")];
         assert_eq!(bounded(odd.into()), []);
         let ports = (1..=100).map(|n| fault(&format!("port {n}/tcp"), &"ü".repeat(400)));

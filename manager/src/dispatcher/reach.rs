@@ -1,12 +1,9 @@
 //! Options of a service that cannot take effect: published ports that no node answers, and callers that do not exist.
 //! Computed on demand, not stored.
 
-use proto::model::{Condition, NodeState, Service};
+use proto::model::{Condition, ConditionCode, NodeState, Service};
 
 use crate::store::state::State;
-
-/// Kind of these conditions.
-const CONDITION: &str = "reach";
 
 /// One condition for each such option.
 pub fn gaps(state: &State, service: &Service) -> Vec<Condition> {
@@ -42,7 +39,9 @@ pub fn gaps(state: &State, service: &Service) -> Vec<Condition> {
     // A port with several addresses yields the same message for each.
     gaps.dedup();
     let since = service.meta.updated_at;
-    gaps.into_iter().map(|message| Condition { kind: CONDITION.into(), message, since }).collect()
+    gaps.into_iter()
+        .map(|message| Condition { kind: ConditionCode::IneffectiveOption.into(), message, since })
+        .collect()
 }
 
 #[cfg(test)]

@@ -8,13 +8,13 @@ use std::{
 use proto::{
     error::ApiError,
     model::{NodeId, Revision, SessionId},
-    pb,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     clock::ClockOffset,
+    faults::Fault,
     leader_pause::{self, PauseCheck, PauseDetector, ResetReasons},
 };
 
@@ -80,7 +80,7 @@ pub struct Progress {
     /// Why it has not applied more, as it reports.
     pub lag: String,
     /// Faults that it reports; none before its first heartbeat.
-    pub faults: Option<Vec<pb::Fault>>,
+    pub faults: Option<Vec<Fault>>,
 }
 
 impl Progress {

@@ -1,11 +1,10 @@
 //! Key rings: three keys per subsystem, of which the second newest is used to encrypt. So every node has the newest key
 //! before anyone uses it, and the oldest still decrypts messages in transit (swarmkit `manager/keymanager`).
 
-use proto::model::{KeySubsystem, Millis, NetworkKey, NodeState, Timestamp};
+use proto::model::{ConditionCode, KeySubsystem, Millis, NetworkKey, NodeState, Timestamp};
 
 use crate::{
     control_loop::Plan,
-    dispatcher::faults::WORN_KEY,
     store::{command::Command, state::State},
 };
 
@@ -86,7 +85,7 @@ impl KeyManager {
         self.seen = Some((cluster.key_clock, since));
         // Ignores nodes that are down: they use no keys, and could not withdraw their fault.
         let up = state.nodes.values().filter(|node| node.status.state == NodeState::Ready);
-        let is_worn = up.flat_map(|node| &node.conditions).any(|condition| condition.kind == WORN_KEY);
+        let is_worn = up.flat_map(|node| &node.conditions).any(|c| c.kind.code() == ConditionCode::KeyWorn);
         let due = since.after(if is_worn { self.period.min(WORN_ROTATION) } else { self.period });
         if now < due {
             plan.wake(due);
@@ -172,7 +171,8 @@ mod tests {
         let first = manager.plan(&state, at(0), &mut fill);
         fixture::apply(&mut state, first.commands, at(0));
         assert_eq!(manager.plan(&state, at(0), &mut fill).next_at, Some(at(12 * 3600)));
-        let condition = Condition { kind: WORN_KEY.into(), message: "worn".into(), since: at(1000) };
+        let condition =
+            Condition { kind: ConditionCode::KeyWorn.into(), message: "worn".into(), since: at(1000) };
         let object = ObjectId::Node(fixture::node_id("n1"));
         fixture::apply(&mut state, vec![Command::SetCondition { object, condition }], at(1000));
         let rotation = manager.plan(&state, at(1000), &mut fill).commands;

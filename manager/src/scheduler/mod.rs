@@ -9,6 +9,3 @@ mod spread;
 pub use filter::{Filter, Refusal, is_available};
 pub use node_info::NodeInfo;
 pub use plan::plan;
-
-/// Kind of the conditions that the scheduler sets.
-pub const CONDITION: &str = "placement";

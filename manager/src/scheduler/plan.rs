@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{Task, TaskState, Timestamp};
+use proto::model::{ConditionCode::NoSuitableNode, Task, TaskState, Timestamp};
 
 use super::{
-    CONDITION, NodeInfo,
+    NodeInfo,
     filter::{self, Refusal},
     spread,
 };
@@ -63,7 +63,7 @@ fn nowhere(state: &State, plan: &mut Plan, now: Timestamp) {
             },
         };
         let object = ObjectId::Service(service.id.clone());
-        plan.settle(object, &service.conditions, CONDITION, result, now);
+        plan.settle(object, &service.conditions, NoSuitableNode, result, now);
     }
 }
 
@@ -112,7 +112,7 @@ fn place(
     now: Timestamp,
 ) {
     let object = ObjectId::Task(task.id.clone());
-    if let Some(i) = plan.settle(object, &task.conditions, CONDITION, result, now) {
+    if let Some(i) = plan.settle(object, &task.conditions, NoSuitableNode, result, now) {
         let generic_resources = nodes[i].give(task);
         let (id, node) = (task.id.clone(), nodes[i].node.id.clone());
         plan.push(Command::PlaceTask { id, node, generic_resources });

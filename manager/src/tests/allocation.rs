@@ -200,7 +200,7 @@ fn a_full_network_says_so_and_goes_on_when_there_is_room() {
     assert_eq!((running.len(), waiting.len()), (4, 2));
     for task in &waiting {
         let [condition] = task.conditions.as_slice() else { panic!("{:?}", task.conditions) };
-        assert_eq!(condition.kind, "allocation");
+        assert_eq!(condition.kind.to_string(), "allocation");
         assert_eq!(condition.message, "network small has no free address in 10.77.0.0/29: 6 of 6 are in use");
     }
     // A second pass over an unchanged state does nothing.

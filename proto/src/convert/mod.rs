@@ -188,13 +188,13 @@ fn meta(m: Option<pb::Meta>) -> model::Meta {
 
 impl From<model::Condition> for pb::Condition {
     fn from(c: model::Condition) -> Self {
-        Self { kind: c.kind, message: c.message, since: c.since.0 }
+        Self { kind: c.kind.into(), message: c.message, since: c.since.0 }
     }
 }
 
 impl From<pb::Condition> for model::Condition {
     fn from(c: pb::Condition) -> Self {
-        Self { kind: c.kind, message: c.message, since: model::Timestamp(c.since) }
+        Self { kind: c.kind.into(), message: c.message, since: model::Timestamp(c.since) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Data that every object carries: versions, times, conditions.
+//! Data that every object carries: versions and times.
 
 use std::{fmt, time::Duration};
 
@@ -75,15 +75,4 @@ pub struct Meta {
     pub updated_at: Timestamp,
     /// The entry that last changed it.
     pub version: Revision,
-}
-
-/// A reason why an object is not yet as requested. An object has at most one condition of each kind.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Condition {
-    /// The loop that reports it: `allocation`, `placement`, `network`, `image`.
-    pub kind: String,
-    /// The reason, for the user; names the holder if something is already taken.
-    pub message: String,
-    /// Since when it holds.
-    pub since: Timestamp,
 }

@@ -6,6 +6,7 @@
 
 mod addr;
 mod cluster;
+mod condition;
 mod container;
 mod digest;
 mod driver;
@@ -34,6 +35,7 @@ pub use cluster::{
     Cluster, ClusterSpec, ExternalCa, GivenRoot, HOLD_LEVEL, KeySubsystem, NetworkKey, RaftTicks, RootCa,
     RootRotation, UnlockKey,
 };
+pub use condition::{Condition, ConditionCode, ConditionKind, ObjectKind, Severity};
 pub use container::{ContainerSpec, DnsConfig, Healthcheck, RegistryAuth, Ulimit};
 pub use digest::{EndpointDigest, endpoint_digest};
 pub use driver::{
@@ -57,7 +59,7 @@ pub use log::{
     SYSLOG, Syslog, SyslogAddress, SyslogFormat, SyslogTls,
 };
 pub use machine::{BlockDeviceLimits, DeviceMapping, DeviceRule, MachineAccess, MachineNamespace, Shares};
-pub use meta::{Condition, Meta, Millis, Revision, Timestamp};
+pub use meta::{Meta, Millis, Revision, Timestamp};
 pub use mount::{Mount, MountKind, MountPoint};
 pub use network::{IpamConfig, Network, NetworkAllocation, NetworkSpec, ROUTERS, Subnet};
 pub use node::{

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use docker_api::{
     node::DockerNode,
+    rn::Condition,
     service::{
         Service, generic::GenericResource, policy::UpdateConfig, resources::Resources, spec::TaskSpec,
     },
@@ -28,6 +29,18 @@ impl Text {
     fn some(&mut self, indent: usize, name: &str, value: impl AsRef<str>) {
         if !value.as_ref().is_empty() {
             self.put(indent, name, value);
+        }
+    }
+
+    fn conditions(&mut self, conditions: &[Condition]) {
+        for condition in conditions {
+            self.put(0, "Condition", format!("{}: {}", condition.kind, condition.message));
+            self.some(1, "Code", &condition.code);
+            self.some(1, "Severity", &condition.severity);
+            self.some(1, "Help", &condition.help);
+            for cause in &condition.explained_by {
+                self.put(1, "Possible Cause", format!("{} of a {}", cause.code, cause.object));
+            }
         }
     }
 }
@@ -76,9 +89,7 @@ pub fn node(node: &DockerNode) -> String {
             text.put(0, "Missing", missing);
         }
     }
-    for condition in &extra.conditions {
-        text.put(0, "Condition", format!("{}: {}", condition.kind, condition.message));
-    }
+    text.conditions(&extra.conditions);
     text.0
 }
 
@@ -111,9 +122,7 @@ pub fn service(service: &Service, networks: &BTreeMap<String, String>, now: Time
         text.some(1, "Completed", status.completed_at.as_deref().map(since).unwrap_or_default());
         text.put(1, "Message", &status.message);
     }
-    for condition in &extra.conditions {
-        text.put(0, "Condition", format!("{}: {}", condition.kind, condition.message));
-    }
+    text.conditions(&extra.conditions);
     let placement = task.placement.clone().unwrap_or_default();
     if !placement.constraints.is_empty() || placement.max_replicas > 0 {
         text.put(0, "Placement", "");

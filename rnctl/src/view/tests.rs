@@ -233,3 +233,24 @@ fn a_node_for_people() {
     assert!(text.contains(" Raft Status:           Reachable\n"), "{text}");
     assert!(text.contains(" Memory:                1GiB\n"), "{text}");
 }
+
+#[test]
+fn pretty_conditions_have_code_severity_help_and_causes() {
+    use docker_api::{rn, service::Service};
+    use proto::model::{Condition, ObjectKind};
+    let stored = |kind: &str| Condition { kind: kind.into(), message: "why".into(), since: Timestamp(1) };
+    let mut service = Service::default();
+    service.rn.get_or_insert_default().conditions =
+        rn::Condition::all(ObjectKind::Service, &["port 80/tcp", "later"].map(stored));
+    let text = super::pretty::service(&service, &Default::default(), Timestamp(2));
+    let expected = "
+Condition:              port 80/tcp: why
+ Code:                  port-in-use
+ Severity:              error
+ Help:                  stop the program that holds the port, or publish another one
+ Possible Cause:        port-in-use of a node
+Condition:              later: why
+ Code:                  unknown
+";
+    assert!(text.contains(expected), "{text}");
+}

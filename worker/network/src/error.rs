@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use ebpf::{mesh::MeshError, sockets::SocketsError};
 use kernel::KernelError;
-use proto::model::{NetworkId, OverlayEncryption};
+use proto::model::{ConditionCode, ConditionKind, NetworkId, OverlayEncryption};
 
 use crate::{
     plan::{Obstacle, UnitKey, firewall::DroppingChain},
@@ -154,12 +154,12 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Kind of the node's condition: `port 8080/tcp`, `firewall`, `worn key`. A node has one condition of each kind.
-    pub fn kind(&self) -> String {
+    /// Kind of the node's condition.
+    pub fn kind(&self) -> ConditionKind {
         match self {
-            Self::Port(conflict) => format!("port {}/{}", conflict.port, conflict.protocol),
-            Self::Firewall(_) => "firewall".to_owned(),
-            Self::WornKey => "worn key".to_owned(),
+            Self::Port(conflict) => ConditionKind::port(conflict.port, conflict.protocol),
+            Self::Firewall(_) => ConditionCode::FirewallDrops.into(),
+            Self::WornKey => ConditionCode::KeyWorn.into(),
         }
     }
 }

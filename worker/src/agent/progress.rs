@@ -121,7 +121,7 @@ mod tests {
             wanted_by: "web".into(),
             cause: ConflictCause::InUse(None),
         });
-        assert_eq!(fault.kind(), "port 80/tcp");
+        assert_eq!(fault.kind().to_string(), "port 80/tcp");
         let at = at.after(&world.assigned, &world.view, None, vec![fault.clone()]);
         assert_eq!(at.faults, [fault]);
         assert!(at.applied == seventh && at.lag == Some(Lag::Endpoints("app".into())), "{at:?}");

@@ -19,7 +19,7 @@ use prost::Message;
 use proto::{
     convert::Malformed,
     error::{ApiError, Kind},
-    model::{NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp},
+    model::{ConditionCode, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp},
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use rand::{Rng, seq::IndexedRandom};
@@ -379,8 +379,9 @@ impl Sessions {
         loop {
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
             let Progress { applied, lag, faults, disk } = progress.borrow_and_update().clone();
-            let faults = faults.into_iter().map(|f| pb::Fault { kind: f.kind(), message: f.to_string() });
-            let disk = disk.map(|message| pb::Fault { kind: "disk".into(), message });
+            let faults = faults.into_iter().map(|f| (f.kind(), f.to_string()));
+            let disk = disk.map(|message| (ConditionCode::DiskPressure.into(), message));
+            let faults = disk.into_iter().chain(faults).take(FAULTS);
             let request = pb::HeartbeatRequest {
                 session_id: session.to_owned(),
                 root,
@@ -388,7 +389,7 @@ impl Sessions {
                 epoch: applied.epoch,
                 lag: lag.as_ref().map(ToString::to_string).unwrap_or_default(),
                 now: Timestamp::now().0,
-                faults: disk.into_iter().chain(faults).take(FAULTS).collect(),
+                faults: faults.map(|(kind, message)| pb::Fault { kind: kind.into(), message }).collect(),
             };
             let limit = self.pace.beat();
             let reply = within_time(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();

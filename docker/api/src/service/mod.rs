@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use proto::{
     error::ApiError,
-    model::{self, Network, NetworkId, UpdateState, UpdateStatus},
+    model::{self, Network, NetworkId, ObjectKind, UpdateState, UpdateStatus},
 };
 use serde::{Deserialize, Serialize};
 
@@ -198,7 +198,7 @@ pub fn service(service: &model::Service, networks: &BTreeMap<NetworkId, Network>
         rn: Some(ServiceExtra {
             spec_version: service.spec_version.0,
             virtual_ips: further,
-            conditions: service.conditions.iter().map(Condition::from).collect(),
+            conditions: Condition::all(ObjectKind::Service, &service.conditions),
         }),
     }
 }

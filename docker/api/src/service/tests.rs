@@ -196,8 +196,11 @@ fn a_task_says_what_it_waits_for() {
     let shown = serde_json::to_value(read).unwrap();
     assert_eq!(shown["Status"]["State"], "pending");
     assert_eq!(shown["NetworksAttachments"][0]["Addresses"], json!(["10.0.1.5/24"]));
-    let conditions =
-        json!([{"Kind": "placement", "Message": "no suitable node", "Since": "2026-11-24T20:00:00Z"}]);
+    let conditions = json!([{
+        "Kind": "placement", "Message": "no suitable node", "Since": "2026-11-24T20:00:00Z",
+        "Code": "no-suitable-node", "Severity": "error", "ExplainedBy": [],
+        "Help": proto::model::ConditionCode::NoSuitableNode.help(),
+    }]);
     assert_eq!(
         shown["Rn"],
         json!({

@@ -6,7 +6,7 @@ use docker_api::{
     node::DockerNode,
     swarm::{self, CaConfig, Swarm},
 };
-use proto::model::Millis;
+use proto::model::{ConditionCode, ConditionKind, Millis};
 
 use super::{Rotate, change, fetch, settings::nanos};
 use crate::{
@@ -112,7 +112,12 @@ fn has_moved(node: &DockerNode, swarm: &Swarm) -> bool {
 /// Why some node cannot get a certificate; appended to the progress.
 pub(super) fn obstacle(nodes: &[DockerNode]) -> String {
     let mut conditions = nodes.iter().flat_map(|node| &node.rn).flat_map(|rn| &rn.conditions);
-    conditions.find(|c| c.kind == "certificate").map(|c| format!(": {}", c.message)).unwrap_or_default()
+    // By the kind, since older daemons send no code.
+    let found =
+        conditions.find(|c| ConditionKind::from(&*c.kind).code() == ConditionCode::CertificateNotIssued);
+    let Some(found) = found else { return String::new() };
+    let advice = found.advice().map(|line| format!("\n{line}")).unwrap_or_default();
+    format!(": {}{advice}", found.message)
 }
 
 /// Sets the external CAs, if any are given. `root` is their root certificate if another flag gives it; then the `cacert` of

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use docker_api::{
+    rn::Condition,
     service::{Service, spec::Mode},
     task::Task,
 };
@@ -25,7 +26,7 @@ struct Job {
     /// Slots, by number starting at 0, or by node.
     places: BTreeMap<(u64, String), Place>,
     /// What the job itself is waiting for, such as a node.
-    reason: String,
+    condition: Option<Condition>,
 }
 
 /// The slot with all tasks of this run: a completed task counts, or else the newest.
@@ -65,13 +66,8 @@ impl Job {
             let place = place(label(&key), &tasks, service)?;
             Some((key, place))
         });
-        let condition = service.rn.as_ref().and_then(|rn| rn.conditions.first());
-        Self {
-            total,
-            most,
-            places: places.collect(),
-            reason: condition.map(|c| c.message.clone()).unwrap_or_default(),
-        }
+        let condition = service.rn.as_ref().and_then(|rn| rn.conditions.first().cloned());
+        Self { total, most, places: places.collect(), condition }
     }
 
     fn complete(&self) -> u64 {
@@ -81,8 +77,11 @@ impl Job {
     /// The lines to show, in Docker's words; `width` is that of the progress bars.
     fn lines(&self, width: usize) -> Vec<String> {
         let (complete, total) = (self.complete(), self.total);
-        if total == 0 && !self.reason.is_empty() {
-            return vec![format!("job progress: {}", self.reason)];
+        if total == 0
+            && let Some(condition) = &self.condition
+        {
+            let waiting = format!("job progress: {}", condition.message);
+            return [waiting].into_iter().chain(condition.advice()).collect();
         }
         let active: u64 = self.places.values().map(|p| u64::from(!p.state.is_terminal())).sum();
         let mut lines = vec![format!("job progress: {complete} out of {total} complete")];

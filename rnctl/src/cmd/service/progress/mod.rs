@@ -11,6 +11,7 @@ use std::{
 };
 
 use docker_api::{
+    rn::Condition,
     service::{
         Service, UpdateStatusJson,
         policy::RestartPolicy,
@@ -64,7 +65,7 @@ struct Progress {
     /// Tasks that still have to be removed.
     surplus: usize,
     /// What the service itself is waiting for, such as an address.
-    reason: String,
+    condition: Option<Condition>,
     /// The reason for a rollback; empty if there is none.
     rollback: String,
     /// An update is running, and it is not known which tasks it still has to replace.
@@ -175,11 +176,10 @@ impl Progress {
             .filter(|t| t.desired() <= TaskState::Running && !t.state().is_terminal())
             .count()
             .saturating_sub(places.len());
-        let condition = service.rn.as_ref().and_then(|rn| rn.conditions.first());
-        let reason = condition.map(|c| c.message.clone()).unwrap_or_default();
+        let condition = service.rn.as_ref().and_then(|rn| rn.conditions.first().cloned());
         let status = status.filter(|_| state.is_some_and(UpdateState::is_rollback));
         let rollback = status.map(|u| u.message.clone()).unwrap_or_default();
-        Self { running, wanted, places, surplus, reason, rollback, vague }
+        Self { running, wanted, places, surplus, condition, rollback, vague }
     }
 
     /// Whether nothing more will change: each slot has a running task, or its last task has ended.
@@ -224,8 +224,11 @@ impl Progress {
             lines.insert(0, format!("rollback: {}", self.rollback));
         }
         // For example, a global service without a matching node, which has nothing else to show.
-        if !self.reason.is_empty() && (self.wanted == 0 || !self.converged()) {
-            lines.push(format!("waiting: {}", self.reason));
+        if let Some(condition) = &self.condition
+            && (self.wanted == 0 || !self.converged())
+        {
+            lines.push(format!("waiting: {}", condition.message));
+            lines.extend(condition.advice());
         }
         if self.wanted <= MAX_LINES {
             lines.extend(self.places.iter().map(|p| p.line(width)));

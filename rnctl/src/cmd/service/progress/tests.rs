@@ -197,4 +197,7 @@ fn many_places_are_one_line_and_the_service_says_what_it_waits_for() {
     let mut service = service(replicated(50));
     service.rn.get_or_insert_default().conditions = waiting_for("pool is used up");
     assert_eq!(lines(&service, &[], 0), "overall progress: 0 out of 50 tasks\nwaiting: pool is used up");
+    let condition = &mut service.rn.get_or_insert_default().conditions[0];
+    [condition.severity, condition.code, condition.help] = ["error", "later", "add one"].map(String::from);
+    assert!(lines(&service, &[], 0).ends_with("waiting: pool is used up\n  later (error): add one"));
 }
