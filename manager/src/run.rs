@@ -154,7 +154,7 @@ impl From<ManagerError> for ApiError {
                 ApiError::precondition(error.to_string()).because(Reason::Locked)
             }
             ManagerError::Stopped(error) => error.into(),
-            ManagerError::Store(cause) if is_damage(&cause) => ApiError::internal(cause.to_string()).help(
+            ManagerError::Store(cause) if cause.is_damage() => ApiError::internal(cause.to_string()).help(
                 "if there are other managers, let this node join again: rnctl swarm leave --force here, \
                      rnctl node rm --force on another manager, then rnctl swarm join. If it is the only one, \
                      restore swarm/ in the data root from a backup",
@@ -165,16 +165,6 @@ impl From<ManagerError> for ApiError {
             | ManagerError::Ended(_) => ApiError::internal(error.to_string()),
         }
     }
-}
-
-/// Whether the store is known to be damaged. Only then is it worth giving up: a lock, a missing permission or a disk that
-/// fails for a while all pass.
-fn is_damage(error: &OpenError) -> bool {
-    if let OpenError::Database { source, .. } = error {
-        return source.kind() == rocksdb::ErrorKind::Corruption;
-    }
-    let is_io = |text: &str| text.contains("IO error") || text.contains("os error");
-    matches!(error, OpenError::Content(text) if !is_io(text))
 }
 
 /// A running manager.
@@ -445,21 +435,23 @@ async fn join(managers: &[SocketAddr], addr: SocketAddr, identity: &SharedIdenti
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::{database::DatabaseError, disk::DiskError};
 
-    fn told(content: &str) -> String {
-        ApiError::from(ManagerError::Store(OpenError::Content(content.into()))).to_string()
+    fn told(error: DiskError) -> String {
+        ApiError::from(ManagerError::Store(error.into())).to_string()
     }
 
     #[test]
     fn leaving_is_advised_for_damage_only() {
-        assert!(told("malformed service row web: truncated").contains("leave --force"));
+        let damage = DiskError::Row { family: "service", key: "os error".into(), reason: "truncated".into() };
+        assert!(told(damage).contains("leave --force"));
         for (cause, words) in [
             ("IO error: No space left on device: While appending to file: 000009.log", "disk full"),
             ("read raft/key: Too many open files (os error 24)", "out of file descriptors"),
             ("read raft/key: Permission denied (os error 13)", "Permission denied"),
             ("IO error: While fdatasync: 000009.log: Input/output error", "Input/output error"),
         ] {
-            let told = told(cause);
+            let told = told(DatabaseError(cause.into()).into());
             assert!(told.contains(words) && !told.contains("--force"), "{told}");
         }
     }

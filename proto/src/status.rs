@@ -68,6 +68,7 @@ mod tests {
     #[test]
     fn an_error_survives_the_wire() {
         let error = ApiError::conflict("port 8080/tcp is already published by service \"web\"")
+            .because(crate::error::Reason::InUse)
             .help("choose another port, or remove it there: rnctl service update --publish-rm 80 web");
         let status = tonic::Status::from(error.clone());
         assert_eq!(status.code(), tonic::Code::AlreadyExists);

@@ -6,7 +6,10 @@
 
 use std::fmt;
 
-use proto::error::{ApiError, Kind};
+use proto::{
+    error::{ApiError, Kind, Reason},
+    exit_code,
+};
 
 /// Why a command failed, with its message and exit code.
 #[derive(Debug)]
@@ -56,6 +59,21 @@ impl Failure {
             *help = Some(text.into());
         }
         self
+    }
+
+    /// Whether the daemon failed for this reason.
+    pub fn is(&self, reason: Reason) -> bool {
+        matches!(self, Self::Daemon(error) if error.is(reason))
+    }
+
+    /// The exit code of `run` and `exec` if the program is to blame for a failed start.
+    pub fn program_code(&self) -> Option<i32> {
+        let Self::Daemon(error) = self else { return None };
+        match error.reason? {
+            Reason::ProgramNotFound => Some(exit_code::NOT_FOUND),
+            Reason::ProgramCannotRun => Some(exit_code::CANNOT_RUN),
+            _ => None,
+        }
     }
 
     /// Whether the object does not exist.

@@ -169,6 +169,23 @@ mod tests {
     }
 
     #[test]
+    fn reason_is_read_from_text_only_if_none_is_sent() {
+        for (message, sent, expected) in [
+            ("run nft: No such file or directory", Some("start-failed"), Some(Reason::StartFailed)),
+            ("permission denied", Some("of-a-later-release"), Some(Reason::Unknown)),
+            ("exec: x: executable file not found in $PATH", None, Some(Reason::ProgramNotFound)),
+            ("exec: /etc: is a directory", None, Some(Reason::ProgramCannotRun)),
+            ("This node is not a swarm manager.", None, Some(Reason::Membership)),
+            ("No such image: web", None, Some(Reason::NoSuchImage)),
+            ("network app is in use by task 1", None, Some(Reason::InUse)),
+            ("failed to chdir /x: Not a directory", None, None),
+        ] {
+            let body = serde_json::json!({"message": message, "reason": sent}).to_string();
+            assert_eq!(read(400, body.as_bytes()).reason, expected, "{message}");
+        }
+    }
+
+    #[test]
     fn commands_are_named_as_they_are_typed() {
         let error = ApiError::precondition("Use \"rnctl swarm init\" or \"rnctl swarm join\" to connect");
         assert_eq!(body(&error).message, "Use \"docker swarm init\" or \"docker swarm join\" to connect");

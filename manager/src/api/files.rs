@@ -3,7 +3,7 @@
 use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{Config, ConfigId, FileSpec, Meta, Revision, Secret, SecretId},
     pb,
 };
@@ -118,7 +118,7 @@ impl Api {
             let object = state.find::<K>(key)?;
             if let Some(holders) = holders::<K>(&state, object.id()) {
                 let (kind, name) = (K::NAME, &object.spec().name);
-                return Err(ApiError::invalid(format!("{kind} '{name}' is in use by {holders}")).help(format!(
+                return Err(ApiError::invalid(format!("{kind} '{name}' is in use by {holders}")).because(Reason::InUse).help(format!(
                     "remove it from the service first: rnctl service update --{kind}-rm {name} SERVICE; or \
                      remove the service"
                 )));

@@ -149,7 +149,8 @@ impl Filter for CarriesMtu {
 
 struct HasFeatures;
 
-/// Kernel features for containers with their own network, as named in nodes' reports: `<feature> is missing: …`.
+/// Kernel features for containers with their own network. Nodes of all releases report a missing one as
+/// `<feature> is missing: …`, and that is stored: these beginnings are a format, and never change.
 const CONTAINER: [&str; 3] = ["network namespaces", "veth devices", "bridge devices"];
 /// Kernel features for overlays and virtual IPs.
 const OVERLAY: [&str; 4] =

@@ -17,7 +17,7 @@ use proto::model::{Cluster, NodeId};
 use super::{
     change::{Change, Edit},
     database::{Database, DatabaseError, Flushed, OpenDatabase, RowEdit},
-    error::OpenError,
+    error::{OpenError, is_corruption},
     format,
     kind::{KINDS, Kind, Row},
     seal::{KEY_FILE, KeyError, Sealed, Sealer},
@@ -94,6 +94,17 @@ pub(crate) enum DiskError {
     Row { family: &'static str, key: String, reason: String },
 }
 
+impl From<DiskError> for OpenError {
+    fn from(error: DiskError) -> Self {
+        match &error {
+            DiskError::Database(cause) if !cause.0.downcast_ref().is_some_and(is_corruption) => {
+                Self::Access(error.to_string())
+            }
+            _ => Self::Content(error.to_string()),
+        }
+    }
+}
+
 /// The node and the Raft id that the database belongs to.
 #[derive(Clone, PartialEq, Message)]
 struct Identity {
@@ -129,6 +140,9 @@ impl Disk {
         let sealer = match Sealer::open(&key, fresh, unlock) {
             Ok(sealer) => sealer,
             Err(KeyError::Io(source)) => return Err(OpenError::Io { path: key, source }),
+            Err(KeyError::Read(error @ durable::ReadError::Io { .. })) => {
+                return Err(OpenError::Access(error.to_string()));
+            }
             Err(KeyError::Read(error)) => return Err(OpenError::Content(error.to_string())),
             Err(KeyError::Locked(error)) => return Err(OpenError::Locked(error)),
         };
@@ -186,8 +200,7 @@ impl Disk {
     /// The Raft id of this store: the stored one, or else `wanted`, or else a random one. Raft ids are 63 random bits and
     /// are never reused.
     pub(crate) fn identity(&self, node: &NodeId, wanted: Option<u64>) -> Result<u64, OpenError> {
-        let broken = |e: DiskError| OpenError::Content(e.to_string());
-        let stored = self.get(Family::Raft, Fact::Identity.key()).map_err(broken)?;
+        let stored = self.get(Family::Raft, Fact::Identity.key())?;
         if let Some(bytes) = stored {
             let stored = Identity::decode(&*bytes).map_err(|e| OpenError::Content(e.to_string()))?;
             if stored.node_id != node.as_str() || wanted.is_some_and(|w| w != stored.raft_id) {
@@ -197,11 +210,11 @@ impl Disk {
                     stored.node_id, stored.raft_id
                 )));
             }
-            self.put_identity(node, stored.raft_id).map_err(broken)?;
+            self.put_identity(node, stored.raft_id)?;
             return Ok(stored.raft_id);
         }
         let raft_id = wanted.unwrap_or_else(|| rand::random_range(1..=u64::MAX >> 1));
-        self.put_identity(node, raft_id).map_err(broken)?;
+        self.put_identity(node, raft_id)?;
         Ok(raft_id)
     }
 

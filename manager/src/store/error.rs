@@ -148,6 +148,9 @@ pub enum OpenError {
     /// The store belongs to another node, or its content cannot be decoded.
     #[error("{0}")]
     Content(String),
+    /// Reading or writing failed, which says nothing about the content.
+    #[error("{0}")]
+    Access(String),
     /// A newer version has written the database.
     #[error(transparent)]
     TooNew(#[from] super::format::TooNew),
@@ -157,4 +160,19 @@ pub enum OpenError {
     /// Openraft does not start.
     #[error("raft cannot start: {0}")]
     Raft(String),
+}
+
+impl OpenError {
+    /// Whether the store is known to be damaged. Only then is it worth giving up: a lock, a missing
+    /// permission or a disk that fails for a while all pass.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Database { source, .. } => is_corruption(source),
+            other => matches!(other, Self::Content(_)),
+        }
+    }
+}
+
+pub(super) fn is_corruption(error: &rocksdb::Error) -> bool {
+    error.kind() == rocksdb::ErrorKind::Corruption
 }

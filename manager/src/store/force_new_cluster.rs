@@ -16,7 +16,7 @@ use proto::model::{NodeId, Timestamp};
 use super::{
     Leadership, Store,
     command::Command,
-    disk::{Disk, DiskError, Fact, Family},
+    disk::{Disk, Fact, Family},
     error::{CommandError, OpenError, ProposeError},
 };
 use crate::raft::{Entry, LogId, Member, Membership, Vote, log_store::last_log_id, wire::Wire};
@@ -26,28 +26,23 @@ const LEADS: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Rewrites the log and Raft's metadata. Returns the new Raft id.
 pub(super) fn rewrite(disk: &Disk, node_id: &NodeId, member: Member) -> Result<u64, OpenError> {
-    let write = || -> Result<Option<u64>, DiskError> {
-        let Some(last) = last_log_id(disk)? else { return Ok(None) };
-        let vote: Option<Vote> = disk.fact(Fact::Vote)?;
-        let term = vote.map_or(0, |v| v.leader_id.term).max(last.leader_id.term) + 1;
-        let raft_id = rand::random_range(1..=u64::MAX >> 1);
-        let members = BTreeMap::from([(raft_id, member)]);
-        let entry = Entry {
-            log_id: LogId::new(CommittedLeaderId::new(term, raft_id), last.index + 1),
-            payload: EntryPayload::Membership(Membership::new(vec![BTreeSet::from([raft_id])], members)),
-        };
-        let mut batch = disk.batch();
-        batch.put(Family::Log, &entry.log_id.index.to_be_bytes(), &entry.to_bytes())?;
-        batch.put_fact(Fact::Vote, &Vote::new(term, raft_id))?;
-        batch.put_identity(node_id, raft_id)?;
-        batch.write_synced()?;
-        Ok(Some(raft_id))
+    let Some(last) = last_log_id(disk)? else {
+        return Err(OpenError::Content("this manager has no state of a swarm on its disk".into()));
     };
-    match write() {
-        Ok(Some(raft_id)) => Ok(raft_id),
-        Ok(None) => Err(OpenError::Content("this manager has no state of a swarm on its disk".into())),
-        Err(error) => Err(OpenError::Content(error.to_string())),
-    }
+    let vote: Option<Vote> = disk.fact(Fact::Vote)?;
+    let term = vote.map_or(0, |v| v.leader_id.term).max(last.leader_id.term) + 1;
+    let raft_id = rand::random_range(1..=u64::MAX >> 1);
+    let members = BTreeMap::from([(raft_id, member)]);
+    let entry = Entry {
+        log_id: LogId::new(CommittedLeaderId::new(term, raft_id), last.index + 1),
+        payload: EntryPayload::Membership(Membership::new(vec![BTreeSet::from([raft_id])], members)),
+    };
+    let mut batch = disk.batch();
+    batch.put(Family::Log, &entry.log_id.index.to_be_bytes(), &entry.to_bytes())?;
+    batch.put_fact(Fact::Vote, &Vote::new(term, raft_id))?;
+    batch.put_identity(node_id, raft_id)?;
+    batch.write_synced()?;
+    Ok(raft_id)
 }
 
 /// Returns the next epoch. If this manager was away, it may not know of epochs that others have begun meanwhile. So

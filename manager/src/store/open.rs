@@ -107,10 +107,10 @@ impl Loaded {
                 Some(member) => force_new_cluster::rewrite(&disk, &node_id, member)?,
                 None => disk.identity(&node_id, wanted)?,
             };
-            let (state, applied, members) = disk.load().map_err(|e| OpenError::Content(e.to_string()))?;
+            let (state, applied, members) = disk.load()?;
             Ok::<_, OpenError>(Self { disk: Arc::new(disk), raft_id, state, applied, members })
         });
-        loaded.await.map_err(|e| OpenError::Content(e.to_string()))?
+        loaded.await.map_err(|e| OpenError::Access(e.to_string()))?
     }
 }
 

@@ -184,7 +184,8 @@ fn open_db(path: &Path) -> Result<Db, OpenError> {
         match Db::open_cf_descriptors(&options, path, families) {
             Ok(db) => return Ok(db),
             // `LOCK` is held by the daemon that this one replaces, or by a store that this process has just dropped.
-            Err(e) if e.to_string().contains("lock") && Instant::now() < deadline => {
+            // RocksDB has no kind of error for that.
+            Err(e) if e.to_string().contains("/LOCK:") && Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(20));
             }
             Err(source) => return Err(OpenError::Database { path: PathBuf::from(path), source }),

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use docker_api::container::detach_keys::DetachKeys;
-use proto::exit_code;
 use serde_json::{Value, json};
 
 use super::{
@@ -100,12 +99,7 @@ pub async fn run(rn: &Client, args: ExecArgs) -> Result<(), Failure> {
 
 /// The exit codes of Docker's client for a command that cannot be executed.
 fn not_started(failure: Failure) -> Failure {
-    let Failure::Daemon(error) = &failure else { return failure };
-    match exit_code::of_program(&error.message) {
-        None => failure,
-        Some(code) => {
-            output::error_line(&failure.to_string());
-            Failure::Code(code)
-        }
-    }
+    let Some(code) = failure.program_code() else { return failure };
+    output::error_line(&failure.to_string());
+    Failure::Code(code)
 }

@@ -3,7 +3,7 @@
 use std::{io::Write, path::Path};
 
 use docker_api::{container::config::ContainerConfig, request::version::ApiVersion};
-use proto::exit_code;
+use proto::error::Reason;
 use serde_json::{Value, json};
 
 use super::{
@@ -53,7 +53,9 @@ async fn make(rn: &Client, args: CreateArgs, attached: Attached) -> Result<Strin
         create.text("platform", &platform).body(&config).json::<Value>()
     };
     let made = match ask().await {
-        Err(failure) if pull == Pull::Missing && lacks_image(&failure) => {
+        Err(failure)
+            if pull == Pull::Missing && failure.is_not_found() && failure.is(Reason::NoSuchImage) =>
+        {
             if !quiet {
                 error_line(&format!("Unable to find image '{}' locally", config.image));
             }
@@ -83,10 +85,6 @@ fn later_networks(config: &mut ContainerConfig) -> Vec<(String, Value)> {
     let (now, later): (Vec<_>, Vec<_>) = all.into_iter().partition(|(name, _)| *name == first);
     config.networking_config.endpoints_config = now.into_iter().collect();
     later.into_iter().map(|(name, endpoint)| (name, json!(endpoint))).collect()
-}
-
-fn lacks_image(failure: &Failure) -> bool {
-    matches!(failure, Failure::Daemon(error) if failure.is_not_found() && error.message.to_lowercase().starts_with("no such image"))
 }
 
 /// Written in one go: the id is short, so readers never see half of it.
@@ -160,10 +158,7 @@ fn not_run(failure: Failure) -> Failure {
 
 /// The same for one that could not be started.
 fn not_started(failure: Failure) -> Failure {
-    let code = match &failure {
-        Failure::Daemon(error) => exit_code::of_program(&error.message).unwrap_or(NOT_RUN),
-        _ => NOT_RUN,
-    };
+    let code = failure.program_code().unwrap_or(NOT_RUN);
     not_run(failure);
     Failure::Code(code)
 }

@@ -8,6 +8,7 @@ use std::{
 use compose_file::translate::Namespace;
 use docker_api::{file::File, network::NetworkInspect, service::Service};
 use futures::future::join_all;
+use proto::error::Reason;
 
 use super::{members, wait};
 use crate::{
@@ -95,9 +96,7 @@ async fn remove(rn: &Client, kind: &str, id: &str, deadline: Instant) -> Result<
             // Somebody else has removed it.
             Err(failure) if failure.is_not_found() => return Ok(()),
             // Its tasks are still stopping.
-            Err(Failure::Daemon(error))
-                if kind != "service" && Instant::now() < deadline && error.message.contains("in use") =>
-            {
+            Err(failure) if kind != "service" && Instant::now() < deadline && failure.is(Reason::InUse) => {
                 tokio::time::sleep(PAUSE).await;
             }
             other => return other,
