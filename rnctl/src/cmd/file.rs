@@ -6,14 +6,11 @@ use clap::{Args, Subcommand};
 use docker_api::file::{Data, Driver, File, FileCreateResponse, FileSpec};
 use proto::model::{Config, Timestamp};
 
+use super::args::{ListArgs, PrettyInspectArgs, echo_each, help, names};
 use crate::{
     api::Client,
     exit::Failure,
-    output::{
-        self, error_line,
-        filter::Filters,
-        listing::{ListFlags, Row},
-    },
+    output::{self, filter::Filters, listing::Row},
     parse::keyval,
     view::file,
 };
@@ -51,9 +48,11 @@ pub enum Command {
     Create(CreateArgs),
     /// List them
     #[command(visible_alias = "list")]
+    #[command(mut_args(help("filter", "Show only some: id=, label=, name=")))]
     Ls(ListArgs),
     /// Show details, without the content of secrets
-    Inspect(InspectArgs),
+    #[command(mut_args(names("NAME", "By id or name")))]
+    Inspect(PrettyInspectArgs),
     /// Remove unused ones
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
@@ -79,30 +78,6 @@ pub struct CreateArgs {
     template_driver: Option<String>,
     #[arg(short, long, hide = true, value_name = "DRIVER")]
     driver: Option<String>,
-}
-
-/// Flags of `ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: id=, label=, name=
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-/// Flags of `inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// By id or name
-    #[arg(value_name = "NAME", required = true)]
-    names: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Print in a readable format
-    #[arg(long, conflicts_with = "format")]
-    pretty: bool,
 }
 
 /// Flags of `rm`.
@@ -165,34 +140,12 @@ async fn list(rn: &Client, kind: Kind, args: ListArgs) -> Result<(), Failure> {
     listing.print(&rows, &args.list)
 }
 
-async fn inspect(rn: &Client, kind: Kind, args: InspectArgs) -> Result<(), Failure> {
-    let (mut rows, mut texts, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for key in &args.names {
-        let request = rn.get(&[kind.path(), key]);
-        let shown = match args.pretty {
-            true => request.json().await.map(|f: File| texts.push(file::pretty(&f, kind == Kind::Secret))),
-            false => request.object().await.map(|row| rows.push(row)),
-        };
-        failures.extend(shown.err());
-    }
-    if args.pretty {
-        output::emit(&texts.join("\n"));
-    } else {
-        super::inspect::print(&rows, args.format.as_deref())?;
-    }
-    Failure::all(failures)
+async fn inspect(rn: &Client, kind: Kind, args: PrettyInspectArgs) -> Result<(), Failure> {
+    let get = |key: &str| rn.get(&[kind.path(), key]);
+    let describe = async |key: &str| Ok(file::pretty(&get(key).json().await?, kind == Kind::Secret));
+    args.print(async |key| get(key).object().await, describe).await
 }
 
 async fn remove(rn: &Client, kind: Kind, args: RemoveArgs) -> Result<(), Failure> {
-    let mut failed = false;
-    for key in &args.names {
-        match rn.delete(&[kind.path(), key]).done().await {
-            Ok(()) => output::line(key),
-            Err(failure) => {
-                error_line(&failure.to_string());
-                failed = true;
-            }
-        }
-    }
-    if failed { Err(Failure::Code(1)) } else { Ok(()) }
+    echo_each(&args.names, async |key| rn.delete(&[kind.path(), key]).done().await).await
 }

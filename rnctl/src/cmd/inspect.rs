@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
-use super::{network, node, service};
+use super::{args, network, node, service};
 use crate::{
     api::Client,
     exit::Failure,
@@ -36,13 +36,12 @@ pub enum Kind {
 
 /// Flags of `inspect`.
 #[derive(Debug, Args)]
+#[command(mut_args(args::names("NAME", "Names or ids")))]
+#[command(mut_args(args::help("format", "'json', or a Go template, for instance '{{.State.Pid}}'")))]
+#[group(skip)]
 pub struct InspectArgs {
-    /// Names or ids
-    #[arg(value_name = "NAME", required = true)]
-    names: Vec<String>,
-    /// 'json', or a Go template, for instance '{{.State.Pid}}'
-    #[arg(short, long)]
-    format: Option<String>,
+    #[command(flatten)]
+    objects: args::InspectArgs,
     /// Show sizes of containers
     #[arg(short, long)]
     size: bool,
@@ -77,23 +76,6 @@ fn with_id(row: &Row) -> Row {
     row
 }
 
-/// Looks for objects by their names, and prints those that are there. Of the others it is said afterwards what went wrong.
-pub async fn each(
-    names: &[String],
-    format: Option<&str>,
-    find: impl AsyncFn(&str) -> Result<Row, Failure>,
-) -> Result<(), Failure> {
-    let (mut rows, mut failures) = (Vec::new(), Vec::new());
-    for name in names {
-        match find(name).await {
-            Ok(row) => rows.push(row),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    print(&rows, format)?;
-    Failure::all(failures)
-}
-
 /// Indented by four spaces, as in Docker.
 fn indented(array: &[Value]) -> Result<String, Failure> {
     use serde::Serialize;
@@ -110,8 +92,7 @@ pub async fn run(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
         Some(kind) => std::slice::from_ref(kind),
         None => Kind::value_variants(),
     };
-    let find = async |name: &str| find(rn, name, kinds, args.size).await;
-    each(&args.names, args.format.as_deref(), find).await
+    args.objects.print(async |name| find(rn, name, kinds, args.size).await).await
 }
 
 async fn find(rn: &Client, name: &str, kinds: &[Kind], size: bool) -> Result<Row, Failure> {

@@ -5,17 +5,16 @@ use docker_api::{node::DockerNode, swarm::ClusterInfo};
 use proto::model::Role;
 use serde_json::Value;
 
-use super::{service::ps, swarm::Availability};
+use super::{
+    args::{ListArgs, PrettyInspectArgs, each, echo_each, help, names},
+    service::ps,
+    swarm::Availability,
+};
 use crate::{
     api::Client,
     context::endpoint::Endpoint,
     exit::Failure,
-    output::{
-        self,
-        filter::Filters,
-        listing::{ListFlags, Row},
-        omitted,
-    },
+    output::{self, filter::Filters, listing::Row, omitted},
     parse::keyval,
     view::{self, node::LISTING},
 };
@@ -25,9 +24,14 @@ use crate::{
 pub enum Command {
     /// List the nodes of the swarm
     #[command(visible_alias = "list")]
+    #[command(mut_args(help(
+        "filter",
+        "Show only some: id=, name=, role=, membership=, node.label=, label= (of the engine)"
+    )))]
     Ls(ListArgs),
     /// Show details of nodes
-    Inspect(InspectArgs),
+    #[command(mut_args(names("NODE", "Nodes, by id or host name; 'self' is this node")))]
+    Inspect(PrettyInspectArgs),
     /// List the tasks of nodes
     Ps(PsArgs),
     /// Change a node
@@ -39,30 +43,6 @@ pub enum Command {
     /// Remove nodes from the swarm
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
-}
-
-/// Flags of `node ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: id=, name=, role=, membership=, node.label=, label= (of the engine)
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-/// Flags of `node inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Nodes, by id or host name; 'self' is this node
-    #[arg(value_name = "NODE", required = true)]
-    nodes: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Print in a readable format
-    #[arg(long, conflicts_with = "format")]
-    pretty: bool,
 }
 
 /// Flags of `node ps`.
@@ -178,21 +158,9 @@ async fn fetch(rn: &Client, key: &str) -> Result<DockerNode, Failure> {
     rn.get(&["nodes", &resolve(rn, key).await?]).json().await
 }
 
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let (mut rows, mut texts, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for key in &args.nodes {
-        let shown = match args.pretty {
-            true => fetch(rn, key).await.map(|node| texts.push(view::pretty::node(&node))),
-            false => find(rn, key).await.map(|row| rows.push(row)),
-        };
-        failures.extend(shown.err());
-    }
-    if args.pretty {
-        output::emit(&texts.join("\n"));
-    } else {
-        super::inspect::print(&rows, args.format.as_deref())?;
-    }
-    Failure::all(failures)
+async fn inspect(rn: &Client, args: PrettyInspectArgs) -> Result<(), Failure> {
+    let describe = async |key: &str| Ok(view::pretty::node(&fetch(rn, key).await?));
+    args.print(async |key| find(rn, key).await, describe).await
 }
 
 /// Updates a node's spec at the version that was read.
@@ -231,14 +199,7 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
 }
 
 async fn change_roles(rn: &Client, keys: &[String], role: Role) -> Result<(), Failure> {
-    let mut failures = Vec::new();
-    for key in keys {
-        match change_role(rn, key, role).await {
-            Ok(said) => output::line(&said),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    Failure::all(failures)
+    each(keys, async |key| change_role(rn, key, role).await.map(|text| output::line(&text))).await
 }
 
 async fn change_role(rn: &Client, key: &str, role: Role) -> Result<String, Failure> {
@@ -255,12 +216,6 @@ async fn change_role(rn: &Client, key: &str, role: Role) -> Result<String, Failu
 }
 
 async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
-    let mut failures = Vec::new();
-    for key in &args.nodes {
-        match rn.delete(&["nodes", key]).flag("force", args.force).done().await {
-            Ok(()) => output::line(key),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    Failure::all(failures)
+    echo_each(&args.nodes, async |key| rn.delete(&["nodes", key]).flag("force", args.force).done().await)
+        .await
 }

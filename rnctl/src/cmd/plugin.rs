@@ -4,13 +4,14 @@
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use super::args::{InspectArgs, TruncatedListArgs, help, names};
 use crate::{
     api::Client,
     exit::Failure,
     output::{
         ellipsis,
         filter::Filters,
-        listing::{ListFlags, Listing, Row},
+        listing::{Listing, Row},
         short_id,
     },
     view::{Object, natural},
@@ -21,36 +22,15 @@ use crate::{
 pub enum Command {
     /// List plugins installed through the daemon; 'rnctl info' lists those that are running
     #[command(visible_alias = "list")]
-    Ls(ListArgs),
+    #[command(mut_args(help("filter", "Show only some: capability=, enabled=true|false")))]
+    #[command(mut_args(help("no_trunc", "Do not truncate output")))]
+    Ls(TruncatedListArgs),
     /// Show details of plugins
+    #[command(mut_args(names("PLUGIN", "Plugins, by name or id")))]
     Inspect(InspectArgs),
     /// Not supported; says what to do instead
     #[command(hide = true, aliases = ["create", "disable", "enable", "push", "remove", "rm", "set", "upgrade"])]
     Install(ChangeArgs),
-}
-
-/// Flags of `plugin ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: capability=, enabled=true|false
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    /// Do not truncate output
-    #[arg(long)]
-    no_trunc: bool,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-/// Flags of `plugin inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Plugins, by name or id
-    #[arg(value_name = "PLUGIN", required = true)]
-    plugins: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
 }
 
 /// What Docker's client takes for a change: flags too, since none of it is done.
@@ -81,7 +61,9 @@ const LENGTH: usize = 45;
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,
-        Command::Inspect(args) => inspect(rn, args).await,
+        Command::Inspect(args) => {
+            args.print(async |name| rn.get(&["plugins", name, "json"]).object().await).await
+        }
         Command::Install(args) => refused(rn, &args).await,
     }
 }
@@ -99,18 +81,13 @@ fn row(plugin: &Value, no_trunc: bool) -> Row {
         .build()
 }
 
-async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
+async fn list(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
     let filters = Filters::parse(&args.filter, &["capability", "enabled"])?
         .one_of("enabled", &["true", "false", "1", "0"])?;
     let mut found: Vec<Value> = rn.get(&["plugins"]).filters(&filters).json().await?;
     found.sort_by_key(|plugin| natural(plugin["Name"].as_str().unwrap_or_default()));
     let rows: Vec<Row> = found.iter().map(|plugin| row(plugin, args.no_trunc)).collect();
     LISTING.print(&rows, &args.list)
-}
-
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let find = async |name: &str| rn.get(&["plugins", name, "json"]).object().await;
-    super::inspect::each(&args.plugins, args.format.as_deref(), find).await
 }
 
 /// Gets the reason from the daemon by asking for the plugin, not for the change: Docker's daemon would carry that out, and
@@ -135,7 +112,7 @@ mod tests {
             "Id": "0123456789abcdef", "Name": "vieux/sshfs:latest", "Enabled": false,
             "Config": {"Description": format!("sshFS\n{}", "x".repeat(60))},
         });
-        let text = LISTING.render(&[row(&plugin, false)], &ListFlags::default()).unwrap_or_default();
+        let text = LISTING.render(&[row(&plugin, false)], &Default::default()).unwrap_or_default();
         let cut = format!("sshFS{}…", "x".repeat(39));
         assert_eq!(
             text,

@@ -3,14 +3,18 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::{confirm, container::lifecycle::say_pruned};
+use super::{
+    args::{InspectArgs, ListArgs, echo_each, help, names},
+    confirm,
+    container::lifecycle::say_pruned,
+};
 use crate::{
     api::Client,
     exit::Failure,
     output::{
         self,
         filter::Filters,
-        listing::{ListFlags, Listing, Row},
+        listing::{Listing, Row},
     },
     parse::keyval,
     view::Object,
@@ -23,8 +27,10 @@ pub enum Command {
     Create(CreateArgs),
     /// List this machine's volumes
     #[command(visible_alias = "list")]
+    #[command(mut_args(help("filter", "Show only some: name=, label=, driver=, dangling=true|false")))]
     Ls(ListArgs),
     /// Show details of volumes
+    #[command(mut_args(names("VOLUME", "Volumes, by name")))]
     Inspect(InspectArgs),
     /// Remove volumes with their contents
     #[command(visible_alias = "remove")]
@@ -48,27 +54,6 @@ pub struct CreateArgs {
     /// Option for the driver; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = keyval::strict_pair)]
     opt: Vec<(String, String)>,
-}
-
-/// Flags of `volume ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: name=, label=, driver=, dangling=true|false
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-/// Flags of `volume inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Volumes, by name
-    #[arg(value_name = "VOLUME", required = true)]
-    volumes: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
 }
 
 /// Flags of `volume rm`.
@@ -115,7 +100,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(args) => create(rn, args).await,
         Command::Ls(args) => list(rn, args).await,
-        Command::Inspect(args) => inspect(rn, args).await,
+        Command::Inspect(args) => args.print(async |name| rn.get(&["volumes", name]).object().await).await,
         Command::Rm(args) => remove(rn, args).await,
         Command::Prune(args) => prune(rn, args).await,
     }
@@ -151,20 +136,11 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     LISTING.print(&rows, &args.list)
 }
 
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let find = async |name: &str| rn.get(&["volumes", name]).object().await;
-    super::inspect::each(&args.volumes, args.format.as_deref(), find).await
-}
-
 async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
-    let mut failures = Vec::new();
-    for name in &args.volumes {
-        match rn.delete(&["volumes", name]).flag("force", args.force).done().await {
-            Ok(()) => output::line(name),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    Failure::all(failures)
+    echo_each(&args.volumes, async |name| {
+        rn.delete(&["volumes", name]).flag("force", args.force).done().await
+    })
+    .await
 }
 
 async fn prune(rn: &Client, args: PruneArgs) -> Result<(), Failure> {

@@ -14,7 +14,10 @@ use clap::{Args, Subcommand};
 use proto::model::Timestamp;
 use serde_json::Value;
 
-use super::{attach, exec, stdio};
+use super::{
+    args::{InspectArgs, names},
+    attach, exec, stdio,
+};
 use crate::{
     api::{Client, Request},
     exit::Failure,
@@ -37,7 +40,14 @@ pub enum Command {
     #[command(visible_aliases = ["list", "ps"])]
     Ls(ListArgs),
     /// Show details of containers
-    Inspect(InspectArgs),
+    #[command(mut_args(names("CONTAINER", "Containers, by name or id")))]
+    Inspect {
+        #[command(flatten)]
+        args: InspectArgs,
+        /// Show sizes
+        #[arg(short, long)]
+        size: bool,
+    },
     /// Run a command in a running container
     Exec(exec::ExecArgs),
     /// Attach to a running container: show its output and send it your input
@@ -112,20 +122,6 @@ pub struct ListArgs {
     list: ListFlags,
 }
 
-/// Flags of `container inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Containers, by name or id
-    #[arg(value_name = "CONTAINER", required = true)]
-    containers: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Show sizes
-    #[arg(short, long)]
-    size: bool,
-}
-
 /// What to show of a log; `service logs` has the same flags.
 #[derive(Debug, Args)]
 pub struct LogFlags {
@@ -177,7 +173,10 @@ pub struct LogsArgs {
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,
-        Command::Inspect(args) => inspect(rn, args).await,
+        Command::Inspect { args, size } => {
+            args.print(async |key| rn.get(&["containers", key, "json"]).flag("size", size).object().await)
+                .await
+        }
         Command::Attach(args) => attach::run(rn, args).await,
         Command::Exec(args) => exec::run(rn, args).await,
         Command::Logs(args) => logs(rn, args).await,
@@ -219,11 +218,6 @@ pub async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     let now = Timestamp::now();
     let rows: Vec<Row> = containers.iter().map(|c| view::container::row(c, args.no_trunc, now)).collect();
     if args.size { LISTING_SIZE } else { LISTING }.print(&rows, &flags)
-}
-
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let find = async |key: &str| rn.get(&["containers", key, "json"]).flag("size", args.size).object().await;
-    super::inspect::each(&args.containers, args.format.as_deref(), find).await
 }
 
 /// Since this version, logs can be requested up to a point in time.

@@ -14,6 +14,7 @@ pub use archive::{ImportArgs, LoadArgs, SaveArgs, import, load, save};
 pub use history::{HistoryArgs, history};
 pub use pull::{ContentTrustFlags, PullArgs, PushArgs, pull, pull_quietly, push};
 
+use super::args::{InspectArgs, names};
 use crate::{
     api::Client,
     exit::Failure,
@@ -38,6 +39,7 @@ pub enum Command {
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
     /// Show details of images
+    #[command(mut_args(names("IMAGE", "Images, by name or id")))]
     Inspect(InspectArgs),
     /// Create an image from an archive of a root file system
     Import(ImportArgs),
@@ -93,23 +95,14 @@ pub struct RemoveArgs {
     images: Vec<String>,
 }
 
-/// Flags of `image inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Images, by name or id
-    #[arg(value_name = "IMAGE", required = true)]
-    images: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-}
-
 /// Runs an `image` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,
         Command::Rm(args) => remove(rn, args).await,
-        Command::Inspect(args) => inspect(rn, args).await,
+        Command::Inspect(args) => {
+            args.print(async |key| rn.get(&["images", key, "json"]).object().await).await
+        }
         Command::Import(args) => import(rn, args).await,
         Command::Load(args) => load(rn, args).await,
         Command::Pull(args) => pull(rn, args).await,
@@ -218,11 +211,6 @@ pub async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
         }
     }
     if failed { Err(Failure::Code(1)) } else { Ok(()) }
-}
-
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let find = async |key: &str| rn.get(&["images", key, "json"]).object().await;
-    super::inspect::each(&args.images, args.format.as_deref(), find).await
 }
 
 #[cfg(test)]

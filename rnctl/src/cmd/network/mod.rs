@@ -19,16 +19,14 @@ use proto::{
 };
 use serde_json::{Value, json};
 
-use super::confirm;
+use super::{
+    args::{InspectArgs, TruncatedListArgs, help, names},
+    confirm,
+};
 use crate::{
     api::Client,
     exit::Failure,
-    output::{
-        self, error_line,
-        filter::Filters,
-        listing::{ListFlags, Row},
-        omitted, short_id,
-    },
+    output::{self, error_line, filter::Filters, listing::Row, omitted, short_id},
     parse::{endpoint, keyval},
     view::{self, network::LISTING},
 };
@@ -44,9 +42,20 @@ pub enum Command {
     Create(Box<CreateArgs>),
     /// List networks
     #[command(visible_alias = "list")]
-    Ls(ListArgs),
+    #[command(mut_args(help(
+        "filter",
+        "Show only some: dangling=, driver=, id=, label=, name=, scope=, type=custom|builtin"
+    )))]
+    Ls(TruncatedListArgs),
     /// Show details of networks
-    Inspect(InspectArgs),
+    #[command(mut_args(names("NETWORK", "Networks, by id or name")))]
+    Inspect {
+        #[command(flatten)]
+        args: InspectArgs,
+        /// Include its services, their tasks on all nodes, and the nodes with which traffic is encrypted
+        #[arg(short, long)]
+        verbose: bool,
+    },
     /// Add subnets to a network of the swarm
     Update(UpdateArgs),
     /// Remove networks
@@ -142,33 +151,6 @@ pub struct CreateArgs {
     config_from: Option<String>,
 }
 
-/// Flags of `network ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: dangling=, driver=, id=, label=, name=, scope=, type=custom|builtin
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    /// Do not truncate ids
-    #[arg(long)]
-    no_trunc: bool,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
-/// Flags of `network inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Networks, by id or name
-    #[arg(value_name = "NETWORK", required = true)]
-    networks: Vec<String>,
-    /// 'json', or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Include its services, their tasks on all nodes, and the nodes with which traffic is encrypted
-    #[arg(short, long)]
-    verbose: bool,
-}
-
 /// Flags of `network update`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -254,7 +236,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(args) => create(rn, *args).await,
         Command::Ls(args) => list(rn, args).await,
-        Command::Inspect(args) => inspect(rn, args).await,
+        Command::Inspect { args, verbose } => args.print(async |key| find(rn, key, verbose).await).await,
         Command::Update(args) => update(rn, args).await,
         Command::Rm(args) => remove(rn, args).await,
         Command::Prune(args) => prune(rn, args).await,
@@ -338,7 +320,7 @@ async fn create(rn: &Client, args: CreateArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
+async fn list(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
     let filters =
         Filters::parse(&args.filter, &["dangling", "driver", "id", "label", "name", "scope", "type"])?
             .one_of("scope", &["swarm", "local", "global"])?
@@ -348,11 +330,6 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     let shown = |id: &str| if args.no_trunc { id.to_owned() } else { short_id(id).to_owned() };
     let rows: Vec<Row> = networks.iter().map(|n| view::network::row(n, &shown(&n.id))).collect();
     LISTING.print(&rows, &args.list)
-}
-
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let shown = async |key: &str| find(rn, key, args.verbose).await;
-    super::inspect::each(&args.networks, args.format.as_deref(), shown).await
 }
 
 /// Finds a network of the swarm or of this machine for `inspect`; `verbose` includes services and tasks.

@@ -1,33 +1,20 @@
 //! `service ls`.
 
-use clap::Args;
 use docker_api::service::Service;
 
 use crate::{
     api::Client,
+    cmd::args::TruncatedListArgs,
     exit::Failure,
     output::{filter::Filters, listing::ListFlags},
     view::{self, service::LISTING},
 };
 
-/// Flags of `service ls`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only some: id=, name=, mode=, label=
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    filter: Vec<String>,
-    /// Do not truncate ids
-    #[arg(long)]
-    no_trunc: bool,
-    #[command(flatten)]
-    list: ListFlags,
-}
-
 /// Since this version, the daemon reports how many tasks a service has.
 const STATUS: u32 = 41;
 
 /// Runs `service ls`.
-pub async fn run(rn: &Client, args: ListArgs) -> Result<(), Failure> {
+pub async fn run(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
     let filters = Filters::parse(&args.filter, &["id", "name", "mode", "label"])?
         .one_of("mode", &["replicated", "global", "replicated-job", "global-job"])?;
     rn.needs(STATUS, "\"service ls\"")?;

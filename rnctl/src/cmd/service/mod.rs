@@ -25,11 +25,12 @@ use docker_api::{
 };
 use proto::{error::Kind, model::Timestamp};
 
+use super::args::{self, PrettyInspectArgs, TruncatedListArgs, echo_each, help};
 use crate::{
     api::Client,
     context::endpoint::Endpoint,
     exit::Failure,
-    output::{self, error_line, filter::Filters, listing::Row, omitted},
+    output::{error_line, filter::Filters, listing::Row, omitted},
     view::{self, task::Names},
 };
 
@@ -40,11 +41,17 @@ pub enum Command {
     Create(Box<create::CreateArgs>),
     /// List services
     #[command(visible_alias = "list")]
-    Ls(list::ListArgs),
+    #[command(mut_args(help("filter", "Show only some: id=, name=, mode=, label=")))]
+    Ls(TruncatedListArgs),
     /// List the tasks of services
     Ps(ps::PsArgs),
     /// Show details of services
-    Inspect(InspectArgs),
+    #[command(mut_args(args::names("SERVICE", "Services, by id or name")))]
+    #[command(mut_args(help(
+        "format",
+        "'json', or a Go template, for instance '{{json .Endpoint.VirtualIPs}}'"
+    )))]
+    Inspect(PrettyInspectArgs),
     /// Change the number of tasks of services
     Scale(scale::ScaleArgs),
     /// Change a service
@@ -67,20 +74,6 @@ pub struct WaitFlags {
     /// Do not show the progress
     #[arg(short, long)]
     pub quiet: bool,
-}
-
-/// Flags of `service inspect`.
-#[derive(Debug, Args)]
-pub struct InspectArgs {
-    /// Services, by id or name
-    #[arg(value_name = "SERVICE", required = true)]
-    services: Vec<String>,
-    /// 'json', or a Go template, for instance '{{json .Endpoint.VirtualIPs}}'
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Print in a readable format
-    #[arg(long, conflicts_with = "format")]
-    pretty: bool,
 }
 
 /// Flags of `service rm`.
@@ -196,24 +189,13 @@ async fn change(
     }
 }
 
-async fn inspect(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
-    let (mut rows, mut texts, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+async fn inspect(rn: &Client, args: PrettyInspectArgs) -> Result<(), Failure> {
     let networks = if args.pretty { networks(rn).await? } else { BTreeMap::new() };
-    for key in &args.services {
-        let shown = match args.pretty {
-            true => rn.get(&["services", key]).flag("insertDefaults", true).json().await.map(|service| {
-                texts.push(view::pretty::service(&service, &networks, Timestamp::now()));
-            }),
-            false => find(rn, key).await.map(|row| rows.push(row)),
-        };
-        failures.extend(shown.err());
-    }
-    if args.pretty {
-        output::emit(&texts.join("\n"));
-    } else {
-        super::inspect::print(&rows, args.format.as_deref())?;
-    }
-    Failure::all(failures)
+    let describe = async |key: &str| {
+        let service = rn.get(&["services", key]).flag("insertDefaults", true).json().await?;
+        Ok(view::pretty::service(&service, &networks, Timestamp::now()))
+    };
+    args.print(async |key| find(rn, key).await, describe).await
 }
 
 /// Names of networks by id.
@@ -223,15 +205,5 @@ async fn networks(rn: &Client) -> Result<BTreeMap<String, String>, Failure> {
 }
 
 async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
-    let mut failed = false;
-    for key in &args.services {
-        match rn.delete(&["services", key]).done().await {
-            Ok(()) => output::line(key),
-            Err(failure) => {
-                error_line(&failure.to_string());
-                failed = true;
-            }
-        }
-    }
-    if failed { Err(Failure::Code(1)) } else { Ok(()) }
+    echo_each(&args.services, async |key| rn.delete(&["services", key]).done().await).await
 }
