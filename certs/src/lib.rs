@@ -26,11 +26,11 @@
 
 mod base36;
 pub mod disk;
-pub mod error;
-pub mod external;
+mod error;
+mod external;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
-pub mod identity;
+mod identity;
 pub mod issue;
 pub mod join;
 pub mod lock;

@@ -3,14 +3,14 @@
 //! A user's request arrives at [`api`], which validates it and proposes a change to the [`store`]. [`raft`] replicates the
 //! log, and every manager applies it.
 //!
-//! The leader's [`loops`] react to the new state: the [`orchestrator`] creates tasks, the [`allocator`] gives them
-//! addresses, the [`scheduler`] a node. The [`dispatcher`] sends each node its assignments and receives the tasks' statuses.
+//! The leader's [`loops`] react to the new state: the `orchestrator` creates tasks, the `allocator` gives them
+//! addresses, the [`scheduler`] a node. The `dispatcher` sends each node its assignments and receives the tasks' statuses.
 //!
-//! * [`run`]: [`run::Manager`], a whole manager. [`leader`]: what only the leader does. [`control_loop`]: the loop that
+//! * [`run`]: [`run::Manager`], a whole manager. `leader`: what only the leader does. `control_loop`: the loop that
 //!   orchestrator, allocator and scheduler share.
-//! * [`term`]: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
-//! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. [`logs`]: logs of services.
-//! * [`level`]: when the cluster level rises. [`replica`]: questions about each manager's own copy of the state.
+//! * `term`: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
+//! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. `logs`: logs of services.
+//! * [`level`]: when the cluster level rises. `replica`: questions about each manager's own copy of the state.
 //! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
@@ -19,32 +19,32 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod address_update;
-pub mod allocator;
+mod allocator;
 pub mod api;
 mod blocking;
 pub mod bootstrap;
 pub mod ca;
-pub mod control_loop;
-pub mod dispatcher;
+mod control_loop;
+mod dispatcher;
 pub mod divergence;
 pub mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod keys;
 mod lanes;
-pub mod leader;
+mod leader;
 pub mod level;
-pub mod logs;
+mod logs;
 pub mod loops;
-pub mod orchestrator;
+mod orchestrator;
 mod peers;
 pub mod plugins;
 pub mod raft;
-pub mod replica;
+mod replica;
 pub mod run;
 pub mod scheduler;
 pub mod store;
-pub mod term;
+mod term;
 
 #[cfg(test)]
 mod tests;

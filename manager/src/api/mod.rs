@@ -4,13 +4,13 @@
 //! checked against the rules for users ([`validate`], pure). Changes are proposed, and applied once even if they are
 //! retried (`idempotency`). The reply is read from the resulting state.
 
-pub mod auth;
+pub(crate) mod auth;
 mod cluster;
 mod control;
 mod files;
 pub mod forward;
 mod idempotency;
-pub mod membership;
+pub(crate) mod membership;
 mod networks;
 mod nodes;
 pub(crate) mod raft;

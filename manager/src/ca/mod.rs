@@ -2,8 +2,8 @@
 //! sign them, or an external CA does.
 
 mod cfssl;
-pub mod external;
-pub mod rotation;
+pub(crate) mod external;
+pub(crate) mod rotation;
 
 use std::{
     sync::Arc,

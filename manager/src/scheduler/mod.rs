@@ -6,6 +6,6 @@ mod node_info;
 mod plan;
 mod spread;
 
-pub use filter::{Filter, Refusal, is_available};
-pub use node_info::NodeInfo;
-pub use plan::plan;
+pub(crate) use filter::is_available;
+pub(crate) use node_info::NodeInfo;
+pub(crate) use plan::plan;

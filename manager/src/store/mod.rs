@@ -10,7 +10,7 @@
 //!   applied it.
 
 pub mod apply;
-pub mod change;
+pub(crate) mod change;
 pub mod command;
 pub(crate) mod convert;
 pub mod database;
@@ -19,8 +19,8 @@ pub mod error;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod force_new_cluster;
-pub mod format;
-pub mod index;
+pub(crate) mod format;
+pub(crate) mod index;
 pub mod kind;
 mod leadership;
 mod level;
@@ -47,7 +47,11 @@ use std::{
     time::Duration,
 };
 
-use proto::model::{IdempotencyKey, IdempotencyRecord, Meta, Millis, NodeId, Revision};
+use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use proto::{
+    error::ApiError,
+    model::{IdempotencyKey, IdempotencyRecord, Meta, Millis, NodeId, Reachability, Revision},
+};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -70,7 +74,8 @@ use self::{
     publisher::StatePublisher,
 };
 use crate::raft::{
-    Membership, Network, PeerServer, Raft, Threads, contact::LeaderContact, election::RelayPeers,
+    Failure, Member, Membership, Network, PeerServer, Raft, Threads, contact::LeaderContact,
+    election::RelayPeers,
 };
 
 /// How long a proposal waits for a majority (swarmkit: 5 s plus two election timeouts).
@@ -332,7 +337,6 @@ impl Store {
     /// # Errors
     /// This manager does not lead, or no majority confirms it in time.
     pub async fn read_index(&self) -> Result<Arc<State>, ProposeError> {
-        use openraft::error::{CheckIsLeaderError, RaftError};
         // A single manager need not ask anybody. Skip Raft, because each request to it wakes all readers of its metrics.
         if self.leads_alone() {
             return Ok(self.read());
@@ -381,6 +385,178 @@ impl Store {
     /// Answers messages from other managers. To be served as `rn.v1.Raft`, to managers only.
     pub fn peer_server(&self) -> PeerServer {
         self.inner.server.clone()
+    }
+
+    /// Why this store has stopped, if it has: after a failed write, for example. It takes no further changes until it is
+    /// opened again, which recovers what the disk has.
+    pub fn failure(&self) -> Option<ProposeError> {
+        let metrics = self.inner.raft.metrics();
+        let has_ended = metrics.has_changed().is_err() || self.inner.stop.is_cancelled();
+        let why = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
+        why.or_else(|| has_ended.then(|| "one of its tasks has ended".into())).map(ProposeError::Fatal)
+    }
+
+    /// Waits until there is a [failure](Self::failure).
+    pub async fn stopped(&self) {
+        // These change rarely, unlike the other metrics, and their channel closes when Raft's core ends.
+        let mut metrics = self.inner.raft.server_metrics();
+        self.inner.stop.run_until_cancelled(async { while metrics.changed().await.is_ok() {} }).await;
+    }
+
+    /// Term of the last applied entry.
+    pub fn applied_term(&self) -> u64 {
+        self.inner.raft.metrics().borrow().last_applied.map_or(0, |id| id.leader_id.term)
+    }
+
+    /// Raft's current status.
+    pub fn metrics(&self) -> RaftStatus {
+        let leadership = self.inner.leadership.borrow().clone();
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow();
+        let leader = metrics.current_leader.filter(|_| leadership != Leadership::None);
+        let membership = metrics.membership_config.membership();
+        let window = self.inner.network.pace.patience();
+        let members = membership.nodes().map(|(id, member)| {
+            let own = *id == self.inner.raft_id;
+            let voter = membership.voter_ids().any(|v| v == *id);
+            let reachability = match leadership {
+                // A learner is still catching up and does not count yet.
+                _ if !voter => Reachability::Unknown,
+                _ if own => Reachability::Reachable,
+                Leadership::Leader { .. } if self.inner.network.heard.within(*id, window) => {
+                    Reachability::Reachable
+                }
+                Leadership::Leader { .. } => Reachability::Unreachable,
+                Leadership::Follower { .. } if leader == Some(*id) => Reachability::Reachable,
+                Leadership::Follower { .. } | Leadership::None => Reachability::Unknown,
+            };
+            let matched = metrics.replication.as_ref().and_then(|r| (*r.get(id)?)?.index.into());
+            MemberStatus {
+                raft_id: *id,
+                node_id: member.node_id.clone(),
+                addr: member.addr,
+                voter,
+                leader: leader == Some(*id),
+                reachability,
+                matched,
+            }
+        });
+        RaftStatus {
+            raft_id: self.inner.raft_id,
+            term: metrics.current_term,
+            last_log: metrics.last_log_index.unwrap_or(0),
+            applied: metrics.last_applied.map_or(0, |id| id.index),
+            snapshot: metrics.snapshot.map_or(0, |id| id.index),
+            purged: metrics.purged.map_or(0, |id| id.index),
+            leader,
+            members: members.collect(),
+            leadership,
+        }
+    }
+
+    /// Whether a node is a Raft member, as far as this manager knows.
+    pub fn counts_on(&self, node: &NodeId) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow();
+        metrics.membership_config.membership().nodes().any(|(_, m)| m.node_id.as_ref() == Some(node))
+    }
+
+    /// Failed messages to the other managers since this one started: how many, and why.
+    pub fn message_failures(&self) -> Vec<(NodeId, Failure, u64)> {
+        self.inner.network.reach.counts()
+    }
+
+    /// The current election timeout.
+    pub fn election_time(&self) -> Duration {
+        self.inner.network.pace.election()
+    }
+
+    /// Waits until this manager is a voter, which it becomes when it has caught up. Gives up after `limit`.
+    pub(crate) async fn wait_voter(&self, limit: Duration) -> bool {
+        let own = self.inner.raft_id;
+        let wait = self.inner.raft.wait(Some(limit));
+        let votes = wait.metrics(
+            |m| m.membership_config.membership().voter_ids().any(|v| v == own),
+            "this manager votes",
+        );
+        votes.await.is_ok()
+    }
+
+    /// Adds a manager as a learner, which becomes a voter when it has caught up. Returns the Raft id to open its store
+    /// with. A manager that joins again keeps its Raft id, and its address is replaced.
+    ///
+    /// # Errors
+    /// This manager does not lead, there is no such node, or there is no majority.
+    pub async fn add_member(&self, node_id: &NodeId, addr: SocketAddr) -> Result<u64, ApiError> {
+        let state = self.read();
+        let Some(node) = state.nodes.get(node_id) else {
+            return Err(ApiError::not_found(format!("node {node_id} not found")));
+        };
+        let raft_id = if node.raft_id != 0 { node.raft_id } else { rand::random_range(1..=u64::MAX >> 1) };
+        let command = Command::SetNodeRaft { id: node_id.clone(), raft_id, raft_addr: Some(addr) };
+        self.propose_one(command).await?;
+        let known = {
+            let metrics = self.inner.raft.metrics();
+            let metrics = metrics.borrow();
+            metrics.membership_config.membership().get_node(&raft_id).is_some()
+        };
+        if !known {
+            let member = Member { node_id: Some(node_id.clone()), addr: Some(addr) };
+            self.change("add a manager", self.inner.raft.add_learner(raft_id, member, false)).await?;
+        }
+        Ok(raft_id)
+    }
+
+    /// Removes a manager, and returns when it is no longer a Raft member.
+    ///
+    /// # Errors
+    /// This manager does not lead, the remaining managers would have no majority, or there is none now.
+    pub async fn remove_member(&self, node_id: &NodeId) -> Result<(), ApiError> {
+        let status = self.metrics();
+        let Some(leaving) = status.members.iter().find(|m| m.node_id.as_ref() == Some(node_id)) else {
+            // It was given a Raft id, but went away before it became a member.
+            if self.read().nodes.get(node_id).is_some_and(|n| n.raft_id != 0) {
+                let none = Command::SetNodeRaft { id: node_id.clone(), raft_id: 0, raft_addr: None };
+                self.propose_one(none).await?;
+            }
+            return Ok(());
+        };
+        let stay: Vec<_> =
+            status.members.iter().filter(|m| m.voter && m.raft_id != leaving.raft_id).collect();
+        let reachable = stay.iter().filter(|m| m.reachability == Reachability::Reachable).count();
+        if leaving.voter && (stay.is_empty() || reachable * 2 <= stay.len()) {
+            return Err(ApiError::precondition(format!(
+                "node {node_id} cannot be removed from the managers: of the {} others, {reachable} can be \
+                 reached, and more than half must be",
+                stay.len()
+            ))
+            .help("First promote another node to manager, or start the missing managers again."));
+        }
+        self.propose_one(Command::SetNodeRaft { id: node_id.clone(), raft_id: 0, raft_addr: None }).await?;
+        let raft_id = leaving.raft_id;
+        let wait = self.inner.raft.wait(Some(Duration::from_secs(25)));
+        let gone = wait
+            .metrics(|m| m.membership_config.membership().get_node(&raft_id).is_none(), "a manager leaves")
+            .await;
+        gone.map(|_| ()).map_err(|e| {
+            ApiError::timeout(format!("node {node_id} has not been removed from the managers yet: {e}"))
+        })
+    }
+
+    async fn change<T>(
+        &self,
+        what: &str,
+        change: impl Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, Member>>>>,
+    ) -> Result<T, ApiError> {
+        match change.await {
+            Ok(done) => Ok(done),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+                let leader = forward.leader_node.and_then(|m| Some((m.node_id?, m.addr?)));
+                Err(ProposeError::NotLeader { leader }.into())
+            }
+            Err(RaftError::APIError(e)) => Err(ApiError::unavailable(format!("cannot {what} now: {e}"))),
+            Err(RaftError::Fatal(e)) => Err(ProposeError::Fatal(e.to_string()).into()),
+        }
     }
 
     /// Stops Raft and the tasks around it. Acknowledged writes are already on disk.

@@ -5,12 +5,12 @@
 //! `store::apply`.
 
 pub mod cluster;
-pub mod file;
+pub(crate) mod file;
 pub mod network;
-pub mod node;
-pub mod ports;
-pub mod service;
-pub mod vip;
+pub(crate) mod node;
+pub(crate) mod ports;
+pub(crate) mod service;
+pub(crate) mod vip;
 
 use std::collections::BTreeMap;
 

@@ -1,3 +1,5 @@
+//! Symmetric keys shared by all nodes, for gossip and encrypted overlays.
+//!
 //! Key rings: three keys per subsystem, of which the second newest is used to encrypt. So every node has the newest key
 //! before anyone uses it, and the oldest still decrypts messages in transit (swarmkit `manager/keymanager`).
 
