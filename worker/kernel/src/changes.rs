@@ -6,23 +6,15 @@
 
 use std::{io, path::PathBuf};
 
+use libc::{RTM_DELLINK, RTM_DELTFILTER, RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWQDISC};
 use netlink_sys::Socket;
+use rtnetlink::MulticastGroup::{self, *};
 
-use super::{
-    linux::Namespace,
-    netlink::{
-        abi::*,
-        wire::{attrs, messages, text},
-    },
-    nft,
-    observed::Links,
-    step::Ns,
-};
+use super::{forwarding, link, linux::Namespace, netlink::wire::messages, nft, observed::Links, step::Ns};
 
-/// `RTNLGRP_LINK` and `RTNLGRP_TC`.
-const DEVICE_GROUPS: [u32; 2] = [1, 4];
-/// `RTNLGRP_NEIGH`, and `RTNLGRP_IPV4_IFADDR`, `_ROUTE` and `_RULE` with their counterparts for IPv6.
-const ROUTING_GROUPS: [u32; 7] = [3, 5, 7, 8, 9, 11, 19];
+const DEVICE_GROUPS: [MulticastGroup; 2] = [Link, Tc];
+const ROUTING_GROUPS: [MulticastGroup; 7] =
+    [Neigh, Ipv4Ifaddr, Ipv4Route, Ipv4Rule, Ipv6Ifaddr, Ipv6Route, Ipv6Rule];
 /// Room for one notification.
 const ROOM: usize = 32 * 1024;
 
@@ -51,12 +43,11 @@ impl Changes {
         for m in messages(datagram) {
             match m.kind {
                 RTM_NEWLINK | RTM_DELLINK => {
-                    let names = attrs(m.payload, 16).filter(|(kind, _)| *kind == IFLA_IFNAME);
-                    self.links.add(Links::Named(names.map(|(_, name)| text(name)).collect()));
+                    self.links.add(Links::Named(link::read(m).map(|link| link.name).into_iter().collect()));
                 }
                 RTM_NEWQDISC..=RTM_DELTFILTER => self.filters = true,
                 // The kernel resolves neighbours all the time.
-                RTM_NEWNEIGH if !super::forwarding::is_permanent(m) => {}
+                RTM_NEWNEIGH if forwarding::permanent(m).is_none() => {}
                 _ => self.routing = true,
             }
         }
@@ -78,7 +69,8 @@ impl Watch {
             let mut socket = Socket::new(libc::NETLINK_ROUTE as isize)?;
             socket.bind_auto()?;
             let routing = ROUTING_GROUPS.into_iter().filter(|_| *ns != Ns::Host);
-            DEVICE_GROUPS.into_iter().chain(routing).try_for_each(|group| socket.add_membership(group))?;
+            let mut groups = DEVICE_GROUPS.into_iter().chain(routing);
+            groups.try_for_each(|group| socket.add_membership(group as u32))?;
             io::Result::Ok(socket)
         };
         let notifications = match &open.file {

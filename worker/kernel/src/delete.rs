@@ -2,15 +2,13 @@
 
 use std::{thread, time::Duration};
 
+use rtnetlink::{LinkMessageBuilder, LinkUnspec, packet_route::RouteNetlinkMessage::DelLink};
+
 use super::{
     error::{Cause, unless},
-    link::{GROUP, find, ifinfo, place},
+    link::{GROUP, all, find, place},
     linux::Namespace,
-    netlink::{
-        abi::*,
-        socket::Socket,
-        wire::{Message, attrs, u32_at},
-    },
+    netlink::{socket::Socket, wire::Message},
     netns,
 };
 
@@ -21,41 +19,31 @@ const CHECK_INTERVAL: Duration = Duration::from_micros(100);
 /// (`br_multicast_dev_del`), and until the last one is gone, nobody on the machine can change a link, an address or a route.
 pub(super) fn link(ns: &Namespace, name: &str) -> Result<(), Cause> {
     let Some(seen) = find(ns, name)? else { return Ok(()) };
-    let request = Message::new(RTM_DELLINK, 0, &ifinfo(seen.index, 0, 0));
+    let request = LinkUnspec::new_with_index(seen.index);
     delete_by(ns, request, || Ok(find(ns, name)?.is_some_and(|found| found.index == seen.index)))
 }
 
 /// Deletes all links of a namespace that we created, with a single request.
 pub(super) fn ours(ns: &Namespace) -> Result<(), Cause> {
-    let is_there = || -> Result<bool, Cause> {
-        let mut all = Message::new(RTM_GETLINK, 0, &ifinfo(0, 0, 0));
-        all.u32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
-        let ours = ns.route().dump(all, |m| {
-            let mut found = attrs(m.payload, 16);
-            Ok(found.any(|(kind, value)| kind == IFLA_GROUP && u32_at(value, 0) == GROUP).then_some(()))
-        })?;
-        Ok(!ours.is_empty())
-    };
+    let is_there = || all(ns).map(|links| links.iter().any(|link| link.group == GROUP));
     if !is_there()? {
         return Ok(());
     }
-    let mut request = Message::new(RTM_DELLINK, 0, &ifinfo(0, 0, 0));
-    request.u32(IFLA_GROUP, GROUP);
-    delete_by(ns, request, is_there)
+    delete_by(ns, LinkMessageBuilder::default().link_group(GROUP), is_there)
 }
 
 /// Sends a request to delete links, and returns once they are no longer visible: veth pairs within a few milliseconds. The
 /// kernel answers only after an RCU grace period, some 20 ms later; another thread waits for that.
 fn delete_by(
     ns: &Namespace,
-    request: Message,
+    request: LinkMessageBuilder<LinkUnspec>,
     is_there: impl Fn() -> Result<bool, Cause>,
 ) -> Result<(), Cause> {
     let place = place(ns)?;
     let ask = move || {
         netns::enter(&place).map_err(Cause::system("enter the namespace"))?;
         let mut socket = Socket::open(libc::NETLINK_ROUTE).map_err(Cause::system("open a netlink socket"))?;
-        unless(socket.request(request), &[libc::ENODEV])
+        unless(socket.request(Message::route(DelLink(request.build()), 0)), &[libc::ENODEV])
     };
     let asked = thread::Builder::new().name("rn-netns".into()).spawn(ask);
     let asked = asked.map_err(Cause::system("start a thread"))?;

@@ -12,9 +12,7 @@ use ipnet::IpNet;
 use proto::model::{Port, Protocol, SubnetAddr};
 
 use super::{
-    Kernel, KernelError, LinkKind, LinuxKernel, Ns, Scope,
-    error::Cause,
-    netlink::{abi::*, socket::Socket, wire::Message},
+    IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Scope, error::Cause, netlink::socket::Socket,
     routing,
 };
 
@@ -186,11 +184,9 @@ pub fn addresses() -> Result<Vec<(u32, SubnetAddr)>, KernelError> {
 fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
     let mut socket = Socket::open(libc::NETLINK_ROUTE).map_err(Cause::system("open a netlink socket"))?;
     let mut found: Vec<(IpNet, u32)> = Vec::new();
-    for family in [AF_INET, AF_INET6] {
-        let mut fixed = [0; 12];
-        fixed[0] = family;
+    for family in [IpFamily::V4, IpFamily::V6] {
         let name = |index: u32| Some(index.to_string());
-        found.extend(socket.dump(Message::new(RTM_GETROUTE, 0, &fixed), |m| {
+        found.extend(socket.dump(routing::all_routes(family), |m| {
             Ok(routing::read_any_route(m, name).and_then(|r| Some((r.dst, r.dev.parse().ok()?))))
         })?);
     }

@@ -4,6 +4,15 @@
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use rtnetlink::packet_route::{
+    RouteNetlinkMessage::{DelTrafficFilter, GetTrafficFilter, NewQueueDiscipline, NewTrafficFilter},
+    tc::{
+        TcAttribute, TcBpfFlags,
+        TcFilterBpfOption::{Flags, ProgFd, ProgId},
+        TcHandle, TcHeader, TcMessage, TcOption,
+    },
+};
+
 use super::{
     KernelError,
     error::{Cause, unless},
@@ -11,15 +20,15 @@ use super::{
     linux::Namespace,
     netlink::{
         abi::*,
-        wire::{Message, Received, attrs, u32_at},
+        wire::{Message, Received, parsed, value_of},
     },
     step::Ns,
 };
 
 /// Marks our filter among a device's: "rn".
 const PREFERENCE: u32 = 0x726e;
-const HANDLE: u32 = 1;
-const QDISC: u32 = TC_H_CLSACT & TC_H_MAJ_MASK;
+const HANDLE: TcHandle = TcHandle { major: 0, minor: 1 };
+const QDISC: TcHandle = TcHandle { minor: 0, ..TcHandle::CLSACT };
 
 /// A device, with the numbers by which programs know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,8 +62,8 @@ impl Filters {
     pub fn observe(&self, name: &str) -> Result<Hook, KernelError> {
         let observe = || -> Result<Hook, Cause> {
             let seen = link::find(&self.0, name)?.ok_or_else(|| Cause::NoLink(name.into()))?;
-            let programs = self.0.route().dump(filter(RTM_GETTFILTER, 0, seen.index), |m| Ok(program(m)))?;
-            let program = programs.first().copied();
+            let ask = Message::route(GetTrafficFilter(filter(seen.index)), 0);
+            let program = self.0.route().dump(ask, |m| Ok(program(m)))?.first().copied();
             Ok(Hook { name: seen.name, index: seen.index, peer_netns: seen.other_netns, program })
         };
         observe().map_err(|cause| cause.of(format_args!("tc filter show dev {name} ingress")))
@@ -66,16 +75,17 @@ impl Filters {
     /// The device is gone, or the kernel lacks the module `sch_ingress` or `cls_bpf`.
     pub fn attach(&self, hook: &Hook, program: BorrowedFd<'_>) -> Result<(), KernelError> {
         let Hook { name, index, .. } = hook;
-        let mut qdisc =
-            Message::new(RTM_NEWQDISC, NLM_F_CREATE | NLM_F_EXCL, &tcmsg(*index, QDISC, TC_H_CLSACT, 0));
-        qdisc.text(TCA_KIND, "clsact");
-        unless(self.0.request(qdisc), &[libc::EEXIST])
+        let mut qdisc = TcMessage::with_index(*index as i32);
+        (qdisc.header.handle, qdisc.header.parent) = (QDISC, TcHandle::CLSACT);
+        qdisc.attributes.push(TcAttribute::Kind("clsact".into()));
+        unless(self.0.request(NewQueueDiscipline(qdisc), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
             .map_err(|cause| cause.of(format_args!("tc qdisc add dev {name} clsact")))?;
-        let mut m = filter(RTM_NEWTFILTER, NLM_F_CREATE, *index);
-        m.text(TCA_KIND, "bpf").nest(TCA_OPTIONS, |m| {
-            m.u32(TCA_BPF_FD, program.as_raw_fd() as u32).u32(TCA_BPF_FLAGS, TCA_BPF_FLAG_ACT_DIRECT);
-        });
-        self.0.request(m).map_err(|cause| cause.of(format_args!("tc filter replace dev {name} ingress bpf")))
+        let options =
+            [ProgFd(program.as_raw_fd() as u32), Flags(TcBpfFlags::DirectAction)].map(TcOption::Bpf);
+        let mut m = filter(*index);
+        m.attributes = vec![TcAttribute::Kind("bpf".into()), TcAttribute::Options(options.into())];
+        let attached = self.0.request(NewTrafficFilter(m), NLM_F_CREATE);
+        attached.map_err(|cause| cause.of(format_args!("tc filter replace dev {name} ingress bpf")))
     }
 
     /// Deletes our filter.
@@ -83,24 +93,21 @@ impl Filters {
     /// # Errors
     /// The device or the filter is gone.
     pub fn detach(&self, hook: &Hook) -> Result<(), KernelError> {
-        let deleted = self.0.request(filter(RTM_DELTFILTER, 0, hook.index));
+        let deleted = self.0.request(DelTrafficFilter(filter(hook.index)), 0);
         deleted.map_err(|cause| cause.of(format_args!("tc filter del dev {} ingress", hook.name)))
     }
 }
 
-/// `struct tcmsg`.
-fn tcmsg(index: u32, handle: u32, parent: u32, info: u32) -> Vec<u8> {
-    [0, index, handle, parent, info].map(u32::to_ne_bytes).concat()
-}
-
-/// A request about our filter, which sees frames of all protocols.
-fn filter(kind: u16, flags: u16, index: u32) -> Message {
-    let info = PREFERENCE << 16 | u32::from((libc::ETH_P_ALL as u16).to_be());
-    Message::new(kind, flags, &tcmsg(index, HANDLE, QDISC | TC_H_MIN_INGRESS, info))
+/// Our filter, which sees frames of all protocols.
+fn filter(index: u32) -> TcMessage {
+    let mut m = TcMessage::with_index(index as i32);
+    (m.header.handle, m.header.parent) = (HANDLE, TcHandle { minor: TcHandle::MIN_INGRESS, ..QDISC });
+    m.header.info = PREFERENCE << 16 | u32::from((libc::ETH_P_ALL as u16).to_be());
+    m
 }
 
 /// The id of a filter's program.
 fn program(m: Received<'_>) -> Option<u32> {
-    let (_, options) = attrs(m.payload, 20).find(|(kind, _)| *kind == TCA_OPTIONS)?;
-    attrs(options, 0).find(|(kind, _)| *kind == TCA_BPF_ID).map(|(_, id)| u32_at(id, 0))
+    let options = value_of(m.after(&TcHeader::default()), libc::TCA_OPTIONS);
+    parsed(options).find_map(|option| if let ProgId(id) = option { Some(id) } else { None })
 }

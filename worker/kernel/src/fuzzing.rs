@@ -28,24 +28,23 @@ pub fn netlink(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        netlink::{abi::*, wire::Message},
-        step::ROUTE_PROTOCOL,
+    use std::net::Ipv4Addr;
+
+    use rtnetlink::{
+        LinkBridgePort, LinkVxlan, RouteMessageBuilder,
+        packet_route::RouteNetlinkMessage::{NewLink, NewRoute},
     };
 
+    use super::*;
+    use crate::netlink::wire::Message;
+
     #[test]
-    fn whatever_the_kernel_says_is_read_or_left_out() {
-        let mut link = Message::new(16, 0, &[0; 16]);
-        link.text(IFLA_IFNAME, "eth0").u32(IFLA_MTU, 1500).nest(IFLA_LINKINFO, |m| {
-            m.text(IFLA_INFO_KIND, "vxlan").nest(IFLA_INFO_DATA, |m| {
-                m.u32(IFLA_VXLAN_ID, 4096).be16(IFLA_VXLAN_PORT, 4789);
-                m.addr(IFLA_VXLAN_LOCAL, std::net::IpAddr::from([10, 0, 0, 1]));
-            });
-        });
-        let mut route =
-            Message::new(24, 0, &[AF_INET, 24, 0, 0, 254, ROUTE_PROTOCOL, 0, RTN_UNICAST, 0, 0, 0, 0]);
-        route.addr(RTA_DST, std::net::IpAddr::from([10, 0, 0, 0])).u32(RTA_OIF, 2);
-        smoke::smoke([link.finish(1).to_vec(), route.finish(2).to_vec()], 5000, netlink);
+    fn parsers_survive_damaged_messages() {
+        let addr = Ipv4Addr::new(10, 0, 0, 0);
+        let link = LinkVxlan::new("eth0", 4096).mtu(1500).port(4789).local(addr);
+        let port = LinkBridgePort::new(2).hairpin(true).cost(1);
+        let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(addr, 24).output_interface(2);
+        let seeds = [NewLink(link.build()), NewLink(port.build()), NewRoute(route.build())];
+        smoke::smoke(seeds.map(|seed| Message::route(seed, 0).finish(1).to_vec()), 5000, netlink);
     }
 }

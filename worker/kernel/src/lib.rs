@@ -8,8 +8,8 @@
 //! the daemon's exec root, routes and rules have [`step::ROUTE_PROTOCOL`], tables have a chain named after their digest
 //! ([`Ruleset`]) and a seal (`nft/seal.rs`), and states and policies of [`esp`] have a `reqid`.
 //!
-//! All calls block, for microseconds to a few milliseconds; async callers wrap a pass in `spawn_blocking`. Threads of the
-//! async runtime never change their namespace: [`netns::in_ns`] uses a thread of its own.
+//! All calls block, for microseconds to a few milliseconds; async callers wrap a pass in `spawn_blocking`.
+//! [`netns::in_ns`] moves the calling thread into a namespace, and back before it returns.
 
 // Tests may write and damage files.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]

@@ -1,18 +1,35 @@
 //! Links: veth pairs, bridges and VXLAN devices, over netlink.
 
 use std::{
+    net::IpAddr,
     os::fd::AsRawFd,
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use proto::model::Mac;
+use libc::{
+    IFLA_ADDRESS, IFLA_GROUP, IFLA_IFALIAS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND,
+    IFLA_INFO_SLAVE_DATA, IFLA_INFO_SLAVE_KIND, IFLA_LINK, IFLA_LINK_NETNSID, IFLA_LINKINFO, IFLA_MASTER,
+    IFLA_MTU,
+};
+use netlink_packet_core::{DefaultNla, ParseableParametrized};
+use proto::model::{Mac, Vni};
+use rtnetlink::{
+    LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
+    packet_route::{
+        RouteNetlinkMessage::{GetLink, NewLink},
+        link::{
+            BridgeStpState, InfoBridgePort, InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute,
+            LinkExtentMask, LinkFlags, LinkHeader, LinkMessage,
+        },
+    },
+};
 
 use super::{
-    error::Cause,
+    error::{Cause, unless},
     linux::Namespace,
     netlink::{
         abi::*,
-        wire::{Message, Received, attrs, text, u32_at},
+        wire::{Message, Received, nlas, parsed, text, value_of},
     },
     observed::LinkKind,
     step::{PortFlags, VethEnd, Vxlan},
@@ -23,15 +40,8 @@ use super::{
 pub(super) const GROUP: u32 = super::step::ROUTE_PROTOCOL as u32;
 /// `IFNAMSIZ` without its NUL.
 const NAME_MAX: usize = 15;
-
-/// `struct ifinfomsg`.
-pub(super) fn ifinfo(index: u32, flags: u32, change: u32) -> [u8; 16] {
-    let mut fixed = [0; 16];
-    fixed[4..8].copy_from_slice(&index.to_ne_bytes());
-    fixed[8..12].copy_from_slice(&flags.to_ne_bytes());
-    fixed[12..16].copy_from_slice(&change.to_ne_bytes());
-    fixed
-}
+/// `IFALIASZ` without its NUL.
+const ALIAS_MAX: usize = 255;
 
 /// What is read of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +55,7 @@ pub(super) struct Seen {
     pub(super) parent: u32,
     /// The id of the namespace of its socket or its peer, if that is another one.
     pub(super) other_netns: Option<u32>,
+    pub(super) group: u32,
     pub(super) mtu: u32,
     pub(super) mac: Option<Mac>,
     pub(super) master: u32,
@@ -53,66 +64,68 @@ pub(super) struct Seen {
     pub(super) alias: Option<String>,
 }
 
-/// Reads a link from a message.
-pub(super) fn read(m: Received<'_>) -> Seen {
+/// Reads a link. Most of a message is counters and settings of no interest here, which are not parsed.
+pub(super) fn read(m: Received<'_>) -> Option<Seen> {
+    let header = LinkHeader::parse(m.payload).ok()?;
     let mut seen = Seen {
-        index: u32_at(m.payload, 4),
+        index: header.index,
         name: String::new(),
         kind: LinkKind::Other(String::new()),
         underlay: 0,
         parent: 0,
         other_netns: None,
+        group: 0,
         mtu: 0,
         mac: None,
         master: 0,
         port: None,
-        up: u32_at(m.payload, 8) & IFF_UP != 0,
+        up: header.flags.contains(LinkFlags::Up),
         alias: None,
     };
-    for (kind, value) in attrs(m.payload, 16) {
-        match kind {
-            IFLA_IFNAME => seen.name = text(value),
-            IFLA_ADDRESS => seen.mac = value.try_into().ok().map(Mac),
-            IFLA_MTU => seen.mtu = u32_at(value, 0),
-            IFLA_LINK => seen.parent = u32_at(value, 0),
-            IFLA_MASTER => seen.master = u32_at(value, 0),
-            IFLA_IFALIAS => seen.alias = Some(text(value)),
-            IFLA_LINK_NETNSID => seen.other_netns = Some(u32_at(value, 0)),
-            IFLA_LINKINFO => read_info(value, &mut seen),
+    for nla in nlas(m.after(&header)) {
+        match nla.kind() {
+            // The kernel takes any bytes for these, the crate only UTF-8.
+            IFLA_IFNAME => seen.name = text(nla.value()),
+            IFLA_IFALIAS => seen.alias = Some(text(nla.value())),
+            IFLA_LINKINFO => read_info(nla.value(), &mut seen),
+            IFLA_ADDRESS | IFLA_GROUP | IFLA_MTU | IFLA_LINK | IFLA_MASTER | IFLA_LINK_NETNSID => {
+                match LinkAttribute::parse_with_param(&nla, header.interface_family) {
+                    Ok(LinkAttribute::Address(bytes)) => seen.mac = bytes.try_into().ok().map(Mac),
+                    Ok(LinkAttribute::Group(group)) => seen.group = group,
+                    Ok(LinkAttribute::Mtu(mtu)) => seen.mtu = mtu,
+                    Ok(LinkAttribute::Link(index)) => seen.parent = index,
+                    Ok(LinkAttribute::Controller(index)) => seen.master = index,
+                    Ok(LinkAttribute::LinkNetNsId(id)) => seen.other_netns = Some(id as u32),
+                    _ => {}
+                }
+            }
             _ => {}
         }
     }
     if let LinkKind::SubInterface(_, parent) = &mut seen.kind {
         *parent = seen.parent;
     }
-    seen
+    Some(seen)
 }
 
 fn read_info(info: &[u8], seen: &mut Seen) {
-    let find = |wanted| attrs(info, 0).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-    let data = find(IFLA_INFO_DATA).unwrap_or_default();
-    seen.kind = match find(IFLA_INFO_KIND).map(text).unwrap_or_default().as_str() {
-        "bridge" => LinkKind::Bridge,
-        "veth" => LinkKind::Veth,
-        "vxlan" => match read_vxlan(data, seen) {
-            Some(vxlan) => LinkKind::Vxlan(vxlan),
-            None => LinkKind::Other("vxlan".into()),
-        },
-        other => match sub_interface::read(other, data) {
-            Some(kind) => LinkKind::SubInterface(kind, 0),
-            None => LinkKind::Other(other.into()),
-        },
+    let (name, data) = (text(value_of(info, IFLA_INFO_KIND)), value_of(info, IFLA_INFO_DATA));
+    let known = match InfoKind::from(name.as_str()) {
+        InfoKind::Bridge => Some(LinkKind::Bridge),
+        InfoKind::Veth => Some(LinkKind::Veth),
+        InfoKind::Vxlan => read_vxlan(data, seen).map(LinkKind::Vxlan),
+        other => sub_interface::read(&other, data).map(|kind| LinkKind::SubInterface(kind, 0)),
     };
-    if find(IFLA_INFO_SLAVE_KIND).is_some_and(|kind| text(kind) == "bridge") {
+    seen.kind = known.unwrap_or(LinkKind::Other(name));
+    if text(value_of(info, IFLA_INFO_SLAVE_KIND)) == "bridge" {
         let mut flags = PortFlags::default();
-        for (kind, value) in attrs(find(IFLA_INFO_SLAVE_DATA).unwrap_or_default(), 0) {
-            let on = value.first().is_some_and(|b| *b != 0);
-            match kind {
-                IFLA_BRPORT_MODE => flags.hairpin = on,
-                IFLA_BRPORT_LEARNING => flags.learning = on,
-                IFLA_BRPORT_UNICAST_FLOOD => flags.flood = on,
-                IFLA_BRPORT_NEIGH_SUPPRESS => flags.neigh_suppress = on,
-                IFLA_BRPORT_ISOLATED => flags.isolated = on,
+        for setting in parsed(value_of(info, IFLA_INFO_SLAVE_DATA)) {
+            match setting {
+                InfoBridgePort::HairpinMode(on) => flags.hairpin = on,
+                InfoBridgePort::Learning(on) => flags.learning = on,
+                InfoBridgePort::UnicastFlood(on) => flags.flood = on,
+                InfoBridgePort::NeighSupress(on) => flags.neigh_suppress = on,
+                InfoBridgePort::Isolated(on) => flags.isolated = on,
                 _ => {}
             }
         }
@@ -123,39 +136,45 @@ fn read_info(info: &[u8], seen: &mut Seen) {
 /// `None` if the VXLAN device has no source address or learns addresses: it cannot be one of ours.
 fn read_vxlan(data: &[u8], seen: &mut Seen) -> Option<Vxlan> {
     let (mut vni, mut port, mut local, mut proxy) = (None, 0, None, false);
-    for (kind, value) in attrs(data, 0) {
-        match kind {
-            IFLA_VXLAN_ID => vni = Some(proto::model::Vni(u32_at(value, 0))),
-            IFLA_VXLAN_LINK => seen.underlay = u32_at(value, 0),
-            IFLA_VXLAN_LOCAL | IFLA_VXLAN_LOCAL6 => local = super::netlink::wire::addr(value),
-            IFLA_VXLAN_PORT => port = value.try_into().map_or(0, u16::from_be_bytes),
-            IFLA_VXLAN_PROXY => proxy = value.first().is_some_and(|b| *b != 0),
-            IFLA_VXLAN_LEARNING if value.first().is_some_and(|b| *b != 0) => return None,
+    for setting in parsed(data) {
+        match setting {
+            InfoVxlan::Id(id) => vni = Some(Vni(id)),
+            InfoVxlan::Link(index) => seen.underlay = index,
+            InfoVxlan::Local(addr) => local = Some(addr.into()),
+            InfoVxlan::Local6(addr) => local = Some(addr.into()),
+            InfoVxlan::Port(number) => port = number,
+            InfoVxlan::Proxy(on) => proxy = on,
+            InfoVxlan::Learning(true) => return None,
             _ => {}
         }
     }
     Some(Vxlan { vni: vni?, port, local: local?, dev: None, proxy })
 }
 
+fn query(link: LinkMessageBuilder<LinkUnspec>) -> Message {
+    let link = link.append_extra_attribute(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    Message::route(GetLink(link.build()), 0)
+}
+
+pub(super) fn all(ns: &Namespace) -> Result<Vec<Seen>, Cause> {
+    ns.route().dump(query(LinkMessageBuilder::default()), |m| Ok(read(m)))
+}
+
 /// A link, by name.
 pub(super) fn find(ns: &Namespace, name: &str) -> Result<Option<Seen>, Cause> {
     check_name(name)?;
-    let mut ask = Message::new(RTM_GETLINK, 0, &ifinfo(0, 0, 0));
-    ask.text(IFLA_IFNAME, name);
-    get(ns, ask)
+    get(ns, LinkUnspec::new_with_name(name))
 }
 
 /// A link's name.
 pub(super) fn name(ns: &Namespace, index: u32) -> Result<Option<String>, Cause> {
-    let ask = Message::new(RTM_GETLINK, 0, &ifinfo(index, 0, 0));
-    Ok(get(ns, ask)?.map(|seen| seen.name))
+    Ok(get(ns, LinkUnspec::new_with_index(index))?.map(|seen| seen.name))
 }
 
-fn get(ns: &Namespace, mut ask: Message) -> Result<Option<Seen>, Cause> {
-    ask.u32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
+fn get(ns: &Namespace, link: LinkMessageBuilder<LinkUnspec>) -> Result<Option<Seen>, Cause> {
     let mut seen = None;
-    let asked = ns.route().get(ask, |m| {
-        seen = Some(read(m));
+    let asked = ns.route().get(query(link), |m| {
+        seen = read(m);
         Ok(())
     });
     match asked {
@@ -175,27 +194,24 @@ pub(super) fn check_name(name: &str) -> Result<(), Cause> {
     if fits { Ok(()) } else { Err(Cause::Invalid(format!("{name:?} cannot be a link's name"))) }
 }
 
-pub(super) fn new_link(name: &str, mac: Option<Mac>, mtu: Option<u32>) -> Result<Message, Cause> {
-    check_name(name)?;
-    let mut m = Message::new(RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL, &ifinfo(0, 0, 0));
-    describe(&mut m, name, mac, mtu);
-    Ok(m)
+/// Completes the description of a new link.
+pub(super) fn describe<T>(link: LinkMessageBuilder<T>, mac: Option<Mac>, mtu: Option<u32>) -> LinkMessage {
+    let mut link = link.link_group(GROUP).build();
+    link.attributes.extend(mtu.map(LinkAttribute::Mtu));
+    link.attributes.extend(mac.map(|mac| LinkAttribute::Address(mac.0.into())));
+    link
 }
 
-fn describe(m: &mut Message, name: &str, mac: Option<Mac>, mtu: Option<u32>) {
-    m.text(IFLA_IFNAME, name).u32(IFLA_GROUP, GROUP);
-    if let Some(mtu) = mtu {
-        m.u32(IFLA_MTU, mtu);
-    }
-    if let Some(mac) = mac {
-        m.bytes(IFLA_ADDRESS, &mac.0);
-    }
+pub(super) fn create(ns: &Namespace, link: LinkMessage) -> Result<(), Cause> {
+    ns.request(NewLink(link), NLM_F_CREATE | NLM_F_EXCL)
 }
 
-pub(super) fn info(m: &mut Message, kind: &str, data: impl FnOnce(&mut Message)) {
-    m.nest(IFLA_LINKINFO | NLA_F_NESTED, |m| {
-        m.text(IFLA_INFO_KIND, kind).nest(IFLA_INFO_DATA | NLA_F_NESTED, data);
-    });
+/// The crate's own attribute ends in a NUL, which the kernel counts: an empty one would not remove the alias.
+fn alias_attribute(alias: &str) -> Result<LinkAttribute, Cause> {
+    if alias.len() > ALIAS_MAX {
+        return Err(Cause::Invalid(format!("a link's alias has at most {ALIAS_MAX} bytes")));
+    }
+    Ok(LinkAttribute::Other(DefaultNla::new(IFLA_IFALIAS, alias.into())))
 }
 
 /// The MAC, MTU and alias that a link should have; `None` leaves the choice to the kernel.
@@ -213,29 +229,14 @@ pub(super) fn settle(
     if !same(&seen.kind) {
         return Err(Cause::Differs { name: name.into(), found: format!("{:?}", seen.kind) });
     }
-    let mut m = Message::new(RTM_NEWLINK, 0, &ifinfo(seen.index, 0, 0));
-    let bare = m.len();
-    if let Some(mac) = mac.filter(|mac| seen.mac != Some(*mac)) {
-        m.bytes(IFLA_ADDRESS, &mac.0);
-    }
-    if let Some(mtu) = mtu.filter(|mtu| seen.mtu != *mtu) {
-        m.u32(IFLA_MTU, mtu);
-    }
-    if let Some(alias) = alias.filter(|alias| seen.alias.as_deref() != Some(alias)) {
-        m.bytes(IFLA_IFALIAS, alias.as_bytes());
-    }
-    if m.len() == bare { Ok(()) } else { ns.request(m) }
-}
-
-/// Sends `message`, which makes a link, unless a link of that name exists.
-fn ensure(ns: &Namespace, name: &str, message: Message) -> Result<(), Cause> {
-    match ns.request(message) {
-        Err(cause) if cause.errno() == Some(libc::EEXIST) => {
-            // `EEXIST` can also mean something else, such as a VXLAN device with the same VNI.
-            if find(ns, name)?.is_some() { Ok(()) } else { Err(cause) }
-        }
-        other => other,
-    }
+    let changes = [
+        mac.filter(|mac| seen.mac != Some(*mac)).map(|mac| LinkAttribute::Address(mac.0.into())),
+        mtu.filter(|mtu| seen.mtu != *mtu).map(LinkAttribute::Mtu),
+        alias.filter(|alias| seen.alias.as_deref() != Some(alias)).map(alias_attribute).transpose()?,
+    ];
+    let mut link = LinkUnspec::new_with_index(seen.index).build();
+    link.attributes.extend(changes.into_iter().flatten());
+    if link.attributes.is_empty() { Ok(()) } else { ns.request(NewLink(link), 0) }
 }
 
 pub(super) fn create_veth(
@@ -246,18 +247,13 @@ pub(super) fn create_veth(
     mtu: u32,
 ) -> Result<(), Cause> {
     check_name(&b.name)?;
-    let mut m = new_link(&a.name, a.mac, Some(mtu))?;
+    check_name(&a.name)?;
     // Each end is created in its namespace under its final name. The request is sent from `a`'s namespace, because kernels
     // up to 6.1 refuse a name that exists in the sender's.
     let place = place(b_ns)?;
-    info(&mut m, "veth", |m| {
-        m.nest(VETH_INFO_PEER | NLA_F_NESTED, |m| {
-            m.raw(&ifinfo(0, 0, 0));
-            describe(m, &b.name, b.mac, Some(mtu));
-            m.u32(IFLA_NET_NS_FD, place.as_raw_fd() as u32);
-        });
-    });
-    match a_ns.request(m) {
+    let peer = describe(LinkUnspec::new_with_name(&b.name).setns_by_fd(place.as_raw_fd()), b.mac, Some(mtu));
+    let pair = LinkVeth::new(&a.name, &b.name).set_info_data(InfoData::Veth(InfoVeth::Peer(peer)));
+    match create(a_ns, describe(pair, a.mac, Some(mtu))) {
         Err(cause) if cause.errno() == Some(libc::EEXIST) => {
             // Either both ends exist already, or another link has one of the names.
             if find(a_ns, &a.name)?.is_none() || find(b_ns, &b.name)?.is_none() {
@@ -289,12 +285,12 @@ pub(super) fn create_bridge(
     mtu: u32,
     alias: Option<&str>,
 ) -> Result<(), Cause> {
+    check_name(name)?;
+    // `LinkBridge::new` would set it up.
+    let bridge = LinkMessageBuilder::<LinkBridge>::new(name);
+    let bridge = bridge.stp_state(BridgeStpState::Disabled).mcast_snooping(false);
     // A bridge takes its MTU from its ports until somebody sets it. So it is made with another value, which is then changed.
-    let mut m = new_link(name, mac, Some(mtu.saturating_sub(1)))?;
-    info(&mut m, "bridge", |m| {
-        m.u32(IFLA_BR_STP_STATE, 0).u8(IFLA_BR_MCAST_SNOOPING, 0);
-    });
-    ensure(ns, name, m)?;
+    unless(create(ns, describe(bridge, mac, Some(mtu.saturating_sub(1)))), &[libc::EEXIST])?;
     settle(ns, name, (mac, Some(mtu), alias), |kind| *kind == LinkKind::Bridge)
 }
 
@@ -322,32 +318,27 @@ pub(super) fn create_vxlan(
     // The device is created in the namespace where its socket must stay, and moved in the same request. Kernels up to 6.1
     // refuse a name that exists in the first namespace, so the device gets its final name after it has moved.
     let passing = passing_name();
-    let mut m = new_link(&passing, mac, Some(mtu))?;
+    let link = LinkVxlan::new(&passing, vxlan.vni.0).port(vxlan.port).learning(false).proxy(vxlan.proxy);
+    let mut link = match vxlan.local {
+        IpAddr::V4(local) => link.local(local),
+        IpAddr::V6(local) => link.local6(local),
+    };
     if let Some(file) = &ns.file {
-        m.u32(IFLA_NET_NS_FD, file.as_raw_fd() as u32);
+        link = link.setns_by_fd(file.as_raw_fd());
     }
-    let underlay = vxlan.dev.as_ref().map(|dev| index(socket, dev)).transpose()?;
-    info(&mut m, "vxlan", |m| {
-        m.u32(IFLA_VXLAN_ID, vxlan.vni.0).be16(IFLA_VXLAN_PORT, vxlan.port);
-        let kind = if vxlan.local.is_ipv4() { IFLA_VXLAN_LOCAL } else { IFLA_VXLAN_LOCAL6 };
-        m.addr(kind, vxlan.local).u8(IFLA_VXLAN_LEARNING, 0).u8(IFLA_VXLAN_PROXY, vxlan.proxy.into());
-        if let Some(index) = underlay {
-            m.u32(IFLA_VXLAN_LINK, index);
-        }
-    });
-    socket.request(m)?;
+    if let Some(dev) = &vxlan.dev {
+        link = link.dev(index(socket, dev)?);
+    }
+    create(socket, describe(link, mac, Some(mtu)))?;
     arrive(ns, &passing, name, alias)?;
     settle(ns, name, wanted, same)
 }
 
 /// Renames a link to its final name once it is in its namespace.
 pub(super) fn arrive(ns: &Namespace, passing: &str, name: &str, alias: Option<&str>) -> Result<(), Cause> {
-    let mut m = Message::new(RTM_NEWLINK, 0, &ifinfo(index(ns, passing)?, 0, 0));
-    m.text(IFLA_IFNAME, name);
-    if let Some(alias) = alias {
-        m.bytes(IFLA_IFALIAS, alias.as_bytes());
-    }
-    ns.request(m)
+    let mut link = LinkUnspec::new_with_index(index(ns, passing)?).name(name).build();
+    link.attributes.extend(alias.map(alias_attribute).transpose()?);
+    ns.request(NewLink(link), 0)
 }
 
 /// Moves a link. One that has arrived has the alias.
@@ -373,71 +364,68 @@ pub(super) fn move_to(
     // Down first: older kernels do not rename a link that is up. On the way it has a name that is unique in both namespaces.
     let passing = passing_name();
     let place = place(to)?;
-    from.request(Message::new(RTM_NEWLINK, 0, &ifinfo(seen.index, 0, IFF_UP)))?;
-    let mut m = Message::new(RTM_NEWLINK, 0, &ifinfo(seen.index, 0, 0));
-    m.text(IFLA_IFNAME, &passing);
-    from.request(m)?;
-    let mut m = Message::new(RTM_NEWLINK, 0, &ifinfo(seen.index, 0, 0));
-    m.u32(IFLA_NET_NS_FD, place.as_raw_fd() as u32);
-    from.request(m)?;
+    let link = || LinkUnspec::new_with_index(seen.index);
+    for change in [link().down(), link().name(&passing), link().setns_by_fd(place.as_raw_fd())] {
+        from.request(NewLink(change.build()), 0)?;
+    }
     arrive(to, &passing, name, Some(alias))
 }
 
-fn change(
-    ns: &Namespace,
-    name: &str,
-    flags: (u32, u32),
-    fill: impl FnOnce(&mut Message),
-) -> Result<(), Cause> {
+fn change<T>(ns: &Namespace, name: &str, link: LinkMessageBuilder<T>) -> Result<(), Cause> {
     check_name(name)?;
-    let mut m = Message::new(RTM_NEWLINK, 0, &ifinfo(0, flags.0, flags.1));
-    m.text(IFLA_IFNAME, name);
-    fill(&mut m);
-    ns.request(m).map_err(|cause| match cause.errno() {
+    ns.request(NewLink(link.name(name).build()), 0).map_err(|cause| match cause.errno() {
         Some(libc::ENODEV) => Cause::NoLink(name.into()),
         _ => cause,
     })
 }
 
+fn settings() -> LinkMessageBuilder<LinkUnspec> {
+    LinkMessageBuilder::default()
+}
+
 pub(super) fn set_up(ns: &Namespace, name: &str, up: bool) -> Result<(), Cause> {
-    change(ns, name, (if up { IFF_UP } else { 0 }, IFF_UP), |_| {})
+    change(ns, name, if up { settings().up() } else { settings().down() })
 }
 
 pub(super) fn set_mtu(ns: &Namespace, name: &str, mtu: u32) -> Result<(), Cause> {
-    change(ns, name, (0, 0), |m| {
-        m.u32(IFLA_MTU, mtu);
-    })
+    change(ns, name, settings().mtu(mtu))
 }
 
 pub(super) fn set_mac(ns: &Namespace, name: &str, mac: Mac) -> Result<(), Cause> {
-    change(ns, name, (0, 0), |m| {
-        m.bytes(IFLA_ADDRESS, &mac.0);
-    })
+    change(ns, name, settings().address(mac.0.into()))
 }
 
 pub(super) fn set_alias(ns: &Namespace, name: &str, alias: &str) -> Result<(), Cause> {
-    change(ns, name, (0, 0), |m| {
-        m.bytes(IFLA_IFALIAS, alias.as_bytes());
-    })
+    change(ns, name, settings().append_extra_attribute(alias_attribute(alias)?))
 }
 
 pub(super) fn set_master(ns: &Namespace, name: &str, master: Option<&str>) -> Result<(), Cause> {
-    let master = master.map_or(Ok(0), |master| index(ns, master))?;
-    change(ns, name, (0, 0), |m| {
-        m.u32(IFLA_MASTER, master);
-    })
+    change(ns, name, settings().controller(master.map_or(Ok(0), |master| index(ns, master))?))
 }
 
 pub(super) fn set_port(ns: &Namespace, name: &str, flags: PortFlags) -> Result<(), Cause> {
-    change(ns, name, (0, 0), |m| {
-        m.nest(IFLA_LINKINFO | NLA_F_NESTED, |m| {
-            m.text(IFLA_INFO_SLAVE_KIND, "bridge").nest(IFLA_INFO_SLAVE_DATA | NLA_F_NESTED, |m| {
-                m.u8(IFLA_BRPORT_ISOLATED, flags.isolated.into())
-                    .u8(IFLA_BRPORT_MODE, flags.hairpin.into())
-                    .u8(IFLA_BRPORT_LEARNING, flags.learning.into())
-                    .u8(IFLA_BRPORT_UNICAST_FLOOD, flags.flood.into())
-                    .u8(IFLA_BRPORT_NEIGH_SUPPRESS, flags.neigh_suppress.into());
-            });
-        });
-    })
+    // Without an index, the kernel goes by the name.
+    let port = LinkBridgePort::new(0).isolated(flags.isolated).hairpin(flags.hairpin);
+    change(ns, name, port.learning(flags.learning).flood(flags.flood).neigh_suppress(flags.neigh_suppress))
+}
+
+#[cfg(test)]
+mod tests {
+    use netlink_packet_core::Parseable;
+
+    use super::*;
+    use crate::netlink::wire::messages;
+
+    #[test]
+    fn link_is_read_despite_attributes_that_the_crate_refuses() {
+        const IFLA_VXLAN_TTL: u16 = 5;
+        let link = LinkVxlan::new("vx0", 7)
+            .append_extra_attribute(LinkAttribute::Other(DefaultNla::new(libc::IFLA_MAP, vec![0])))
+            .append_info_data(InfoVxlan::Other(DefaultNla::new(IFLA_VXLAN_TTL, vec![0; 8])))
+            .local([10, 0, 0, 1].into());
+        let mut message = Message::route(NewLink(link.mtu(1450).build()), 0);
+        let m = messages(message.finish(1)).next().unwrap();
+        assert!(LinkMessage::parse(m.payload).is_err());
+        assert!(matches!(read(m), Some(Seen { kind: LinkKind::Vxlan(_), mtu: 1450, .. })));
+    }
 }

@@ -9,6 +9,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use rtnetlink::packet_route::RouteNetlinkMessage;
+
 use super::{
     Kernel, KernelError, Observed, Scope, Step,
     changes::{Changes, Watch},
@@ -102,9 +104,9 @@ impl Namespace {
         lock(&self.route)
     }
 
-    /// Sends one request about links, addresses, routes, rules or neighbours.
-    pub(super) fn request(&self, message: Message) -> Result<(), Cause> {
-        self.route().request(message)
+    /// Sends one request about links, addresses, routes, rules or neighbours. `flags` are `NLM_F_*`.
+    pub(super) fn request(&self, request: RouteNetlinkMessage, flags: u16) -> Result<(), Cause> {
+        self.route().request(Message::route(request, flags))
     }
 
     /// For nftables and connection tracking.

@@ -11,10 +11,8 @@ use proto::model::SubnetAddr;
 use super::{
     KernelError,
     error::Cause,
-    esp, forwarding,
-    link::{self, ifinfo},
+    esp, forwarding, link,
     linux::{LinuxKernel, Namespace},
-    netlink::{abi::*, wire::Message},
     netns, nft,
     observed::{Link, LinkKind, Links, NamespaceScope, NsObserved, Observed, Scope},
     routing,
@@ -75,10 +73,8 @@ fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObs
 
 /// All links with their addresses, routes and so on: one dump per kind.
 fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
+    let seen = link::all(open)?;
     let mut socket = open.route();
-    let mut all = Message::new(RTM_GETLINK, 0, &ifinfo(0, 0, 0));
-    all.u32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
-    let seen = socket.dump(all, |m| Ok((m.kind == RTM_NEWLINK).then(|| link::read(m))))?;
     let names: HashMap<u32, String> = seen.iter().map(|l| (l.index, l.name.clone())).collect();
     let name = |index: u32| names.get(&index).cloned();
     let vxlans: Vec<u32> =

@@ -3,7 +3,21 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use libc::{RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_PRIORITY, RTA_TABLE};
+use netlink_packet_core::ParseableParametrized;
 use proto::model::SubnetAddr;
+use rtnetlink::packet_route::{
+    AddressFamily,
+    RouteNetlinkMessage::{
+        DelAddress, DelRoute, DelRule, GetAddress, GetRoute, GetRule, NewAddress, NewRoute, NewRule,
+    },
+    address::{AddressAttribute, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage, CacheInfo},
+    route::{
+        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage, RouteProtocol,
+        RouteScope, RouteType,
+    },
+    rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage},
+};
 
 use super::{
     error::{Cause, unless},
@@ -11,14 +25,14 @@ use super::{
     linux::Namespace,
     netlink::{
         abi::*,
-        wire::{Message, Received, addr, attrs, u32_at},
+        wire::{Message, Received, nlas, parsed},
     },
     step::{IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
 };
 
-fn family(addr: IpAddr) -> u8 {
-    if addr.is_ipv4() { AF_INET } else { AF_INET6 }
-}
+const OURS: RouteProtocol = RouteProtocol::Other(ROUTE_PROTOCOL);
+/// The metric of IPv6 routes that are added without one.
+const IP6_RT_PRIO_USER: u32 = 1024;
 
 impl IpFamily {
     /// `AF_INET` or `AF_INET6`.
@@ -30,218 +44,204 @@ impl IpFamily {
     }
 }
 
-fn ifaddr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<[u8; 8], Cause> {
-    let index = link::index(ns, link)?.to_ne_bytes();
-    Ok([family(addr.addr), addr.prefix, 0, 0, index[0], index[1], index[2], index[3]])
+pub(super) fn family(addr: IpAddr) -> AddressFamily {
+    IpFamily::of(addr).number().into()
+}
+
+/// `AddressMessageBuilder` would add a broadcast address.
+fn addr_message(index: u32, SubnetAddr { addr, prefix }: SubnetAddr) -> AddressMessage {
+    let mut m = AddressMessage::default();
+    m.header = AddressHeader { family: family(addr), prefix_len: prefix, index, ..m.header };
+    m.attributes = vec![AddressAttribute::Local(addr), AddressAttribute::Address(addr)];
+    m
 }
 
 pub(super) fn add_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
-    let mut m = Message::new(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, &ifaddr(ns, link, addr)?);
-    m.addr(IFA_LOCAL, addr.addr).addr(IFA_ADDRESS, addr.addr).u32(IFA_FLAGS, IFA_F_NODAD);
-    unless(ns.request(m), &[libc::EEXIST])
+    let mut m = addr_message(link::index(ns, link)?, addr);
+    m.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+    unless(ns.request(NewAddress(m), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
 }
 
 pub(super) fn deprecate_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
-    // `struct ifa_cacheinfo`: preferred for no time, valid for ever.
-    let lifetimes = [0, u32::MAX, 0, 0].map(u32::to_ne_bytes).concat();
-    let mut m = Message::new(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &ifaddr(ns, link, addr)?);
-    m.addr(IFA_LOCAL, addr.addr).addr(IFA_ADDRESS, addr.addr).u32(IFA_FLAGS, IFA_F_NODAD);
-    m.bytes(IFA_CACHEINFO, &lifetimes);
-    ns.request(m)
+    let mut lifetime = CacheInfo::default();
+    (lifetime.ifa_preferred, lifetime.ifa_valid) = (0, u32::MAX);
+    let mut m = addr_message(link::index(ns, link)?, addr);
+    m.attributes
+        .extend([AddressAttribute::Flags(AddressFlags::Nodad), AddressAttribute::CacheInfo(lifetime)]);
+    ns.request(NewAddress(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
 pub(super) fn del_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
-    let fixed = match ifaddr(ns, link, addr) {
-        Err(Cause::NoLink(_)) => return Ok(()),
-        fixed => fixed?,
-    };
-    let mut m = Message::new(RTM_DELADDR, 0, &fixed);
-    m.addr(IFA_LOCAL, addr.addr).addr(IFA_ADDRESS, addr.addr);
-    unless(ns.request(m), &[libc::EADDRNOTAVAIL])
+    let Some(link) = link::find(ns, link)? else { return Ok(()) };
+    unless(ns.request(DelAddress(addr_message(link.index, addr)), 0), &[libc::EADDRNOTAVAIL])
 }
 
 /// The request for all addresses of a link; 0 means all links.
 pub(super) fn addrs_of(link: u32) -> Message {
-    let index = link.to_ne_bytes();
-    Message::new(RTM_GETADDR, 0, &[0, 0, 0, 0, index[0], index[1], index[2], index[3]])
+    let mut m = AddressMessage::default();
+    m.header.index = link;
+    Message::route(GetAddress(m), 0)
 }
 
 /// Reads an address and the index of its link; `None` for link-local IPv6 addresses.
 pub(super) fn read_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
-    let prefix = *m.payload.get(1)?;
+    let header = AddressHeader::parse(m.payload).ok()?;
     let (mut local, mut peer) = (None, None);
-    for (kind, value) in attrs(m.payload, 8) {
-        match kind {
-            IFA_LOCAL => local = addr(value),
-            IFA_ADDRESS => peer = addr(value),
+    for attribute in parsed(m.after(&header)) {
+        match attribute {
+            AddressAttribute::Local(addr) => local = Some(addr),
+            AddressAttribute::Address(addr) => peer = Some(addr),
             _ => {}
         }
     }
     let addr = local.or(peer)?;
     let link_local = matches!(addr, IpAddr::V6(a) if a.is_unicast_link_local());
-    (!link_local).then_some((u32_at(m.payload, 4), SubnetAddr { addr, prefix }))
+    (!link_local).then_some((header.index, SubnetAddr { addr, prefix: header.prefix_len }))
 }
 
-/// Whether an address is deprecated.
 pub(super) fn is_deprecated(m: Received<'_>) -> bool {
-    m.payload.get(2).is_some_and(|flags| flags & IFA_F_DEPRECATED != 0)
+    AddressHeader::parse(m.payload).is_ok_and(|header| header.flags.contains(AddressHeaderFlags::Deprecated))
 }
 
-fn rtmsg(dst: IpNet, scope: u8, flags: u32) -> [u8; 12] {
-    let [a, b, c, d] = flags.to_ne_bytes();
-    let kind = match scope {
-        RT_SCOPE_NOWHERE => 0,
-        RT_SCOPE_HOST => RTN_LOCAL,
-        _ => RTN_UNICAST,
-    };
-    [family(dst.addr()), dst.prefix_len(), 0, 0, RT_TABLE_UNSPEC, ROUTE_PROTOCOL, scope, kind, a, b, c, d]
-}
-
-fn route_message(kind: u16, flags: u16, fixed: [u8; 12], route: &Route, oif: u32) -> Message {
-    let mut m = Message::new(kind, flags, &fixed);
-    m.u32(RTA_TABLE, route.table).u32(RTA_OIF, oif);
-    if route.dst.prefix_len() > 0 {
-        m.addr(RTA_DST, route.dst.network());
-    }
-    if let Some(via) = route.via {
-        m.addr(RTA_GATEWAY, via);
-    }
-    if route.metric > 0 {
-        m.u32(RTA_PRIORITY, route.metric);
-    }
-    if let Some(src) = route.src {
-        m.addr(RTA_PREFSRC, src);
-    }
+fn route_message(route: &Route, oif: u32) -> RouteMessage {
+    let Route { dst, via, src, table, metric, .. } = *route;
+    let mut m = RouteMessage::default();
+    m.header.address_family = family(dst.addr());
+    m.header.destination_prefix_length = dst.prefix_len();
+    m.header.protocol = OURS;
+    m.attributes = vec![RouteAttribute::Table(table), RouteAttribute::Oif(oif)];
+    m.attributes.extend((dst.prefix_len() > 0).then(|| RouteAttribute::Destination(dst.network().into())));
+    m.attributes.extend(via.map(|via| RouteAttribute::Gateway(via.into())));
+    m.attributes.extend((metric > 0).then_some(RouteAttribute::Priority(metric)));
+    m.attributes.extend(src.map(|src| RouteAttribute::PrefSource(src.into())));
     m
 }
 
 pub(super) fn add_route(ns: &Namespace, route: &Route) -> Result<(), Cause> {
-    let oif = link::index(ns, &route.dev)?;
-    let scope = if route.table == LOCAL_TABLE {
-        RT_SCOPE_HOST
-    } else if route.via.is_none() && route.dst.addr().is_ipv4() {
-        RT_SCOPE_LINK
-    } else {
-        RT_SCOPE_UNIVERSE
+    let mut m = route_message(route, link::index(ns, &route.dev)?);
+    (m.header.kind, m.header.scope) = match route {
+        Route { table: LOCAL_TABLE, .. } => (RouteType::Local, RouteScope::Host),
+        Route { via: None, dst: IpNet::V4(_), .. } => (RouteType::Unicast, RouteScope::Link),
+        _ => (RouteType::Unicast, RouteScope::Universe),
     };
-    let fixed = rtmsg(route.dst, scope, if route.onlink { RTNH_F_ONLINK } else { 0 });
-    ns.request(route_message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, fixed, route, oif))
+    m.header.flags.set(RouteFlags::Onlink, route.onlink);
+    ns.request(NewRoute(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
 pub(super) fn del_route(ns: &Namespace, route: &Route) -> Result<(), Cause> {
-    let oif = match link::index(ns, &route.dev) {
-        Err(Cause::NoLink(_)) => return Ok(()),
-        index => index?,
-    };
-    let fixed = rtmsg(route.dst, RT_SCOPE_NOWHERE, 0);
-    unless(ns.request(route_message(RTM_DELROUTE, 0, fixed, route, oif)), &[libc::ESRCH])
+    let Some(link) = link::find(ns, &route.dev)? else { return Ok(()) };
+    let mut m = route_message(route, link.index);
+    // Matches any scope.
+    m.header.scope = RouteScope::NoWhere;
+    unless(ns.request(DelRoute(m), 0), &[libc::ESRCH])
 }
 
-/// The request for all our routes.
+/// The request for routes. The kernel filters them, unless told `Unspec`.
+fn routes(family: IpFamily, protocol: RouteProtocol, kind: RouteType) -> Message {
+    let mut m = RouteMessage::default();
+    m.header = RouteHeader { address_family: family.number().into(), protocol, kind, ..m.header };
+    Message::route(GetRoute(m), 0)
+}
+
+pub(super) fn all_routes(family: IpFamily) -> Message {
+    routes(family, RouteProtocol::Unspec, RouteType::Unspec)
+}
+
 pub(super) fn our_routes(family: IpFamily) -> Message {
-    let mut fixed = [0; 12];
-    fixed[0] = family.number();
-    fixed[5] = ROUTE_PROTOCOL;
-    Message::new(RTM_GETROUTE, 0, &fixed)
+    routes(family, OURS, RouteType::Unspec)
 }
 
 /// The request for the routes that the kernel adds for the subnets of addresses.
 pub(super) fn subnet_routes(family: IpFamily) -> Message {
-    let fixed = [family.number(), 0, 0, 0, 0, RTPROT_KERNEL, 0, RTN_UNICAST, 0, 0, 0, 0];
-    Message::new(RTM_GETROUTE, 0, &fixed)
+    routes(family, RouteProtocol::Kernel, RouteType::Unicast)
 }
 
 /// Reads a route if it is ours; `name` returns a link's name for its index.
 pub(super) fn read_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
-    let route = read_any_route(m, name)?;
-    (m.payload.get(5) == Some(&ROUTE_PROTOCOL)).then_some(route)
+    (RouteHeader::parse(m.payload).ok()?.protocol == OURS).then(|| read_any_route(m, name))?
 }
 
 /// Reads a unicast route with a single next hop, or a local one of ours.
 pub(super) fn read_any_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
-    let &[af, prefix, _, _, table, protocol, _, kind, ..] = m.payload else { return None };
-    let flags = u32_at(m.payload, 8);
-    if !matches!((kind, protocol), (RTN_UNICAST, _) | (RTN_LOCAL, ROUTE_PROTOCOL))
-        || flags & RTM_F_CLONED != 0
+    const WANTED: [u16; 6] = [RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_TABLE, RTA_PRIORITY];
+    let header = RouteHeader::parse(m.payload).ok()?;
+    let RouteHeader { address_family: family, destination_prefix_length: prefix, kind, flags, .. } = header;
+    if !matches!((kind, header.protocol), (RouteType::Unicast, _) | (RouteType::Local, OURS))
+        || flags.contains(RouteFlags::Cloned)
     {
         return None;
     }
-    let any = if af == AF_INET { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
-    let mut route = Route {
-        dst: IpNet::new(any, prefix).ok()?,
-        via: None,
-        dev: String::new(),
-        src: None,
-        table: table.into(),
-        onlink: flags & RTNH_F_ONLINK != 0,
-        metric: 0,
+    let ip = |addr| match addr {
+        RouteAddress::Inet(addr) => Some(IpAddr::V4(addr)),
+        RouteAddress::Inet6(addr) => Some(IpAddr::V6(addr)),
+        _ => None,
     };
-    for (kind, value) in attrs(m.payload, 12) {
-        match kind {
-            RTA_DST => route.dst = IpNet::new(addr(value)?, prefix).ok()?,
-            RTA_GATEWAY => route.via = addr(value),
-            RTA_OIF => route.dev = name(u32_at(value, 0))?,
-            RTA_PREFSRC => route.src = addr(value),
-            RTA_TABLE => route.table = u32_at(value, 0),
-            RTA_PRIORITY => route.metric = u32_at(value, 0),
+    let any = if family == AddressFamily::Inet { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
+    let mut route = Route::on_link(IpNet::new(any, prefix).ok()?, "");
+    (route.table, route.onlink) = (header.table.into(), flags.contains(RouteFlags::Onlink));
+    for nla in nlas(m.after(&header)).filter(|nla| WANTED.contains(&nla.kind())) {
+        match RouteAttribute::parse_with_param(&nla, (family, kind, RouteLwEnCapType::None)) {
+            Ok(RouteAttribute::Destination(dst)) => route.dst = IpNet::new(ip(dst)?, prefix).ok()?,
+            Ok(RouteAttribute::Gateway(via)) => route.via = ip(via),
+            Ok(RouteAttribute::Oif(index)) => route.dev = name(index)?,
+            Ok(RouteAttribute::PrefSource(src)) => route.src = ip(src),
+            Ok(RouteAttribute::Table(table)) => route.table = table,
+            Ok(RouteAttribute::Priority(IP6_RT_PRIO_USER)) if family == AddressFamily::Inet6 => {}
+            Ok(RouteAttribute::Priority(metric)) => route.metric = metric,
             _ => {}
         }
-    }
-    if af == AF_INET6 && route.metric == IP6_RT_PRIO_USER {
-        route.metric = 0;
     }
     (!route.dev.is_empty()).then_some(route)
 }
 
-fn rule_message(kind: u16, flags: u16, rule: &Rule) -> Message {
-    let length = |net: Option<IpNet>| net.map_or(0, |net| net.prefix_len());
-    let (to, from) = (length(rule.to), length(rule.from));
-    let fixed = [rule.family.number(), to, from, 0, RT_TABLE_UNSPEC, 0, 0, FR_ACT_TO_TBL, 0, 0, 0, 0];
-    let mut m = Message::new(kind, flags, &fixed);
-    m.u32(FRA_PRIORITY, rule.pref).u32(FRA_TABLE, rule.table).u8(FRA_PROTOCOL, ROUTE_PROTOCOL);
+fn rule_message(rule: &Rule) -> RuleMessage {
+    let mut m = RuleMessage::default();
+    (m.header.family, m.header.action) = (rule.family.number().into(), RuleAction::ToTable);
+    m.attributes = vec![RuleAttribute::Priority(rule.pref), RuleAttribute::Table(rule.table)];
+    m.attributes.push(RuleAttribute::Protocol(OURS));
     if let Some((mark, mask)) = rule.fwmark {
-        m.u32(FRA_FWMARK, mark).u32(FRA_FWMASK, mask);
+        m.attributes.extend([RuleAttribute::FwMark(mark), RuleAttribute::FwMask(mask)]);
     }
     if let Some(to) = rule.to.filter(|to| to.prefix_len() > 0) {
-        m.addr(FRA_DST, to.network());
+        m.header.dst_len = to.prefix_len();
+        m.attributes.push(RuleAttribute::Destination(to.network()));
     }
     if let Some(from) = rule.from.filter(|from| from.prefix_len() > 0) {
-        m.addr(FRA_SRC, from.network());
+        m.header.src_len = from.prefix_len();
+        m.attributes.push(RuleAttribute::Source(from.network()));
     }
     m
 }
 
 pub(super) fn add_rule(ns: &Namespace, rule: &Rule) -> Result<(), Cause> {
-    let m = rule_message(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule);
-    unless(ns.request(m), &[libc::EEXIST])
+    unless(ns.request(NewRule(rule_message(rule)), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
 }
 
 pub(super) fn del_rule(ns: &Namespace, rule: &Rule) -> Result<(), Cause> {
-    unless(ns.request(rule_message(RTM_DELRULE, 0, rule)), &[libc::ENOENT])
+    unless(ns.request(DelRule(rule_message(rule)), 0), &[libc::ENOENT])
 }
 
-/// The request for all rules of a family.
 pub(super) fn all_rules(family: IpFamily) -> Message {
-    let mut fixed = [0; 12];
-    fixed[0] = family.number();
-    Message::new(RTM_GETRULE, 0, &fixed)
+    let mut m = RuleMessage::default();
+    m.header.family = family.number().into();
+    Message::route(GetRule(m), 0)
 }
 
 /// Reads a rule if it is ours.
 pub(super) fn read_rule(m: Received<'_>) -> Option<Rule> {
-    let &[af, to, from, _, table, _, _, FR_ACT_TO_TBL, ..] = m.payload else { return None };
-    let family = if af == AF_INET { IpFamily::V4 } else { IpFamily::V6 };
-    let mut rule = Rule { family, pref: 0, fwmark: None, from: None, to: None, table: table.into() };
+    let header = RuleHeader::parse(m.payload).ok().filter(|header| header.action == RuleAction::ToTable)?;
+    let family = if header.family == AddressFamily::Inet { IpFamily::V4 } else { IpFamily::V6 };
+    let mut rule = Rule { family, pref: 0, fwmark: None, from: None, to: None, table: header.table.into() };
     let (mut ours, mut mark, mut mask) = (false, None, u32::MAX);
-    for (kind, value) in attrs(m.payload, 12) {
-        match kind {
-            FRA_PRIORITY => rule.pref = u32_at(value, 0),
-            FRA_FWMARK => mark = Some(u32_at(value, 0)),
-            FRA_FWMASK => mask = u32_at(value, 0),
-            FRA_TABLE => rule.table = u32_at(value, 0),
-            FRA_DST => rule.to = IpNet::new(addr(value)?, to).ok(),
-            FRA_SRC => rule.from = IpNet::new(addr(value)?, from).ok(),
-            FRA_PROTOCOL => ours = value.first() == Some(&ROUTE_PROTOCOL),
+    for attribute in parsed(m.after(&header)) {
+        match attribute {
+            RuleAttribute::Priority(pref) => rule.pref = pref,
+            RuleAttribute::FwMark(bits) => mark = Some(bits),
+            RuleAttribute::FwMask(bits) => mask = bits,
+            RuleAttribute::Table(table) => rule.table = table,
+            RuleAttribute::Destination(to) => rule.to = IpNet::new(to, header.dst_len).ok(),
+            RuleAttribute::Source(from) => rule.from = IpNet::new(from, header.src_len).ok(),
+            RuleAttribute::Protocol(protocol) => ours = protocol == OURS,
             _ => {}
         }
     }

@@ -3,15 +3,18 @@
 use std::os::fd::AsRawFd;
 
 use proto::model::{IpvlanFlag, IpvlanMode, MacvlanMode};
+use rtnetlink::{
+    LinkMessageBuilder, LinkUnspec,
+    packet_route::link::{
+        InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, MacVlanMode,
+    },
+};
 
 use super::{
     error::Cause,
     link::{self, LinkAttributes},
     linux::Namespace,
-    netlink::{
-        abi::*,
-        wire::{Message, attrs, u16_of, u32_at},
-    },
+    netlink::wire::parsed,
     observed::LinkKind,
     step::SubInterface,
 };
@@ -26,64 +29,64 @@ impl SubInterface {
         }
     }
 
-    fn describe(self, m: &mut Message) {
+    fn settings(self) -> InfoData {
         match self {
             Self::Macvlan(mode) => {
                 let mode = match mode {
-                    MacvlanMode::Private => MACVLAN_MODE_PRIVATE,
-                    MacvlanMode::Vepa => MACVLAN_MODE_VEPA,
-                    MacvlanMode::Bridge => MACVLAN_MODE_BRIDGE,
-                    MacvlanMode::Passthru => MACVLAN_MODE_PASSTHRU,
+                    MacvlanMode::Private => MacVlanMode::Private,
+                    MacvlanMode::Vepa => MacVlanMode::Vepa,
+                    MacvlanMode::Bridge => MacVlanMode::Bridge,
+                    MacvlanMode::Passthru => MacVlanMode::Passthrough,
                 };
-                m.u32(IFLA_MACVLAN_MODE, mode);
+                InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])
             }
             Self::Ipvlan(mode, flag) => {
                 let mode = match mode {
-                    IpvlanMode::L2 => IPVLAN_MODE_L2,
-                    IpvlanMode::L3 => IPVLAN_MODE_L3,
-                    IpvlanMode::L3s => IPVLAN_MODE_L3S,
+                    IpvlanMode::L2 => IpVlanMode::L2,
+                    IpvlanMode::L3 => IpVlanMode::L3,
+                    IpvlanMode::L3s => IpVlanMode::L3S,
                 };
                 let flags = match flag {
-                    IpvlanFlag::Bridge => 0,
-                    IpvlanFlag::Private => IPVLAN_F_PRIVATE,
-                    IpvlanFlag::Vepa => IPVLAN_F_VEPA,
+                    IpvlanFlag::Bridge => IpVlanFlags::empty(),
+                    IpvlanFlag::Private => IpVlanFlags::Private,
+                    IpvlanFlag::Vepa => IpVlanFlags::Vepa,
                 };
-                m.u16(IFLA_IPVLAN_MODE, mode).u16(IFLA_IPVLAN_FLAGS, flags);
+                InfoData::IpVlan(vec![InfoIpVlan::Mode(mode), InfoIpVlan::Flags(flags)])
             }
-            Self::Vlan(id) => {
-                m.u16(IFLA_VLAN_ID, id);
-            }
+            Self::Vlan(id) => InfoData::Vlan(vec![InfoVlan::Id(id)]),
         }
     }
 }
 
 /// Reads the kind of a sub-interface. `None` for other devices, and for modes that we never use.
-pub(super) fn read(kind: &str, data: &[u8]) -> Option<SubInterface> {
-    let find = |wanted| attrs(data, 0).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
+pub(super) fn read(kind: &InfoKind, data: &[u8]) -> Option<SubInterface> {
     match kind {
-        "macvlan" => match u32_at(find(IFLA_MACVLAN_MODE)?, 0) {
-            MACVLAN_MODE_PRIVATE => Some(SubInterface::Macvlan(MacvlanMode::Private)),
-            MACVLAN_MODE_VEPA => Some(SubInterface::Macvlan(MacvlanMode::Vepa)),
-            MACVLAN_MODE_BRIDGE => Some(SubInterface::Macvlan(MacvlanMode::Bridge)),
-            MACVLAN_MODE_PASSTHRU => Some(SubInterface::Macvlan(MacvlanMode::Passthru)),
+        InfoKind::MacVlan => parsed(data).find_map(|setting| match setting {
+            InfoMacVlan::Mode(MacVlanMode::Private) => Some(SubInterface::Macvlan(MacvlanMode::Private)),
+            InfoMacVlan::Mode(MacVlanMode::Vepa) => Some(SubInterface::Macvlan(MacvlanMode::Vepa)),
+            InfoMacVlan::Mode(MacVlanMode::Bridge) => Some(SubInterface::Macvlan(MacvlanMode::Bridge)),
+            InfoMacVlan::Mode(MacVlanMode::Passthrough) => Some(SubInterface::Macvlan(MacvlanMode::Passthru)),
             _ => None,
-        },
-        "ipvlan" => {
-            let mode = match u16_of(find(IFLA_IPVLAN_MODE)?) {
-                IPVLAN_MODE_L2 => IpvlanMode::L2,
-                IPVLAN_MODE_L3 => IpvlanMode::L3,
-                IPVLAN_MODE_L3S => IpvlanMode::L3s,
-                _ => return None,
-            };
-            let flag = match u16_of(find(IFLA_IPVLAN_FLAGS).unwrap_or_default()) {
-                0 => IpvlanFlag::Bridge,
-                IPVLAN_F_PRIVATE => IpvlanFlag::Private,
-                IPVLAN_F_VEPA => IpvlanFlag::Vepa,
-                _ => return None,
-            };
-            Some(SubInterface::Ipvlan(mode, flag))
+        }),
+        InfoKind::IpVlan => {
+            let (mut mode, mut flag) = (None, IpvlanFlag::Bridge);
+            for setting in parsed(data) {
+                match setting {
+                    InfoIpVlan::Mode(IpVlanMode::L2) => mode = Some(IpvlanMode::L2),
+                    InfoIpVlan::Mode(IpVlanMode::L3) => mode = Some(IpvlanMode::L3),
+                    InfoIpVlan::Mode(IpVlanMode::L3S) => mode = Some(IpvlanMode::L3s),
+                    InfoIpVlan::Flags(IpVlanFlags::Private) => flag = IpvlanFlag::Private,
+                    InfoIpVlan::Flags(IpVlanFlags::Vepa) => flag = IpvlanFlag::Vepa,
+                    InfoIpVlan::Flags(other) if !other.is_empty() => return None,
+                    _ => {}
+                }
+            }
+            Some(SubInterface::Ipvlan(mode?, flag))
         }
-        "vlan" => Some(SubInterface::Vlan(u16_of(find(IFLA_VLAN_ID)?))),
+        InfoKind::Vlan => parsed(data).find_map(|setting| match setting {
+            InfoVlan::Id(id) => Some(SubInterface::Vlan(id)),
+            _ => None,
+        }),
         _ => None,
     }
 }
@@ -105,12 +108,12 @@ pub(super) fn create(
     // Created in the parent's namespace under a unique name and moved in the same request: see `link::create_vxlan`.
     let passing = link::passing_name();
     let (mac, mtu, alias) = wanted;
-    let mut m = link::new_link(&passing, mac, mtu)?;
     let place = link::place(ns)?;
-    m.u32(IFLA_LINK, lower).u32(IFLA_NET_NS_FD, place.as_raw_fd() as u32);
     let (device, module) = kind.names();
-    link::info(&mut m, device, |m| kind.describe(m));
-    below.request(m).map_err(|cause| explain(cause, parent, device, module))?;
+    let new = LinkMessageBuilder::<LinkUnspec>::new_with_info_kind(device.into()).name(&passing);
+    let new = new.link(lower).setns_by_fd(place.as_raw_fd()).set_info_data(kind.settings());
+    link::create(below, link::describe(new, mac, mtu))
+        .map_err(|cause| explain(cause, parent, device, module))?;
     link::arrive(ns, &passing, name, alias)?;
     link::settle(ns, name, wanted, same)
 }
@@ -119,5 +122,27 @@ fn explain(cause: Cause, parent: &str, device: &'static str, module: &'static st
     match cause.errno() {
         Some(libc::EBUSY) => Cause::Occupied(parent.to_owned()),
         _ => cause.of_kind(device, module),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use netlink_packet_core::Nla;
+
+    use super::*;
+
+    /// Many kernels lack these kinds, and the conformance tests skip them there.
+    #[test]
+    fn settings_are_read_as_written() {
+        for kind in [
+            SubInterface::Vlan(291),
+            SubInterface::Ipvlan(IpvlanMode::L2, IpvlanFlag::Vepa),
+            SubInterface::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private),
+            SubInterface::Ipvlan(IpvlanMode::L3s, IpvlanFlag::Bridge),
+        ] {
+            let mut data = vec![0; kind.settings().value_len()];
+            kind.settings().emit_value(&mut data);
+            assert_eq!(read(&kind.names().0.into(), &data), Some(kind));
+        }
     }
 }

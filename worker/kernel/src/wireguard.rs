@@ -11,6 +11,7 @@ use std::{
 
 use proto::model::{Port, WireguardKey};
 use ring::rand::{SecureRandom, SystemRandom};
+use rtnetlink::LinkWireguard;
 
 use super::{
     error::{Cause, unless},
@@ -164,11 +165,10 @@ pub(super) fn create(
     if link::find(ns, name)?.is_none() {
         // Its socket stays in the namespace where the device is created: see `link::create_vxlan`.
         let passing = link::passing_name();
-        let mut m = link::new_link(&passing, None, Some(mtu))?;
         let place = link::place(ns)?;
-        m.u32(IFLA_NET_NS_FD, place.as_raw_fd() as u32);
-        link::info(&mut m, KIND, |_| {});
-        host.request(m).map_err(|cause| cause.of_kind(KIND, KIND))?;
+        let new = LinkWireguard::new(&passing).setns_by_fd(place.as_raw_fd());
+        link::create(host, link::describe(new, None, Some(mtu)))
+            .map_err(|cause| cause.of_kind(KIND, KIND))?;
         link::arrive(ns, &passing, name, None)?;
     }
     link::settle(ns, name, (None, Some(mtu), None), |kind| *kind == LinkKind::Other(KIND.into()))?;

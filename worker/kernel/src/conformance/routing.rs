@@ -42,7 +42,8 @@ fn routes_and_rules_are_ours_by_their_protocol() {
         assert_eq!(seen.ns(&Ns::Host).unwrap().routes, routes.iter().cloned().collect());
         assert_eq!(seen.ns(&Ns::Host).unwrap().rules, rules.into());
         k.run(&[add(Route { metric: 50, ..via("10.2.0.0/16", "10.1.0.8") })]);
-        k.refused(&add(via("10.5.0.0/16", "10.77.0.1")));
+        let error = k.refused(&add(via("10.5.0.0/16", "10.77.0.1")));
+        assert!(matches!(error.cause, Cause::Refused { detail: Some(_), .. }), "{error}");
         k.run(&rules.map(|rule| Step::DelRule { ns: Ns::Host, rule }));
         let mut gone = routes;
         gone[2].via = Some("10.1.0.8".parse().unwrap());
@@ -51,5 +52,21 @@ fn routes_and_rules_are_ours_by_their_protocol() {
         assert!(text("ip", &["rule"]).contains("77:"), "others' rules stay");
         k.run(&[add(on_link("10.6.0.0/16")), Step::SetUp { ns: Ns::Host, link: "d0".into(), up: false }]);
         k.refused(&add(on_link("10.6.0.0/16")));
+    });
+}
+
+#[test]
+fn foreign_objects_with_odd_attributes_are_observed() {
+    both(|_| {
+        let script = r"odd=$(printf 'x\377')
+            ip link add $odd up type bridge
+            ip link set $odd alias $odd
+            ip address add 10.1.0.1/24 dev $odd
+            ip route add 10.2.0.0/16 dev $odd congctl reno
+            ip rule add iif $odd lookup 77";
+        text("sh", &["-ec", script]);
+        let facts = crate::facts::HostFacts::read().unwrap();
+        assert_eq!(facts.device_of([10, 1, 0, 1].into()).unwrap().name, "x\u{fffd}");
+        assert!(facts.routes.contains(&"10.2.0.0/16".parse().unwrap()));
     });
 }

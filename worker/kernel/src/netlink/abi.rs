@@ -1,152 +1,17 @@
-//! Constants of the kernel's user-space API, under the kernel's names (`linux/rtnetlink.h`, `if_link.h`, `if_addr.h`,
-//! `neighbour.h`, `fib_rules.h`, `netfilter/nf_tables.h`, `netfilter/nfnetlink*.h`, `sock_diag.h`, `inet_diag.h`,
-//! `genetlink.h`, `wireguard.h`, `pkt_sched.h`, `pkt_cls.h`).
+//! Constants of the kernel's user-space API, under the kernel's names (`netfilter/nf_tables.h`,
+//! `netfilter/nfnetlink*.h`, `sock_diag.h`, `inet_diag.h`, `genetlink.h`, `wireguard.h`).
 
 #![allow(missing_docs)]
 
-pub const NLMSG_ERROR: u16 = 2;
-pub const NLMSG_DONE: u16 = 3;
+pub use netlink_packet_core::{
+    NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP,
+    NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
+};
 
-pub const NLM_F_REQUEST: u16 = 0x1;
-pub const NLM_F_ACK: u16 = 0x4;
-pub const NLM_F_DUMP_INTR: u16 = 0x10;
-pub const NLM_F_DUMP: u16 = 0x300;
-pub const NLM_F_REPLACE: u16 = 0x100;
-pub const NLM_F_EXCL: u16 = 0x200;
-pub const NLM_F_CREATE: u16 = 0x400;
-pub const NLM_F_APPEND: u16 = 0x800;
-/// In an error message: extended acknowledgement attributes follow.
-pub const NLM_F_ACK_TLVS: u16 = 0x200;
 pub const NLMSGERR_ATTR_MSG: u16 = 1;
-
-pub const NLA_F_NESTED: u16 = 0x8000;
-pub const NLA_TYPE_MASK: u16 = 0x3fff;
-
-pub const RTM_NEWLINK: u16 = 16;
-pub const RTM_DELLINK: u16 = 17;
-pub const RTM_GETLINK: u16 = 18;
-pub const RTM_NEWADDR: u16 = 20;
-pub const RTM_DELADDR: u16 = 21;
-pub const RTM_GETADDR: u16 = 22;
-pub const RTM_NEWROUTE: u16 = 24;
-pub const RTM_DELROUTE: u16 = 25;
-pub const RTM_GETROUTE: u16 = 26;
-pub const RTM_NEWNEIGH: u16 = 28;
-pub const RTM_DELNEIGH: u16 = 29;
-pub const RTM_GETNEIGH: u16 = 30;
-pub const RTM_NEWRULE: u16 = 32;
-pub const RTM_DELRULE: u16 = 33;
-pub const RTM_GETRULE: u16 = 34;
-pub const RTM_NEWQDISC: u16 = 36;
-pub const RTM_NEWTFILTER: u16 = 44;
-pub const RTM_DELTFILTER: u16 = 45;
-pub const RTM_GETTFILTER: u16 = 46;
-
-pub const TC_H_CLSACT: u32 = 0xffff_fff1;
-pub const TC_H_MAJ_MASK: u32 = 0xffff_0000;
-pub const TC_H_MIN_INGRESS: u32 = 0xfff2;
-pub const TCA_KIND: u16 = 1;
-pub const TCA_OPTIONS: u16 = 2;
-pub const TCA_BPF_FD: u16 = 6;
-pub const TCA_BPF_FLAGS: u16 = 8;
-pub const TCA_BPF_ID: u16 = 11;
-pub const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
-
-pub const IFLA_ADDRESS: u16 = 1;
-pub const IFLA_IFNAME: u16 = 3;
-pub const IFLA_MTU: u16 = 4;
-pub const IFLA_LINK: u16 = 5;
-pub const IFLA_MASTER: u16 = 10;
-pub const IFLA_LINKINFO: u16 = 18;
-pub const IFLA_IFALIAS: u16 = 20;
-pub const IFLA_GROUP: u16 = 27;
-pub const IFLA_NET_NS_FD: u16 = 28;
-pub const IFLA_EXT_MASK: u16 = 29;
-pub const IFLA_LINK_NETNSID: u16 = 37;
-pub const RTEXT_FILTER_SKIP_STATS: u32 = 1 << 3;
-
-pub const IFLA_INFO_KIND: u16 = 1;
-pub const IFLA_INFO_DATA: u16 = 2;
-pub const IFLA_INFO_SLAVE_KIND: u16 = 4;
-pub const IFLA_INFO_SLAVE_DATA: u16 = 5;
-pub const VETH_INFO_PEER: u16 = 1;
-
-pub const IFLA_BR_STP_STATE: u16 = 5;
-pub const IFLA_BR_MCAST_SNOOPING: u16 = 23;
-
-pub const IFLA_BRPORT_MODE: u16 = 4;
-pub const IFLA_BRPORT_LEARNING: u16 = 8;
-pub const IFLA_BRPORT_UNICAST_FLOOD: u16 = 9;
-pub const IFLA_BRPORT_NEIGH_SUPPRESS: u16 = 32;
-pub const IFLA_BRPORT_ISOLATED: u16 = 33;
-
-pub const IFLA_MACVLAN_MODE: u16 = 1;
-pub const MACVLAN_MODE_PRIVATE: u32 = 1;
-pub const MACVLAN_MODE_VEPA: u32 = 2;
-pub const MACVLAN_MODE_BRIDGE: u32 = 4;
-pub const MACVLAN_MODE_PASSTHRU: u32 = 8;
-pub const IFLA_IPVLAN_MODE: u16 = 1;
-pub const IFLA_IPVLAN_FLAGS: u16 = 2;
-pub const IPVLAN_MODE_L2: u16 = 0;
-pub const IPVLAN_MODE_L3: u16 = 1;
-pub const IPVLAN_MODE_L3S: u16 = 2;
-pub const IPVLAN_F_PRIVATE: u16 = 1;
-pub const IPVLAN_F_VEPA: u16 = 2;
-pub const IFLA_VLAN_ID: u16 = 1;
-
-pub const IFLA_VXLAN_ID: u16 = 1;
-pub const IFLA_VXLAN_LINK: u16 = 3;
-pub const IFLA_VXLAN_LOCAL: u16 = 4;
-pub const IFLA_VXLAN_LEARNING: u16 = 7;
-pub const IFLA_VXLAN_PROXY: u16 = 11;
-pub const IFLA_VXLAN_PORT: u16 = 15;
-pub const IFLA_VXLAN_LOCAL6: u16 = 17;
-
-pub const IFF_UP: u32 = 1;
-
-pub const IFA_ADDRESS: u16 = 1;
-pub const IFA_LOCAL: u16 = 2;
-pub const IFA_CACHEINFO: u16 = 6;
-pub const IFA_FLAGS: u16 = 8;
-pub const IFA_F_NODAD: u32 = 2;
-pub const IFA_F_DEPRECATED: u8 = 0x20;
-
-pub const RTA_DST: u16 = 1;
-pub const RTA_OIF: u16 = 4;
-pub const RTA_GATEWAY: u16 = 5;
-pub const RTA_PRIORITY: u16 = 6;
-pub const RTA_PREFSRC: u16 = 7;
-pub const RTA_TABLE: u16 = 15;
-pub const RT_TABLE_UNSPEC: u8 = 0;
-pub const RT_SCOPE_UNIVERSE: u8 = 0;
-pub const RT_SCOPE_LINK: u8 = 253;
-pub const RT_SCOPE_HOST: u8 = 254;
-pub const RT_SCOPE_NOWHERE: u8 = 255;
-pub const RTPROT_KERNEL: u8 = 2;
-pub const RTN_UNICAST: u8 = 1;
-pub const RTN_LOCAL: u8 = 2;
-pub const RTNH_F_ONLINK: u32 = 4;
-pub const RTM_F_CLONED: u32 = 0x200;
-/// `IP6_RT_PRIO_USER`: the metric of IPv6 routes that are added without one.
-pub const IP6_RT_PRIO_USER: u32 = 1024;
-
-pub const FRA_DST: u16 = 1;
-pub const FRA_SRC: u16 = 2;
-pub const FRA_PRIORITY: u16 = 6;
-pub const FRA_FWMARK: u16 = 10;
-pub const FRA_TABLE: u16 = 15;
-pub const FRA_FWMASK: u16 = 16;
-pub const FRA_PROTOCOL: u16 = 21;
-pub const FR_ACT_TO_TBL: u8 = 1;
-
-pub const NDA_DST: u16 = 1;
-pub const NDA_LLADDR: u16 = 2;
-pub const NTF_SELF: u8 = 2;
-pub const NUD_PERMANENT: u16 = 0x80;
 
 pub const AF_UNSPEC: u8 = 0;
 pub const AF_INET: u8 = 2;
-pub const AF_BRIDGE: u8 = 7;
 pub const AF_INET6: u8 = 10;
 
 pub const NFNL_SUBSYS_CTNETLINK: u16 = 1 << 8;

@@ -1,7 +1,7 @@
-//! The part of netlink that we need: messages and attributes ([`wire`]), sockets ([`socket`]) and constants ([`abi`]).
+//! Netlink: messages and attributes ([`wire`]), blocking sockets ([`socket`]) and constants ([`abi`]).
 //!
-//! Written here instead of using a crate, so that rtnetlink and nftables look alike, answers of later kernels with more or
-//! longer attributes stay readable, and only the needed attributes are parsed.
+//! Links, addresses, routes, rules, neighbours and filters use `rtnetlink`'s types, but not its connection,
+//! which drops a whole object over one attribute that it cannot parse (`docs/internals/network.md`).
 
 pub(super) mod abi;
 pub(super) mod socket;

@@ -2,6 +2,9 @@
 
 use std::net::IpAddr;
 
+use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable};
+use rtnetlink::packet_route::RouteNetlinkMessage;
+
 use super::abi::NLA_TYPE_MASK;
 
 /// Length of `struct nlmsghdr`.
@@ -24,6 +27,14 @@ impl Message {
         buf.extend_from_slice(fixed);
         let mut message = Self { buf };
         message.pad();
+        message
+    }
+
+    /// A request for a `NETLINK_ROUTE` socket.
+    pub(crate) fn route(request: RouteNetlinkMessage, flags: u16) -> Self {
+        let mut message = Self::new(request.message_type(), flags, &[]);
+        message.buf.resize(HEADER + request.buffer_len(), 0);
+        request.emit(&mut message.buf[HEADER..]);
         message
     }
 
@@ -91,13 +102,6 @@ impl Message {
         self
     }
 
-    /// Adds raw bytes, such as the header of a message inside a message.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) -> &mut Self {
-        self.buf.extend_from_slice(bytes);
-        self.pad();
-        self
-    }
-
     /// Adds flags to the header.
     pub(crate) fn flag(&mut self, flags: u16) {
         let old = u16::from_ne_bytes([self.buf[6], self.buf[7]]);
@@ -129,6 +133,28 @@ pub(crate) struct Received<'a> {
     pub(crate) seq: u32,
     /// What follows the header.
     pub(crate) payload: &'a [u8],
+}
+
+impl<'a> Received<'a> {
+    /// The attributes that follow the message's fixed part.
+    pub(crate) fn after(self, header: &impl Emitable) -> &'a [u8] {
+        self.payload.get(header.buffer_len()..).unwrap_or_default()
+    }
+}
+
+/// Attributes in the form that `rtnetlink`'s types are parsed from.
+pub(crate) fn nlas(data: &[u8]) -> impl Iterator<Item = NlaBuffer<&[u8]>> {
+    NlasIterator::new(data).map_while(Result::ok)
+}
+
+/// Parses attributes one by one, so that one in a form that the crate does not know costs no other.
+pub(crate) fn parsed<'a, T: Parseable<NlaBuffer<&'a [u8]>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
+    nlas(data).filter_map(|nla| T::parse(&nla).ok())
+}
+
+/// The value of the first attribute of a kind; empty if there is none.
+pub(crate) fn value_of(data: &[u8], wanted: u16) -> &[u8] {
+    attrs(data, 0).find(|(kind, _)| *kind == wanted).map_or(&[], |(_, value)| value)
 }
 
 /// The messages in a datagram; a truncated last one is skipped.
