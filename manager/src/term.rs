@@ -91,12 +91,7 @@ impl<T> PerTerm<T> {
         TermGuard { of: self.clone(), term }
     }
 
-    /// The value of the current term; none if this manager does not lead.
-    pub fn now(&self) -> Option<Arc<Term<T>>> {
-        self.current.borrow().clone().filter(|term| self.leads_in(term.number))
-    }
-
-    /// Like [`Self::now`], but waits for a moment if the manager has just been elected.
+    /// The value of the current term. Waits for a moment if the manager has just been elected.
     ///
     /// # Errors
     /// This manager is not the leader.
@@ -129,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn nothing_of_a_term_is_there_in_the_next() {
         let lead = watch::Sender::new(Leadership::None);
         let of_term: PerTerm<&str> = PerTerm::new(lead.subscribe());
@@ -146,9 +141,9 @@ mod tests {
 
         // This manager no longer leads. Even if nobody has ended the term yet, its value must not be used.
         lead.send_replace(Leadership::Follower { leader: None });
-        assert!(of_term.now().is_none() && of_term.get().await.is_err());
+        assert!(of_term.get().await.is_err());
         lead.send_replace(Leadership::Leader { term: 7 });
-        assert!(of_term.now().is_none(), "that is another term");
+        assert!(of_term.get().await.is_err(), "that is another term");
         assert!(!held.over().is_cancelled());
         drop(first);
         assert!(held.over().is_cancelled(), "whoever holds on to it is told");
@@ -156,6 +151,6 @@ mod tests {
         let second = of_term.begin(7, |_| "second");
         assert_eq!(**of_term.get().await.unwrap(), "second");
         drop(second);
-        assert!(of_term.now().is_none());
+        assert!(of_term.get().await.is_err());
     }
 }

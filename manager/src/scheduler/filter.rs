@@ -40,22 +40,14 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// One reason to keep tasks off nodes.
-pub trait Filter: Sync {
-    /// Checks whether the node can take the task.
-    ///
-    /// # Errors
-    /// The reason why not.
-    fn check(&self, task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal>;
-}
-
-/// All filters; the most informative first, since the first refusal is reported.
-pub(super) const FILTERS: [&dyn Filter; 7] =
-    [&Available, &Constraints, &Reservations, &HostPorts, &MaxReplicas, &CarriesMtu, &HasFeatures];
-
-/// The first refusal, if any.
+/// Whether the node can take the task. The first refusal is reported, so the most informative come first.
 pub(super) fn check(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
-    FILTERS.iter().try_for_each(|filter| filter.check(task, node, state))
+    eligible(&task.spec.placement.constraints, &node.node)?;
+    has_resources(task, node)?;
+    has_free_ports(task, node)?;
+    below_max_replicas(task, node)?;
+    carries_mtu(task, node, state)?;
+    has_features(task, node, state)
 }
 
 /// Whether a node takes new tasks.
@@ -74,80 +66,45 @@ fn unavailable(node: &Node) -> Option<&'static str> {
     }
 }
 
-/// Whether a global service runs a task on this node.
+/// Whether the node is available and meets the constraints. A global service has a task on each such node.
 pub(super) fn eligible(constraints: &[String], node: &Node) -> Result<(), Refusal> {
     unavailable(node).map_or(Ok(()), |why| Err(Refusal::NotAvailable(why)))?;
     constraint::unmet(constraints, node).map_or(Ok(()), |text| Err(Refusal::Constraint(text.to_owned())))
 }
 
-struct Available;
-
-impl Filter for Available {
-    fn check(&self, _: &Task, node: &NodeInfo, _: &State) -> Result<(), Refusal> {
-        unavailable(&node.node).map_or(Ok(()), |why| Err(Refusal::NotAvailable(why)))
+fn has_resources(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
+    let (wanted, left) = (task.spec.reservations, node.available());
+    if wanted.nano_cpus > left.nano_cpus {
+        return Err(Refusal::Resources("CPU".to_owned()));
     }
+    if wanted.memory_bytes > left.memory_bytes {
+        return Err(Refusal::Resources("memory".to_owned()));
+    }
+    let generic = node.generic().claim(&task.spec.generic_resources);
+    generic.map(drop).map_err(|kind| Refusal::Resources(kind.to_owned()))
 }
 
-struct Constraints;
-
-impl Filter for Constraints {
-    fn check(&self, task: &Task, node: &NodeInfo, _: &State) -> Result<(), Refusal> {
-        let unmet = constraint::unmet(&task.spec.placement.constraints, &node.node);
-        unmet.map_or(Ok(()), |text| Err(Refusal::Constraint(text.to_owned())))
-    }
+fn has_free_ports(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
+    let taken = host_ports(task).find(|port| node.holds_port(port));
+    taken.map_or(Ok(()), |port| Err(Refusal::HostPort(port.protocol, port.published)))
 }
 
-struct Reservations;
+fn below_max_replicas(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
+    let most = task.spec.placement.max_replicas;
+    let full = most != 0 && node.tasks_of(&task.service_id) >= most;
+    if full { Err(Refusal::MaxReplicas) } else { Ok(()) }
+}
 
-impl Filter for Reservations {
-    fn check(&self, task: &Task, node: &NodeInfo, _: &State) -> Result<(), Refusal> {
-        let (wanted, left) = (task.spec.reservations, node.available());
-        if wanted.nano_cpus > left.nano_cpus {
-            return Err(Refusal::Resources("CPU".to_owned()));
+fn carries_mtu(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
+    for attachment in task.allocation.iter().flat_map(|a| &a.attachments) {
+        let Some(network) = state.networks.get(&attachment.network) else { continue };
+        let wanted = network.allocation.as_ref().map_or(0, |a| a.mtu);
+        if overlay_mtu(&node.node, network).is_some_and(|carried| carried < wanted) {
+            return Err(Refusal::Mtu(network.spec.name.clone()));
         }
-        if wanted.memory_bytes > left.memory_bytes {
-            return Err(Refusal::Resources("memory".to_owned()));
-        }
-        let generic = node.generic().claim(&task.spec.generic_resources);
-        generic.map(drop).map_err(|kind| Refusal::Resources(kind.to_owned()))
     }
+    Ok(())
 }
-
-struct HostPorts;
-
-impl Filter for HostPorts {
-    fn check(&self, task: &Task, node: &NodeInfo, _: &State) -> Result<(), Refusal> {
-        let taken = host_ports(task).find(|port| node.holds_port(port));
-        taken.map_or(Ok(()), |port| Err(Refusal::HostPort(port.protocol, port.published)))
-    }
-}
-
-struct MaxReplicas;
-
-impl Filter for MaxReplicas {
-    fn check(&self, task: &Task, node: &NodeInfo, _: &State) -> Result<(), Refusal> {
-        let most = task.spec.placement.max_replicas;
-        let full = most != 0 && node.tasks_of(&task.service_id) >= most;
-        if full { Err(Refusal::MaxReplicas) } else { Ok(()) }
-    }
-}
-
-struct CarriesMtu;
-
-impl Filter for CarriesMtu {
-    fn check(&self, task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
-        for attachment in task.allocation.iter().flat_map(|a| &a.attachments) {
-            let Some(network) = state.networks.get(&attachment.network) else { continue };
-            let wanted = network.allocation.as_ref().map_or(0, |a| a.mtu);
-            if overlay_mtu(&node.node, network).is_some_and(|carried| carried < wanted) {
-                return Err(Refusal::Mtu(network.spec.name.clone()));
-            }
-        }
-        Ok(())
-    }
-}
-
-struct HasFeatures;
 
 /// Kernel features for containers with their own network. Nodes of all releases report a missing one as
 /// `<feature> is missing: …`, and that is stored: these beginnings are a format, and never change.
@@ -164,27 +121,25 @@ const MESH: [&str; 5] = [
     "netdev egress hook",
 ];
 
-impl Filter for HasFeatures {
-    fn check(&self, task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
-        let missing = || node.node.description.iter().flat_map(|d| &d.missing_features);
-        let Some(allocation) = task.allocation.as_ref().filter(|_| missing().next().is_some()) else {
-            return Ok(());
-        };
-        let spans = |id: &NetworkId| state.networks.get(id).is_none_or(|n| !n.spec.swarm_scoped);
-        let attached = !allocation.attachments.is_empty();
-        let overlay = allocation.attachments.iter().any(|a| spans(&a.network));
-        let v6 = allocation.attachments.iter().flat_map(|a| &a.addrs).any(|a| a.addr.is_ipv6());
-        let mesh = !allocation.ingress_addrs.is_empty();
-        let groups: [(bool, &[&str]); 4] =
-            [(attached || mesh, &CONTAINER), (overlay, &OVERLAY), (v6, &["IPv6"]), (mesh, &MESH)];
-        let mut needed = groups.iter().filter(|(needs, _)| *needs).flat_map(|(_, names)| *names);
-        let lacking = needed.find_map(|name| missing().find(|m| m.starts_with(name)));
-        match lacking {
-            Some(feature) => {
-                let name = feature.split(" is missing").next().unwrap_or(feature);
-                Err(Refusal::Feature(name.to_owned()))
-            }
-            None => Ok(()),
+fn has_features(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
+    let missing = || node.node.description.iter().flat_map(|d| &d.missing_features);
+    let Some(allocation) = task.allocation.as_ref().filter(|_| missing().next().is_some()) else {
+        return Ok(());
+    };
+    let spans = |id: &NetworkId| state.networks.get(id).is_none_or(|n| !n.spec.swarm_scoped);
+    let attached = !allocation.attachments.is_empty();
+    let overlay = allocation.attachments.iter().any(|a| spans(&a.network));
+    let v6 = allocation.attachments.iter().flat_map(|a| &a.addrs).any(|a| a.addr.is_ipv6());
+    let mesh = !allocation.ingress_addrs.is_empty();
+    let groups: [(bool, &[&str]); 4] =
+        [(attached || mesh, &CONTAINER), (overlay, &OVERLAY), (v6, &["IPv6"]), (mesh, &MESH)];
+    let mut needed = groups.iter().filter(|(needs, _)| *needs).flat_map(|(_, names)| *names);
+    let lacking = needed.find_map(|name| missing().find(|m| m.starts_with(name)));
+    match lacking {
+        Some(feature) => {
+            let name = feature.split(" is missing").next().unwrap_or(feature);
+            Err(Refusal::Feature(name.to_owned()))
         }
+        None => Ok(()),
     }
 }

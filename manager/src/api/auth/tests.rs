@@ -9,11 +9,11 @@ use certs::Peer;
 use prost::Message;
 use proto::{
     error::Kind,
-    model::{Availability, Cluster, ClusterId, ClusterSpec, Meta, Revision, RootCa},
+    model::{Availability, Cluster, ClusterId, Revision},
 };
 
 use super::*;
-use crate::ca::joined;
+use crate::{ca::joined, tests::fixture};
 
 #[test]
 fn each_rpc_has_a_row_and_each_row_an_rpc() {
@@ -28,25 +28,6 @@ fn each_rpc_has_a_row_and_each_row_an_rpc() {
     let rows: BTreeSet<String> = ROLES.iter().map(|(rpc, _)| (*rpc).to_owned()).collect();
     assert_eq!(rows.len(), ROLES.len(), "a row is there twice");
     assert_eq!(rows, rpcs);
-}
-
-fn cluster() -> Cluster {
-    Cluster {
-        id: ClusterId::random(),
-        meta: Meta::default(),
-        spec: ClusterSpec::default(),
-        root_ca: RootCa::default(),
-        default_addr_pools: Vec::new(),
-        subnet_size: 24,
-        ula_prefix: "fd00::/48".parse().unwrap(),
-        data_path_port: 4789,
-        network_keys: Vec::new(),
-        key_clock: 0,
-        removed_nodes: Vec::new(),
-        epoch: 0,
-        unlock_key: Default::default(),
-        level: Default::default(),
-    }
 }
 
 /// A version in the first epoch.
@@ -65,7 +46,7 @@ struct World {
 impl World {
     /// A state with one node, which has this role there.
     fn of(role: Role) -> Self {
-        let cluster = cluster();
+        let cluster = Cluster { level: Default::default(), ..fixture::cluster() };
         let (cluster_id, id) = (cluster.id.clone(), NodeId::random());
         let mut state = State::default();
         state.put(cluster);
