@@ -58,7 +58,6 @@ pub enum Command {
     Rm(RemoveArgs),
 }
 
-/// Flags of `create`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   printf hush | rnctl secret create db-password -
@@ -80,7 +79,6 @@ pub struct CreateArgs {
     driver: Option<String>,
 }
 
-/// Flags of `rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// By id or name

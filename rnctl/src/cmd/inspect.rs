@@ -34,7 +34,6 @@ pub enum Kind {
     Config,
 }
 
-/// Flags of `inspect`.
 #[derive(Debug, Args)]
 #[command(mut_args(args::names("NAME", "Names or ids")))]
 #[command(mut_args(args::help("format", "'json', or a Go template, for instance '{{.State.Pid}}'")))]
@@ -86,7 +85,6 @@ fn indented(array: &[Value]) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Runs `inspect`.
 pub async fn run(rn: &Client, args: InspectArgs) -> Result<(), Failure> {
     let kinds: &[Kind] = match &args.kind {
         Some(kind) => std::slice::from_ref(kind),

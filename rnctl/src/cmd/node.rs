@@ -19,7 +19,6 @@ use crate::{
     view::{self, node::LISTING},
 };
 
-/// Commands about nodes.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List the nodes of the swarm
@@ -45,7 +44,6 @@ pub enum Command {
     Rm(RemoveArgs),
 }
 
-/// Flags of `node ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
     /// Nodes, by id or host name
@@ -55,7 +53,6 @@ pub struct PsArgs {
     flags: ps::PsFlags,
 }
 
-/// Flags of `node update`.
 #[derive(Debug, Args)]
 pub struct UpdateArgs {
     /// The node, by id or host name
@@ -82,7 +79,6 @@ pub struct Names {
     nodes: Vec<String>,
 }
 
-/// Flags of `node rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Remove a node even if it is not down
@@ -93,7 +89,6 @@ pub struct RemoveArgs {
     nodes: Vec<String>,
 }
 
-/// Runs a `node` command.
 pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
     let rn = &Client::connect(host).await?;
     match command {

@@ -17,7 +17,6 @@ use crate::{
     view::{Object, natural},
 };
 
-/// Commands about plugins.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List plugins installed through the daemon; 'rnctl info' lists those that are running
@@ -57,7 +56,6 @@ const LISTING: Listing = Listing {
 /// Docker truncates descriptions at this length.
 const LENGTH: usize = 45;
 
-/// Runs a `plugin` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,

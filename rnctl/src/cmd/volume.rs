@@ -20,7 +20,6 @@ use crate::{
     view::Object,
 };
 
-/// Commands about volumes.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a volume
@@ -39,7 +38,6 @@ pub enum Command {
     Prune(PruneArgs),
 }
 
-/// Flags of `volume create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
     /// Name of the volume [default: a generated one]
@@ -56,7 +54,6 @@ pub struct CreateArgs {
     opt: Vec<(String, String)>,
 }
 
-/// Flags of `volume rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Ignore volumes that do not exist
@@ -67,7 +64,6 @@ pub struct RemoveArgs {
     volumes: Vec<String>,
 }
 
-/// Flags of `volume prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
     /// Remove named volumes too, not only anonymous ones
@@ -95,7 +91,6 @@ const LISTING: Listing = Listing {
     ],
 };
 
-/// Runs a `volume` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(args) => create(rn, args).await,

@@ -8,6 +8,7 @@ use super::config::seconds;
 use crate::{
     api::Client,
     cmd::{
+        args::{each, echo_each},
         attach::{self, Ended, Session},
         confirm,
     },
@@ -24,7 +25,6 @@ pub struct NamesArgs {
     containers: Vec<String>,
 }
 
-/// Flags of `start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     /// Attach to the output, and exit with the container's exit code
@@ -53,7 +53,6 @@ pub struct StopArgs {
     names: NamesArgs,
 }
 
-/// Flags of `kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
     /// The signal to send
@@ -63,7 +62,6 @@ pub struct KillArgs {
     names: NamesArgs,
 }
 
-/// Flags of `rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Kill running containers first
@@ -79,7 +77,6 @@ pub struct RemoveArgs {
     names: NamesArgs,
 }
 
-/// Flags of `rename`.
 #[derive(Debug, Args)]
 pub struct RenameArgs {
     /// The container, by name or id
@@ -88,7 +85,6 @@ pub struct RenameArgs {
     new_name: String,
 }
 
-/// Flags of `container prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
     /// Do not ask for confirmation
@@ -104,31 +100,15 @@ impl NamesArgs {
     pub fn of(containers: Vec<String>) -> Self {
         Self { containers }
     }
-
-    /// Runs `act` for each container in turn. Prints the names of those that succeeded, and reports errors for the others.
-    async fn each<F>(self, act: impl Fn(String) -> F) -> Result<(), Failure>
-    where
-        F: Future<Output = Result<(), Failure>>,
-    {
-        let mut failures = Vec::new();
-        for key in self.containers {
-            match act(key.clone()).await {
-                Ok(()) => output::line(&key),
-                Err(failure) => failures.push(failure),
-            }
-        }
-        Failure::all(failures)
-    }
 }
 
 async fn started(rn: &Client, key: &str) -> Result<(), Failure> {
     rn.post(&["containers", key, "start"]).done().await
 }
 
-/// `start`.
 pub async fn start(rn: &Client, args: StartArgs) -> Result<(), Failure> {
     if !args.attach && !args.interactive {
-        return args.names.each(|key| async move { started(rn, &key).await }).await;
+        return echo_each(&args.names.containers, async |key| started(rn, key).await).await;
     }
     let [key] = args.names.containers.as_slice() else {
         return Err(Failure::local("you cannot start and attach multiple containers at once"));
@@ -165,71 +145,54 @@ pub async fn start(rn: &Client, args: StartArgs) -> Result<(), Failure> {
 impl StopArgs {
     async fn each(self, rn: &Client, verb: &'static str) -> Result<(), Failure> {
         let (time, signal) = (self.time.map(seconds), self.signal.as_deref());
-        let act = |key: String| async move {
-            rn.post(&["containers", &key, verb]).query_opt("t", time).query_opt("signal", signal).done().await
+        let act = async |key: &str| {
+            rn.post(&["containers", key, verb]).query_opt("t", time).query_opt("signal", signal).done().await
         };
-        self.names.each(act).await
+        echo_each(&self.names.containers, act).await
     }
 }
 
-/// `stop`.
 pub async fn stop(rn: &Client, args: StopArgs) -> Result<(), Failure> {
     args.each(rn, "stop").await
 }
 
-/// `restart`.
 pub async fn restart(rn: &Client, args: StopArgs) -> Result<(), Failure> {
     args.each(rn, "restart").await
 }
 
-/// `kill`.
 pub async fn kill(rn: &Client, args: KillArgs) -> Result<(), Failure> {
     let signal = &args.signal;
-    let act = |key: String| async move {
-        rn.post(&["containers", &key, "kill"]).query("signal", signal).done().await
-    };
-    args.names.each(act).await
+    let act = async |key: &str| rn.post(&["containers", key, "kill"]).query("signal", signal).done().await;
+    echo_each(&args.names.containers, act).await
 }
 
-/// `pause`.
 pub async fn pause(rn: &Client, args: NamesArgs) -> Result<(), Failure> {
-    args.each(|key| async move { rn.post(&["containers", &key, "pause"]).done().await }).await
+    echo_each(&args.containers, async |key| rn.post(&["containers", key, "pause"]).done().await).await
 }
 
-/// `unpause`.
 pub async fn unpause(rn: &Client, args: NamesArgs) -> Result<(), Failure> {
-    args.each(|key| async move { rn.post(&["containers", &key, "unpause"]).done().await }).await
+    echo_each(&args.containers, async |key| rn.post(&["containers", key, "unpause"]).done().await).await
 }
 
-/// `rename`.
 pub async fn rename(rn: &Client, args: RenameArgs) -> Result<(), Failure> {
     rn.post(&["containers", &args.container, "rename"]).query("name", args.new_name).done().await
 }
 
-/// `rm`.
 pub async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
     let (force, volumes, link) = (args.force, args.volumes, args.link);
-    let act = |key: String| async move {
-        let remove = rn.delete(&["containers", &key]).flag("force", force).flag("v", volumes);
+    let act = async |key: &str| {
+        let remove = rn.delete(&["containers", key]).flag("force", force).flag("v", volumes);
         remove.flag("link", link).done().await
     };
-    args.names.each(act).await
+    echo_each(&args.names.containers, act).await
 }
 
 /// `wait`: prints the exit code of each container once it has ended.
 pub async fn wait(rn: &Client, args: NamesArgs) -> Result<(), Failure> {
-    let mut failures = Vec::new();
-    for key in args.containers {
-        let code = async { attach::exit_code(rn.post(&["containers", &key, "wait"]).send().await?).await };
-        match code.await {
-            Ok(code) => output::line(&code.to_string()),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    Failure::all(failures)
+    let wait = async |key: &str| attach::exit_code(rn.post(&["containers", key, "wait"]).send().await?).await;
+    each(&args.containers, async |key| wait(key).await.map(|code| output::line(&code.to_string()))).await
 }
 
-/// `container prune`.
 pub async fn prune(rn: &Client, args: PruneArgs) -> Result<(), Failure> {
     let filters = Filters::parse(&args.filter, &["until", "label", "label!"])?.with_moments("until")?;
     if !confirm::asked(args.force, "WARNING! This will remove all stopped containers.")? {

@@ -33,7 +33,6 @@ use crate::{
     },
 };
 
-/// Commands about containers.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List this machine's containers
@@ -97,7 +96,6 @@ pub enum Command {
     Stats(stats::StatsArgs),
 }
 
-/// Flags of `ps`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Show stopped containers too
@@ -157,7 +155,6 @@ impl LogFlags {
     }
 }
 
-/// Flags of `logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
     /// The container, by name or id
@@ -169,7 +166,6 @@ pub struct LogsArgs {
     details: bool,
 }
 
-/// Runs a `container` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,
@@ -203,7 +199,6 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// `ps`.
 pub async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     let states = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
     let filters = Filters::parse(&args.filter, &docker_api::container::FILTERS)?
@@ -223,7 +218,6 @@ pub async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
 /// Since this version, logs can be requested up to a point in time.
 const LOGS_UNTIL: u32 = 35;
 
-/// `logs`.
 pub async fn logs(rn: &Client, args: LogsArgs) -> Result<(), Failure> {
     let detail = rn.get(&["containers", &args.container, "json"]).object().await?;
     let tty = detail.get("Config").is_some_and(|config| config["Tty"] == true);

@@ -29,7 +29,6 @@ use crate::{
     },
 };
 
-/// Commands about images.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List this machine's images
@@ -59,7 +58,6 @@ pub enum Command {
     Prune(prune::PruneArgs),
 }
 
-/// Flags of `image ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Show only this repository, or repository:tag
@@ -81,7 +79,6 @@ pub struct ListArgs {
     list: ListFlags,
 }
 
-/// Flags of `image rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Remove an image even if a container uses it
@@ -95,7 +92,6 @@ pub struct RemoveArgs {
     images: Vec<String>,
 }
 
-/// Runs an `image` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Ls(args) => list(rn, args).await,
@@ -165,7 +161,6 @@ fn wildcard(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Flags of `image tag`.
 #[derive(Debug, Args)]
 pub struct TagArgs {
     /// The image, by name or id

@@ -35,7 +35,6 @@ use crate::{
 const WITHOUT_MESH: &str = "WARNING! Before removing the routing-mesh network, make sure all the nodes in your swarm run the same engine \
      version. Otherwise, removal may not be effective and functionality of newly created ingress networks will be impaired.";
 
-/// Commands about networks.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a network
@@ -69,7 +68,6 @@ pub enum Command {
     Disconnect(DisconnectArgs),
 }
 
-/// Flags of `network create`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   rnctl network create -d overlay app
@@ -151,7 +149,6 @@ pub struct CreateArgs {
     config_from: Option<String>,
 }
 
-/// Flags of `network update`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   rnctl network update --subnet-add 10.0.9.0/24 app
@@ -164,7 +161,6 @@ pub struct UpdateArgs {
     network: String,
 }
 
-/// Flags of `network rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Networks, by id or name
@@ -175,7 +171,6 @@ pub struct RemoveArgs {
     force: bool,
 }
 
-/// Flags of `network prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
     /// Remove only some: label=, label!=, until=
@@ -186,7 +181,6 @@ pub struct PruneArgs {
     force: bool,
 }
 
-/// Flags of `network connect`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   rnctl network connect app shell
@@ -219,7 +213,6 @@ pub struct ConnectArgs {
     link_local_ip: Vec<IpAddr>,
 }
 
-/// Flags of `network disconnect`.
 #[derive(Debug, Args)]
 pub struct DisconnectArgs {
     /// The network, by id or name
@@ -231,7 +224,6 @@ pub struct DisconnectArgs {
     force: bool,
 }
 
-/// Runs a `network` command.
 pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(args) => create(rn, *args).await,

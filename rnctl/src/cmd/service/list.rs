@@ -13,7 +13,6 @@ use crate::{
 /// Since this version, the daemon reports how many tasks a service has.
 const STATUS: u32 = 41;
 
-/// Runs `service ls`.
 pub async fn run(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
     let filters = Filters::parse(&args.filter, &["id", "name", "mode", "label"])?
         .one_of("mode", &["replicated", "global", "replicated-job", "global-job"])?;

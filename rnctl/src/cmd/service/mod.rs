@@ -34,7 +34,6 @@ use crate::{
     view::{self, task::Names},
 };
 
-/// Commands about services.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a service
@@ -76,7 +75,6 @@ pub struct WaitFlags {
     pub quiet: bool,
 }
 
-/// Flags of `service rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Services, by id or name
@@ -84,7 +82,6 @@ pub struct RemoveArgs {
     services: Vec<String>,
 }
 
-/// Runs a `service` command.
 pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
     let rn = Client::connect(host);
     match command {
