@@ -118,7 +118,8 @@ impl Api {
             let object = state.find::<K>(key)?;
             if let Some(holders) = holders::<K>(&state, object.id()) {
                 let (kind, name) = (K::NAME, &object.spec().name);
-                return Err(ApiError::invalid(format!("{kind} '{name}' is in use by {holders}")).because(Reason::InUse).help(format!(
+                let error = ApiError::invalid(format!("{kind} '{name}' is in use by {holders}"));
+                return Err(error.because(Reason::InUse).help(format!(
                     "remove it from the service first: rnctl service update --{kind}-rm {name} SERVICE; or \
                      remove the service"
                 )));

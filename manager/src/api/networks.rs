@@ -112,7 +112,7 @@ enum Use {
 }
 
 fn in_use(state: &State, network: &Network) -> Use {
-    let in_use = |message: String| ApiError::precondition(message).because(Reason::InUse);
+    let refusal = |message: String| ApiError::precondition(message).because(Reason::InUse);
     let name = &network.spec.name;
     let id = network.id.as_str();
     for service in state.services.values() {
@@ -127,9 +127,9 @@ fn in_use(state: &State, network: &Network) -> Use {
         }
         if service.spec.task.networks.iter().any(|n| n.target == id) {
             return Use::Permanent(
-                in_use(format!("network {name} is in use by service {}", service.spec.name)).help(format!(
+                refusal(format!("network {name} is in use by service {}", service.spec.name)).help(format!(
                     "remove the service: rnctl service rm {0}; or disconnect it: rnctl service update \
-                         --network-rm {name} {0}",
+                     --network-rm {name} {0}",
                     service.spec.name
                 )),
             );
@@ -145,16 +145,16 @@ fn in_use(state: &State, network: &Network) -> Use {
         let node = task.node_id.as_ref().map(|n| format!(" on node {}", label(state, n))).unwrap_or_default();
         let what = format!("network {name} is in use by {}{node}", task.described());
         if task.attached_container.is_some() {
-            return Use::Permanent(in_use(what).help(format!(
+            return Use::Permanent(refusal(what).help(format!(
                 "remove it there: rnctl rm -f {}; if the node is lost, remove the node: rnctl node rm",
                 task.name()
             )));
         }
         if task.desired < TaskState::Shutdown {
-            return Use::Permanent(in_use(what));
+            return Use::Permanent(refusal(what));
         }
         stopping.get_or_insert_with(|| {
-            in_use(format!("{what}, which is shutting down")).help(
+            refusal(format!("{what}, which is shutting down")).help(
                 "try again when it has stopped, at the latest after its service's --stop-grace-period; if \
                  its node is lost, remove the node: rnctl node rm",
             )
