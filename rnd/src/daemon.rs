@@ -3,14 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use certs::UnlockKey;
 use node::{
     containers::Containers,
     defaults::CurrentDefaults,
     engine::{Engine, EngineConfig},
     tasks::StartLimiter,
 };
-use proto::error::ApiError;
 use runtime::{LogLimits, ShimConfig, ShimRuntime};
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -25,25 +23,19 @@ use crate::{
     fast_path::FastPathChoice,
     format,
     host::{self, Listen},
-    kept_sockets::KeptSockets,
-    local::Local,
     machine::Machine,
     metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
-    shutdown,
-    swarm::NodeContext,
-    swarm_state::{Change, PendingJoin, SwarmState, SwarmStateCell},
+    swarm::{NodeContext, Swarm, SwarmState},
+    systemd::{self, KeptSockets},
     virtual_addresses::TranslatorChoice,
 };
-
-/// Directory with CA certificates of registries, like `/etc/docker/certs.d`.
-pub const CERTS: &str = "/etc/rn/certs.d";
 
 /// The parts of the daemon.
 pub struct Daemon {
     /// What is needed to create a [`Member`](crate::swarm::member::Member).
-    pub context: NodeContext,
+    pub context: Arc<NodeContext>,
     /// Runs containers and networks, in a swarm or not.
     pub engine: Engine,
     /// Stores images and runs containers.
@@ -51,37 +43,11 @@ pub struct Daemon {
     /// Containers started by hand.
     pub containers: Containers,
     /// This node's membership in a swarm.
-    pub swarm_state: Arc<SwarmStateCell>,
-    /// Start of this process, in ms since the epoch.
-    pub started_at: u64,
+    pub swarm: Swarm,
 }
 
 /// How long a stopping daemon waits for a change of its membership, which is as long as one may take.
-const LAST_CHANGE: Duration = Duration::from_secs(60);
-
-/// Interval at which the daemon checks whether the machine still has its advertised addresses.
-const ADDRESSES: Duration = Duration::from_secs(1);
-
-impl NodeContext {
-    /// Resumes the membership that is stored on disk.
-    async fn swarm_state(&self, unlock: Option<UnlockKey>) -> SwarmState {
-        match self.resume(unlock).await {
-            Ok(Some(member)) => SwarmState::Active(Box::new(member)),
-            Ok(None) => match self.kept_join() {
-                Ok(None) => SwarmState::Inactive,
-                Ok(Some(request)) => {
-                    let error = ApiError::unavailable("this daemon has not contacted the managers yet");
-                    SwarmState::Pending(PendingJoin { request, error })
-                }
-                Err(error) => SwarmState::Failed(error),
-            },
-            Err(error) => {
-                tracing::error!(%error, "cannot reconnect to the swarm");
-                SwarmState::Failed(error)
-            }
-        }
-    }
-}
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Daemon {
     /// Starts everything except the API, and resumes the node's membership.
@@ -149,50 +115,17 @@ impl Daemon {
             machine,
             daemon_id,
             engine: engine.clone(),
-            events: runtime.events().clone(),
             translation,
             fast_path,
         };
-        let swarm_state = context.swarm_state(None).await;
-        if matches!(swarm_state, SwarmState::Inactive | SwarmState::Pending(_)) {
-            engine.stand_alone().await;
-        }
+        let swarm = Swarm::start(context).await;
         Ok(Self {
-            context,
+            context: swarm.context.clone(),
             containers: engine.containers().clone(),
             engine,
             runtime,
-            swarm_state: Arc::new(SwarmStateCell::new(swarm_state)),
-            started_at: proto::model::Timestamp::now().0,
+            swarm,
         })
-    }
-
-    /// Restarts the member when the machine's addresses change. For containers this is like a restart of the daemon.
-    async fn follow_addresses(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(ADDRESSES).await;
-            let here = match &*self.swarm_state.read().await {
-                SwarmState::Active(member) => member.membership.clone(),
-                SwarmState::Inactive
-                | SwarmState::Pending(_)
-                | SwarmState::Failed(_)
-                | SwarmState::Changing(_) => continue,
-            };
-            if tokio::task::spawn_blocking(move || here.moved()).await.ok().flatten().is_none() {
-                continue;
-            }
-            let daemon = self.clone();
-            let restart = async move |swarm_state| match swarm_state {
-                SwarmState::Active(member) => {
-                    let lock = member.local_manager.wanted_unlock_key().flatten();
-                    member.shutdown().await;
-                    (daemon.context.swarm_state(lock).await, Ok(()))
-                }
-                other => (other, Ok(())),
-            };
-            // Fails while another change is in progress; tried again in a second.
-            let _ = self.swarm_state.change(Change::Moving, |_| Ok(()), restart).await;
-        }
     }
 }
 
@@ -224,25 +157,28 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let defaults = watch::Sender::new(reload::defaults(&config.live));
     let started = Daemon::start(config, paths, daemon_id, live.subscribe(), defaults.subscribe());
     let daemon = Arc::new(started.await?);
-    let config = &daemon.context.config;
+    let swarm = &daemon.swarm;
+    let config = &swarm.context.config;
     mounted_sockets::renew(&config.hosts, &*daemon.runtime).await;
     let serving = api::http::serve(&daemon, listeners);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
-    upkeep.spawn(daemon.clone().follow_addresses());
-    upkeep.spawn(Local::new(daemon.clone()).keep_joining());
-    upkeep.spawn(Local::new(daemon.clone()).watch_disk());
-    upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, daemon.clone()));
+    upkeep.spawn(swarm.clone().follow_addresses());
+    upkeep.spawn(swarm.clone().keep_joining());
+    upkeep.spawn(swarm.clone().watch_disk());
+    upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, swarm.clone()));
     if let Some(addr) = config.metrics_addr {
-        tokio::spawn(metrics::serve(daemon.clone(), addr).await?);
+        tokio::spawn(metrics::serve(swarm.clone(), addr).await?);
     }
     let listens: Vec<String> = config.hosts.iter().map(host::listen_text).collect();
     tracing::info!(hosts = listens.join(", "), "ready");
+    // Also if the swarm is locked or has no quorum: the remedy goes through the API.
+    systemd::notify_ready();
     let mut serving = Box::pin(serving);
     let mut result = Ok(());
     let machine_goes_down = tokio::select! {
         _ = power.recv() => true,
-        _ = term.recv() => shutdown::is_under_way().await,
+        _ = term.recv() => systemd::is_shutting_down().await,
         _ = int.recv() => false,
         () = &mut serving => false,
         Some(ended) = upkeep.join_next() => {
@@ -253,9 +189,9 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     // Containers may need the API until they have ended.
     let _serving = machine_goes_down.then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
     upkeep.abort_all();
-    let mut swarm_state = daemon.swarm_state.close(LAST_CHANGE).await;
+    let mut swarm_state = swarm.state.close(CHANGE_TIMEOUT).await;
     if machine_goes_down {
-        shutdown::stop_containers(&daemon, &mut swarm_state).await;
+        stop_containers(&swarm.context.engine, &mut swarm_state).await;
     } else {
         tracing::info!("stopping; containers keep running");
     }
@@ -263,7 +199,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
         member.shutdown().await;
     }
     // Another daemon may have taken the path meanwhile; then there is nothing to remove.
-    if !kept.are_kept() {
+    if !KeptSockets::are_kept() {
         for listen in &config.hosts {
             if let Listen::Unix(path) = listen {
                 let _ = std::fs::remove_file(path);
@@ -274,7 +210,25 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
         let _ = std::fs::remove_file(pidfile);
     }
     if !daemon.runtime.is_busy() {
-        daemon.context.translation.clone().clear(true);
+        swarm.context.translation.clone().clear(true);
     }
     result
+}
+
+/// Stops all containers, then lets the managers replace the tasks.
+async fn stop_containers(engine: &Engine, swarm_state: &mut SwarmState) {
+    tracing::info!("the machine goes down; stopping all containers");
+    tokio::select! {
+        () = engine.stop_all() => {}
+        never = systemd::extend_stop_timeout() => match never {},
+    }
+    // Not earlier: other nodes stop talking to a node that is down, and its tasks may need them to finish.
+    if let SwarmState::Active(member) = swarm_state {
+        let alive = member.worker.gossip().view().borrow().nodes.values().filter(|node| node.alive).count();
+        // Alone, it simply runs the same tasks again.
+        if alive > 1 {
+            member.worker.sign_off().await;
+        }
+    }
+    tracing::info!("all containers have stopped");
 }

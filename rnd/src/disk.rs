@@ -4,7 +4,6 @@ use std::{
     fmt, fs, io,
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use nix::{
@@ -12,12 +11,6 @@ use nix::{
     sys::statvfs::statvfs,
 };
 use tokio::task::spawn_blocking;
-
-use super::Local;
-use crate::swarm_state::SwarmState;
-
-/// Interval at which the space is checked for the managers.
-const PERIOD: Duration = Duration::from_secs(2);
 
 /// A disk is almost full with less than a tenth of its bytes or inodes left, but never with this many.
 const AMPLE_BYTES: u64 = 2 << 30;
@@ -96,19 +89,6 @@ pub async fn warning(data_root: &Path) -> Option<String> {
         "{pressure}: free space or inodes in {} (rnctl system df, rnctl system prune)",
         data_root.display()
     ))
-}
-
-impl Local {
-    /// Keeps the node's condition `disk` up to date. Never returns.
-    pub async fn watch_disk(self) {
-        loop {
-            let warning = warning(&self.daemon.context.paths.data_root).await;
-            if let SwarmState::Active(member) = &*self.daemon.swarm_state.read().await {
-                member.worker.set_disk_warning(warning);
-            }
-            tokio::time::sleep(PERIOD).await;
-        }
-    }
 }
 
 /// Disk space that a manager holds back and spends when the disk is full. So the only manager of a swarm can still remove

@@ -1,34 +1,35 @@
 //! The rn daemon. It is a worker and, on manager nodes, also a manager.
 //!
-//! * [`daemon`]: starts all parts, serves the API, and stops. [`shutdown`]: with the machine.
-//! * [`api`]: Docker's API over HTTP. [`local`]: requests that this daemon handles itself. [`managers`]: passes the others
-//!   to the swarm's managers.
-//! * [`swarm`], [`swarm_state`]: this node's membership: init, join, leave, and its certificate and role.
+//! * [`daemon`]: starts all parts, serves the API, and stops.
+//! * [`api`]: Docker's API over HTTP. Its handlers call the engine, or the swarm's [`managers`], or for
+//!   [`networks`] both.
+//! * [`swarm`]: this node's membership: init, join, leave, and its certificate and role.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files. [`format`]: the data root's version.
-//! * [`kept_sockets`], [`mounted_sockets`]: the API's sockets from one daemon to the next.
+//! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
+//!   those in containers. [`disk`]: free space.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
 //! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log.
 
 mod api;
 mod config;
 mod daemon;
+mod disk;
 mod fast_path;
 mod format;
 mod host;
-mod kept_sockets;
 mod local;
 mod log_line;
 mod machine;
 mod managers;
 mod metrics;
 mod mounted_sockets;
+mod networks;
 mod paths;
 mod port;
 mod reload;
-mod shutdown;
 mod swarm;
-mod swarm_state;
+mod systemd;
 mod virtual_addresses;
 
 use std::{process::ExitCode, time::Duration};

@@ -2,12 +2,7 @@
 //!
 //! There are no counters here: each request reads the current values from the daemon's parts.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::atomic::Ordering};
 
 use anyhow::{Context, Result};
 use http::{Method, Request, Response, StatusCode, header};
@@ -21,11 +16,13 @@ use prometheus_client::{
     registry::Registry,
 };
 use proto::model::{NodeState, TaskState};
-use runtime::{ContainerState, Runtime};
 use tokio::net::TcpListener;
 use worker::worker::Worker;
 
-use crate::{daemon::Daemon, local::disk::Space, swarm_state::SwarmState};
+use crate::{
+    disk::Space,
+    swarm::{Swarm, SwarmState},
+};
 
 /// Media type that Prometheus expects.
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -33,7 +30,7 @@ const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 type Labels = Vec<(&'static str, String)>;
 
 /// Opens the socket. The returned future serves it until it fails.
-pub async fn serve(daemon: Arc<Daemon>, addr: SocketAddr) -> Result<impl Future<Output = ()>> {
+pub async fn serve(swarm: Swarm, addr: SocketAddr) -> Result<impl Future<Output = ()>> {
     let listener =
         TcpListener::bind(addr).await.with_context(|| format!("metrics: cannot listen on {addr}"))?;
     Ok(async move {
@@ -47,15 +44,15 @@ pub async fn serve(daemon: Arc<Daemon>, addr: SocketAddr) -> Result<impl Future<
                     continue;
                 }
             };
-            let daemon = daemon.clone();
-            let service = service_fn(move |request| answer(daemon.clone(), request));
+            let swarm = swarm.clone();
+            let service = service_fn(move |request| answer(swarm.clone(), request));
             // Disconnects are normal.
             tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
         }
     })
 }
 
-async fn answer<B>(daemon: Arc<Daemon>, request: Request<B>) -> Result<Response<String>, Infallible> {
+async fn answer<B>(swarm: Swarm, request: Request<B>) -> Result<Response<String>, Infallible> {
     let respond = |status, kind: &'static str, body: String| {
         let mut response = Response::new(body);
         *response.status_mut() = status;
@@ -66,7 +63,7 @@ async fn answer<B>(daemon: Arc<Daemon>, request: Request<B>) -> Result<Response<
     match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => {
             let mut text = String::new();
-            match encode(&mut text, &collect(&daemon).await) {
+            match encode(&mut text, &collect(&swarm).await) {
                 Ok(()) => respond(StatusCode::OK, CONTENT_TYPE, text),
                 Err(error) => respond(StatusCode::INTERNAL_SERVER_ERROR, plain, format!("{error}\n")),
             }
@@ -112,9 +109,9 @@ fn count<K: Ord>(keys: impl IntoIterator<Item = K>) -> BTreeMap<K, usize> {
     counts
 }
 
-async fn collect(daemon: &Daemon) -> Registry {
+async fn collect(swarm: &Swarm) -> Registry {
     let mut numbers = Numbers(Registry::with_prefix("rn"));
-    let machine = &daemon.context.machine;
+    let (machine, engine) = (&swarm.context.machine, &swarm.context.engine);
     numbers.0.register(
         "build",
         "Version of the daemon",
@@ -128,38 +125,28 @@ async fn collect(daemon: &Daemon) -> Registry {
     numbers.one(
         "start_time_seconds",
         "Start time of the daemon, in seconds since the epoch",
-        daemon.started_at / 1000,
+        engine.started_at().0 / 1000,
     );
-    let states = daemon.runtime.list().into_iter().map(|container| match container.state {
-        ContainerState::Created { .. } => "created",
-        ContainerState::Running { .. } => "running",
-        ContainerState::Exited(_) => "exited",
-    });
-    numbers.many("containers", "Containers of this node", by("state", count(states)));
-    let images = daemon.runtime.images().list();
-    numbers.one("images", "Images of this node", images.len());
-    if let Some(space) = Space::of(&daemon.context.paths.data_root).await {
+    let counts = engine.counts();
+    let states = [("created", counts.created), ("running", counts.running), ("exited", counts.exited)];
+    let states = states.into_iter().filter(|(_, count)| *count > 0).collect();
+    numbers.many("containers", "Containers of this node", by("state", states));
+    numbers.one("images", "Images of this node", counts.images);
+    if let Some(space) = Space::of(&swarm.context.paths.data_root).await {
         numbers.one("disk_size_bytes", "Size of the data root's file system", space.bytes);
         numbers.one("disk_free_bytes", "Space that is left there", space.free_bytes);
         let is_short = space.pressure().is_some();
         numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
     }
-    match &*daemon.swarm_state.read().await {
-        SwarmState::Active(member) => {
-            worker_part(&mut numbers, &member.worker, &daemon.engine);
-            let store = member.local_manager.store();
-            if member.is_manager() {
-                numbers.one(
-                    "manager_running",
-                    "Whether this node's manager runs",
-                    i64::from(store.is_some()),
-                );
-            }
-            if let Some(store) = store {
-                manager_part(&mut numbers, &store);
-            }
+    if let SwarmState::Active(member) = &*swarm.state.read().await {
+        worker_part(&mut numbers, &member.worker, engine);
+        let store = member.local_manager.store();
+        if member.is_manager() {
+            numbers.one("manager_running", "Whether this node's manager runs", i64::from(store.is_some()));
         }
-        SwarmState::Inactive | SwarmState::Pending(_) | SwarmState::Failed(_) | SwarmState::Changing(_) => {}
+        if let Some(store) = store {
+            manager_part(&mut numbers, &store);
+        }
     }
     numbers.0
 }

@@ -29,7 +29,7 @@ use runtime::{Container, Runtime};
 use crate::host::Listen;
 
 /// How long the start of the daemon waits for the mounts; after that they are renewed in the background.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets every mount of one of these sockets in a running container lead to the socket that is at its path now.
 pub async fn renew(hosts: &[Listen], runtime: &dyn Runtime) {
@@ -44,7 +44,7 @@ pub async fn renew(hosts: &[Listen], runtime: &dyn Runtime) {
         containers.iter().for_each(|container| renew_in(container, &sockets));
         drop(done);
     });
-    let _ = tokio::time::timeout(PATIENCE, all_done).await;
+    let _ = tokio::time::timeout(RENEW_TIMEOUT, all_done).await;
 }
 
 fn renew_in(container: &Container, sockets: &[Metadata]) {

@@ -10,9 +10,11 @@ use tokio::{signal::unix::Signal, sync::watch};
 
 use crate::{
     config::{Live, Reload, Settings},
-    daemon::{CERTS, Daemon},
-    swarm_state::SwarmState,
+    swarm::Swarm,
 };
+
+/// Directory with CA certificates of registries, like `/etc/docker/certs.d`.
+const CERTS: &str = "/etc/rn/certs.d";
 
 /// Changes the log filter.
 pub type LogFilter = Box<dyn Fn(&str) + Send + Sync>;
@@ -46,10 +48,10 @@ pub fn registries(live: &Live) -> RegistryConfig {
 
 impl Reloader {
     /// Reloads the settings on each signal.
-    pub async fn run(mut self, mut hangup: Signal, daemon: Arc<Daemon>) {
+    pub async fn run(mut self, mut hangup: Signal, swarm: Swarm) {
         while hangup.recv().await.is_some() {
             match self.settings.reload() {
-                Ok(reload) => self.take(reload, &daemon).await,
+                Ok(reload) => self.apply(reload, &swarm).await,
                 Err(error) => {
                     tracing::error!("cannot reload the settings, keeping the present ones: {error:#}")
                 }
@@ -57,18 +59,16 @@ impl Reloader {
         }
     }
 
-    async fn take(&self, Reload { live, now, later }: Reload, daemon: &Daemon) {
+    async fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
         (self.log)(&live.log_level);
-        daemon.runtime.registries().configure(registries(&live));
+        swarm.context.engine.configure_registries(registries(&live));
         self.defaults.send_replace(defaults(&live));
-        if let SwarmState::Active(member) = &*daemon.swarm_state.read().await {
-            member.worker.set_labels(&live.labels);
-        }
-        let event = Event::local(EventKind::Daemon, "reload", &daemon.context.daemon_id)
-            .with("name", &daemon.context.machine.hostname)
+        swarm.with_member(|member| member.worker.set_labels(&live.labels)).await;
+        let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
+            .with("name", &swarm.context.machine.hostname)
             .with("changed", now.join(","));
         self.live.send_replace(Arc::new(live));
-        daemon.runtime.events().publish(event);
+        swarm.context.engine.events().publish(event);
         tracing::info!(changed = now.join(","), "settings reloaded");
         if !later.is_empty() {
             tracing::warn!(

@@ -1,58 +1,85 @@
-//! Sockets in the file system that outlive the daemon: the service manager keeps them while it is replaced (systemd's file descriptor
-//! store). A container that has one of them mounted would else knock at a socket that nobody listens on any more.
+//! What the daemon and its service manager tell each other (sd_notify(3)). Without one, nothing happens.
 
 use std::{
+    convert::Infallible,
     env,
     fs::{self, File, Metadata},
-    io::{self, IoSlice},
+    io,
     os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
-        unix::{
-            fs::MetadataExt,
-            net::{UnixDatagram, UnixListener},
-        },
+        fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+        unix::{fs::MetadataExt, net::UnixListener},
     },
     path::Path,
+    process::Stdio,
+    time::Duration,
 };
 
-use nix::{
-    errno::Errno,
-    libc,
-    sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg},
-};
+use nix::{errno::Errno, libc};
+use sd_notify::NotifyState;
+use tokio::{process::Command, time::timeout};
 
-/// The first descriptor that a service manager hands over (sd_listen_fds(3)).
-const FIRST: RawFd = 3;
+const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
-/// What they are called there.
-const NAME: &str = "api";
+/// How long systemd may take to say its state.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is kept, and by whom.
+/// How often systemd is asked for more time, and for how much.
+const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
+const EXTEND_MICROS: u32 = 90_000_000;
+
+/// Lets `systemctl start` return, and the units after this one begin.
+pub fn notify_ready() {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot tell systemd that the daemon is ready");
+    }
+}
+
+/// Whether the daemon's SIGTERM is part of a shutdown. systemd sends the same signal for `stop`, `restart` and `reboot`.
+pub async fn is_shutting_down() -> bool {
+    // systemd sets this for its services.
+    if env::var_os("INVOCATION_ID").is_none() {
+        return false;
+    }
+    let mut command = Command::new("systemctl");
+    command.arg("is-system-running").env_remove(NOTIFY_SOCKET).stdin(Stdio::null()).kill_on_drop(true);
+    match timeout(QUERY_TIMEOUT, command.output()).await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(answer) => answer.stdout.trim_ascii() == b"stopping",
+        Err(error) => {
+            tracing::warn!(%error, "cannot ask systemd whether the machine goes down; assuming that it does not");
+            false
+        }
+    }
+}
+
+/// Grace periods may be longer than the time that systemd gives a service to stop.
+pub async fn extend_stop_timeout() -> Infallible {
+    loop {
+        if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(EXTEND_MICROS)]) {
+            tracing::warn!(%error, "cannot ask systemd for more time");
+        }
+        tokio::time::sleep(EXTEND_INTERVAL).await;
+    }
+}
+
+/// The API's unix sockets, which systemd's file descriptor store keeps open while the daemon is replaced, for
+/// clients and for containers that have one mounted.
 #[derive(Debug)]
 pub struct KeptSockets {
-    /// Where the service manager listens; none = nobody keeps anything.
-    manager: Option<String>,
     /// Those of the daemon before this one that nobody has taken yet.
     left: Vec<UnixListener>,
 }
 
 impl KeptSockets {
-    /// What the daemon before this one has left. To be asked for once, and before any process is started, which would have them too.
+    /// To be called once, and before any process is started, which would inherit them.
     pub fn inherited() -> Self {
-        let number = |name: &str| env::var(name).ok()?.parse::<u32>().ok();
-        let is_ours = number("LISTEN_PID") == Some(std::process::id());
-        let count = number("LISTEN_FDS").filter(|_| is_ours).and_then(|count| RawFd::try_from(count).ok());
-        let all = FIRST..FIRST.saturating_add(count.unwrap_or_default());
+        let all = sd_notify::listen_fds().into_iter().flatten();
         // SAFETY: the service manager has opened them for this process, and nobody has used them yet.
-        let all = all.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
-        // A copy is closed in processes that are started.
-        let left = all.filter_map(|fd| fd.try_clone().ok()).map(UnixListener::from).collect();
-        Self { manager: env::var("NOTIFY_SOCKET").ok(), left }
+        Self { left: all.map(|fd| unsafe { UnixListener::from_raw_fd(fd) }).collect() }
     }
 
-    /// Whether somebody keeps them.
-    pub fn are_kept(&self) -> bool {
-        self.manager.is_some()
+    /// Whether there is a service manager to keep them.
+    pub fn are_kept() -> bool {
+        env::var_os(NOTIFY_SOCKET).is_some()
     }
 
     /// The socket at this path, if the daemon before this one has listened on it. Files are compared, not paths: `/var/run` is `/run`,
@@ -70,11 +97,11 @@ impl KeptSockets {
     ///
     /// # Errors
     /// The service manager cannot be told.
-    pub fn keep(&mut self, sockets: &[RawFd]) -> io::Result<()> {
+    pub fn keep(&mut self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
         self.left.clear();
-        let Some(manager) = &self.manager else { return Ok(()) };
-        tell(manager, &format!("FDSTOREREMOVE=1\nFDNAME={NAME}"), &[])?;
-        tell(manager, &format!("FDSTORE=1\nFDNAME={NAME}"), &[ControlMessage::ScmRights(sockets)])
+        let name = NotifyState::FdName("api");
+        sd_notify::notify(&[NotifyState::FdStoreRemove, name.clone()])?;
+        sd_notify::notify_with_fds(&[NotifyState::FdStore, name], sockets)
     }
 }
 
@@ -86,39 +113,33 @@ fn file_of(socket: &UnixListener) -> io::Result<Metadata> {
     File::from(unsafe { OwnedFd::from_raw_fd(file) }).metadata()
 }
 
-/// Tells a service manager something (sd_notify(3)).
-pub fn tell(manager: &str, text: &str, control: &[ControlMessage<'_>]) -> io::Result<()> {
-    let addr = match manager.strip_prefix('@') {
-        Some(name) => UnixAddr::new_abstract(name.as_bytes())?,
-        None => UnixAddr::new(manager)?,
-    };
-    let socket = UnixDatagram::unbound()?;
-    let text = [IoSlice::new(text.as_bytes())];
-    sendmsg(socket.as_raw_fd(), &text, control, MsgFlags::MSG_NOSIGNAL, Some(&addr))?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
     use std::{
         io::IoSliceMut,
-        os::unix::{fs::symlink, net::UnixStream},
+        os::{
+            fd::{AsFd, RawFd},
+            unix::{
+                fs::symlink,
+                net::{UnixDatagram, UnixStream},
+            },
+        },
     };
 
     use nix::{
         cmsg_space,
-        sys::socket::{ControlMessageOwned, recvmsg},
+        sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
     };
 
     use super::*;
 
     /// The message and the sockets that the service manager has received.
-    fn heard(manager: &UnixDatagram) -> (String, Vec<UnixListener>) {
+    fn receive(manager: &UnixDatagram) -> (String, Vec<UnixListener>) {
         let (mut bytes, mut space) = ([0; 200], cmsg_space!([RawFd; 4]));
         let mut text = [IoSliceMut::new(&mut bytes)];
-        let flags = MsgFlags::empty();
+        let flags = MsgFlags::MSG_DONTWAIT;
         let message = recvmsg::<()>(manager.as_raw_fd(), &mut text, Some(&mut space), flags).unwrap();
         let mut given = Vec::new();
         for control in message.cmsgs().unwrap() {
@@ -134,31 +155,36 @@ mod tests {
     }
 
     #[test]
-    fn the_next_daemon_listens_on_the_same_socket() {
+    fn kept_socket_serves_the_next_daemon() {
         if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
             return;
+        }
+        // The first daemon is this test in another process, which can have an environment of its own.
+        if let Some(path) = env::var_os("RN_TEST_SOCKET") {
+            let mut kept = KeptSockets::inherited();
+            let socket = UnixListener::bind(&path).unwrap();
+            assert!(KeptSockets::are_kept() && kept.take(path.as_ref()).is_none());
+            return kept.keep(&[socket.as_fd()]).unwrap();
         }
         let dir = tempfile::tempdir().unwrap();
         let (path, notify) = (dir.path().join("api.sock"), dir.path().join("notify"));
         let manager = UnixDatagram::bind(&notify).unwrap();
-        let socket = UnixListener::bind(&path).unwrap();
-        let mut kept = KeptSockets { manager: notify.to_str().map(str::to_owned), left: Vec::new() };
-        assert!(kept.are_kept() && kept.take(&path).is_none());
-        kept.keep(&[socket.as_raw_fd()]).unwrap();
-        drop(socket);
+        let mut first = std::process::Command::new(env::current_exe().unwrap());
+        first.arg("kept_socket_serves_the_next_daemon").env(NOTIFY_SOCKET, notify);
+        assert!(first.env("RN_TEST_SOCKET", &path).output().unwrap().status.success());
 
-        assert_eq!(heard(&manager).0, "FDSTOREREMOVE=1\nFDNAME=api");
-        let (said, left) = heard(&manager);
-        assert_eq!((said.as_str(), left.len()), ("FDSTORE=1\nFDNAME=api", 1));
+        assert_eq!(receive(&manager).0, "FDSTOREREMOVE=1\nFDNAME=api\n");
+        let (message, left) = receive(&manager);
+        assert_eq!((message.as_str(), left.len()), ("FDSTORE=1\nFDNAME=api\n", 1));
         let client = UnixStream::connect(&path);
         assert!(client.is_ok(), "who asks meanwhile waits");
-        let mut next = KeptSockets { manager: None, left };
+        let mut next = KeptSockets { left };
         assert!(next.take(&dir.path().join("other.sock")).is_none());
         assert!(next.take(&path).unwrap().accept().is_ok());
     }
 
     #[test]
-    fn a_socket_is_known_by_its_file() {
+    fn kept_socket_is_known_by_its_file() {
         if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
             return;
         }
@@ -167,7 +193,7 @@ mod tests {
         fs::create_dir(&run).unwrap();
         symlink(&run, &alias).unwrap();
         let path = run.join("api.sock");
-        let mut kept = KeptSockets { manager: None, left: vec![UnixListener::bind(&path).unwrap()] };
+        let mut kept = KeptSockets { left: vec![UnixListener::bind(&path).unwrap()] };
         let taken = kept.take(&alias.join("api.sock")).expect("the directory has two names");
 
         kept.left.push(taken);

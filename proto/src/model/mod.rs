@@ -61,7 +61,7 @@ pub use log::{
 pub use machine::{BlockDeviceLimits, DeviceMapping, DeviceRule, MachineAccess, MachineNamespace, Shares};
 pub use meta::{Meta, Millis, Revision, Timestamp};
 pub use mount::{Mount, MountKind, MountPoint};
-pub use network::{IpamConfig, Network, NetworkAllocation, NetworkSpec, ROUTERS, Subnet};
+pub use network::{IpamConfig, Network, NetworkAllocation, NetworkMember, NetworkSpec, ROUTERS, Subnet};
 pub use node::{
     Availability, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState, NodeStatus,
     Reachability, Role,

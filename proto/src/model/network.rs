@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
 
-use super::{Condition, DriverError, Meta, NetworkDriver, NetworkId, NetworkScope, Routing, Vni};
+use super::{
+    Condition, DriverError, Mac, Meta, NetworkDriver, NetworkId, NetworkScope, Routing, SubnetAddr, Vni,
+};
 
 /// A requested subnet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -168,4 +170,19 @@ impl Network {
         let named = self.spec.ipam.iter().find_map(|config| config.aux_addresses.get(name));
         named.copied().filter(|addr| subnet.subnet.contains(addr)).unwrap_or(subnet.gateway)
     }
+}
+
+/// A container on a network, as its node knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkMember {
+    /// The container's id, or what stands in for it: a task's id, or `ingress-sbox` for the node itself.
+    pub container: String,
+    /// The name of the container or task.
+    pub name: String,
+    /// The endpoint's id.
+    pub endpoint: String,
+    /// None if it shares the MAC of the network's parent device.
+    pub mac: Option<Mac>,
+    /// At most one of each family.
+    pub addrs: Vec<SubnetAddr>,
 }

@@ -13,8 +13,6 @@ use node::{
 };
 use proto::model::{EndpointSettings, HOST_NETWORK, NO_NETWORK, Network, NetworkId, SubnetAddr, TaskId};
 
-use super::networks::mac;
-
 /// All networks that this machine knows.
 pub(super) struct KnownNetworks {
     /// The swarm's networks, from the assignments.
@@ -81,7 +79,9 @@ impl KnownNetworks {
             let found = addr.and_then(|addr| network.as_ref()?.gateway_of(addr));
             found.map(|g| g.to_string()).unwrap_or_default()
         };
-        let mac = mac(network.as_deref(), endpoint.mac, endpoint.addrs.iter().map(|a| a.addr));
+        let mac = proto::model::Mac::of_any(endpoint.addrs.iter().map(|a| a.addr));
+        let mac =
+            endpoint.mac.or(mac.filter(|_| network.as_ref().is_none_or(|n| n.spec.driver.has_own_macs())));
         ContainerNetwork {
             network_id: endpoint.network.to_string(),
             name: network.as_ref().map(|n| n.spec.name.clone()).unwrap_or_default(),

@@ -10,7 +10,6 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use manager::events::ClusterEvent;
 use runtime::{Event, Events};
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -77,25 +76,5 @@ fn shown(event: Event) -> event::Event {
         id: event.id,
         attributes: event.attributes,
         scope: if event.swarm { "swarm" } else { "local" }.into(),
-    }
-}
-
-/// Publishes changes in a manager's store until the manager stops.
-pub async fn follow(mut changes: manager::store::Changes, events: Arc<Events>) {
-    loop {
-        match changes.recv().await {
-            Ok(batch) => {
-                for ClusterEvent { kind, action, id, attributes } in
-                    batch.iter().filter_map(manager::store::Change::event)
-                {
-                    let event = Event::swarm(kind, action, &id);
-                    events.publish(Event { attributes, ..event });
-                }
-            }
-            Err(broadcast::error::RecvError::Lagged(missed)) => {
-                tracing::warn!(missed, "events of the swarm were missed");
-            }
-            Err(broadcast::error::RecvError::Closed) => return,
-        }
     }
 }

@@ -4,13 +4,37 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use kernel::facts::HostFacts;
 use proto::error::ApiError;
+use serde::{Deserialize, Serialize};
 
-use super::{CONTROL_PORT, Membership, NodeContext};
+/// TCP port of the managers.
+const CONTROL_PORT: u16 = 2377;
 
-impl NodeContext {
+/// The stored parameters of `swarm init` or `swarm join`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Membership {
+    /// Listen address of this node's manager.
+    pub listen_addr: SocketAddr,
+    /// Address at which other nodes reach this one.
+    pub advertise_addr: SocketAddr,
+    /// Address to which other nodes send VXLAN.
+    pub data_path_addr: IpAddr,
+    /// UDP port of VXLAN, if known.
+    pub data_path_port: u16,
+    /// The given managers.
+    pub managers: Vec<SocketAddr>,
+    /// The device that has the advertised address, if it is one of the machine's own. Used to find the new address after a
+    /// change.
+    #[serde(default)]
+    pub advertise_device: Option<String>,
+    /// The device with the data-path address.
+    #[serde(default)]
+    pub data_path_device: Option<String>,
+}
+
+impl Membership {
     /// Docker's rules: the flag, else the daemon's default, else the machine's only address.
-    pub(super) fn addresses(
-        &self,
+    pub(super) fn choose(
+        default_advertise: Option<&str>,
         advertise: &str,
         listen: &str,
         data_path: &str,
@@ -18,8 +42,7 @@ impl NodeContext {
     ) -> Result<Membership, ApiError> {
         let facts = HostFacts::read().map_err(|e| ApiError::internal(e.to_string()))?;
         let listen_addr = listen_addr(&facts, listen)?;
-        let wanted =
-            Some(advertise).filter(|a| !a.is_empty()).or(self.config.default_advertise_addr.as_deref());
+        let wanted = Some(advertise).filter(|a| !a.is_empty()).or(default_advertise);
         let (host, port) = match wanted {
             Some(text) => {
                 let (host, port) = host_port(text, listen_addr.port(), "--advertise-addr")?;
@@ -54,35 +77,7 @@ impl NodeContext {
             data_path_device: facts.device_of(data_path_addr).map(|d| d.name.clone()),
         })
     }
-}
 
-/// The address of `--listen-addr`, which may name an interface.
-fn listen_addr(facts: &HostFacts, text: &str) -> Result<SocketAddr, ApiError> {
-    if text.is_empty() {
-        return Ok(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), CONTROL_PORT));
-    }
-    let (host, port) = host_port(text, CONTROL_PORT, "--listen-addr")?;
-    let addr = match host.parse::<IpAddr>() {
-        // One socket for IPv4 and IPv6.
-        Ok(addr) if addr == IpAddr::from([0, 0, 0, 0]) => Ipv6Addr::UNSPECIFIED.into(),
-        Ok(addr) => addr,
-        Err(_) => {
-            facts.advertise(Some(&host)).map_err(|e| ApiError::invalid(format!("--listen-addr: {e}")))?
-        }
-    };
-    Ok(SocketAddr::new(addr, port))
-}
-
-/// The address of `--data-path-addr`, which may name an interface.
-fn data_path_addr(facts: &HostFacts, text: &str) -> Result<IpAddr, ApiError> {
-    if text.parse::<SocketAddr>().is_ok() {
-        return Err(ApiError::invalid(format!("--data-path-addr {text:?}: a port is not allowed here"))
-            .help("the port is the same for the whole swarm: swarm init --data-path-port"));
-    }
-    facts.advertise(Some(text)).map_err(|e| ApiError::invalid(format!("--data-path-addr: {e}")))
-}
-
-impl Membership {
     /// The new addresses if the machine's have changed; none if they have not, or if no replacement is known.
     pub fn moved(&self) -> Option<Self> {
         let stayed = |addr: IpAddr, device: &Option<String>| device.is_none() || is_own(addr);
@@ -115,6 +110,32 @@ impl Membership {
             ..self.clone()
         })
     }
+}
+
+/// The address of `--listen-addr`, which may name an interface.
+fn listen_addr(facts: &HostFacts, text: &str) -> Result<SocketAddr, ApiError> {
+    if text.is_empty() {
+        return Ok(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), CONTROL_PORT));
+    }
+    let (host, port) = host_port(text, CONTROL_PORT, "--listen-addr")?;
+    let addr = match host.parse::<IpAddr>() {
+        // One socket for IPv4 and IPv6.
+        Ok(addr) if addr == IpAddr::from([0, 0, 0, 0]) => Ipv6Addr::UNSPECIFIED.into(),
+        Ok(addr) => addr,
+        Err(_) => {
+            facts.advertise(Some(&host)).map_err(|e| ApiError::invalid(format!("--listen-addr: {e}")))?
+        }
+    };
+    Ok(SocketAddr::new(addr, port))
+}
+
+/// The address of `--data-path-addr`, which may name an interface.
+fn data_path_addr(facts: &HostFacts, text: &str) -> Result<IpAddr, ApiError> {
+    if text.parse::<SocketAddr>().is_ok() {
+        return Err(ApiError::invalid(format!("--data-path-addr {text:?}: a port is not allowed here"))
+            .help("the port is the same for the whole swarm: swarm init --data-path-port"));
+    }
+    facts.advertise(Some(text)).map_err(|e| ApiError::invalid(format!("--data-path-addr: {e}")))
 }
 
 /// Whether the machine has this address, tested by binding a socket to it.

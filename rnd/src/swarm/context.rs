@@ -1,19 +1,7 @@
-//! This node's membership in a swarm: init, join, leave, and resuming after a restart.
-//!
-//! * [`join`]: joining a swarm. [`member`]: everything that runs while the node is in one. [`local_manager`]: its manager.
-//!   [`role`]: keeps certificate and role as the managers want them.
-//! * [`manager_addresses`]: where the managers may be. [`addresses`]: this node's own addresses.
-
-mod addresses;
-mod join;
-mod local_manager;
-mod manager_addresses;
-mod member;
-mod plugins;
-mod role;
+//! Makes a [`Member`]: of a new swarm, by joining one, or from the membership on disk. Of a join, nothing is
+//! stored until the managers have accepted the node, except an unanswered request.
 
 use std::{
-    collections::BTreeMap,
     fs,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     os::unix::fs::DirBuilderExt,
@@ -23,8 +11,11 @@ use std::{
 };
 
 use anyhow::Context;
-use certs::{CertificateDir, LockError, SharedIdentity, UnlockKey, disk::DiskError};
-use docker_api::swarm::membership::Init;
+use certs::{
+    CertificateDir, Connector, JoinToken, LockError, SharedIdentity, Target, UnlockKey, disk::DiskError,
+    join, transport::DialOptions,
+};
+use docker_api::swarm::membership::{Init, Join, JoinRequest};
 use durable::{PRIVATE, ReadError};
 use manager::{
     api::validate::cluster::Limits,
@@ -36,13 +27,20 @@ use node::engine::Engine;
 use proto::{
     error::{ApiError, Reason},
     model::{NodeDescription, Protocol, Role},
+    pb::{self, control_client::ControlClient},
 };
-use runtime::Events;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::watch;
 use worker::agent::WorkerDir;
 use worker::worker::{Worker, WorkerConfig};
 
+use super::{
+    addresses::{Membership, manager_addr},
+    local_manager::LocalManager,
+    manager_addresses::ManagerAddresses,
+    member::{Member, RunningReconciler},
+    role::{self, RoleReconciler},
+};
 use crate::{
     config::{Config, GOSSIP_PORT, Live},
     fast_path::FastPathChoice,
@@ -52,45 +50,23 @@ use crate::{
     virtual_addresses::TranslatorChoice,
 };
 
-pub use manager_addresses::ManagerAddresses;
-pub use member::{Member, refusal};
-
-use local_manager::LocalManager;
-use member::RunningReconciler;
-use role::RoleReconciler;
-
-/// TCP port of the managers.
-const CONTROL_PORT: u16 = 2377;
+/// How long `swarm join` waits for the first session (as Docker's client).
+const FIRST_SESSION: Duration = Duration::from_secs(20);
 /// How long the other managers may take to remove one that could not be started.
-const RESIGN: Duration = Duration::from_secs(10);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often deleting a membership's files is tried, and the delay in between.
 const FORGET_ATTEMPTS: u32 = 50;
 const FORGET_PAUSE: Duration = Duration::from_millis(20);
 
-/// The stored parameters of `swarm init` or `swarm join`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Membership {
-    /// Listen address of this node's manager.
-    pub listen_addr: SocketAddr,
-    /// Address at which other nodes reach this one.
-    pub advertise_addr: SocketAddr,
-    /// Address to which other nodes send VXLAN.
-    pub data_path_addr: IpAddr,
-    /// UDP port of VXLAN, if known.
-    pub data_path_port: u16,
-    /// The given managers.
-    pub managers: Vec<SocketAddr>,
-    /// The device that has the advertised address, if it is one of the machine's own. Used to find the new address after a
-    /// change.
-    #[serde(default)]
-    pub advertise_device: Option<String>,
-    /// The device with the data-path address.
-    #[serde(default)]
-    pub data_path_device: Option<String>,
+/// A node that the managers have accepted, but that is not a member yet.
+pub struct Admitted {
+    membership: Membership,
+    identity: SharedIdentity,
+    managers: Vec<SocketAddr>,
 }
 
-/// What is needed to create a [`member::Member`].
+/// What is needed to create a [`Member`].
 pub struct NodeContext {
     /// Settings at the daemon's start.
     pub config: Config,
@@ -104,24 +80,18 @@ pub struct NodeContext {
     pub daemon_id: String,
     /// Runs containers and networks.
     pub engine: Engine,
-    /// Publishes events for users.
-    pub events: Arc<Events>,
     /// How virtual IPs are translated.
     pub translation: TranslatorChoice,
     /// Whether the routing mesh has its fast path.
     pub fast_path: FastPathChoice,
 }
 
-fn internal(error: anyhow::Error) -> ApiError {
-    ApiError::internal(format!("{error:#}"))
-}
-
 /// The error for a file of the membership. Only damage is a reason to leave the swarm.
 fn unreadable(error: ReadError) -> ApiError {
-    let told = ApiError::internal(error.to_string());
+    let failure = ApiError::internal(error.to_string());
     match error {
-        ReadError::Io { .. } => told,
-        ReadError::Damaged { .. } => told.help(
+        ReadError::Io { .. } => failure,
+        ReadError::Damaged { .. } => failure.help(
             "restore the file from a backup and restart rnd, or let the node join again: rnctl swarm leave \
              --force, then rnctl swarm join",
         ),
@@ -164,7 +134,7 @@ impl NodeContext {
                     "this machine has a new address"
                 );
                 // The next start finds the new address in the same way.
-                if let Err(error) = self.remember(&moved) {
+                if let Err(error) = self.save_membership(&moved) {
                     tracing::warn!(%error, "cannot store the new address");
                 }
                 moved
@@ -187,8 +157,13 @@ impl NodeContext {
                 Err(error) => Err((Some(member), error)),
             };
         }
-        let addresses =
-            self.addresses(&request.advertise_addr, &request.listen_addr, &request.data_path_addr, None);
+        let addresses = Membership::choose(
+            self.config.default_advertise_addr.as_deref(),
+            &request.advertise_addr,
+            &request.listen_addr,
+            &request.data_path_addr,
+            None,
+        );
         let membership = match addresses {
             Ok(m) => {
                 let old = &member.membership;
@@ -199,19 +174,19 @@ impl NodeContext {
         let (identity, lock) = (member.identity.clone(), member.local_manager.wanted_unlock_key().flatten());
         let files = self.certificates().with_unlock(lock);
         member.shutdown().await;
-        let started = match self.remember(&membership) {
+        let started = match self.save_membership(&membership) {
             Ok(()) => self.start(membership, identity, files, Start::ForceNewCluster).await,
             Err(error) => Err(error),
         };
         started.map(Box::new).map_err(|error| (None, error))
     }
 
-    fn remember(&self, membership: &Membership) -> Result<(), ApiError> {
-        self.keep(&self.paths.membership(), membership)
+    fn save_membership(&self, membership: &Membership) -> Result<(), ApiError> {
+        self.save(&self.paths.membership(), membership)
     }
 
     /// Writes one of the swarm's files.
-    fn keep(&self, path: &Path, content: &impl Serialize) -> Result<(), ApiError> {
+    fn save(&self, path: &Path, content: &impl Serialize) -> Result<(), ApiError> {
         let text = serde_json::to_vec_pretty(content).map_err(|e| ApiError::internal(e.to_string()))?;
         let write = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.paths.swarm())?;
@@ -230,8 +205,13 @@ impl NodeContext {
             .because(Reason::Membership)
             .help("leave out --force-new-cluster, or run it on a manager"));
         }
-        let membership =
-            self.addresses(&request.advertise_addr, &request.listen_addr, &request.data_path_addr, None)?;
+        let membership = Membership::choose(
+            self.config.default_advertise_addr.as_deref(),
+            &request.advertise_addr,
+            &request.listen_addr,
+            &request.data_path_addr,
+            None,
+        )?;
         let defaults = InitOptions::default();
         let pools = request.default_addr_pools;
         let options = InitOptions {
@@ -245,7 +225,7 @@ impl NodeContext {
             root: request.root,
         };
         let membership = Membership { data_path_port: options.data_path_port, ..membership };
-        self.can_gossip(&membership)?;
+        self.check_gossip_port(&membership)?;
         let bootstrap = Bootstrap::new(options)?;
         let identity = SharedIdentity::new(bootstrap.identity.clone());
         // With autolock, the files are encrypted from the beginning: what was once stored in clear can stay on the disk.
@@ -256,8 +236,112 @@ impl NodeContext {
         self.begin(membership, identity, files, Start::First(Box::new(bootstrap))).await
     }
 
+    /// Checks whether a manager can be reached, without asking it for anything.
+    ///
+    /// # Errors
+    /// None can be reached.
+    pub async fn probe(&self, request: &JoinRequest) -> Result<(), ApiError> {
+        let manager = manager_addr(request.remote_addrs.first().map_or("", String::as_str))?;
+        Connector::unverified()?.connect(Target::manager(manager)).await?;
+        Ok(())
+    }
+
+    /// Asks the managers to accept this node. Stores nothing.
+    ///
+    /// # Errors
+    /// They do not answer or refuse, or this node's settings make it impossible.
+    pub async fn request_admission(&self, request: &JoinRequest) -> Result<Admitted, ApiError> {
+        let request = Join::try_from(request.clone())?;
+        let token: JoinToken = request.token.parse()?;
+        let managers = request.remote_addrs.iter().map(|a| manager_addr(a)).collect::<Result<Vec<_>, _>>()?;
+        let Some(first) = managers.first().copied() else {
+            return Err(ApiError::invalid(
+                "swarm join needs the address of a manager: rnctl swarm join --token TOKEN HOST:PORT",
+            ));
+        };
+        // Problems with our own addresses must be found before the managers create the node.
+        let early = Membership::choose(
+            self.config.default_advertise_addr.as_deref(),
+            &request.advertise_addr,
+            &request.listen_addr,
+            &request.data_path_addr,
+            Some(first),
+        )?;
+        self.check_gossip_port(&early)?;
+        let joined = join::join(
+            first,
+            &token,
+            request.availability.into(),
+            &self.machine.hostname,
+            DialOptions::default(),
+        )
+        .await?;
+        let membership = match joined.observed_addr {
+            Some(seen) if request.advertise_addr.is_empty() && !seen.is_loopback() => Membership {
+                advertise_addr: SocketAddr::new(seen, early.advertise_addr.port()),
+                data_path_addr: if request.data_path_addr.is_empty() { seen } else { early.data_path_addr },
+                ..early
+            },
+            _ => early,
+        };
+        Ok(Admitted { membership, identity: SharedIdentity::new(joined.identity), managers })
+    }
+
+    /// Makes this node a member.
+    ///
+    /// # Errors
+    /// The member cannot be started. Everything is undone then, also on the managers.
+    pub async fn enter(&self, admitted: Admitted) -> Result<Member, ApiError> {
+        let Admitted { membership, identity, managers } = admitted;
+        let begun = async {
+            // If the swarm uses autolock, a manager's files are encrypted from the beginning.
+            let lock = match identity.current().role() {
+                Role::Manager => role::unlock_key(&managers, &identity).await?,
+                Role::Worker => None,
+            };
+            let files = self.certificates().with_unlock(lock);
+            self.begin(membership, identity.clone(), files, Start::Joining(managers.clone())).await
+        };
+        let member = match begun.await {
+            Ok(member) => member,
+            Err(error) => {
+                withdraw(&managers, &identity).await;
+                return Err(error);
+            }
+        };
+        let mut status = member.worker.watch_status();
+        let session = status.wait_for(|s| s.synced);
+        match tokio::time::timeout(FIRST_SESSION, session).await {
+            Ok(_) => Ok(member),
+            Err(_) => {
+                let error = member.worker.status().error;
+                // Not undone: as in Docker, the node is a member and keeps trying.
+                tracing::warn!(%error, "joined, but no session with a manager yet");
+                Ok(member)
+            }
+        }
+    }
+
+    /// Stores a request that the managers have not answered, until the node joins or leaves.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save_join(&self, request: &JoinRequest) -> Result<(), ApiError> {
+        self.save(&self.paths.join_request(), request)
+    }
+
+    /// The stored request, if any.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn load_join(&self) -> Result<Option<JoinRequest>, ApiError> {
+        let kept =
+            durable::load_as(&self.paths.join_request(), |text| serde_json::from_slice::<JoinRequest>(text));
+        kept.map_err(unreadable)
+    }
+
     /// Checks that the gossip port is free, before anything is created.
-    fn can_gossip(&self, membership: &Membership) -> Result<(), ApiError> {
+    fn check_gossip_port(&self, membership: &Membership) -> Result<(), ApiError> {
         let addr = self.gossip_bind(membership.advertise_addr.ip());
         match std::net::UdpSocket::bind(addr) {
             Ok(_) => Ok(()),
@@ -280,10 +364,10 @@ impl NodeContext {
         start: Start,
     ) -> Result<Member, ApiError> {
         // Remains of an earlier membership would be mistaken for this one's.
-        self.forget().map_err(internal)?;
+        self.forget()?;
         let saved = runtime::blocking(|| files.save(&identity.current()))
             .map_err(|e| ApiError::internal(e.to_string()))
-            .and_then(|()| self.remember(&membership));
+            .and_then(|()| self.save_membership(&membership));
         let started = match saved {
             Ok(()) => self.start(membership, identity, files, start).await,
             Err(error) => Err(error),
@@ -311,7 +395,7 @@ impl NodeContext {
             (LoopSettings { key_rotation: self.config.network_key_rotation }, self.limits()),
             manager_addresses.hints(),
             files.unlock().cloned(),
-            (self.events.clone(), self.engine.plugins().clone()),
+            (self.engine.events().clone(), self.engine.plugins().clone()),
         );
         // After a restart, the role reconciler keeps trying to start the manager, while the node already works as a worker.
         let (again, joining) = (matches!(start, Start::Again), matches!(start, Start::Joining(_)));
@@ -327,7 +411,7 @@ impl NodeContext {
             Err(error) => {
                 if joining {
                     // The other managers have just added this one.
-                    let _ = tokio::time::timeout(RESIGN, local_manager.leave_raft()).await;
+                    let _ = tokio::time::timeout(RESIGN_TIMEOUT, local_manager.leave_raft()).await;
                 }
                 local_manager.stop().await;
                 return Err(error);
@@ -381,7 +465,7 @@ impl NodeContext {
         self.machine.describe(
             membership.advertise_addr.ip(),
             membership.data_path_addr,
-            self.labels(),
+            self.live.borrow().labels.clone(),
             self.config.gossip_port,
             self.config.generic_resources.clone(),
         )
@@ -397,12 +481,12 @@ impl NodeContext {
         SocketAddr::new(any, self.gossip_port())
     }
 
-    fn labels(&self) -> BTreeMap<String, String> {
-        self.live.borrow().labels.clone()
+    /// Deletes all files of the swarm.
+    pub fn forget(&self) -> Result<(), ApiError> {
+        runtime::blocking(|| self.remove_files()).map_err(|error| ApiError::internal(format!("{error:#}")))
     }
 
-    /// Deletes all files of the swarm.
-    pub fn forget(&self) -> anyhow::Result<()> {
+    fn remove_files(&self) -> anyhow::Result<()> {
         use std::io::ErrorKind::{DirectoryNotEmpty, NotFound};
         let mut attempts = 0;
         loop {
@@ -423,5 +507,26 @@ impl NodeContext {
             WorkerDir::open(&self.paths.data_root)?.clear()?;
         }
         Ok(())
+    }
+}
+
+/// Asks the managers to delete this node, because it could not start as a manager. Workers have no right to ask for that,
+/// and cannot fail this way.
+async fn withdraw(managers: &[SocketAddr], identity: &SharedIdentity) {
+    if identity.current().role() != Role::Manager {
+        return;
+    }
+    let key = identity.current().node_id().to_string();
+    for manager in managers {
+        let asked = async {
+            let channel = Connector::member(identity.clone()).connect(Target::manager(*manager)).await?;
+            let request = pb::RemoveRequest { key: key.clone(), force: true };
+            ControlClient::new(channel).remove_node(request).await.map_err(ApiError::from)
+        };
+        match tokio::time::timeout(RESIGN_TIMEOUT, asked).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => tracing::warn!(%error, "the managers still list this node"),
+            Err(_) => tracing::warn!(%manager, "the managers still list this node: no answer"),
+        }
     }
 }

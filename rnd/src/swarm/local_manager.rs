@@ -19,11 +19,8 @@ use node::plugins::PluginNetworks;
 use proto::{error::ApiError, model::Protocol};
 use runtime::Events;
 
-use super::{Membership, plugins::LocalPlugins};
-use crate::{
-    local::{self, disk::Reserve},
-    port,
-};
+use super::{addresses::Membership, events, plugins::LocalPlugins};
+use crate::{disk::Reserve, port};
 
 /// This node's manager, running or not. Clones share it.
 #[derive(Clone)]
@@ -266,7 +263,7 @@ impl LocalManager {
         match Manager::start(config, start).await {
             Ok(manager) => {
                 // Ends with the manager, and does not keep its database open.
-                tokio::spawn(local::events::follow(manager.store().changes(), inner.events.clone()));
+                tokio::spawn(events::follow(manager.store().changes(), inner.events.clone()));
                 *self.state() = ManagerState::Running(manager);
                 Ok(())
             }

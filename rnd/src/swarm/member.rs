@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use worker::worker::Worker;
 
-use super::{Membership, local_manager::LocalManager, role::RoleReconciler};
+use super::{addresses::Membership, local_manager::LocalManager, role::RoleReconciler};
 
 /// How long `swarm leave` waits for information about the other managers.
 const NODES_TIMEOUT: Duration = Duration::from_secs(4);

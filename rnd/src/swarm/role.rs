@@ -18,7 +18,7 @@ use proto::{
 use tokio::{sync::watch, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use super::{ManagerAddresses, local_manager::LocalManager};
+use super::{local_manager::LocalManager, manager_addresses::ManagerAddresses};
 
 /// Interval between two passes if nothing changes.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::swarm::Member;
+use super::member::Member;
 
 /// State of this node's membership.
 pub enum SwarmState {
@@ -114,9 +114,9 @@ pub struct SwarmStateCell {
 }
 
 impl SwarmStateCell {
-    /// Starts with `swarm_state`.
-    pub fn new(swarm_state: SwarmState) -> Self {
-        Self { now: RwLock::new(swarm_state), ended: watch::Sender::new(0) }
+    /// Starts with `state`.
+    pub fn new(state: SwarmState) -> Self {
+        Self { now: RwLock::new(state), ended: watch::Sender::new(0) }
     }
 
     /// Locks the state for reading. Must not be held across an `await`.
@@ -148,15 +148,15 @@ impl SwarmStateCell {
             std::mem::replace(&mut *now, SwarmState::Changing(change))
         };
         // No await between recording the change and starting the work that ends it.
-        let (standings, work) = (self.clone(), tokio::spawn(work(before)));
+        let (cell, work) = (self.clone(), tokio::spawn(work(before)));
         let whole = tokio::spawn(async move {
             let (after, result) = work.await.unwrap_or_else(|panic| {
                 let error = ApiError::internal(format!("{change}, but that failed: {panic}"))
                     .help("restart the daemon: it continues from its state on disk");
                 (SwarmState::Failed(error.clone()), Err(error))
             });
-            *standings.now.write().await = after;
-            standings.ended.send_modify(|n| *n += 1);
+            *cell.now.write().await = after;
+            cell.ended.send_modify(|n| *n += 1);
             result
         });
         whole.await.map_err(|e| ApiError::internal(e.to_string()))?
@@ -201,35 +201,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_ends_though_nobody_waits_and_others_are_refused_meanwhile() {
-        let standings = Arc::new(SwarmStateCell::new(SwarmState::Inactive));
+    async fn change_outlives_its_caller_and_excludes_others() {
+        let cell = Arc::new(SwarmStateCell::new(SwarmState::Inactive));
         let (go, gone) = oneshot::channel::<()>();
-        let asked = standings.change(Change::Joining, free, |_| async {
+        let asked = cell.change(Change::Joining, free, |_| async {
             let _ = gone.await;
             (SwarmState::Failed(ApiError::internal("done")), Ok(()))
         });
         // The client disconnects immediately.
         assert!(timeout(Duration::from_millis(1), asked).await.is_err());
-        assert!(matches!(*standings.read().await, SwarmState::Changing(Change::Joining)));
-        let second = standings.change(Change::Initialising, free, |s| async { (s, Ok(())) }).await;
+        assert!(matches!(*cell.read().await, SwarmState::Changing(Change::Joining)));
+        let second = cell.change(Change::Initialising, free, |s| async { (s, Ok(())) }).await;
         assert!(second.unwrap_err().message.contains("is joining"));
-        assert!(!standings.settled(|_| true, Duration::ZERO).await);
+        assert!(!cell.settled(|_| true, Duration::ZERO).await);
         go.send(()).unwrap();
-        assert!(standings.settled(|_| true, Duration::from_secs(10)).await);
-        assert!(matches!(&*standings.read().await, SwarmState::Failed(e) if e.message == "done"));
+        assert!(cell.settled(|_| true, Duration::from_secs(10)).await);
+        assert!(matches!(&*cell.read().await, SwarmState::Failed(e) if e.message == "done"));
     }
 
     #[tokio::test]
-    async fn what_is_refused_changes_nothing_and_a_defect_blocks_nothing() {
-        let standings = Arc::new(SwarmStateCell::new(SwarmState::Inactive));
+    async fn change_leaves_a_usable_state_after_refusal_or_panic() {
+        let cell = Arc::new(SwarmStateCell::new(SwarmState::Inactive));
         let refuse = |_: &SwarmState| Err(ApiError::precondition("no"));
-        let refused = standings.change(Change::Leaving, refuse, |s| async { (s, Ok(())) }).await;
-        assert!(refused.is_err() && matches!(*standings.read().await, SwarmState::Inactive));
+        let refused = cell.change(Change::Leaving, refuse, |s| async { (s, Ok(())) }).await;
+        assert!(refused.is_err() && matches!(*cell.read().await, SwarmState::Inactive));
         let broken: Result<(), _> =
-            standings.change(Change::Leaving, free, |_| async { panic!("a defect") }).await;
-        assert!(broken.is_err() && matches!(*standings.read().await, SwarmState::Failed(_)));
-        assert!(matches!(standings.close(Duration::ZERO).await, SwarmState::Failed(_)));
-        let late = standings.change(Change::Joining, free, |s| async { (s, Ok(())) }).await;
+            cell.change(Change::Leaving, free, |_| async { panic!("a defect") }).await;
+        assert!(broken.is_err() && matches!(*cell.read().await, SwarmState::Failed(_)));
+        assert!(matches!(cell.close(Duration::ZERO).await, SwarmState::Failed(_)));
+        let late = cell.change(Change::Joining, free, |s| async { (s, Ok(())) }).await;
         assert!(late.unwrap_err().message.contains("stopping"));
     }
 }

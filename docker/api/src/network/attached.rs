@@ -68,7 +68,7 @@ pub struct AttachedIpam {
 
 impl From<&model::Network> for AttachedNetwork {
     fn from(n: &model::Network) -> Self {
-        let shown = network(n, None);
+        let shown = network(n);
         let driver = |name: &str, options| Driver { name: name.into(), options };
         Self {
             id: shown.id,

@@ -6,7 +6,7 @@ pub mod connect;
 mod create;
 mod services;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
 use proto::{
@@ -17,7 +17,7 @@ use proto::{
     },
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub use crate::network::{
     create::{NetworkCreateRequest, NetworkCreateResponse, OPTION_IPV6, warnings},
@@ -76,6 +76,30 @@ pub struct NetworkInspect {
     /// Fields that Docker does not have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rn: Option<NetworkExtra>,
+}
+
+impl NetworkInspect {
+    /// Adds this node's containers on it.
+    pub fn with_members(self, members: Vec<model::NetworkMember>) -> Self {
+        let entries = members.into_iter().map(|member| {
+            let addr = |v4| member.addrs.iter().find(|a| a.addr.is_ipv4() == v4).map(ToString::to_string);
+            let entry = json!({
+                "Name": member.name,
+                "EndpointID": member.endpoint,
+                "MacAddress": member.mac.map(|mac| mac.to_string()).unwrap_or_default(),
+                "IPv4Address": addr(true).unwrap_or_default(),
+                "IPv6Address": addr(false).unwrap_or_default(),
+            });
+            (member.container, entry)
+        });
+        Self { containers: entries.collect(), ..self }
+    }
+
+    /// Adds the nodes that take part in it, by name and data-path address.
+    pub fn with_peers<'a>(self, peers: impl Iterator<Item = (&'a str, IpAddr)>) -> Self {
+        let peers: Vec<_> = peers.map(|(name, addr)| json!({"Name": name, "IP": addr})).collect();
+        Self { peers: Some(peers).filter(|peers| !peers.is_empty()), ..self }
+    }
 }
 
 /// A reference to a configuration-only network.
@@ -171,15 +195,14 @@ fn subnets(network: &model::Network) -> Vec<IpamSubnet> {
     }
 }
 
-/// A network in the form of Docker's API; `local` is what this node knows of it.
-pub fn network(network: &model::Network, local: Option<&Value>) -> NetworkInspect {
+/// A network in the form of Docker's API.
+pub fn network(network: &model::Network) -> NetworkInspect {
     let mut options = network.spec.driver.options();
     if let (Some(allocation), NetworkDriver::Overlay(_)) = (&network.allocation, &network.spec.driver) {
         // Show the VNI, but the MTU only if the user set it: docker-compose recreates a network if its options differ from
         // the file's, except for the VNI.
         options.entry(OPTION_VNI.into()).or_insert_with(|| allocation.vni.to_string());
     }
-    let containers = local.and_then(|l| l["Containers"].as_object()).into_iter().flatten();
     NetworkInspect {
         name: network.spec.name.clone(),
         id: network.id.to_string(),
@@ -198,11 +221,9 @@ pub fn network(network: &model::Network, local: Option<&Value>) -> NetworkInspec
         ingress: network.spec.ingress,
         config_from: ConfigReference { network: network.spec.config_from.clone().unwrap_or_default() },
         config_only: network.spec.is_configuration(),
-        containers: containers.map(|(id, c)| (id.clone(), c.clone())).collect(),
         options,
         labels: network.spec.labels.clone(),
         rn: NetworkExtra::of(network),
-        peers: local.and_then(|l| l["Peers"].as_array().cloned()).filter(|p| !p.is_empty()),
         ..NetworkInspect::default()
     }
 }

@@ -166,7 +166,7 @@ fn settings_may_be_those_of_a_configuration_network() {
     let shown = |spec: &NetworkSpec| {
         let id = model::NetworkId::of_machine();
         let (meta, conditions) = Default::default();
-        network(&model::Network { id, meta, spec: spec.clone(), allocation: None, conditions }, None)
+        network(&model::Network { id, meta, spec: spec.clone(), allocation: None, conditions })
     };
     let (config, referring) = (shown(&mine), shown(&of_swarm));
     assert_eq!(

@@ -161,7 +161,7 @@ fn a_network_names_its_services_and_ports_on_the_mesh_alone() {
     };
     let by_hand = model::Task { service_id: id("none"), service_name: "db".into(), ..by_hand };
     let there = |network: &model::Network, tasks: &[model::Task]| {
-        let network = crate::network::network(network, None);
+        let network = crate::network::network(network);
         let endpoints = crate::network::endpoints(&network, tasks, &[]);
         let there = crate::network::services_on(&network, [&(&service).into()], endpoints);
         serde_json::to_value(there).unwrap()

@@ -16,16 +16,19 @@ use proto::{
 };
 
 use super::{
-    Answer, Api,
-    networks::TargetNetwork,
+    Answer,
     request::{Json, Params},
     respond::{done, json},
+};
+use crate::{
+    networks::{Networks, TargetNetwork},
+    swarm::Swarm,
 };
 
 /// CNI version of the results.
 const VERSION: &str = "1.1.0";
 
-fn result(api: &Api, attached: &CniAttached) -> CniResult {
+fn result(swarm: &Swarm, attached: &CniAttached) -> CniResult {
     let sandbox = attached.container.netns.display().to_string();
     let interface = |i: &Interface| CniInterface {
         name: i.ifname.clone(),
@@ -55,7 +58,7 @@ fn result(api: &Api, attached: &CniAttached) -> CniResult {
         routes: routes.collect(),
         dns: CniDns {
             nameservers: vec![runtime::RESOLVER.into()],
-            search: runtime::search_domains(&api.daemon.context.live.borrow().defaults.dns),
+            search: runtime::search_domains(&swarm.context.live.borrow().defaults.dns),
             // So that service names, which have no dot, are resolved with the search domains.
             options: vec!["ndots:0".into()],
         },
@@ -63,11 +66,11 @@ fn result(api: &Api, attached: &CniAttached) -> CniResult {
 }
 
 /// Refuses networks that containers cannot be connected to.
-fn joinable(meant: &TargetNetwork) -> Result<(), ApiError> {
-    match &meant.network {
+fn joinable(target: &TargetNetwork) -> Result<(), ApiError> {
+    match &target.network {
         Some(network) => rules::network::attachable(network),
-        None if [HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK].contains(&meant.name.as_str()) => Err(
-            ApiError::invalid(format!("network {}: containers of other runtimes cannot use it", meant.name))
+        None if [HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK].contains(&target.name.as_str()) => Err(
+            ApiError::invalid(format!("network {}: containers of other runtimes cannot use it", target.name))
                 .help("create another network: rnctl network create"),
         ),
         None => Ok(()),
@@ -75,16 +78,20 @@ fn joinable(meant: &TargetNetwork) -> Result<(), ApiError> {
 }
 
 /// `POST /rn/cni/add`.
-pub async fn add(State(api): State<Api>, Json(add): Json<CniAdd>) -> Answer {
+pub async fn add(
+    State(swarm): State<Swarm>,
+    State(networks): State<Networks>,
+    Json(add): Json<CniAdd>,
+) -> Answer {
     if add.container_id.is_empty() || add.if_name.is_empty() || add.netns.is_empty() || add.network.is_empty()
     {
         return Err(ApiError::invalid("ContainerID, IfName, Netns and Network are needed").into());
     }
-    let meant = api.target_network(add.network.clone()).await?;
-    joinable(&meant)?;
+    let target = networks.find(add.network.clone()).await?;
+    joinable(&target)?;
     let ports: Result<Vec<PortConfig>, ApiError> = add.ports.iter().cloned().map(TryInto::try_into).collect();
     let request = CniRequest {
-        endpoint: add.endpoint(meant.name),
+        endpoint: add.endpoint(target.name),
         container: add.container_id,
         netns: add.netns.into(),
         ifname: add.if_name,
@@ -92,31 +99,31 @@ pub async fn add(State(api): State<Api>, Json(add): Json<CniAdd>) -> Answer {
         name: add.name,
         ports: ports?,
     };
-    let attached = api.daemon.containers.cni().add(request).await?;
-    json(&result(&api, &attached))
+    let attached = swarm.context.engine.containers().cni().add(request).await?;
+    json(&result(&swarm, &attached))
 }
 
 /// `POST /rn/cni/check`: the interface, or an error if it is not as it should be.
-pub async fn check(State(api): State<Api>, Json(key): Json<CniInterfaceKey>) -> Answer {
-    let attached = api.daemon.containers.cni().check(&key.container_id, &key.if_name).await?;
-    json(&result(&api, &attached))
+pub async fn check(State(swarm): State<Swarm>, Json(key): Json<CniInterfaceKey>) -> Answer {
+    let attached = swarm.context.engine.containers().cni().check(&key.container_id, &key.if_name).await?;
+    json(&result(&swarm, &attached))
 }
 
 /// `POST /rn/cni/del`.
-pub async fn delete(State(api): State<Api>, Json(key): Json<CniInterfaceKey>) -> Answer {
-    api.daemon.containers.cni().delete(&key.container_id, &key.if_name).await?;
+pub async fn delete(State(swarm): State<Swarm>, Json(key): Json<CniInterfaceKey>) -> Answer {
+    swarm.context.engine.containers().cni().delete(&key.container_id, &key.if_name).await?;
     done()
 }
 
 /// `POST /rn/cni/gc`.
-pub async fn collect(State(api): State<Api>, Json(collect): Json<CniCollect>) -> Answer {
+pub async fn collect(State(swarm): State<Swarm>, Json(collect): Json<CniCollect>) -> Answer {
     let valid = collect.valid.into_iter().map(|key| (key.container_id, key.if_name)).collect();
-    api.daemon.containers.cni().collect(&collect.config, &valid).await?;
+    swarm.context.engine.containers().cni().collect(&collect.config, &valid).await?;
     done()
 }
 
 /// `GET /rn/cni/status`: whether containers can be connected to a network.
-pub async fn status(State(api): State<Api>, query: Params) -> Answer {
-    joinable(&api.target_network(query.text("network").to_owned()).await?)?;
+pub async fn status(State(networks): State<Networks>, query: Params) -> Answer {
+    joinable(&networks.find(query.text("network").to_owned()).await?)?;
     done()
 }

@@ -2,196 +2,187 @@
 
 use std::collections::BTreeSet;
 
+use axum::extract::State;
 use docker_api::{
     rn::MemberExtra,
     swarm::ClusterInfo,
-    system::{Build, Facts, PeerNode, SwarmInfo},
+    system::{self, Build, Facts, PeerNode, SwarmInfo},
 };
 use proto::model::{NetworkDriver, Role, Timestamp};
-use runtime::{ContainerState, Proxies, Runtime};
+use runtime::Proxies;
 
-use super::Local;
-use crate::{machine, swarm::Member, swarm_state::SwarmState};
-
-/// This node's membership, in short.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MembershipSummary {
-    /// `inactive`, `pending`, `active`, `locked` or `error`.
-    pub state: &'static str,
-    /// Whether it is a manager.
-    pub is_manager: bool,
-}
+use super::{Answer, respond::json};
+use crate::{
+    disk, machine,
+    swarm::{Member, NodeContext, Swarm, SwarmState},
+};
 
 fn count(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 
-impl Local {
-    /// Build information and the time of the start.
-    pub fn build(&self) -> Build {
-        let machine = &self.daemon.context.machine;
-        Build {
-            version: env!("CARGO_PKG_VERSION").into(),
-            git_commit: option_env!("RN_GIT_COMMIT").unwrap_or_default().into(),
-            arch: machine.arch.clone(),
-            kernel: machine.kernel.clone(),
-            started_at: Timestamp(self.daemon.started_at),
-        }
-    }
+/// `GET /version`.
+pub async fn version(State(swarm): State<Swarm>) -> Answer {
+    json(&system::version(&build(&swarm.context)))
+}
 
-    /// Facts about the machine, its containers and its membership.
-    pub async fn facts(&self) -> Facts {
-        let context = &self.daemon.context;
-        let live = context.live.borrow().clone();
-        let containers = self.daemon.runtime.list();
-        let running = containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. }));
-        let paused = running.clone().filter(|c| c.paused).count();
-        let mut warnings = context.machine.missing.clone();
-        let disk = super::disk::warning(&context.paths.data_root).await;
-        warnings.extend(disk.map(|warning| format!("WARNING: {warning}")));
-        let open = context.config.hosts.iter().filter(|l| l.is_open());
-        warnings.extend(open.map(|l| format!("WARNING: {}", crate::host::warning(l))));
-        let settings = &context.config.bridge_settings;
-        for (v4, family, key) in [(true, "IPv4", "iptables"), (false, "IPv6", "ip6tables")] {
-            // Docker's message.
-            if !settings.forwarding && !machine::forwards(v4) {
-                warnings.push(format!("WARNING: {family} forwarding is disabled"));
-            }
-            if !settings.filters(v4) {
-                warnings.push(format!(
-                    "WARNING: {key} is false: you must provide the {family} firewall rules for published \
+/// `GET /info`.
+pub async fn info(State(swarm): State<Swarm>) -> Answer {
+    json(&system::info(facts(&swarm).await, Timestamp::now()))
+}
+
+/// Build information and the time of the start.
+fn build(context: &NodeContext) -> Build {
+    let machine = &context.machine;
+    Build {
+        version: env!("CARGO_PKG_VERSION").into(),
+        git_commit: option_env!("RN_GIT_COMMIT").unwrap_or_default().into(),
+        arch: machine.arch.clone(),
+        kernel: machine.kernel.clone(),
+        started_at: context.engine.started_at(),
+    }
+}
+
+/// Facts about the machine, its containers and its membership.
+async fn facts(swarm: &Swarm) -> Facts {
+    let context = &*swarm.context;
+    let live = context.live.borrow().clone();
+    let counts = context.engine.counts();
+    let mut warnings = context.machine.missing.clone();
+    let disk = disk::warning(&context.paths.data_root).await;
+    warnings.extend(disk.map(|warning| format!("WARNING: {warning}")));
+    let open = context.config.hosts.iter().filter(|l| l.is_open());
+    warnings.extend(open.map(|l| format!("WARNING: {}", crate::host::warning(l))));
+    let settings = &context.config.bridge_settings;
+    for (v4, family, key) in [(true, "IPv4", "iptables"), (false, "IPv6", "ip6tables")] {
+        // Docker's message.
+        if !settings.forwarding && !machine::forwards(v4) {
+            warnings.push(format!("WARNING: {family} forwarding is disabled"));
+        }
+        if !settings.filters(v4) {
+            warnings.push(format!(
+                "WARNING: {key} is false: you must provide the {family} firewall rules for published \
                      ports, masquerading and isolation on bridges"
-                ));
-            }
-        }
-        let network = self.daemon.engine.network_status();
-        warnings.extend(network.port_conflicts.iter().map(ToString::to_string));
-        warnings.extend(network.dropping.iter().map(ToString::to_string));
-        warnings.extend(network.failed.iter().map(|u| format!("network: {}: {}", u.key, u.error)));
-        warnings.extend(self.swarm_warnings().await.iter().map(|warning| format!("WARNING: {warning}")));
-        let proxy = |url: &Option<String>| url.as_deref().map(Proxies::shown).unwrap_or_default();
-        Facts {
-            build: self.build(),
-            id: context.daemon_id.clone(),
-            name: context.machine.hostname.clone(),
-            os: context.machine.os.clone(),
-            cpus: context.machine.cpus,
-            memory_bytes: context.machine.memory_bytes,
-            data_root: context.paths.data_root.display().to_string(),
-            cgroup_version: context.machine.cgroup_version.into(),
-            containers: count(containers.len()),
-            running: count(running.count() - paused),
-            paused: count(paused),
-            images: count(self.daemon.runtime.images().list().len()),
-            network_plugins: self.network_plugins(),
-            insecure_registries: live.insecure_registries.clone(),
-            registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),
-            http_proxy: proxy(&live.proxies.http),
-            https_proxy: proxy(&live.proxies.https),
-            no_proxy: live.proxies.except.clone(),
-            labels: live.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
-            logging_driver: context.config.log_driver.name.clone(),
-            generic_resources: context.config.generic_resources.clone(),
-            debug: live.log_level == "debug",
-            ipv4_forwarding: machine::forwards(true),
-            virtual_addresses: context.translation.to_string(),
-            mesh_fast_path: context.fast_path.to_string(),
-            mesh_flowtable: network.flowtable.to_string(),
-            warnings,
-            swarm: self.swarm_info(network.senders).await,
+            ));
         }
     }
-
-    /// What a manager knows to be wrong with the swarm as a whole.
-    async fn swarm_warnings(&self) -> Vec<String> {
-        let SwarmState::Active(member) = &*self.daemon.swarm_state.read().await else { return Vec::new() };
-        let Some(state) = member.local_manager.store().map(|store| store.read()) else { return Vec::new() };
-        manager::level::warning(&state).into_iter().chain(manager::divergence::warnings(&state)).collect()
+    let network = context.engine.network_status();
+    warnings.extend(network.port_conflicts.iter().map(ToString::to_string));
+    warnings.extend(network.dropping.iter().map(ToString::to_string));
+    warnings.extend(network.failed.iter().map(|u| format!("network: {}: {}", u.key, u.error)));
+    warnings.extend(
+        swarm.with_member(swarm_warnings).await.iter().flatten().map(|warning| format!("WARNING: {warning}")),
+    );
+    let proxy = |url: &Option<String>| url.as_deref().map(Proxies::shown).unwrap_or_default();
+    Facts {
+        build: build(context),
+        id: context.daemon_id.clone(),
+        name: context.machine.hostname.clone(),
+        os: context.machine.os.clone(),
+        cpus: context.machine.cpus,
+        memory_bytes: context.machine.memory_bytes,
+        data_root: context.paths.data_root.display().to_string(),
+        cgroup_version: context.machine.cgroup_version.into(),
+        containers: count(counts.created + counts.running + counts.exited),
+        running: count(counts.running - counts.paused),
+        paused: count(counts.paused),
+        images: count(counts.images),
+        network_plugins: network_plugins(context),
+        insecure_registries: live.insecure_registries.clone(),
+        registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),
+        http_proxy: proxy(&live.proxies.http),
+        https_proxy: proxy(&live.proxies.https),
+        no_proxy: live.proxies.except.clone(),
+        labels: live.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        logging_driver: context.config.log_driver.name.clone(),
+        generic_resources: context.config.generic_resources.clone(),
+        debug: live.log_level == "debug",
+        ipv4_forwarding: machine::forwards(true),
+        virtual_addresses: context.translation.to_string(),
+        mesh_fast_path: context.fast_path.to_string(),
+        mesh_flowtable: network.flowtable.to_string(),
+        warnings,
+        swarm: swarm_info(context, &*swarm.state.read().await, network.senders),
     }
+}
 
-    /// As in Docker, a plugin is listed while there is a network that uses it.
-    fn network_plugins(&self) -> Vec<String> {
-        let (own, assigned) = (self.daemon.engine.networks().list(), self.daemon.engine.assigned());
-        let drivers = own.iter().chain(assigned.networks.values()).map(|network| &network.spec.driver);
-        let plugins = drivers.filter_map(|driver| match driver {
-            NetworkDriver::Plugin(plugin) => Some(plugin.name.clone()),
-            _ => None,
-        });
-        plugins.collect::<BTreeSet<_>>().into_iter().collect()
-    }
+/// What a manager knows to be wrong with the swarm as a whole.
+fn swarm_warnings(member: &Member) -> Vec<String> {
+    let Some(state) = member.local_manager.store().map(|store| store.read()) else { return Vec::new() };
+    manager::level::warning(&state).into_iter().chain(manager::divergence::warnings(&state)).collect()
+}
 
-    /// This node's membership, in short.
-    pub async fn membership_summary(&self) -> MembershipSummary {
-        self.summary_of(&*self.daemon.swarm_state.read().await)
-    }
+/// As in Docker, a plugin is listed while there is a network that uses it.
+fn network_plugins(context: &NodeContext) -> Vec<String> {
+    let (own, assigned) = (context.engine.networks().list(), context.engine.assigned());
+    let drivers = own.iter().chain(assigned.networks.values()).map(|network| &network.spec.driver);
+    let plugins = drivers.filter_map(|driver| match driver {
+        NetworkDriver::Plugin(plugin) => Some(plugin.name.clone()),
+        _ => None,
+    });
+    plugins.collect::<BTreeSet<_>>().into_iter().collect()
+}
 
-    fn summary_of(&self, swarm_state: &SwarmState) -> MembershipSummary {
-        let summary = |state| MembershipSummary { state, is_manager: false };
-        match swarm_state {
-            SwarmState::Inactive => summary("inactive"),
-            SwarmState::Pending(_) | SwarmState::Changing(_) => summary("pending"),
-            SwarmState::Failed(_) if self.daemon.context.is_locked() => summary("locked"),
-            SwarmState::Failed(_) => summary("error"),
-            SwarmState::Active(member) => {
-                MembershipSummary { state: "active", is_manager: member.is_manager() }
-            }
-        }
+/// Docker's word for the state of the membership, and whether the node is a manager.
+pub fn summary(context: &NodeContext, state: &SwarmState) -> (&'static str, bool) {
+    match state {
+        SwarmState::Inactive => ("inactive", false),
+        SwarmState::Pending(_) | SwarmState::Changing(_) => ("pending", false),
+        SwarmState::Failed(_) if context.is_locked() => ("locked", false),
+        SwarmState::Failed(_) => ("error", false),
+        SwarmState::Active(member) => ("active", member.is_manager()),
     }
+}
 
-    /// This node's membership in detail. `senders`: number of addresses from which VXLAN is accepted.
-    async fn swarm_info(&self, senders: Option<usize>) -> SwarmInfo {
-        let swarm_state = self.daemon.swarm_state.read().await;
-        let MembershipSummary { state, is_manager } = self.summary_of(&swarm_state);
-        let info = SwarmInfo {
-            local_node_state: state.into(),
-            control_available: is_manager,
-            ..SwarmInfo::default()
-        };
-        match &*swarm_state {
-            SwarmState::Pending(join) => SwarmInfo { error: join.to_string(), ..info },
-            SwarmState::Changing(change) => SwarmInfo { error: change.to_string(), ..info },
-            SwarmState::Failed(error) if state == "error" => SwarmInfo { error: error.to_string(), ..info },
-            SwarmState::Inactive | SwarmState::Failed(_) => info,
-            SwarmState::Active(member) => self.membership(member, senders, info),
-        }
+/// This node's membership in detail. `senders`: number of addresses from which VXLAN is accepted.
+fn swarm_info(context: &NodeContext, swarm_state: &SwarmState, senders: Option<usize>) -> SwarmInfo {
+    let (state, is_manager) = summary(context, swarm_state);
+    let info =
+        SwarmInfo { local_node_state: state.into(), control_available: is_manager, ..SwarmInfo::default() };
+    match swarm_state {
+        SwarmState::Pending(join) => SwarmInfo { error: join.to_string(), ..info },
+        SwarmState::Changing(change) => SwarmInfo { error: change.to_string(), ..info },
+        SwarmState::Failed(error) if !context.is_locked() => SwarmInfo { error: error.to_string(), ..info },
+        SwarmState::Inactive | SwarmState::Failed(_) => info,
+        SwarmState::Active(member) => membership(context, member, senders, info),
     }
+}
 
-    /// A member's data about its swarm.
-    fn membership(&self, member: &Member, senders: Option<usize>, info: SwarmInfo) -> SwarmInfo {
-        let node_id = member.node_id().to_string();
-        let session = member.worker.session();
-        let mut managers: Vec<PeerNode> = session
-            .iter()
-            .flat_map(|s| &s.managers)
-            .map(|m| PeerNode { node_id: m.node_id.clone(), addr: m.addr.clone() })
-            .collect();
-        if managers.is_empty() && member.is_manager() {
-            // Used until the worker has a session, so that `swarm init` can print the join command.
-            let addr = member.membership.advertise_addr.to_string();
-            managers.push(PeerNode { node_id: node_id.clone(), addr });
-        }
-        let state = member.local_manager.store().map(|store| store.read());
-        let mut info = SwarmInfo {
-            node_id,
-            node_addr: member.membership.advertise_addr.ip().to_string(),
-            error: member.local_manager.error().map_or(member.worker.status().error, |e| e.to_string()),
-            remote_managers: Some(managers).filter(|managers| !managers.is_empty()),
-            rn: Some(MemberExtra {
-                data_path_addr: member.membership.data_path_addr.to_string(),
-                level: state.as_ref().filter(|state| state.cluster.is_some()).map(|state| state.level().0),
-                vxlan_from: match senders {
-                    _ if !self.daemon.context.config.vxlan_members_only => "anywhere".into(),
-                    None => "nowhere".into(),
-                    Some(n) => format!("members ({n} other addresses)"),
-                },
-            }),
-            ..info
-        };
-        if let Some(state) = state {
-            info.nodes = count(state.nodes.len());
-            info.managers = count(state.nodes.values().filter(|n| n.role == Role::Manager).count());
-            info.cluster = state.cluster.as_deref().map(ClusterInfo::from);
-        }
-        info
+/// A member's data about its swarm.
+fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, info: SwarmInfo) -> SwarmInfo {
+    let node_id = member.node_id().to_string();
+    let session = member.worker.session();
+    let mut managers: Vec<PeerNode> = session
+        .iter()
+        .flat_map(|s| &s.managers)
+        .map(|m| PeerNode { node_id: m.node_id.clone(), addr: m.addr.clone() })
+        .collect();
+    if managers.is_empty() && member.is_manager() {
+        // Used until the worker has a session, so that `swarm init` can print the join command.
+        let addr = member.membership.advertise_addr.to_string();
+        managers.push(PeerNode { node_id: node_id.clone(), addr });
     }
+    let state = member.local_manager.store().map(|store| store.read());
+    let mut info = SwarmInfo {
+        node_id,
+        node_addr: member.membership.advertise_addr.ip().to_string(),
+        error: member.local_manager.error().map_or(member.worker.status().error, |e| e.to_string()),
+        remote_managers: Some(managers).filter(|managers| !managers.is_empty()),
+        rn: Some(MemberExtra {
+            data_path_addr: member.membership.data_path_addr.to_string(),
+            level: state.as_ref().filter(|state| state.cluster.is_some()).map(|state| state.level().0),
+            vxlan_from: match senders {
+                _ if !context.config.vxlan_members_only => "anywhere".into(),
+                None => "nowhere".into(),
+                Some(n) => format!("members ({n} other addresses)"),
+            },
+        }),
+        ..info
+    };
+    if let Some(state) = state {
+        info.nodes = count(state.nodes.len());
+        info.managers = count(state.nodes.values().filter(|n| n.role == Role::Manager).count());
+        info.cluster = state.cluster.as_deref().map(ClusterInfo::from);
+    }
+    info
 }

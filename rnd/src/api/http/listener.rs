@@ -24,8 +24,8 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
     host::{Listen, TlsFiles, listen_text},
-    kept_sockets::KeptSockets,
     port,
+    systemd::KeptSockets,
 };
 
 /// Timeout for a TLS handshake.

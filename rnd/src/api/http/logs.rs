@@ -15,46 +15,47 @@ use proto::{
 };
 
 use super::{
-    Answer, Api,
+    Answer,
     request::{Key, Params, Version},
     respond,
 };
+use crate::managers::Managers;
 
 /// Since this API version, framed output has its own media type.
 const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
 
 /// `GET /services/{id}/logs`.
 pub async fn of_service(
-    State(api): State<Api>,
+    State(managers): State<Managers>,
     Key(key): Key,
     Version(version): Version,
     query: Params,
 ) -> Answer {
     let shown = shown(&query)?;
-    let service = api.service(key).await?;
+    let service = managers.service(key).await?;
     let request = pb::LogsRequest {
         service: service.id.to_string(),
         task: String::new(),
         options: Some(options(&query)?),
     };
-    answer(&api, request, &query, shown, service.spec.task.container.tty, version).await
+    answer(&managers, request, &query, shown, service.spec.task.container.tty, version).await
 }
 
 /// `GET /tasks/{id}/logs`.
 pub async fn of_task(
-    State(api): State<Api>,
+    State(managers): State<Managers>,
     Key(key): Key,
     Version(version): Version,
     query: Params,
 ) -> Answer {
     let shown = shown(&query)?;
-    let task = api.task(key).await?;
+    let task = managers.task(key).await?;
     let request = pb::LogsRequest {
         service: String::new(),
         task: task.id.to_string(),
         options: Some(options(&query)?),
     };
-    answer(&api, request, &query, shown, task.spec.container.tty, version).await
+    answer(&managers, request, &query, shown, task.spec.container.tty, version).await
 }
 
 fn shown(query: &Params) -> Result<LogSelection, ApiError> {
@@ -100,7 +101,7 @@ struct Log {
 type Source = (String, String, String);
 
 async fn answer(
-    api: &Api,
+    managers: &Managers,
     request: pb::LogsRequest,
     query: &Params,
     shown: LogSelection,
@@ -110,7 +111,7 @@ async fn answer(
     let attentive = query.flag("pieces");
     let raw = tty && !attentive;
     let log = Log { shown, raw, attentive, lines: Lines::default(), errors: Vec::new() };
-    let chunks = api.logs().subscribe(request).await?.into_inner().boxed();
+    let chunks = managers.logs().subscribe(request).await?.into_inner().boxed();
     let pieces = stream::unfold(Some((chunks, log)), |state| async move {
         let (mut chunks, mut log) = state?;
         Some(match chunks.next().await {

@@ -20,6 +20,7 @@ mod distribution;
 mod exec;
 mod files;
 mod images;
+mod info;
 mod lifecycle;
 mod listener;
 mod live;
@@ -31,7 +32,6 @@ mod request;
 mod respond;
 mod routes;
 mod services;
-pub mod stale;
 mod streams;
 mod swarm;
 mod system;
@@ -40,15 +40,16 @@ mod top;
 mod volumes;
 mod volumes_from;
 
-use std::{os::fd::AsRawFd, sync::Arc};
+use std::{os::fd::AsFd, sync::Arc};
 
+use axum::extract::FromRef;
 use futures::FutureExt;
-use proto::{
-    error::ApiError,
-    pb::{control_client::ControlClient, logs_client::LogsClient},
-};
+use proto::error::ApiError;
 
-use crate::{daemon::Daemon, host::Listen, kept_sockets::KeptSockets, local::Local, managers::Managers};
+use crate::{
+    daemon::Daemon, host::Listen, local::Local, managers::Managers, networks::Networks, swarm::Swarm,
+    systemd::KeptSockets,
+};
 
 /// The API's open sockets. Clients that connect wait until they are served.
 pub struct Listeners(Vec<listener::Listener>);
@@ -61,7 +62,7 @@ pub fn listen(hosts: &[Listen], kept: &mut KeptSockets) -> anyhow::Result<Listen
     let open = |listen| listener::open(listen, kept);
     let listeners: Vec<_> = hosts.iter().map(open).collect::<anyhow::Result<_>>()?;
     let in_files = listeners.iter().filter_map(|listener| match listener {
-        listener::Listener::Unix(socket) => Some(socket.as_raw_fd()),
+        listener::Listener::Unix(socket) => Some(socket.as_fd()),
         listener::Listener::Tcp(..) => None,
     });
     if let Err(error) = kept.keep(&in_files.collect::<Vec<_>>()) {
@@ -77,24 +78,38 @@ pub fn serve(daemon: &Arc<Daemon>, Listeners(listeners): Listeners) -> impl Futu
     futures::future::join_all(all).map(drop)
 }
 
-/// No limit: a list is as long as the managers' state makes it. tonic's default is 4 MiB.
-const MAX_MESSAGE: usize = usize::MAX;
-
 /// Context of the handlers. Cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     daemon: Arc<Daemon>,
     local: Local,
-    managers: Managers,
     /// Processes started by `exec`.
     execs: exec::Execs,
     /// Terminal sizes for containers that have not been started yet.
     consoles: streams::Consoles,
 }
 
-impl axum::extract::FromRef<Api> for node::engine::Engine {
+impl FromRef<Api> for node::engine::Engine {
     fn from_ref(api: &Api) -> Self {
         api.daemon.engine.clone()
+    }
+}
+
+impl FromRef<Api> for Swarm {
+    fn from_ref(api: &Api) -> Self {
+        api.daemon.swarm.clone()
+    }
+}
+
+impl FromRef<Api> for Managers {
+    fn from_ref(api: &Api) -> Self {
+        Self(api.daemon.swarm.clone())
+    }
+}
+
+impl FromRef<Api> for Networks {
+    fn from_ref(api: &Api) -> Self {
+        Self::new(&api.daemon.swarm)
     }
 }
 
@@ -103,21 +118,10 @@ impl Api {
     pub fn new(daemon: Arc<Daemon>) -> Self {
         Self {
             local: Local::new(daemon.clone()),
-            managers: Managers::new(daemon.clone()),
             daemon,
             execs: exec::Execs::default(),
             consoles: streams::Consoles::default(),
         }
-    }
-
-    /// A client of the managers, through this node's own.
-    fn control(&self) -> ControlClient<Managers> {
-        ControlClient::new(self.managers.clone()).max_decoding_message_size(MAX_MESSAGE)
-    }
-
-    /// A client for logs of services and tasks.
-    fn logs(&self) -> LogsClient<Managers> {
-        LogsClient::new(self.managers.clone()).max_decoding_message_size(MAX_MESSAGE)
     }
 }
 

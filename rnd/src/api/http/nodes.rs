@@ -8,23 +8,11 @@ use proto::{
 };
 
 use super::{
-    Answer, Api,
+    Answer,
     request::{Json, Key, Params},
-    respond::{Refusal, all, json},
+    respond::json,
 };
-
-impl Api {
-    /// All nodes.
-    pub(super) async fn nodes(&self) -> Result<Vec<Node>, Refusal> {
-        all(self.control().list_nodes(pb::ListNodesRequest {}).await?.into_inner().nodes)
-    }
-
-    /// Finds a node.
-    pub(super) async fn node(&self, key: String) -> Result<Node, Refusal> {
-        let reply = self.control().get_node(pb::GetRequest { key }).await?.into_inner();
-        Ok(Node::try_from(reply).map_err(tonic::Status::from)?)
-    }
-}
+use crate::managers::Managers;
 
 /// The root certificate to which a node's certificate chains: during a rotation the new one, once the node has changed.
 fn root_of<'a>(cluster: &'a Cluster, node: &Node) -> &'a str {
@@ -35,24 +23,24 @@ fn root_of<'a>(cluster: &'a Cluster, node: &Node) -> &'a str {
 }
 
 /// `GET /nodes`.
-pub async fn list(State(api): State<Api>, query: Params) -> Answer {
+pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     let filters = query.filters(&node::FILTERS)?;
     node::check_filters(&filters)?;
-    let (nodes, cluster) = (api.nodes().await?, api.cluster().await?);
+    let (nodes, cluster) = (managers.nodes().await?, managers.cluster().await?);
     let wanted = nodes.iter().filter(|n| node::matches(n, &filters));
     json(&wanted.map(|n| node::node(n, root_of(&cluster, n))).collect::<Vec<_>>())
 }
 
 /// `GET /nodes/{id}`.
-pub async fn inspect(State(api): State<Api>, Key(key): Key) -> Answer {
-    let found = api.node(key).await?;
-    let cluster = api.cluster().await?;
+pub async fn inspect(State(managers): State<Managers>, Key(key): Key) -> Answer {
+    let found = managers.node(key).await?;
+    let cluster = managers.cluster().await?;
     json(&node::node(&found, root_of(&cluster, &found)))
 }
 
 /// `POST /nodes/{id}/update`.
 pub async fn update(
-    State(api): State<Api>,
+    State(managers): State<Managers>,
     Key(key): Key,
     query: Params,
     Json(spec): Json<DockerNodeSpec>,
@@ -60,12 +48,12 @@ pub async fn update(
     let version = query.version()?;
     let spec = NodeSpec::try_from(spec)?;
     let request = pb::UpdateNodeRequest { key, version, spec: Some((&spec).into()) };
-    api.control().update_node(request).await?;
+    managers.control().update_node(request).await?;
     Ok(Response::default())
 }
 
 /// `DELETE /nodes/{id}`.
-pub async fn remove(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    api.control().remove_node(pb::RemoveRequest { key, force: query.flag("force") }).await?;
+pub async fn remove(State(managers): State<Managers>, Key(key): Key, query: Params) -> Answer {
+    managers.control().remove_node(pb::RemoveRequest { key, force: query.flag("force") }).await?;
     Ok(Response::default())
 }

@@ -18,16 +18,17 @@ use tower::ServiceExt;
 
 use super::{
     Api, archive, build, cni, commit, containers, converged, disk_usage, distribution, exec, files, images,
-    lifecycle, live, logs, networks, nodes, push, respond::Refusal, services, stale, streams, swarm, system,
+    info, lifecycle, live, logs, networks, nodes, push, respond::Refusal, services, streams, swarm, system,
     tasks, top, volumes,
 };
+use crate::managers::stale;
 
 /// All paths.
 pub fn router(api: Api) -> Router {
     Router::new()
         .route("/_ping", get(system::ping))
-        .route("/version", get(system::version))
-        .route("/info", get(system::info))
+        .route("/version", get(info::version))
+        .route("/info", get(info::info))
         .route("/system/df", get(disk_usage::usage))
         .route("/events", get(system::events))
         .route("/auth", post(system::auth))

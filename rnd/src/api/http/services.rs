@@ -1,83 +1,33 @@
 //! Services.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use axum::{extract::State, response::Response};
 use docker_api::{
     image::auth,
     service::{
-        self, ServiceCreateResponse, ServiceStatus, ServiceUpdateResponse,
+        self, ServiceCreateResponse, ServiceUpdateResponse,
         spec::{self, ServiceSpec},
     },
 };
 use http::{HeaderMap, StatusCode};
 use proto::{
     error::ApiError,
-    model::{self, Network, NetworkId, RegistryAuth, Service},
+    model::{self, RegistryAuth},
     pb,
 };
 
 use super::{
-    Answer, Api,
+    Answer,
     request::{Json, Key, Params},
-    respond::{Refusal, json, json_with},
+    respond::{json, json_with},
 };
-
-impl Api {
-    /// All networks of the swarm.
-    pub(super) async fn networks(&self) -> Result<BTreeMap<NetworkId, Network>, Refusal> {
-        let reply = self.control().list_networks(pb::ListNetworksRequest {}).await?.into_inner();
-        let networks: Vec<Network> = super::respond::all(reply.networks)?;
-        Ok(networks.into_iter().map(|n| (n.id.clone(), n)).collect())
-    }
-
-    /// The swarm's networks with these ids. Removed ones are left out.
-    pub(super) async fn networks_named(
-        &self,
-        ids: BTreeSet<NetworkId>,
-    ) -> Result<BTreeMap<NetworkId, Network>, Refusal> {
-        let mut networks = BTreeMap::new();
-        for id in ids {
-            match self.control().get_network(pb::GetRequest { key: id.to_string() }).await {
-                Ok(reply) => {
-                    let network = Network::try_from(reply.into_inner()).map_err(tonic::Status::from)?;
-                    networks.insert(id, network);
-                }
-                Err(status) if status.code() == tonic::Code::NotFound => {}
-                Err(status) => return Err(status.into()),
-            }
-        }
-        Ok(networks)
-    }
-
-    /// All services with their numbers of tasks.
-    pub(super) async fn services(&self) -> Result<Vec<(Service, ServiceStatus)>, Refusal> {
-        let reply = self.control().list_services(pb::ListServicesRequest {}).await?.into_inner();
-        let entry = |entry: pb::ServiceEntry| {
-            let service = entry.service.ok_or_else(|| ApiError::internal("a service is missing"))?;
-            let status = ServiceStatus {
-                running_tasks: entry.running,
-                desired_tasks: entry.desired,
-                completed_tasks: entry.completed,
-            };
-            Ok((Service::try_from(service).map_err(tonic::Status::from)?, status))
-        };
-        reply.services.into_iter().map(entry).collect()
-    }
-
-    /// Finds a service.
-    pub(super) async fn service(&self, key: String) -> Result<Service, Refusal> {
-        let reply = self.control().get_service(pb::GetRequest { key }).await?.into_inner();
-        Ok(Service::try_from(reply).map_err(tonic::Status::from)?)
-    }
-}
+use crate::managers::Managers;
 
 /// `GET /services`.
-pub async fn list(State(api): State<Api>, query: Params) -> Answer {
+pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     let filters = query.filters(&service::FILTERS)?;
     service::check_filters(&filters)?;
     let with_status = query.flag("status");
-    let (services, networks) = (api.services().await?, api.networks().await?);
+    let (services, networks) = (managers.services().await?, managers.networks().await?);
     let wanted = services.iter().filter(|(s, _)| service::matches(s, &filters));
     let shown = wanted.map(|(s, status)| service::Service {
         service_status: with_status.then_some(*status),
@@ -87,10 +37,10 @@ pub async fn list(State(api): State<Api>, query: Params) -> Answer {
 }
 
 /// `GET /services/{id}`.
-pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let found = api.service(key).await?;
+pub async fn inspect(State(managers): State<Managers>, Key(key): Key, query: Params) -> Answer {
+    let found = managers.service(key).await?;
     let vips = found.allocation.as_ref().map(|a| a.vips.as_slice()).unwrap_or_default();
-    let networks = api.networks_named(vips.iter().map(|vip| vip.network.clone()).collect()).await?;
+    let networks = managers.networks_named(vips.iter().map(|vip| vip.network.clone()).collect()).await?;
     json(&service::service(&found, &networks, query.flag("insertDefaults")))
 }
 
@@ -102,7 +52,11 @@ fn credentials(headers: &HeaderMap) -> Result<Option<RegistryAuth>, ApiError> {
 }
 
 /// `POST /services/create`.
-pub async fn create(State(api): State<Api>, headers: HeaderMap, Json(spec): Json<ServiceSpec>) -> Answer {
+pub async fn create(
+    State(managers): State<Managers>,
+    headers: HeaderMap,
+    Json(spec): Json<ServiceSpec>,
+) -> Answer {
     let mut spec = model::ServiceSpec::try_from(spec)?;
     spec.task.container.pull_auth = credentials(&headers)?;
     if spec.name.is_empty() {
@@ -110,13 +64,13 @@ pub async fn create(State(api): State<Api>, headers: HeaderMap, Json(spec): Json
     }
     let warnings = spec::warnings(&spec);
     let request = pb::CreateServiceRequest { spec: Some((&spec).into()) };
-    let made = api.control().create_service(request).await?.into_inner();
+    let made = managers.control().create_service(request).await?.into_inner();
     json_with(StatusCode::CREATED, &ServiceCreateResponse { id: made.id, warnings })
 }
 
 /// `POST /services/{id}/update`.
 pub async fn update(
-    State(api): State<Api>,
+    State(managers): State<Managers>,
     Key(key): Key,
     query: Params,
     headers: HeaderMap,
@@ -147,12 +101,12 @@ pub async fn update(
         warnings = spec::warnings(&spec);
         Some((&spec).into())
     };
-    api.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;
+    managers.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;
     json(&ServiceUpdateResponse { warnings: (!warnings.is_empty()).then_some(warnings) })
 }
 
 /// `DELETE /services/{id}`.
-pub async fn remove(State(api): State<Api>, Key(key): Key) -> Answer {
-    api.control().remove_service(pb::RemoveRequest { key, force: false }).await?;
+pub async fn remove(State(managers): State<Managers>, Key(key): Key) -> Answer {
+    managers.control().remove_service(pb::RemoveRequest { key, force: false }).await?;
     Ok(Response::default())
 }

@@ -4,55 +4,45 @@ use axum::{extract::State, response::Response};
 use docker_api::{
     rn::RaisedLevel,
     swarm::{
-        Swarm, SwarmSpec, UnlockKey,
+        SwarmSpec, UnlockKey,
         membership::{InitRequest, JoinRequest},
     },
 };
-use proto::{
-    model::{Cluster, ClusterSpec},
-    pb,
-};
+use proto::{model::ClusterSpec, pb};
 
 use super::{
-    Answer, Api,
+    Answer,
     request::{Json, Params},
-    respond::{Refusal, json},
+    respond::json,
 };
-
-impl Api {
-    /// The cluster object.
-    pub(super) async fn cluster(&self) -> Result<Cluster, Refusal> {
-        let reply = self.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
-        Ok(Cluster::try_from(reply).map_err(tonic::Status::from)?)
-    }
-}
+use crate::{managers::Managers, swarm::Swarm};
 
 /// `GET /swarm`.
-pub async fn inspect(State(api): State<Api>) -> Answer {
-    json(&Swarm::from(&api.cluster().await?))
+pub async fn inspect(State(managers): State<Managers>) -> Answer {
+    json(&docker_api::swarm::Swarm::from(&managers.cluster().await?))
 }
 
 /// `POST /swarm/init`: returns the node's id.
-pub async fn init(State(api): State<Api>, Json(request): Json<InitRequest>) -> Answer {
-    json(&api.local.swarm_init(request.try_into()?).await?.as_str())
+pub async fn init(State(swarm): State<Swarm>, Json(request): Json<InitRequest>) -> Answer {
+    json(&swarm.init(request.try_into()?).await?.as_str())
 }
 
 /// `POST /swarm/join`.
-pub async fn join(State(api): State<Api>, Json(request): Json<JoinRequest>) -> Answer {
-    api.local.swarm_join(request).await?;
+pub async fn join(State(swarm): State<Swarm>, Json(request): Json<JoinRequest>) -> Answer {
+    swarm.join(request).await?;
     Ok(Response::default())
 }
 
 /// `POST /swarm/leave`.
-pub async fn leave(State(api): State<Api>, query: Params) -> Answer {
-    api.local.swarm_leave(query.flag("force")).await?;
+pub async fn leave(State(swarm): State<Swarm>, query: Params) -> Answer {
+    swarm.leave(query.flag("force")).await?;
     Ok(Response::default())
 }
 
 /// `POST /swarm/update`.
-pub async fn update(State(api): State<Api>, query: Params, Json(spec): Json<SwarmSpec>) -> Answer {
+pub async fn update(State(managers): State<Managers>, query: Params, Json(spec): Json<SwarmSpec>) -> Answer {
     let version = query.version()?;
-    let now = api.cluster().await?;
+    let now = managers.cluster().await?;
     let wanted: ClusterSpec = spec.onto(&now.spec)?;
     let request = pb::UpdateClusterRequest {
         version,
@@ -63,24 +53,24 @@ pub async fn update(State(api): State<Api>, query: Params, Json(spec): Json<Swar
         rotate_unlock_key: query.flag("rotateManagerUnlockKey") && wanted.autolock,
         rotate_root: spec.rotate_root(),
     };
-    api.control().update_cluster(request).await?;
+    managers.control().update_cluster(request).await?;
     Ok(Response::default())
 }
 
 /// `POST /rn/swarm/raise-level`.
-pub async fn raise_level(State(api): State<Api>) -> Answer {
-    let reply = api.control().raise_level(pb::RaiseLevelRequest {}).await?.into_inner();
+pub async fn raise_level(State(managers): State<Managers>) -> Answer {
+    let reply = managers.control().raise_level(pb::RaiseLevelRequest {}).await?.into_inner();
     json(&RaisedLevel { level: reply.level })
 }
 
 /// `GET /swarm/unlockkey`.
-pub async fn unlock_key(State(api): State<Api>) -> Answer {
-    let reply = api.control().get_unlock_key(pb::GetUnlockKeyRequest {}).await?.into_inner();
+pub async fn unlock_key(State(managers): State<Managers>) -> Answer {
+    let reply = managers.control().get_unlock_key(pb::GetUnlockKeyRequest {}).await?.into_inner();
     json(&UnlockKey { unlock_key: reply.key })
 }
 
 /// `POST /swarm/unlock`.
-pub async fn unlock(State(api): State<Api>, Json(key): Json<UnlockKey>) -> Answer {
-    api.local.swarm_unlock(key.unlock_key).await?;
+pub async fn unlock(State(swarm): State<Swarm>, Json(key): Json<UnlockKey>) -> Answer {
+    swarm.unlock(key.unlock_key).await?;
     Ok(Response::default())
 }

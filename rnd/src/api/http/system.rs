@@ -10,21 +10,19 @@ use docker_api::{
 };
 use futures::StreamExt;
 use http::{HeaderValue, StatusCode, header};
-use proto::{
-    error::{ApiError, Kind},
-    model::Timestamp,
-};
+use proto::error::{ApiError, Kind};
 
 use super::{
-    Answer, Api, instead,
+    Answer, Api, info, instead,
     request::{Json, Params},
     respond::{self, Refusal, json, json_lines},
 };
+use crate::swarm::Swarm;
 
 /// `GET` and `HEAD /_ping`.
-pub async fn ping(State(api): State<Api>) -> Response {
-    let membership = api.local.membership_summary().await;
-    let swarm = system::swarm_header(membership.state, membership.is_manager);
+pub async fn ping(State(swarm): State<Swarm>) -> Response {
+    let (state, is_manager) = info::summary(&swarm.context, &*swarm.state.read().await);
+    let swarm = system::swarm_header(state, is_manager);
     let mut response = Response::new(Body::from("OK"));
     let headers = response.headers_mut();
     let fixed = [
@@ -41,16 +39,6 @@ pub async fn ping(State(api): State<Api>) -> Response {
         headers.insert("Swarm", value);
     }
     response
-}
-
-/// `GET /version`.
-pub async fn version(State(api): State<Api>) -> Answer {
-    json(&system::version(&api.local.build()))
-}
-
-/// `GET /info`.
-pub async fn info(State(api): State<Api>) -> Answer {
-    json(&system::info(api.local.facts().await, Timestamp::now()))
 }
 
 /// `GET /events`.

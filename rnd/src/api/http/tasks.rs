@@ -8,60 +8,44 @@ use docker_api::{
     task::{self, FilterObjects},
 };
 use proto::{
-    error::Kind,
-    model::{Service, Task},
+    error::{ApiError, Kind},
+    model::Service,
     pb,
 };
 
 use super::{
-    Answer, Api,
+    Answer,
     request::{Key, Params},
-    respond::{Refusal, all, json},
+    respond::json,
 };
+use crate::managers::Managers;
 
-impl Api {
-    /// Finds a task.
-    pub(super) async fn task(&self, key: String) -> Result<Task, Refusal> {
-        let reply = self.control().get_task(pb::GetRequest { key }).await?.into_inner();
-        Ok(Task::try_from(reply).map_err(tonic::Status::from)?)
+/// Resolves a filter's values (id, name or id prefix) to ids. Unknown ones match nothing.
+async fn resolve<T, F>(
+    filters: &Filters,
+    name: &str,
+    find: impl Fn(String) -> F,
+) -> Result<Option<BTreeSet<T>>, ApiError>
+where
+    T: Ord,
+    F: Future<Output = Result<T, ApiError>>,
+{
+    if !filters.has(name) {
+        return Ok(None);
     }
-
-    /// All tasks.
-    async fn tasks(&self) -> Result<Vec<Task>, Refusal> {
-        self.tasks_of(pb::ListTasksRequest::default()).await
-    }
-
-    pub(super) async fn tasks_of(&self, request: pb::ListTasksRequest) -> Result<Vec<Task>, Refusal> {
-        all(self.control().list_tasks(request).await?.into_inner().tasks)
-    }
-
-    /// Resolves a filter's values (id, name or id prefix) to ids. Unknown ones match nothing.
-    async fn meant<T, F>(
-        filters: &Filters,
-        name: &str,
-        find: impl Fn(String) -> F,
-    ) -> Result<Option<BTreeSet<T>>, Refusal>
-    where
-        T: Ord,
-        F: Future<Output = Result<T, Refusal>>,
-    {
-        if !filters.has(name) {
-            return Ok(None);
+    let mut ids = BTreeSet::new();
+    for value in filters.values(name) {
+        match find(value.to_owned()).await {
+            Ok(id) => drop(ids.insert(id)),
+            Err(error) if error.kind == Kind::NotFound => {}
+            Err(error) => return Err(error),
         }
-        let mut ids = BTreeSet::new();
-        for value in filters.values(name) {
-            match find(value.to_owned()).await {
-                Ok(id) => drop(ids.insert(id)),
-                Err(Refusal(error)) if error.kind == Kind::NotFound => {}
-                Err(refusal) => return Err(refusal),
-            }
-        }
-        Ok(Some(ids))
     }
+    Ok(Some(ids))
 }
 
 /// Asks the managers only for the tasks of the services and nodes that the filters select. `None` if they select none.
-fn narrowed(filters: &Filters, meant: &FilterObjects<'_>) -> Option<pb::ListTasksRequest> {
+fn narrowed(filters: &Filters, selected: &FilterObjects<'_>) -> Option<pb::ListTasksRequest> {
     // The ids for one field of the request, where an empty list means all.
     fn keys<T: ToString>(ids: Option<&BTreeSet<T>>) -> Option<Vec<String>> {
         match ids {
@@ -70,44 +54,48 @@ fn narrowed(filters: &Filters, meant: &FilterObjects<'_>) -> Option<pb::ListTask
         }
     }
     let labelled = filters.has("label").then(|| {
-        let named =
-            meant.all.values().filter(|s| meant.services.as_ref().is_none_or(|ids| ids.contains(&s.id)));
+        let named = selected
+            .all
+            .values()
+            .filter(|s| selected.services.as_ref().is_none_or(|ids| ids.contains(&s.id)));
         named.filter(|s| filters.labels("label", &s.spec.labels)).map(|s| s.id.clone()).collect()
     });
-    let services = keys(labelled.as_ref().or(meant.services.as_ref()))?;
-    Some(pb::ListTasksRequest { services, nodes: keys(meant.nodes.as_ref())?, ..Default::default() })
+    let services = keys(labelled.as_ref().or(selected.services.as_ref()))?;
+    Some(pb::ListTasksRequest { services, nodes: keys(selected.nodes.as_ref())?, ..Default::default() })
 }
 
 /// `GET /tasks`.
-pub async fn list(State(api): State<Api>, query: Params) -> Answer {
+pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     let filters = query.filters(&task::FILTERS)?;
     task::check_filters(&filters)?;
-    let services = Api::meant(&filters, "service", async |key| Ok(api.service(key).await?.id)).await?;
-    let nodes = Api::meant(&filters, "node", async |key| Ok(api.node(key).await?.id)).await?;
+    let services = resolve(&filters, "service", async |key| Ok(managers.service(key).await?.id)).await?;
+    let nodes = resolve(&filters, "node", async |key| Ok(managers.node(key).await?.id)).await?;
     // Clients that wait for a service call this repeatedly, so load only what is necessary.
     let all: Vec<Service> = match filters.has("label") || filters.has("_up-to-date") {
-        true => api.services().await?.into_iter().map(|(service, _)| service).collect(),
+        true => managers.services().await?.into_iter().map(|(service, _)| service).collect(),
         false => Vec::new(),
     };
-    let meant =
+    let selected =
         FilterObjects { services, nodes, all: all.iter().map(|s| (&s.id, s)).collect::<BTreeMap<_, _>>() };
-    let tasks = match narrowed(&filters, &meant) {
-        Some(request) => match api.tasks_of(request).await {
+    let tasks = match narrowed(&filters, &selected) {
+        Some(request) => match managers.tasks(request).await {
             // One of the services or nodes was just removed. The others' tasks still count.
-            Err(Refusal(error)) if error.kind == Kind::NotFound => api.tasks().await?,
+            Err(error) if error.kind == Kind::NotFound => {
+                managers.tasks(pb::ListTasksRequest::default()).await?
+            }
             tasks => tasks?,
         },
         None => Vec::new(),
     };
-    let networks = api.networks().await?;
-    let wanted = tasks.iter().filter(|t| task::matches(t, &filters, &meant));
+    let networks = managers.networks().await?;
+    let wanted = tasks.iter().filter(|t| task::matches(t, &filters, &selected));
     json(&wanted.map(|t| task::task(t, &networks)).collect::<Vec<_>>())
 }
 
 /// `GET /tasks/{id}`.
-pub async fn inspect(State(api): State<Api>, Key(key): Key) -> Answer {
-    let found = api.task(key).await?;
-    json(&task::task(&found, &api.networks().await?))
+pub async fn inspect(State(managers): State<Managers>, Key(key): Key) -> Answer {
+    let found = managers.task(key).await?;
+    json(&task::task(&found, &managers.networks().await?))
 }
 
 #[cfg(test)]
@@ -140,12 +128,12 @@ mod tests {
     fn only_the_tasks_of_a_node_or_a_stack_are_loaded() {
         let all = [service("a", "shop"), service("b", "shop"), service("c", "blog")];
         let asked = |filters: &str, services: Option<&[&str]>, nodes: Option<&[&str]>| {
-            let meant = FilterObjects {
+            let selected = FilterObjects {
                 services: services.map(|ids| ids.iter().map(|id| id.parse().unwrap()).collect()),
                 nodes: nodes.map(|ids| ids.iter().map(|id| id.parse().unwrap()).collect()),
                 all: all.iter().map(|s| (&s.id, s)).collect(),
             };
-            let request = narrowed(&Filters::parse(filters).unwrap(), &meant)?;
+            let request = narrowed(&Filters::parse(filters).unwrap(), &selected)?;
             Some(format!("{} on {}", request.services.concat(), request.nodes.concat()))
         };
         let shop = r#"{"label": ["stack=shop"]}"#;

@@ -3,7 +3,7 @@
 //! it with assignments and gossip ([`Engine::enter`]), until it is suspended or ends ([`Engine::suspend`],
 //! [`Engine::leave`]).
 
-mod shutdown;
+mod endpoints;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -20,15 +20,16 @@ use network::{
 use plugin::{Directories, Plugins};
 use proto::{
     error::ApiError,
-    model::{NetworkDriver, Port},
+    model::{Port, Timestamp},
 };
-use runtime::{ContainerRecord, Runtime, ShimRuntime};
+use runtime::{ContainerRecord, ContainerState, Events, Runtime, ShimRuntime};
 use tokio::{
     sync::{Mutex, mpsc, watch},
     task::JoinSet,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub use self::endpoints::Endpoints;
 use crate::{
     containers::{ContainerNetworks, Containers, NoNetwork, SwarmServices, cni::CniContainers},
     dataplane::DataPlane,
@@ -41,7 +42,7 @@ use crate::{
 };
 
 /// How long [`Engine::leave`] waits for tasks beyond their longest grace period, and for the networks to be removed.
-const LEAVE: Duration = Duration::from_secs(20);
+const STOP_MARGIN: Duration = Duration::from_secs(20);
 
 /// Configuration of the engine.
 pub struct EngineConfig {
@@ -111,7 +112,21 @@ struct Work {
     closing: CancellationToken,
 }
 
+/// How many images there are, and how many containers of the runtime in each state.
+#[derive(Debug, Default)]
+#[allow(missing_docs)]
+pub struct Counts {
+    pub images: usize,
+    pub created: usize,
+    /// Includes the paused ones.
+    pub running: usize,
+    pub paused: usize,
+    pub exited: usize,
+}
+
 struct Inner {
+    daemon_id: String,
+    started_at: Timestamp,
     gateway_bridge: String,
     marks: Marks,
     runtime: Arc<ShimRuntime>,
@@ -217,6 +232,8 @@ impl Engine {
         )
         .map_err(|e| internal(format!("cannot read the containers' definitions: {e}")))?;
         Ok(Self(Arc::new(Inner {
+            daemon_id: config.daemon_id,
+            started_at: Timestamp::now(),
             gateway_bridge,
             marks,
             runtime,
@@ -246,6 +263,11 @@ impl Engine {
         &self.0.networks
     }
 
+    /// Who is on which network.
+    pub fn endpoints(&self) -> Endpoints<'_> {
+        Endpoints(self)
+    }
+
     /// Network and IPAM plugins.
     pub fn plugins(&self) -> &PluginNetworks {
         &self.0.plugins
@@ -266,14 +288,35 @@ impl Engine {
         &self.0.dns_counts
     }
 
-    /// Name of the gateway bridge, which connects tasks to the host.
-    pub fn gateway_bridge(&self) -> String {
-        let made = self.0.networks.gateway();
-        let chosen = made.and_then(|network| match &network.spec.driver {
-            NetworkDriver::Bridge(options) => options.device.clone(),
-            _ => None,
-        });
-        chosen.unwrap_or_else(|| self.0.gateway_bridge.clone())
+    /// What has happened on this machine and, on a manager, in the swarm.
+    pub fn events(&self) -> &Arc<Events> {
+        self.0.runtime.events()
+    }
+
+    /// Applies new settings to later pulls and pushes.
+    pub fn configure_registries(&self, config: runtime::RegistryConfig) {
+        self.0.runtime.registries().configure(config);
+    }
+
+    /// When the daemon started.
+    pub fn started_at(&self) -> Timestamp {
+        self.0.started_at
+    }
+
+    /// For `info` and the metrics.
+    pub fn counts(&self) -> Counts {
+        let mut counts = Counts { images: self.0.runtime.images().list().len(), ..Counts::default() };
+        for container in self.0.runtime.list() {
+            match container.state {
+                ContainerState::Created { .. } => counts.created += 1,
+                ContainerState::Running { .. } => {
+                    counts.running += 1;
+                    counts.paused += usize::from(container.paused);
+                }
+                ContainerState::Exited(_) => counts.exited += 1,
+            }
+        }
+        counts
     }
 
     /// Logs of tasks that are assigned or still present.
@@ -394,14 +437,14 @@ impl Engine {
         // The tasks end before their networks do, so that other nodes can stop connecting to them first.
         self.0.assigned.send_modify(|assigned| Arc::make_mut(assigned).tasks = BTreeMap::new());
         let grace = self.task_records().iter().map(|record| record.stop_grace_ms).max().unwrap_or_default();
-        let patience = Duration::from_millis(grace) + LEAVE;
+        let limit = Duration::from_millis(grace) + STOP_MARGIN;
         let ended = async {
             while !self.task_records().is_empty() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        if tokio::time::timeout(patience, ended).await.is_err() {
-            tracing::warn!("tasks did not end within {} s; killing them", patience.as_secs());
+        if tokio::time::timeout(limit, ended).await.is_err() {
+            tracing::warn!("tasks did not end within {} s; killing them", limit.as_secs());
         }
         // First, or a task that was about to get its container would still get it.
         self.abort_supervisor(&mut work).await;
@@ -416,7 +459,7 @@ impl Engine {
             self.stand_alone().await;
             let _ = status.wait_for(|status| status.failed.is_empty()).await;
         };
-        if tokio::time::timeout(LEAVE, gone).await.is_err() {
+        if tokio::time::timeout(STOP_MARGIN, gone).await.is_err() {
             tracing::warn!("cannot remove all of the swarm's networks");
         }
     }
@@ -441,6 +484,38 @@ impl Engine {
         if let Err(error) = self.0.networks.follow_settings().await {
             tracing::error!(%error, "cannot change the default bridge");
         }
+    }
+
+    /// Drains all tasks, gives them and all other containers their stop signal and grace period, and returns when they have
+    /// ended. Their networks work until then. Nothing starts any more; the next daemon starts what it would after a power
+    /// failure.
+    pub async fn stop_all(&self) {
+        tokio::join!(self.stop_tasks(), self.0.containers.stop_all());
+    }
+
+    async fn stop_tasks(&self) {
+        let mut work = self.0.work.lock().await;
+        work.closing.cancel();
+        let grace = self.running_tasks().iter().map(|record| record.stop_grace_ms).max().unwrap_or_default();
+        let limit = Duration::from_millis(grace).saturating_add(STOP_MARGIN);
+        if tokio::time::timeout(limit, work.supervisor.join_next()).await.is_err() {
+            tracing::warn!("tasks did not end within {} s", limit.as_secs());
+        }
+        // Those without a supervisor: the node is locked, or has not heard from the managers since it lost its assignments.
+        let runtime = &self.0.runtime;
+        let stop = async |record: ContainerRecord| {
+            let stopped =
+                runtime.stop(&record.id, record.stop_signal, Duration::from_millis(record.stop_grace_ms));
+            if let Err(error) = stopped.await.and_then(|_| runtime.note_interrupted(&record.id)) {
+                tracing::warn!(container = %record.id, %error, "cannot stop a task's container in order");
+            }
+        };
+        futures::future::join_all(self.running_tasks().into_iter().map(stop)).await;
+    }
+
+    fn running_tasks(&self) -> Vec<ContainerRecord> {
+        let alive = self.0.runtime.list().into_iter().filter(|container| container.state.pid().is_some());
+        alive.map(|container| container.record).filter(|record| record.task.is_some()).collect()
     }
 
     /// Containers that belong to tasks.

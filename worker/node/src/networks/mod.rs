@@ -3,7 +3,7 @@
 //! * [`registry`]: the existing networks, and the workloads' addresses on them. Pure. `wanted`: validates and completes a
 //!   new network. Pure. `lan`: the same for macvlan and ipvlan; `configuration`: for configuration networks.
 //! * `part`: this node's part of swarm-scoped networks. `gateway`: the gateway bridge.
-//! * `addresses`: assigns addresses to containers. `plugins`: networks that use a plugin. `events`: tells what happens.
+//! * `addresses`: assigns addresses to containers. `plugins`: networks that use a plugin.
 //! * `stored`: the networks on disk. [`LocalNetworks`] changes them and has the reconciler create them. Only one network at a
 //!   time is created (from the search for a free subnet until the kernel has it) or removed.
 //!
@@ -15,7 +15,6 @@ mod addresses;
 mod configuration;
 mod default_bridge;
 mod endpoint;
-mod events;
 mod gateway;
 mod lan;
 mod part;
@@ -41,11 +40,11 @@ use network::{
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, GATEWAY_NETWORK, Meta, Network, NetworkAllocation, NetworkId, NetworkSpec, Routing,
-        Timestamp,
+        BRIDGE_NETWORK, ContainerId, EventKind, GATEWAY_NETWORK, Meta, Network, NetworkAllocation, NetworkId,
+        NetworkSpec, Routing, Timestamp,
     },
 };
-use runtime::Events;
+use runtime::{Event, Events};
 use tokio::sync::Mutex as AsyncMutex;
 
 pub use default_bridge::DefaultBridge;
@@ -359,6 +358,31 @@ impl LocalNetworks {
         self.0.reconciler.set_networks(with_subnets(&stored.networks)).await;
         self.publish("destroy", &network, None);
         Ok(())
+    }
+
+    /// Removes the `selected` networks that no container uses, and returns their names.
+    pub async fn prune(&self, selected: impl Fn(&Network) -> bool) -> Vec<String> {
+        let mut removed = Vec::new();
+        for network in self.list() {
+            if !network.spec.is_configuration()
+                && selected(&network)
+                && self.remove(&network.id).await.is_ok()
+            {
+                removed.push(network.spec.name.clone());
+            }
+        }
+        removed
+    }
+
+    /// Publishes an event about a network, and the container that joins or leaves it.
+    fn publish(&self, action: &str, network: &Network, container: Option<&ContainerId>) {
+        let event = Event::local(EventKind::Network, action, network.id.as_str())
+            .with("name", &network.spec.name)
+            .with("type", network.spec.driver.name());
+        self.0.events.publish(match container {
+            Some(container) => event.with("container", container),
+            None => event,
+        });
     }
 
     /// The host's own addresses on [`BRIDGE_NETWORK`].
