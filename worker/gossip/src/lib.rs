@@ -13,8 +13,8 @@
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod actor;
 mod codec;
-mod engine;
 #[cfg(test)]
 mod frozen;
 #[cfg(any(test, fuzzing))]
@@ -54,7 +54,7 @@ pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
 
-use engine::{Command, Engine};
+use actor::{Command, Engine};
 
 /// Pause before a task that has panicked continues. Without gossip the node would keep its last view for ever.
 const RESTART: Duration = Duration::from_millis(100);
