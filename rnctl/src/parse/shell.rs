@@ -1,47 +1,22 @@
 //! Splits a command into words as a shell does, for `--entrypoint`.
 
-/// Splits at spaces as a POSIX shell does, with quotes and backslashes. Nothing is expanded.
+/// Splits at any white space outside quotes and escapes. Nothing is expanded, and `#` begins no comment.
 pub fn words(text: &str) -> Result<Vec<String>, String> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '\'' => {
-                let word = word.get_or_insert_default();
-                loop {
-                    match chars.next() {
-                        Some('\'') => break,
-                        Some(c) => word.push(c),
-                        None => return Err(format!("missing closing ' in {text:?}")),
-                    }
-                }
-            }
-            '"' => {
-                let word = word.get_or_insert_default();
-                loop {
-                    match chars.next() {
-                        Some('"') => break,
-                        Some('\\') => match chars.next() {
-                            Some(c @ ('"' | '\\' | '$' | '`')) => word.push(c),
-                            Some(c) => word.extend(['\\', c]),
-                            None => return Err(format!("missing closing \" in {text:?}")),
-                        },
-                        Some(c) => word.push(c),
-                        None => return Err(format!("missing closing \" in {text:?}")),
-                    }
-                }
-            }
-            '\\' => match chars.next() {
-                Some(c) => word.get_or_insert_default().push(c),
-                None => return Err(format!("{text:?} ends with a backslash")),
-            },
-            c if c.is_whitespace() => words.extend(word.take()),
-            c => word.get_or_insert_default().push(c),
-        }
+    let (mut words, mut start) = (Vec::new(), 0);
+    // shlex itself would not split at a carriage return or a no-break space.
+    for (end, space) in text.match_indices(char::is_whitespace).chain([(text.len(), " ")]) {
+        let Some(word) = unquote(&text[start..end]) else { continue };
+        words.extend((start < end).then_some(word));
+        start = end + space.len();
     }
-    words.extend(word);
-    Ok(words)
+    (start > text.len()).then_some(words).ok_or_else(|| format!("unfinished quote or escape in {text:?}"))
+}
+
+/// `None` if the word ends within a quote or an escape.
+fn unquote(word: &str) -> Option<String> {
+    // shlex would drop a word that begins with `#`, and an escaped newline. No argument can contain a NUL.
+    let guarded = format!("''{}", word.replace('\n', "\0"));
+    Some(shlex::split(&guarded)?.concat().replace('\0', "\n"))
 }
 
 /// A command that [`words`] can split; returned as given.
@@ -69,5 +44,10 @@ mod tests {
         assert_eq!(words("   "), Ok(vec![]));
         assert_eq!(entrypoint(""), Ok(vec![String::new()]));
         assert!(words("'a").is_err() && words("\"a").is_err() && words("a\\").is_err());
+    }
+
+    #[test]
+    fn words_keep_hashes_and_escaped_newlines() {
+        assert_eq!(words("-c #fff \"\\#\" a\\\nb\r\n").unwrap(), ["-c", "#fff", "\\#", "a\nb"]);
     }
 }
