@@ -133,7 +133,7 @@ pub(super) fn decode_one(bytes: &[u8]) {
             let _ = pair.ours.send(bytes).await;
             let _ = pair.ours.send(known).await;
             while let Ok(received) = pair.chitchat.recv().await {
-                if format!("{:?}", received.envelope).contains("BadCluster") {
+                if matches!(received.envelope.message, chitchat::ChitchatMessage::BadCluster) {
                     break;
                 }
             }

@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        tests::{PATIENCE, config, free_addr, keys, quick},
+        tests::{TIMEOUT, config, free_addr, keys, quick},
         wire::Udp,
     };
 
@@ -174,7 +174,7 @@ mod tests {
                 tokio::time::sleep(quick().round / 10).await;
             }
         };
-        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never had {keys:?}"));
+        timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("never had {keys:?}"));
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
 //!   received. `roster`: the managers' word, which outranks it.
-//! * `notice`: changes sent directly to each member, and acknowledged. `liveness`: detects dead nodes. `engine`: the task
+//! * `notice`: changes sent directly to each member, and acknowledged. `liveness`: detects dead nodes. `actor`: the task
 //!   that runs everything.
 //! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `codec`, `instance`:
 //!   chitchat, which does the background gossip.
@@ -54,7 +54,7 @@ pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
 
-use actor::{Command, Engine};
+use actor::{Actor, Command};
 
 /// Pause before a task that has panicked continues. Without gossip the node would keep its last view for ever.
 const RESTART: Duration = Duration::from_millis(100);
@@ -170,8 +170,8 @@ impl Gossip {
         keys: watch::Receiver<KeyRing>,
     ) -> Result<Self, GossipError> {
         let (commands, rx) = mpsc::unbounded_channel();
-        let (engine, view, local) = Engine::start(config, wire, keys, rx).await?;
-        let task = tokio::spawn(engine.run());
+        let (actor, view, local) = Actor::start(config, wire, keys, rx).await?;
+        let task = tokio::spawn(actor.run());
         Ok(Self { commands, view, local, task: Arc::new(std::sync::Mutex::new(Some(task))) })
     }
 
@@ -184,7 +184,7 @@ impl Gossip {
     }
 
     fn send(&self, command: Command) {
-        // Fails only after the engine has ended.
+        // Fails only after the actor has ended.
         let _ = self.commands.send(command);
     }
 

@@ -262,7 +262,7 @@ impl ChangeHandle {
     /// is nobody to wait for.
     pub async fn acknowledged(&self, limit: Duration) -> AckReport {
         let mut rx = self.missing.clone();
-        // An error means that the engine has given up or ended; the rest then counts as missing.
+        // An error means that the actor has given up or ended; the rest then counts as missing.
         let _ = tokio::time::timeout(limit, rx.wait_for(BTreeSet::is_empty)).await;
         let missing: Vec<_> = rx.borrow().iter().cloned().collect();
         AckReport { all: missing.is_empty(), missing }

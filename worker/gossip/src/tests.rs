@@ -18,7 +18,7 @@ pub(crate) fn keys(list: &[(u64, u8)]) -> KeyRing {
 }
 
 /// Time limit for conditions that must become true, even on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct TestNode {
     id: NodeId,
@@ -32,7 +32,7 @@ pub(crate) fn quick() -> Timing {
         dead_after: Duration::from_millis(1500),
         // Tests that need this earlier call `settled` themselves.
         settle: Duration::from_secs(60),
-        give_up: PATIENCE,
+        give_up: TIMEOUT,
         ..Timing::default()
     }
 }
@@ -95,7 +95,7 @@ async fn start(name: &str, seeds: &[SocketAddr]) -> TestNode {
 
 async fn until(node: &TestNode, what: &str, done: impl FnMut(&Arc<PeerView>) -> bool) -> Arc<PeerView> {
     let mut view = node.gossip.view();
-    match timeout(PATIENCE, view.wait_for(done)).await {
+    match timeout(TIMEOUT, view.wait_for(done)).await {
         Ok(view) => view.unwrap().clone(),
         Err(_) => panic!("{}: {what} not reached; view {:#?}", node.id, node.gossip.view().borrow()),
     }
@@ -177,7 +177,7 @@ async fn four_nodes_meet_and_a_change_is_in_every_kernel_before_it_counts() {
         let t = Instant::now();
         let state = if i % 2 == 0 { EndpointState::Ready } else { EndpointState::Draining };
         let handle = nodes[0].gossip.publish(record("t1", state)).await;
-        let report = handle.acknowledged(PATIENCE).await;
+        let report = handle.acknowledged(TIMEOUT).await;
         assert!(report.all, "{report:?}");
         times.push(t.elapsed());
         for node in &nodes[1..3] {
@@ -191,7 +191,7 @@ async fn four_nodes_meet_and_a_change_is_in_every_kernel_before_it_counts() {
     assert_eq!(state_of(&nodes[3].gossip.view().borrow(), "t1"), None, "d is not a member");
 
     let handle = nodes[0].gossip.withdraw(net(), "t1".parse().unwrap()).await;
-    assert!(handle.acknowledged(PATIENCE).await.all);
+    assert!(handle.acknowledged(TIMEOUT).await.all);
     assert_eq!(state_of(&nodes[1].gossip.view().borrow(), "t1"), None);
 }
 
@@ -225,7 +225,7 @@ async fn alone_nobody_is_waited_for() {
     let node = start("solo", &[]).await;
     reconciler(&node, Duration::ZERO);
     let handle = node.gossip.publish(record("t1", EndpointState::Draining)).await;
-    assert!(handle.acknowledged(PATIENCE).await.all);
+    assert!(handle.acknowledged(TIMEOUT).await.all);
     assert!(
         node.gossip.withdraw(net(), "unknown".parse().unwrap()).await.acknowledged(Duration::ZERO).await.all
     );
@@ -243,7 +243,7 @@ async fn a_member_that_does_not_apply_is_named() {
     let report = handle.acknowledged(Duration::from_secs(3)).await;
     assert_eq!(report, AckReport { all: false, missing: vec!["b".parse().unwrap()] });
     nodes[1].gossip.applied(u64::MAX, BTreeSet::new());
-    assert!(handle.acknowledged(PATIENCE).await.all);
+    assert!(handle.acknowledged(TIMEOUT).await.all);
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn a_killed_node_is_dead_in_time_and_its_records_stay() {
     reconciler(&nodes[0], Duration::ZERO);
     reconciler(&nodes[1], Duration::ZERO);
     let handle = nodes[0].gossip.publish(record("t2", EndpointState::Ready)).await;
-    assert!(handle.acknowledged(PATIENCE).await.all);
+    assert!(handle.acknowledged(TIMEOUT).await.all);
     // The node returns with the same address and publishes nothing. Its earlier endpoints are removed once it has settled.
     let back = node_at("c", addr, 2000, &[nodes[0].gossip.local_addr()], keys(&[(2, 2), (3, 3)])).await;
     let view = until(&nodes[0], "return", |v| v.is_alive(&c)).await;
