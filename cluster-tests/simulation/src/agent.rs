@@ -12,13 +12,13 @@ use std::{
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use gossip::{EndpointRecord, EndpointState, Gossip};
-use network::{assigned::Assigned, workload::Workload};
+use network::assigned::Assigned;
 use node::{
     managers::{Reports, TaskLogOptions, TaskLogs},
     tasks::records,
 };
 use proto::{
-    model::{NetworkId, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp},
+    model::{NetworkId, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, Workload},
     pb,
 };
 use rand::Rng;

@@ -29,6 +29,7 @@ mod service;
 mod task;
 mod usage;
 mod wireguard;
+mod workload;
 
 pub use addr::{Mac, Port, Protocol, SubnetAddr, Vni};
 pub use cluster::{
@@ -79,3 +80,4 @@ pub use task::{
 };
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use wireguard::{WireguardEnd, WireguardKey};
+pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

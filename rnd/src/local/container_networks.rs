@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use docker_api::container::ContainerNetwork;
-use network::{
-    assigned::Assigned,
-    workload::{Endpoint, Workload},
-};
+use network::assigned::Assigned;
 use node::{
     containers::{ContainerStatus, mode::OF_CONTAINER},
     networks::LocalNetworks,
 };
-use proto::model::{EndpointSettings, HOST_NETWORK, NO_NETWORK, Network, NetworkId, SubnetAddr, TaskId};
+use proto::model::{
+    Endpoint, EndpointSettings, HOST_NETWORK, NO_NETWORK, Network, NetworkId, SubnetAddr, TaskId, Workload,
+};
 
 /// All networks that this machine knows.
 pub(super) struct KnownNetworks {

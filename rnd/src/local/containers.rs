@@ -7,11 +7,11 @@ use docker_api::container::{
     inspect::{self, ContainerDetail, HealthCheck},
 };
 use futures::{StreamExt, stream::BoxStream};
-use network::{reconciler::Status, workload::WorkloadId};
+use network::reconciler::Status;
 use node::containers::ContainerStatus;
 use proto::{
     error::ApiError,
-    model::{ContainerId, HOST_NETWORK, LogDriver},
+    model::{ContainerId, HOST_NETWORK, LogDriver, WorkloadId},
     pb,
 };
 use runtime::{Check, Container, ContainerState, HealthReport, LogLine, LogOptions, Runtime, Stream};

@@ -13,8 +13,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use hickory_proto::op::{Message, ResponseCode};
-use network::{desired::DnsPorts, services::ServiceTable, workload::WorkloadId};
-use proto::model::NetworkId;
+use network::{desired::DnsPorts, services::ServiceTable};
+use proto::model::{NetworkId, WorkloadId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
     net::{TcpListener, TcpStream, UdpSocket},

@@ -20,9 +20,8 @@ use kernel::{LinuxKernel, netns::Scratch};
 use network::{
     fixture::{self, World},
     reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP, load_fast_path},
-    workload::WorkloadId,
 };
-use proto::model::Protocol;
+use proto::model::{Protocol, WorkloadId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -20,8 +20,8 @@ use network::{
     desired::DnsPorts,
     fixture::World,
     reconciler::{Config, Membership, Reconciler, SandboxRequest, Translator, WARM_UP, load_fast_path},
-    workload::WorkloadId,
 };
+use proto::model::WorkloadId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -4,14 +4,13 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use gossip::{EndpointRecord, EndpointState, NodeFact, PeerView};
 use kernel::facts::BridgeNetfilter;
-use proto::model::*;
+use proto::model::{Endpoint, Owner, Workload, WorkloadId, *};
 
 use crate::{
     assigned::Assigned,
     desired::{GatewaySubnets, LocalFacts, LocalSandbox, Member, Swarm, Translation, Underlay},
     keys::DataKeys,
     plan::names::{Marks, Names},
-    workload::{Endpoint, Owner, Workload, WorkloadId},
 };
 
 /// A subnet with its first host as gateway.

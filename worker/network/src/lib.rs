@@ -1,6 +1,6 @@
 //! Configures this node's network: computes the desired state and brings the kernel to it.
 //!
-//! * [`assigned`]: what the managers want. [`workload`]: what runs on this machine. [`services`]: the table from which load
+//! * [`assigned`]: what the managers want. [`services`]: the table from which load
 //!   balancing and DNS are derived.
 //! * [`desired`]: the desired state, computed from assignments, gossip records and local facts. Pure.
 //! * [`plan`]: the steps from the observed state to the desired one, with one planner per kind of object. Pure.
@@ -18,7 +18,6 @@ pub mod keys;
 pub mod plan;
 pub mod reconciler;
 pub mod services;
-pub mod workload;
 
 /// For tests in this crate and in those above it.
 #[cfg(any(test, feature = "fixture"))]

@@ -21,9 +21,10 @@ use network::{
     assigned::Assigned,
     desired::netns_file,
     reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest},
-    workload::{Workload, WorkloadId},
 };
-use proto::model::{ContainerId, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol};
+use proto::model::{
+    ContainerId, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol, Workload, WorkloadId,
+};
 use runtime::{Container, NameServers, Runtime};
 use tokio::{sync::watch, task::JoinHandle};
 

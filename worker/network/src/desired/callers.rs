@@ -83,12 +83,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use gossip::EndpointState;
+    use proto::model::WorkloadId;
 
     use super::*;
-    use crate::{
-        fixture::{World, id},
-        workload::WorkloadId,
-    };
+    use crate::fixture::{World, id};
 
     fn world() -> (World, WorkloadId) {
         let mut w = World::new();

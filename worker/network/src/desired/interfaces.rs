@@ -4,13 +4,13 @@ use std::{borrow::Cow, cmp::Reverse, net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 use kernel::IpFamily;
-use proto::model::{Mac, Network, NetworkDriver, NetworkScope, Routing, SubnetAddr};
+use proto::model::{
+    Endpoint, InterfaceSettings, Mac, Network, NetworkDriver, NetworkScope, Owner, Routing, SubnetAddr,
+    Workload,
+};
 
 use super::{BORROWED_GATEWAY, Callers, Interface, LocalFacts, LocalSandbox, Sandbox, Swarm, netns_file};
-use crate::{
-    plan::{driver, gateway},
-    workload::{Endpoint, InterfaceSettings, Owner, Workload},
-};
+use crate::plan::{driver, gateway};
 
 /// The next hop of an endpoint's default route. Plugins choose it for their interfaces.
 fn hop(network: &Network, endpoint: &Endpoint, addr: IpAddr) -> Option<IpAddr> {

@@ -23,7 +23,10 @@ use std::{
 use gossip::PeerView;
 use ipnet::IpNet;
 use kernel::{Ns, Parent, SubInterface, facts::BridgeNetfilter};
-use proto::model::{Mac, Network, NetworkId, NodeId, OverlayEncryption, Port, PortConfig, SubnetAddr, Vni};
+use proto::model::{
+    Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, SubnetAddr, Vni, Workload,
+    WorkloadId,
+};
 
 use crate::{
     assigned::Assigned,
@@ -33,7 +36,6 @@ use crate::{
         names::{Marks, Names},
     },
     services::ServiceTable,
-    workload::{Owner, Workload, WorkloadId},
 };
 
 pub use bridge_settings::BridgeSettings;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kernel::{Family, LinkKind, Links, Ns, Step, alias, facts::BridgeNetfilter};
-use proto::model::{GatewayMode, Mac, Network, NetworkDriver, SubnetAddr};
+use proto::model::{GatewayMode, Mac, Network, NetworkDriver, SubnetAddr, WorkloadId};
 
 use super::{
     Layers, Obstacle, Planner, Unit, UnitKey,
@@ -14,12 +14,8 @@ use super::{
     driver::{Driver, nothing},
     elements, gateway, known, rulesets,
 };
-use crate::{
-    desired::{
-        Bridge, BridgePort, BridgeSettings, DesiredNetwork, DriverState, InterfaceLink, LocalFacts,
-        NodeDesired,
-    },
-    workload::WorkloadId,
+use crate::desired::{
+    Bridge, BridgePort, BridgeSettings, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired,
 };
 
 pub(super) const DRIVER: Driver = Driver {

@@ -1,13 +1,12 @@
 //! Network drivers. Each has a file beside this one, and a row here.
 
 use kernel::Links;
-use proto::model::{Network, NetworkDriver};
+use proto::model::{Network, NetworkDriver, WorkloadId};
 
 use super::{Planner, Unit, bridge, lan, overlay, plugin};
 use crate::{
     desired::{DesiredNetwork, DriverState, InterfaceLink, LocalFacts, Swarm},
     services::ServiceTable,
-    workload::WorkloadId,
 };
 
 /// The functions that the planners need from a driver. All are pure.

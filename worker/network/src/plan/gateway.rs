@@ -6,13 +6,10 @@
 use std::sync::Arc;
 
 use kernel::{Family, LinkKind, Ns, NsObserved, Step, alias, facts::BridgeNetfilter};
-use proto::model::Mac;
+use proto::model::{Mac, WorkloadId};
 
 use super::{Obstacle, Planner, Unit, UnitKey, diff::Diff, elements, known::layers, names::Names, rulesets};
-use crate::{
-    desired::{BridgePort, BridgeSettings, InterfaceLink, LocalFacts, NodeDesired},
-    workload::WorkloadId,
-};
+use crate::desired::{BridgePort, BridgeSettings, InterfaceLink, LocalFacts, NodeDesired};
 
 /// Prefix of the alias of a bridge port, before the workload's id.
 pub(super) const ALIAS: &str = "gw/";

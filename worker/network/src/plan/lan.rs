@@ -6,17 +6,14 @@
 //! without anybody at the other end, in a namespace of its own.
 
 use kernel::{LinkKind, Links, Ns, Parent, Step, SubInterface, VethEnd, alias};
-use proto::model::{Network, NetworkDriver};
+use proto::model::{Network, NetworkDriver, WorkloadId};
 
 use super::{
     ETHERNET, Obstacle, Planner, Unit, UnitKey,
     diff::Diff,
     driver::{Driver, nothing},
 };
-use crate::{
-    desired::{DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired},
-    workload::WorkloadId,
-};
+use crate::desired::{DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired};
 
 pub(super) const DRIVER: Driver = Driver {
     network: |network, _, local, _| self::network(network, local),

@@ -22,12 +22,9 @@ use std::{
 };
 
 use kernel::{Family, Links, NamespaceScope, Ns, Observed, Scope, Step};
-use proto::model::NetworkId;
+use proto::model::{NetworkId, WorkloadId};
 
-use crate::{
-    desired::{Callers, InterfaceLink, NodeDesired, Translation},
-    workload::WorkloadId,
-};
+use crate::desired::{Callers, InterfaceLink, NodeDesired, Translation};
 
 mod balance;
 pub(crate) mod balancer;

@@ -1,9 +1,7 @@
 //! Names and numbers of the kernel objects that a daemon creates. They distinguish our objects from others, and allow
 //! several daemons on one machine.
 
-use proto::model::{Mac, NetworkId};
-
-use crate::workload::WorkloadId;
+use proto::model::{Mac, NetworkId, WorkloadId};
 
 /// Names of a daemon's kernel objects. Interface names have at most 15 characters (IFNAMSIZ).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use std::{
 
 use gossip::EndpointState;
 use kernel::{LinkKind, Links, Ns, Step, Table, Vxlan, alias};
-use proto::model::{Mac, Network, NetworkDriver, OverlayEncryption, Subnet, SubnetAddr};
+use proto::model::{Mac, Network, NetworkDriver, OverlayEncryption, Subnet, SubnetAddr, WorkloadId};
 
 use super::{
     DeviceKey, Forwarding, Layers, Planner, Unit, UnitKey, diff::Diff, driver::Driver, mesh::same_vxlan,
@@ -26,7 +26,6 @@ use crate::{
         BridgePort, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired, Peer, Sandbox, Swarm,
     },
     services::ServiceTable,
-    workload::WorkloadId,
 };
 
 pub(super) const DRIVER: Driver = Driver { network, link, scope, plan, update };

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use kernel::{Link, Links, Ns, Step, alias};
-use proto::model::Network;
+use proto::model::{Network, WorkloadId};
 
 use super::{
     Unit, UnitKey,
@@ -14,10 +14,7 @@ use super::{
     driver::{Driver, nothing},
     sandbox::{InterfaceContext, announcement, settings},
 };
-use crate::{
-    desired::{Interface, InterfaceLink, LocalFacts},
-    workload::WorkloadId,
-};
+use crate::desired::{Interface, InterfaceLink, LocalFacts};
 
 pub(super) const DRIVER: Driver = Driver {
     network: |_, _, _, _| None,

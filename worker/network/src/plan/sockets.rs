@@ -8,13 +8,12 @@ use std::{
 };
 
 use ebpf::sockets::{self, Cookie, Entries, MAX_PORTS, NetworkKey, Resolver, Target, Vip};
-use proto::model::{NetworkId, Protocol, ServiceId};
+use proto::model::{NetworkId, Protocol, ServiceId, WorkloadId};
 
 use super::{balancer, names::fnv1a};
 use crate::{
     desired::{DriverState, NodeDesired, Sandbox, Translation},
     services::{NetworkTable, ServiceEntry, ServiceTable},
-    workload::WorkloadId,
 };
 
 fn key(network: &NetworkId) -> NetworkKey {

@@ -6,9 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use proto::model::Port;
+use proto::model::{Port, WorkloadId};
 
-use crate::{error::NetworkError, workload::WorkloadId};
+use crate::error::NetworkError;
 
 /// The numbers of each workload's host-mode ports, in order.
 #[derive(Default)]

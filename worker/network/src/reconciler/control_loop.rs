@@ -6,6 +6,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use proto::model::WorkloadId;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,7 @@ use super::{
     membership::Inputs,
     request::{PendingReply, Request, accept, adopt, send_reply},
 };
-use crate::{services::ServiceTable, workload::WorkloadId};
+use crate::services::ServiceTable;
 
 /// Interval of checks. Most are [`Depth::Light`];
 const LIGHT: Duration = Duration::from_secs(1);

@@ -8,13 +8,12 @@ use kernel::{
     filters::{Filters, Hook},
     netns::Scratch,
 };
-use proto::model::Mac;
+use proto::model::{Mac, WorkloadId};
 
 use crate::{
     desired::{NodeDesired, Sandbox},
     error::UnitError,
     plan::{Focus, UnitKey, fast_path::tasks},
-    workload::WorkloadId,
 };
 
 /// Loads the programs, and makes sure that this kernel can attach them. Blocks for some milliseconds.

@@ -12,13 +12,12 @@ use std::{
 
 use gossip::{EndpointRecord, PeerView};
 use kernel::{ConntrackFilter, IpFamily, Ns, Step};
-use proto::model::{NetworkId, Port, Protocol};
+use proto::model::{NetworkId, Port, Protocol, WorkloadId};
 
 use crate::{
     cursor::Cursor,
     desired::{Callers, NodeDesired, Translation},
     plan::balancer,
-    workload::WorkloadId,
 };
 
 const TCP: u8 = 6;

@@ -15,6 +15,7 @@ use ipam::{
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use kernel::{Kernel, Ns, Scope, facts::addresses};
+use proto::model::WorkloadId;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,6 @@ use super::{
 use crate::{
     desired::{GatewaySettings, GatewaySubnets},
     error::NetworkError,
-    workload::WorkloadId,
 };
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -25,7 +25,9 @@ use arc_swap::ArcSwap;
 use gossip::PeerView;
 use ipam::network::Pool;
 use kernel::Kernel;
-use proto::model::{Network, NetworkId, Port, PortConfig, SubnetAddr, Timestamp, WireguardEnd};
+use proto::model::{
+    Network, NetworkId, Port, PortConfig, SubnetAddr, Timestamp, WireguardEnd, Workload, WorkloadId,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +38,6 @@ use crate::{
     keys::DataKeys,
     plan::{firewall::DroppingChain, names::Names},
     services::ServiceTable,
-    workload::{Workload, WorkloadId},
 };
 
 mod chosen_gateway;

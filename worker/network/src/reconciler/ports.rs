@@ -12,7 +12,10 @@ use std::{
 };
 
 use kernel::facts::tracks_sctp;
-use proto::model::{GatewayMode, Network, NetworkDriver, Port, PortConfig, Protocol, PublishMode, TaskState};
+use proto::model::{
+    GatewayMode, Network, NetworkDriver, Owner, Port, PortConfig, Protocol, PublishMode, TaskState, Workload,
+    WorkloadId,
+};
 use socket2::{Domain, Socket, Type};
 
 use super::{
@@ -22,7 +25,6 @@ use super::{
 use crate::{
     desired::{HostPort, way_out},
     error::NetworkError,
-    workload::{Owner, Workload, WorkloadId},
 };
 
 /// A service or workload reserves at most so many ports, and none of a longer range. The others are only checked once, since a

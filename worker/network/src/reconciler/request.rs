@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{Network, NetworkId, NetworkScope, Port, PortConfig};
+use proto::model::{Network, NetworkId, NetworkScope, Port, PortConfig, WorkloadId};
 use tokio::sync::oneshot;
 
 use super::{Adopted, Membership, SandboxInfo, SandboxRequest, engine::Engine};
@@ -10,7 +10,6 @@ use crate::{
     desired::DnsPorts,
     error::{NetworkError, UnitFailure},
     keys::DataKeys,
-    workload::WorkloadId,
 };
 
 /// Requests, each with a channel for the answer.

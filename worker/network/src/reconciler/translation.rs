@@ -18,7 +18,7 @@ use kernel::{
     netns,
 };
 
-use proto::model::NetworkId;
+use proto::model::{NetworkId, WorkloadId};
 
 use super::flows::{self, Orphans};
 use crate::{
@@ -29,7 +29,6 @@ use crate::{
         succession::{Opening, Succession},
     },
     services::ServiceTable,
-    workload::WorkloadId,
 };
 
 /// The kernel does not tell when somebody changes a map, so the maps are read again and again: this many elements per check, on

@@ -36,7 +36,7 @@ use std::{
 
 use proto::{
     error::ApiError,
-    model::{ContainerId, NetworkId, Task, TaskId, TaskStatus, Timestamp},
+    model::{ContainerId, NetworkId, Task, TaskId, TaskStatus, Timestamp, Workload},
 };
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -58,7 +58,7 @@ use cni::CniContainers;
 use controller::{ContainerCommand, ContainerController};
 use definition::Definitions;
 use gossip::Gossip;
-use network::{assigned::Assigned, workload::Workload};
+use network::assigned::Assigned;
 use runtime::{ContainerState, Runtime, parse_signal};
 
 /// What a swarm provides for containers.

@@ -8,8 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use kernel::{Kernel, Step};
-use network::workload::{Workload, WorkloadId};
-use proto::model::ContainerId;
+use proto::model::{ContainerId, Workload, WorkloadId};
 use runtime::{NameServers, Runtime};
 
 use super::guest;

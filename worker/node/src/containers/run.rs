@@ -3,11 +3,11 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use gossip::Gossip;
-use network::workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, Workload, WorkloadId};
 use proto::{
     model::{
-        Attachment, BRIDGE_NETWORK, ContainerSpec, EndpointSettings, NodeId, SubnetAddr, Task, TaskId,
-        TaskState, TaskStatus, Timestamp,
+        Attachment, AttachmentId, BRIDGE_NETWORK, ContainerSpec, Endpoint, EndpointSettings,
+        InterfaceSettings, NodeId, Owner, SubnetAddr, Task, TaskId, TaskState, TaskStatus, Timestamp,
+        Workload, WorkloadId,
     },
     rules,
 };

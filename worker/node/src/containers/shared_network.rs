@@ -6,8 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use network::workload::{Workload, WorkloadId};
-use proto::model::ContainerId;
+use proto::model::{ContainerId, Workload, WorkloadId};
 use runtime::{Container, ContainerState, Runtime};
 use tokio::time::timeout;
 

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use gossip::{NodeFact, PeerView};
-use network::workload::WorkloadId;
 use proto::model::{
     BridgeOptions, ContainerId, GATEWAY_NETWORK, Mac, Meta, Network, NetworkAllocation, NetworkDriver,
     NetworkId, NetworkMember, NetworkScope, NetworkSpec, NodeId, Subnet, SubnetAddr, TaskId, Timestamp, Vni,
+    WorkloadId,
 };
 use runtime::Runtime;
 

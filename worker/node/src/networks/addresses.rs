@@ -1,9 +1,8 @@
 //! Assigns and releases addresses of containers on local networks.
 
-use network::workload::WorkloadId;
 use proto::{
     error::ApiError,
-    model::{ContainerId, EndpointSettings, NetworkId, SubnetAddr},
+    model::{ContainerId, EndpointSettings, NetworkId, SubnetAddr, WorkloadId},
 };
 
 use super::{LocalNetworks, endpoint, lan};

@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 
 use ipam::IpamError;
-use network::workload::WorkloadId;
-use proto::{error::ApiError, model::Network};
+use proto::{
+    error::ApiError,
+    model::{Network, WorkloadId},
+};
 
 /// Refuses addresses outside the network's subnets. A network without subnets yet accepts any.
 pub(super) fn check(network: &Network, wanted: &[IpAddr]) -> Result<(), ApiError> {

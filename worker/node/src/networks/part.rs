@@ -5,13 +5,10 @@
 use std::sync::Arc;
 
 use kernel::{Ns, Scope};
-use network::{
-    desired::netns_file,
-    workload::{Endpoint, Workload, WorkloadId},
-};
+use network::desired::netns_file;
 use proto::{
     error::ApiError,
-    model::{EndpointSettings, Network, NetworkId, SubnetAddr},
+    model::{Endpoint, EndpointSettings, Network, NetworkId, SubnetAddr, Workload, WorkloadId},
 };
 
 use super::{LocalNetworks, Networks, Stored, lan, with_subnets};

@@ -7,10 +7,9 @@ use std::{
 };
 
 use ipam::NetworkSpace;
-use network::workload::WorkloadId;
 use proto::{
     error::ApiError,
-    model::{Network, NetworkId, NetworkSpec, Routing, Subnet, SubnetAddr},
+    model::{Network, NetworkId, NetworkSpec, Routing, Subnet, SubnetAddr, WorkloadId},
 };
 
 use super::{Networks, endpoint};

@@ -3,13 +3,12 @@
 use std::{net::IpAddr, path::Path, sync::Arc};
 
 use kernel::{Link, Ns, Scope};
-use network::{
-    desired::way_out,
-    reconciler::SandboxRequest,
-    workload::{Endpoint, PluginDevice, Workload, WorkloadId},
-};
+use network::{desired::way_out, reconciler::SandboxRequest};
 use plugin::{CallError, EndpointRequest, JoinInfo, NetworkDriver, PluginError, PortBinding};
-use proto::model::{Mac, Network, NetworkId, NetworkScope, PortConfig, PublishMode};
+use proto::model::{
+    Endpoint, Mac, Network, NetworkId, NetworkScope, PluginDevice, PortConfig, PublishMode, Workload,
+    WorkloadId,
+};
 
 use super::{
     EndpointRecord, PluginNetworks, driver_of,

@@ -18,9 +18,9 @@ use std::{
 };
 
 use kernel::Kernel;
-use network::{reconciler::SandboxRequest, workload::WorkloadId};
+use network::reconciler::SandboxRequest;
 use plugin::Plugins;
-use proto::model::{Network, NetworkDriver, NetworkId};
+use proto::model::{Network, NetworkDriver, NetworkId, WorkloadId};
 use runtime::KeyedLocks;
 
 pub use record::endpoint_id;

@@ -7,12 +7,11 @@ use std::{
 };
 
 use ipnet::IpNet;
-use network::workload::{PluginDevice, WorkloadId};
 use plugin::PluginPool;
 use prost::Message;
 use proto::{
     error::ApiError,
-    model::{Mac, NetworkId},
+    model::{Mac, NetworkId, PluginDevice, WorkloadId},
     pb,
 };
 

@@ -4,11 +4,8 @@
 use std::time::Duration;
 
 use gossip::{AckReport, EndpointRecord, EndpointState, Gossip};
-use network::{
-    assigned::Assigned,
-    workload::{Endpoint, Owner, Workload},
-};
-use proto::model::{NetworkId, NodeId};
+use network::assigned::Assigned;
+use proto::model::{Endpoint, NetworkId, NodeId, Owner, Workload};
 
 /// How long to wait for other nodes to apply a change: as long as its notice is repeated.
 pub(super) const ACKNOWLEDGED: Duration = Duration::from_secs(3);

@@ -6,8 +6,7 @@ use std::{
     time::Duration,
 };
 
-use network::workload::Workload;
-use proto::model::TaskState;
+use proto::model::{TaskState, Workload};
 use runtime::{Credentials, Freshness, ImagePin, LayerStep, Progress, Reference, RuntimeError};
 use tokio::sync::watch;
 

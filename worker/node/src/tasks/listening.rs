@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use network::{services::published::LONG, workload::Workload};
-use proto::model::{Port, Protocol};
+use network::services::published::LONG;
+use proto::model::{Port, Protocol, Workload};
 use runtime::{ContainerState, Health};
 use tokio::{
     sync::watch,
@@ -183,8 +183,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use std::sync::{Arc, Mutex};
 
-    use network::workload::{Owner, WorkloadId};
-    use proto::model::{ContainerId, PortConfig, PublishMode, TaskState};
+    use proto::model::{ContainerId, Owner, PortConfig, PublishMode, TaskState, WorkloadId};
 
     use super::*;
 

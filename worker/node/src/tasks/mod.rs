@@ -28,8 +28,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use network::workload::{Workload, WorkloadId};
-use proto::model::{ContainerId, NodeId, PortConfig, TaskStatus};
+use proto::model::{ContainerId, NodeId, PortConfig, TaskStatus, Workload, WorkloadId};
 use runtime::{NameServers, SharedNetwork};
 use tokio::sync::mpsc;
 

@@ -7,11 +7,8 @@ use std::{
 };
 
 use gossip::Gossip;
-use network::{
-    assigned::Assigned,
-    workload::{Workload, WorkloadId},
-};
-use proto::model::{NetworkId, Task, TaskId, TaskState};
+use network::assigned::Assigned;
+use proto::model::{NetworkId, Task, TaskId, TaskState, Workload, WorkloadId};
 use runtime::{Container, ContainerState, Runtime};
 use tokio::{
     sync::{mpsc, watch},

@@ -1,9 +1,8 @@
 //! Namespaces that belong to another container runtime, or have a daemon of their own: we only add, keep and remove our own objects there.
 
-use proto::model::{ContainerId, SubnetAddr};
+use proto::model::{ContainerId, Owner, SubnetAddr, Workload};
 
 use super::*;
-use crate::workload::{Owner, Workload};
 
 /// A container on a local bridge, started by another runtime.
 fn world() -> (World, WorkloadId) {

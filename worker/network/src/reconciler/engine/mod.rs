@@ -16,7 +16,7 @@ use gossip::PeerView;
 use kernel::{
     Kernel, Ns, Observed, Scope, copies::TableCopies, facts::bridge_netfilter, guard::TranslationGuard,
 };
-use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd};
+use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd, WorkloadId};
 
 use super::{
     Config, fast_path::FastPath, flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs, ports::Ports,
@@ -28,7 +28,6 @@ use crate::{
     keys::DataKeys,
     plan::{Known, UnitKey, firewall::DroppingChain, underlay::RecentMembers},
     services::{Published, ServiceTable},
-    workload::WorkloadId,
 };
 
 /// How much a pass observes.

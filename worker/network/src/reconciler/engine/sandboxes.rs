@@ -2,7 +2,7 @@
 
 use ebpf::sockets::MAX_NETWORKS;
 use kernel::{Family, IpFamily, Ns, Observed, Scope, features};
-use proto::model::{Network, OverlayEncryption, PortConfig};
+use proto::model::{Network, OverlayEncryption, Owner, PortConfig, Workload, WorkloadId};
 
 use super::Engine;
 use crate::{
@@ -10,7 +10,6 @@ use crate::{
     error::NetworkError,
     plan::{overlay, rulesets::SANDBOX_TABLE},
     reconciler::SandboxRequest,
-    workload::{Owner, Workload, WorkloadId},
 };
 
 impl Engine {

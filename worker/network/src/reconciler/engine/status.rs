@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use gossip::PeerView;
-use proto::model::{NetworkId, OverlayEncryption};
+use proto::model::{NetworkId, OverlayEncryption, WorkloadId};
 
 use super::Engine;
 use crate::{
@@ -11,7 +11,6 @@ use crate::{
     error::{NetworkError, UnitError, UnitFailure},
     plan::UnitKey,
     reconciler::{SandboxInfo, Status},
-    workload::WorkloadId,
 };
 
 impl Engine {

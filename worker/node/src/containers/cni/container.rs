@@ -3,17 +3,14 @@
 use std::path::PathBuf;
 
 use kernel::netns::NetnsId;
-use network::{
-    desired::BORROWED_GATEWAY,
-    workload::{AttachmentId, Endpoint, Owner, Workload, WorkloadId},
-};
+use network::desired::BORROWED_GATEWAY;
 use prost::Message;
 use proto::{
     convert::Malformed,
     error::ApiError,
     model::{
-        CONTAINER_ID_LEN, ContainerId, ContainerSpec, EndpointSettings, NetworkId, PortConfig, Resources,
-        SubnetAddr, Task, TaskId, TaskState, TaskStatus,
+        AttachmentId, CONTAINER_ID_LEN, ContainerId, ContainerSpec, Endpoint, EndpointSettings, NetworkId,
+        Owner, PortConfig, Resources, SubnetAddr, Task, TaskId, TaskState, TaskStatus, Workload, WorkloadId,
     },
     pb, rules,
 };

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use network::{assigned::Assigned, workload::Workload};
-use proto::model::{ContainerId, TaskId};
+use network::assigned::Assigned;
+use proto::model::{ContainerId, TaskId, Workload};
 use tokio::sync::mpsc;
 
 use super::{CniContainer, CniContainers, locked};

@@ -25,11 +25,10 @@ use network::{
     desired::Interface,
     error::{NetworkError as Cause, UnitError, UnitFailure},
     reconciler::SandboxInfo,
-    workload::{Workload, WorkloadId},
 };
 use proto::{
     error::ApiError,
-    model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp},
+    model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp, Workload, WorkloadId},
 };
 use runtime::KeyedLocks;
 use tokio::time::timeout;

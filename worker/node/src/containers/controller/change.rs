@@ -2,10 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use network::workload::Workload;
 use proto::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, ContainerId, TaskState},
+    model::{BRIDGE_NETWORK, ContainerId, TaskState, Workload},
 };
 use runtime::{HostsEdit, RuntimeError};
 use tokio::time::Instant;

@@ -10,10 +10,9 @@ mod storing;
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use network::workload::Workload;
 use proto::{
     error::ApiError,
-    model::{ContainerSpec, EndpointSettings, TaskState, TaskStatus},
+    model::{ContainerSpec, EndpointSettings, TaskState, TaskStatus, Workload},
 };
 use runtime::{Container, ContainerState, Runtime};
 use tokio::{

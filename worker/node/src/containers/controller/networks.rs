@@ -2,10 +2,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use network::workload::{AttachmentId, Endpoint, Owner, Workload};
 use proto::{
     error::ApiError,
-    model::{EndpointSettings, NetworkId, TaskState},
+    model::{AttachmentId, Endpoint, EndpointSettings, NetworkId, Owner, TaskState, Workload},
 };
 use runtime::{HostsEdit, NameServers};
 

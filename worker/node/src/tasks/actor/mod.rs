@@ -5,9 +5,8 @@ mod ending;
 use std::{sync::Arc, time::Duration};
 
 use gossip::EndpointState;
-use network::workload::{Owner, Workload, WorkloadId};
 use proto::{
-    model::{ContainerId, ContainerSpec, TaskState, TaskStatus, Timestamp},
+    model::{ContainerId, ContainerSpec, Owner, TaskState, TaskStatus, Timestamp, Workload, WorkloadId},
     template::Context,
 };
 use runtime::{

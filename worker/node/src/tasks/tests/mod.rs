@@ -13,10 +13,9 @@ use gossip::{EndpointState, Gossip, GossipConfig, KeyRing, Timing};
 use network::{
     assigned::Assigned,
     fixture::{World, id},
-    workload::Owner,
 };
 use proto::model::{
-    Attachment, NetworkId, Port, Protocol, Task, TaskAllocation, TaskId, TaskSpec, TaskState,
+    Attachment, NetworkId, Owner, Port, Protocol, Task, TaskAllocation, TaskId, TaskSpec, TaskState,
 };
 use runtime::{
     Container, ContainerRecord, ContainerState, ExecConfig, ExecIo, ExecSession, ExitStatus, HealthCheck,

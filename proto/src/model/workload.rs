@@ -4,11 +4,12 @@
 use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr, sync::Arc};
 
 use ipnet::IpNet;
-use proto::model::{
+use serde::{Deserialize, Serialize};
+
+use super::{
     Attachment, ContainerId, ContainerSpec, InterfaceSysctl, InvalidId, Link, Mac, NetworkId, PortConfig,
     Resources, ServiceId, SubnetAddr, Task, TaskId, TaskState, TaskStatus,
 };
-use serde::{Deserialize, Serialize};
 
 /// Length of a container's id; a task's id is shorter.
 const CONTAINER_ID: usize = 64;
@@ -307,9 +308,8 @@ impl Workload {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use proto::model::{LogDriver, TaskAllocation, TaskSpec};
-
     use super::*;
+    use crate::model::{LogDriver, TaskAllocation, TaskSpec};
 
     #[test]
     fn a_task_whose_service_names_no_log_driver_has_the_swarms() {
