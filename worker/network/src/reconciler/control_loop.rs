@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Applied, Membership, Status,
-    engine::{Depth, Engine},
     firewall_watch::FirewallWatch,
     membership::Inputs,
     request::{PendingReply, Request, accept, adopt, send_reply},
+    state::{Depth, Engine},
 };
 use crate::services::ServiceTable;
 

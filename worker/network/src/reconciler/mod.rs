@@ -43,7 +43,6 @@ use crate::{
 mod chosen_gateway;
 mod chosen_ports;
 mod control_loop;
-mod engine;
 mod fast_path;
 mod firewall_watch;
 mod flows;
@@ -54,19 +53,20 @@ mod pairs;
 mod port_conflict;
 mod ports;
 mod request;
+mod state;
 mod table;
 mod translation;
 mod warm_up;
 
 use control_loop::ControlLoop;
 pub use ebpf::mesh::MeshPrograms;
-use engine::Engine;
 pub use fast_path::load_fast_path;
 pub use flowtable::FlowtableStatus;
 pub use gateway::{subnets_in_use, unique_local};
 pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
 use request::Request;
+use state::Engine;
 pub use translation::Translator;
 pub use warm_up::WARM_UP;
 

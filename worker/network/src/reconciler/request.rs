@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::model::{Network, NetworkId, NetworkScope, Port, PortConfig, WorkloadId};
 use tokio::sync::oneshot;
 
-use super::{Adopted, Membership, SandboxInfo, SandboxRequest, engine::Engine};
+use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::Engine};
 use crate::{
     desired::DnsPorts,
     error::{NetworkError, UnitFailure},

@@ -18,7 +18,7 @@ use kernel::{LinuxKernel, Ns, netns::in_ns};
 use proto::model::TaskId;
 use skip::group::Group;
 
-use super::{engine::Depth, engine::Engine, *};
+use super::{state::Depth, state::Engine, *};
 use crate::{
     desired::{DnsPorts, Member, Underlay},
     fixture::{World, id},
