@@ -15,16 +15,16 @@ use super::{
     firewall_watch::FirewallWatch,
     membership::Inputs,
     request::{PendingReply, Request, accept, adopt, send_reply},
-    state::{Depth, Engine},
+    state::{Depth, State},
 };
 use crate::services::ServiceTable;
 
 /// Interval of checks. Most are [`Depth::Light`];
 const LIGHT: Duration = Duration::from_secs(1);
-/// one in so many is [`Depth::Everything`],
-const FULL_EVERY: u64 = 10;
+/// one in so many is [`Depth::AllUnits`],
+const ALL_UNITS_EVERY: u64 = 10;
 /// and one in so many [`Depth::Elements`].
-const DEEP_EVERY: u64 = 60;
+const ELEMENTS_EVERY: u64 = 60;
 
 /// After a pass, further changes wait as long as it has taken, and at most this long. So that many changes of a large cluster
 /// share a pass, and leave the machine time for its tasks.
@@ -32,7 +32,7 @@ const LONGEST_REST: Duration = Duration::from_millis(200);
 
 pub(super) struct ControlLoop {
     /// Taken while a pass runs on a blocking thread.
-    engine: Option<Engine>,
+    state: Option<State>,
     inbox: mpsc::UnboundedReceiver<Request>,
     inputs: Inputs,
     /// Notifies of changes to the machine's firewall.
@@ -43,13 +43,13 @@ pub(super) struct ControlLoop {
 
 impl ControlLoop {
     pub(super) fn new(
-        engine: Engine,
+        state: State,
         inbox: mpsc::UnboundedReceiver<Request>,
         table: Arc<ArcSwap<ServiceTable>>,
         status: watch::Sender<Arc<Status>>,
     ) -> Self {
         Self {
-            engine: Some(engine),
+            state: Some(state),
             inbox,
             inputs: Inputs::Undecided,
             firewall_watch: FirewallWatch::listen(),
@@ -87,8 +87,8 @@ impl ControlLoop {
                 _ = clock.tick() => {
                     ticks += 1;
                     depth = match ticks {
-                        t if t.is_multiple_of(DEEP_EVERY) => Depth::Elements,
-                        t if t.is_multiple_of(FULL_EVERY) => Depth::Everything,
+                        t if t.is_multiple_of(ELEMENTS_EVERY) => Depth::Elements,
+                        t if t.is_multiple_of(ALL_UNITS_EVERY) => Depth::AllUnits,
                         _ => Depth::Light,
                     };
                 }
@@ -96,7 +96,7 @@ impl ControlLoop {
             if depth != Depth::Changes && matches!(self.inputs, Inputs::Undecided) && !self.hold().await {
                 return;
             }
-            let is_idle = self.engine.as_ref().is_some_and(Engine::is_idle);
+            let is_idle = self.state.as_ref().is_some_and(State::is_idle);
             if is_idle && depth != Depth::Changes && waiting.is_empty() {
                 continue;
             }
@@ -107,7 +107,7 @@ impl ControlLoop {
                 // Earlier requests are obsolete: whoever made them is gone.
                 if let Some(Request::Suspend(reply)) = waiting.drain(..=asked).next_back() {
                     self.inputs = Inputs::Undecided;
-                    self.engine.iter_mut().for_each(|engine| engine.set_undecided(true));
+                    self.state.iter_mut().for_each(|state| state.set_undecided(true));
                     _ = reply.send(());
                 }
             }
@@ -139,16 +139,16 @@ impl ControlLoop {
 
     /// The check while it is unknown whether there is a swarm; false like [`Self::pass`].
     async fn hold(&mut self) -> bool {
-        let Some(mut engine) = self.engine.take() else { return false };
-        let job = blocking(move || (engine.hold(), engine));
-        let Some((is_disturbed, engine)) = job.await else { return false };
-        self.engine = Some(engine);
+        let Some(mut state) = self.state.take() else { return false };
+        let job = blocking(move || (state.hold(), state));
+        let Some((is_disturbed, state)) = job.await else { return false };
+        self.state = Some(state);
         !is_disturbed || self.pass(Vec::new(), Depth::Changes).await
     }
 
     /// Runs one pass; false if the daemon is stopping.
     async fn pass(&mut self, mut requests: Vec<Request>, depth: Depth) -> bool {
-        let Some(mut engine) = self.engine.take() else { return false };
+        let Some(mut state) = self.state.take() else { return false };
         let began = Instant::now();
         let mut entered = None;
         match requests.first() {
@@ -158,14 +158,14 @@ impl ControlLoop {
                 let Membership { member, assigned, view, on_applied, keep } = *membership;
                 let ids: Vec<WorkloadId> = keep.iter().map(|r| r.workload.id.clone()).collect();
                 let job = blocking(move || {
-                    let result = engine.enter(member, &ids);
-                    (engine, result)
+                    let result = state.enter(member, &ids);
+                    (state, result)
                 });
                 let Some((same, result)) = job.await else { return false };
-                engine = same;
+                state = same;
                 if let Err(error) = result {
                     self.inputs = Inputs::Undecided;
-                    self.engine = Some(engine);
+                    self.state = Some(state);
                     _ = reply.send(Err(error));
                     return true;
                 }
@@ -177,17 +177,17 @@ impl ControlLoop {
         let (assigned, view) = self.inputs.now();
         let undecided = matches!(self.inputs, Inputs::Undecided);
         let job = blocking(move || {
-            let kept = entered.map(|(keep, reply)| adopt(&mut engine, keep, reply));
-            let asked = requests.into_iter().filter_map(|r| accept(&mut engine, r)).collect::<Vec<_>>();
+            let kept = entered.map(|(keep, reply)| adopt(&mut state, keep, reply));
+            let asked = requests.into_iter().filter_map(|r| accept(&mut state, r)).collect::<Vec<_>>();
             let replies: Vec<PendingReply> = kept.into_iter().chain(asked).collect();
-            engine.set_undecided(undecided);
-            let outcome = engine.pass(&assigned, &view, depth);
-            (engine, replies, outcome, assigned, view)
+            state.set_undecided(undecided);
+            let outcome = state.pass(&assigned, &view, depth);
+            (state, replies, outcome, assigned, view)
         });
-        let Some((engine, replies, outcome, assigned, view)) = job.await else { return false };
+        let Some((state, replies, outcome, assigned, view)) = job.await else { return false };
         self.table.store(outcome.table);
-        let mut status = engine.status();
-        let failed = status.failed.first().cloned().or_else(|| engine.unheard(&view));
+        let mut status = state.status();
+        let failed = status.failed.first().cloned().or_else(|| state.unheard(&view));
         let faults = status.faults();
         if let Inputs::Swarm { on_applied, .. } = &self.inputs {
             on_applied(Applied {
@@ -204,14 +204,14 @@ impl ControlLoop {
         tracing::trace!(?depth, took = ?status.last_pass, "network pass");
         self.status.send_replace(Arc::new(status));
         for reply in replies {
-            send_reply(&engine, reply);
+            send_reply(&state, reply);
         }
-        self.engine = Some(engine);
+        self.state = Some(state);
         true
     }
 }
 
-/// Runs the engine on a blocking thread; none if the runtime is shutting down. A panic ends the daemon, which would otherwise go
+/// Runs `work` on a blocking thread; none if the runtime is shutting down. A panic ends the daemon, which would otherwise go
 /// on without anybody to keep its network. Containers outlive it, and the next one begins with what the kernel has.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     match tokio::task::spawn_blocking(work).await {

@@ -4,7 +4,7 @@
 //! timer) only says that something has changed. Each pass computes the whole desired state and looks at the kernel where it
 //! differs from the last one. The host's tables and all networks' devices are checked every second, and whenever somebody
 //! changes the machine's firewall. So are sandboxes, and the rules and elements of tables, wherever the kernel reports a change
-//! (`engine/damage.rs`). Without such a report, sandboxes are checked every ten seconds, rules and elements every minute.
+//! (`state/pass.rs`). Without such a report, sandboxes are checked every ten seconds, rules and elements every minute.
 //!
 //! A pass itself cannot fail, but its units can. Failures appear in [`Status`] and are retried in the next pass.
 //!
@@ -66,7 +66,7 @@ pub use gateway::{subnets_in_use, unique_local};
 pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
 use request::Request;
-use state::Engine;
+use state::State;
 pub use translation::Translator;
 pub use warm_up::WARM_UP;
 
@@ -222,11 +222,11 @@ pub struct Reconciler {
 impl Reconciler {
     /// Starts the loop. It ends with `shutdown` and leaves the kernel as it is.
     pub fn start(config: Config, kernel: Arc<dyn Kernel>, shutdown: CancellationToken) -> Self {
-        let engine = Engine::new(config, kernel);
+        let state = State::new(config, kernel);
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
-        let (status_out, status) = watch::channel(Arc::new(engine.status()));
-        let control_loop = ControlLoop::new(engine, inbox, Arc::clone(&table), status_out);
+        let (status_out, status) = watch::channel(Arc::new(state.status()));
+        let control_loop = ControlLoop::new(state, inbox, Arc::clone(&table), status_out);
         tokio::spawn(control_loop.run(shutdown));
         Self { requests, table, status }
     }

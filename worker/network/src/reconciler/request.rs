@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::model::{Network, NetworkId, NetworkScope, Port, PortConfig, WorkloadId};
 use tokio::sync::oneshot;
 
-use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::Engine};
+use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::State};
 use crate::{
     desired::DnsPorts,
     error::{NetworkError, UnitFailure},
@@ -59,27 +59,27 @@ pub(super) enum PendingReply {
 
 /// Adds sandboxes that are to be kept.
 pub(super) fn adopt(
-    engine: &mut Engine,
+    state: &mut State,
     keep: Vec<SandboxRequest>,
     reply: oneshot::Sender<Result<Adopted, NetworkError>>,
 ) -> PendingReply {
-    let admit = |r: SandboxRequest| (r.workload.id.clone(), engine.readmit(r).err());
+    let admit = |r: SandboxRequest| (r.workload.id.clone(), state.readmit(r).err());
     PendingReply::Adopt(keep.into_iter().map(admit).collect(), reply)
 }
 
-/// Applies a request to the engine's facts. Some can be answered at once.
-pub(super) fn accept(engine: &mut Engine, request: Request) -> Option<PendingReply> {
+/// Applies a request to the state. Some can be answered at once.
+pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply> {
     match request {
         Request::StandAlone(keep, reply) => {
-            engine.stand_alone();
-            Some(adopt(engine, keep, reply))
+            state.stand_alone();
+            Some(adopt(state, keep, reply))
         }
         Request::Networks(networks, reply) => {
             let ids = networks.keys().cloned().collect();
-            engine.set_networks(networks);
+            state.set_networks(networks);
             Some(PendingReply::Networks(ids, reply))
         }
-        Request::Gateway(made, reply) => match engine.set_gateway(made) {
+        Request::Gateway(made, reply) => match state.set_gateway(made) {
             Ok(()) => Some(PendingReply::Gateway(reply)),
             Err(error) => {
                 _ = reply.send(Err(error));
@@ -90,7 +90,7 @@ pub(super) fn accept(engine: &mut Engine, request: Request) -> Option<PendingRep
         Request::Enter(..) | Request::Suspend(_) => None,
         Request::Ensure(request, reply) => {
             let workload = request.workload.id.clone();
-            match engine.admit(request) {
+            match state.admit(request) {
                 Ok(()) => Some(PendingReply::Ensure(workload, reply)),
                 Err(error) => {
                     _ = reply.send(Err(error));
@@ -99,40 +99,40 @@ pub(super) fn accept(engine: &mut Engine, request: Request) -> Option<PendingRep
             }
         }
         Request::Dns(workload, ports, reply) => {
-            engine.set_dns(&workload, ports);
+            state.set_dns(&workload, ports);
             Some(PendingReply::Done(workload, reply))
         }
         Request::HostPorts(workload, ports, reply) => {
-            engine.set_host_ports(&workload, ports);
+            state.set_host_ports(&workload, ports);
             Some(PendingReply::Done(workload, reply))
         }
         Request::VxlanPort(port) => {
-            engine.set_vxlan_port(port);
+            state.set_vxlan_port(port);
             None
         }
         Request::DataKeys(keys) => {
-            engine.set_data_keys(keys);
+            state.set_data_keys(keys);
             None
         }
         Request::Remove(workload, reply) => {
-            engine.dismiss(&workload);
+            state.dismiss(&workload);
             Some(PendingReply::Done(workload, reply))
         }
     }
 }
 
 /// Sends the answer.
-pub(super) fn send_reply(engine: &Engine, pending_reply: PendingReply) {
+pub(super) fn send_reply(state: &State, pending_reply: PendingReply) {
     match pending_reply {
-        PendingReply::Ensure(workload, reply) => _ = reply.send(engine.info(&workload)),
-        PendingReply::Done(workload, reply) => _ = reply.send(engine.fault(&workload).map_or(Ok(()), Err)),
-        PendingReply::Gateway(reply) => _ = reply.send(engine.gateway_fault().map_or(Ok(()), Err)),
+        PendingReply::Ensure(workload, reply) => _ = reply.send(state.info(&workload)),
+        PendingReply::Done(workload, reply) => _ = reply.send(state.fault(&workload).map_or(Ok(()), Err)),
+        PendingReply::Gateway(reply) => _ = reply.send(state.gateway_fault().map_or(Ok(()), Err)),
         PendingReply::Networks(ids, reply) => {
-            _ = reply.send(ids.iter().filter_map(|id| engine.network_fault(id)).collect());
+            _ = reply.send(ids.iter().filter_map(|id| state.network_fault(id)).collect());
         }
         PendingReply::Adopt(workloads, reply) => {
             let answer = |(workload, refused): (WorkloadId, Option<NetworkError>)| {
-                let info = refused.map_or_else(|| engine.info(&workload), Err);
+                let info = refused.map_or_else(|| state.info(&workload), Err);
                 (workload, info)
             };
             _ = reply.send(Ok(workloads.into_iter().map(answer).collect()));

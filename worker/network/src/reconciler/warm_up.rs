@@ -14,7 +14,7 @@ use crate::desired::Swarm;
 /// After a start with adopted sandboxes, nothing is removed from the kernel for this long: a few gossip rounds.
 pub const WARM_UP: Duration = Duration::from_secs(5);
 /// How long missing endpoints are awaited once another node was heard. Without managers, nobody would say that they are gone.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ENDPOINTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time in which nothing is removed.
 pub(super) struct WarmUp {
@@ -50,7 +50,8 @@ impl WarmUp {
         if is_full && self.heard.is_some() {
             self.ready = view.endpoints.keys().filter(|key| is_ready(key)).cloned().collect();
         }
-        now >= self.began + WARM_UP && (is_full || self.heard.is_some_and(|heard| now >= heard + PATIENCE))
+        now >= self.began + WARM_UP
+            && (is_full || self.heard.is_some_and(|heard| now >= heard + ENDPOINTS_TIMEOUT))
     }
 }
 

@@ -1,10 +1,6 @@
 //! The reconciler's state between passes. Blocks, so it runs on a blocking thread.
 
-mod damage;
-mod gateway;
 mod pass;
-mod sandboxes;
-mod status;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,21 +8,33 @@ use std::{
     time::Instant,
 };
 
+use ebpf::sockets::MAX_NETWORKS;
 use gossip::PeerView;
 use kernel::{
-    Kernel, Ns, Observed, Scope, copies::TableCopies, facts::bridge_netfilter, guard::TranslationGuard,
+    Family, IpFamily, Kernel, Ns, Observed, Scope, copies::TableCopies, facts::bridge_netfilter, features,
+    guard::TranslationGuard,
 };
-use proto::model::{Network, NetworkId, NetworkScope, OverlayEncryption, Port, WireguardEnd, WorkloadId};
+use proto::model::{
+    Network, NetworkId, NetworkScope, OverlayEncryption, Owner, Port, PortConfig, WireguardEnd, Workload,
+    WorkloadId,
+};
 
 use super::{
-    Config, fast_path::FastPath, flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs, ports::Ports,
-    table::TableCache, translation::AtSockets, warm_up::WarmUp,
+    Config, SandboxInfo, SandboxRequest, Status, chosen_gateway, fast_path::FastPath,
+    flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs, ports::Ports, table::TableCache,
+    translation::AtSockets, warm_up::WarmUp,
 };
 use crate::{
-    desired::{GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member, NodeDesired},
-    error::{NetworkError, UnitError},
+    desired::{
+        DnsPorts, DriverState, GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member,
+        NodeDesired, Translation, needs_gateway_bridge, netns_file,
+    },
+    error::{NetworkError, UnitError, UnitFailure},
     keys::DataKeys,
-    plan::{Known, UnitKey, firewall::DroppingChain, underlay::RecentMembers},
+    plan::{
+        self, Known, UnitKey, firewall::DroppingChain, names::Names, overlay, rulesets::SANDBOX_TABLE,
+        underlay::RecentMembers,
+    },
     services::{Published, ServiceTable},
 };
 
@@ -37,9 +45,9 @@ pub(super) enum Depth {
     Changes,
     /// Also the host's tables and devices, those of all networks, and wherever the kernel reports a change.
     Light,
-    /// Everything except the elements of tables.
-    Everything,
-    /// Everything.
+    /// All units, without the elements of their tables.
+    AllUnits,
+    /// All units, with the elements of their tables.
     Elements,
 }
 
@@ -53,14 +61,14 @@ pub(super) struct Outcome {
     pub is_warming_up: bool,
 }
 
-pub(super) struct Engine {
+pub(super) struct State {
     kernel: Arc<dyn Kernel>,
     config: Config,
     local: LocalFacts,
     /// This machine's membership, while it is in a swarm.
     member: Option<Member>,
     /// The kernel may contain objects that were wanted since this start but no longer are.
-    served: bool,
+    needs_cleanup: bool,
     /// Opened on first use, when it is clearer which subnets are free.
     store: Option<GatewayStore>,
     ports: Ports,
@@ -75,7 +83,7 @@ pub(super) struct Engine {
     table: TableCache,
     failed: BTreeMap<UnitKey, UnitError>,
     /// Networks whose devices were created or failed. Interfaces on them may be affected, and are checked next time.
-    shaken: BTreeSet<NetworkId>,
+    networks_to_recheck: BTreeSet<NetworkId>,
     dropping: Vec<DroppingChain>,
     members: RecentMembers,
     /// Kinds of encryption that the kernel is known to support.
@@ -92,16 +100,16 @@ pub(super) struct Engine {
     /// The swarm's tables as they were found meanwhile.
     copies: Option<TableCopies>,
     /// After the last pass, tables may contain more than desired.
-    blind: bool,
+    removals_deferred: bool,
     passes: u64,
     repairs: u64,
 }
 
-impl Engine {
-    /// Changes nothing until [`Engine::enter`] or [`Engine::stand_alone`] is called.
+impl State {
+    /// Changes nothing until [`State::enter`] or [`State::stand_alone`] is called.
     pub fn new(config: Config, kernel: Arc<dyn Kernel>) -> Self {
         let local = LocalFacts {
-            names: gateway::names(&config),
+            names: names(&config),
             netns_dir: config.netns_dir.clone(),
             gateway: GatewaySubnets::default(),
             gateway_settings: GatewaySettings::default(),
@@ -126,14 +134,14 @@ impl Engine {
             config,
             local,
             member: None,
-            served: false,
+            needs_cleanup: false,
             store: None,
             reserved: Arc::default(),
             known: Known::new(),
             last: None,
             table: TableCache::default(),
             failed: BTreeMap::new(),
-            shaken: BTreeSet::new(),
+            networks_to_recheck: BTreeSet::new(),
             dropping: Vec::new(),
             members: RecentMembers::default(),
             encrypts: BTreeSet::new(),
@@ -143,7 +151,7 @@ impl Engine {
             guard: None,
             undecided: false,
             copies: None,
-            blind: false,
+            removals_deferred: false,
             passes: 0,
             repairs: 0,
         }
@@ -154,11 +162,11 @@ impl Engine {
     pub fn enter(&mut self, member: Member, keep: &[WorkloadId]) -> Result<(), NetworkError> {
         self.store()?;
         self.forget(keep);
-        (self.member, self.served) = (Some(member), true);
+        (self.member, self.needs_cleanup) = (Some(member), true);
         self.encrypts.clear();
         let serving = |o: Observed| o.link(&Ns::Host, &self.local.names.mesh_device).is_some();
-        let served = !keep.is_empty() || self.kernel.observe(&Scope::host()).is_ok_and(serving);
-        self.warm_up = served.then(|| WarmUp::since(Instant::now()));
+        let is_restart = !keep.is_empty() || self.kernel.observe(&Scope::host()).is_ok_and(serving);
+        self.warm_up = is_restart.then(|| WarmUp::since(Instant::now()));
         Ok(())
     }
 
@@ -192,13 +200,13 @@ impl Engine {
     pub fn is_idle(&self) -> bool {
         let local = &self.local;
         let needs_none = local.sandboxes.is_empty() && local.networks.is_empty();
-        self.member.is_none() && needs_none && self.config.gateway.is_none() && !self.served
+        self.member.is_none() && needs_none && self.config.gateway.is_none() && !self.needs_cleanup
     }
 
     /// Replaces the local networks.
     pub fn set_networks(&mut self, networks: BTreeMap<NetworkId, Arc<Network>>) {
         // If there were none before and after, nothing can be left behind.
-        self.served |= !(self.local.networks.is_empty() && networks.is_empty());
+        self.needs_cleanup |= !(self.local.networks.is_empty() && networks.is_empty());
         self.local.networks = networks;
         self.table.local_changed();
     }
@@ -228,4 +236,290 @@ impl Engine {
     pub fn use_kernel(&mut self, kernel: Arc<dyn Kernel>) {
         self.kernel = kernel;
     }
+
+    /// Its subnets and the workloads' host numbers.
+    fn store(&mut self) -> Result<&mut GatewayStore, NetworkError> {
+        if self.store.is_none() {
+            let opened =
+                GatewayStore::open(&self.config, &self.local.names.gateway_bridge, self.kernel.as_ref())?;
+            (self.local.gateway, self.local.gateway_settings) = (opened.subnets(), opened.settings());
+            self.store = Some(opened);
+        }
+        self.store.as_mut().ok_or(NetworkError::Stopping)
+    }
+
+    /// Replaces the gateway bridge by the one that a user has created, or by an automatic one once it is needed.
+    pub fn set_gateway(&mut self, made: Option<Arc<Network>>) -> Result<(), NetworkError> {
+        let on_it = self.local.sandboxes.values().find(|s| s.gateway_host.is_some());
+        let holder = match (&self.member, on_it) {
+            // It is not known yet which sandboxes from before this start are still in use.
+            _ if !self.local.settled => Some("a container from before the daemon's start".to_owned()),
+            (Some(_), _) => Some("this machine's swarm".to_owned()),
+            (None, Some(s)) => Some(s.workload.described()),
+            (None, None) => None,
+        };
+        if let Some(holder) = holder {
+            return Err(NetworkError::GatewayInUse(holder));
+        }
+        let seen = self.kernel.observe(&Scope::host()).map_err(|e| NetworkError::Host(e.into()))?;
+        for step in seen.ns(&Ns::Host).iter().flat_map(|host| plan::gateway::removal(&self.local.names, host))
+        {
+            self.kernel.execute(&step).map_err(|e| NetworkError::Host(e.into()))?;
+        }
+        GatewayStore::forget_all(&self.config)?;
+        (self.config.gateway, self.store) = (made, None);
+        self.local.names = names(&self.config);
+        (self.local.gateway, self.local.gateway_settings) = Default::default();
+        // Nothing that is known about the kernel's state is valid any more.
+        self.last = None;
+        self.known = Known::new();
+        self.failed.remove(&UnitKey::Gateway);
+        if self.config.gateway.is_some() {
+            self.store()?;
+        }
+        Ok(())
+    }
+
+    /// Adds a sandbox to the desired state; an existing one gets the new workload.
+    pub fn admit(&mut self, request: SandboxRequest) -> Result<(), NetworkError> {
+        self.add(request, false)
+    }
+
+    /// The same for a container that has run since before the daemon started.
+    pub fn readmit(&mut self, request: SandboxRequest) -> Result<(), NetworkError> {
+        self.add(request, true)
+    }
+
+    fn add(&mut self, request: SandboxRequest, runs: bool) -> Result<(), NetworkError> {
+        let SandboxRequest { workload, networks, guest } = request;
+        for network in &networks {
+            self.must_encrypt(network)?;
+        }
+        let gateway_host = match needs_gateway_bridge(&workload, &networks) {
+            true => Some(self.store()?.number(&workload.id)?),
+            false => None,
+        };
+        let before = self.local.sandboxes.get(&workload.id);
+        let dns = before.and_then(|s| s.dns);
+        let is_inherited = before.map_or(runs, |s| s.is_inherited);
+        let host_ports = match before {
+            Some(s) if !s.host_ports.is_empty() => s.host_ports.clone(),
+            _ => self.ports.publish(&workload, &networks, gateway_host.is_some(), runs)?,
+        };
+        let (id, translation) = (workload.id.clone(), self.translation(&workload));
+        let sandbox = LocalSandbox {
+            workload,
+            networks,
+            gateway_host,
+            host_ports,
+            translation,
+            dns,
+            is_inherited,
+            guest,
+        };
+        self.local.sandboxes.insert(id, sandbox);
+        self.table.local_changed();
+        Ok(())
+    }
+
+    /// Refuses encrypted networks if the kernel does not support their encryption.
+    fn must_encrypt(&mut self, network: &Network) -> Result<(), NetworkError> {
+        let (Some(by), Some(member)) = (overlay::encryption(network), &self.member) else { return Ok(()) };
+        if self.encrypts.contains(&by) {
+            return Ok(());
+        }
+        let tried = match by {
+            OverlayEncryption::Esp => features::esp(IpFamily::of(member.underlay.addr)),
+            OverlayEncryption::Wireguard => features::wireguard(),
+        };
+        tried.map_err(|error| NetworkError::Encrypted {
+            network: network.spec.name.clone(),
+            cause: error.cause.to_string(),
+        })?;
+        self.encrypts.insert(by);
+        Ok(())
+    }
+
+    /// How a sandbox's virtual IPs are translated. Existing ones keep their way, whatever the current setting is.
+    fn translation(&self, workload: &Workload) -> Translation {
+        // Containers of other runtimes are in other cgroups, to which our programs are not attached.
+        let is_ours = !matches!(workload.owner, Owner::Runtime { .. });
+        if !(self.at_sockets.is_on() && is_ours && workload.endpoints.len() <= MAX_NETWORKS) {
+            return Translation::Table;
+        }
+        if let Some(before) = self.local.sandboxes.get(&workload.id) {
+            return before.translation;
+        }
+        let ns = Ns::Path(self.local.netns_dir.join(netns_file(workload)));
+        let table = (Family::Inet, SANDBOX_TABLE.to_owned());
+        let has_table = |seen: Observed| seen.ns(&ns).is_some_and(|there| there.tables.contains_key(&table));
+        match self.kernel.observe(&Scope::of([ns.clone()])).is_ok_and(has_table) {
+            true => Translation::Table,
+            false => Translation::Sockets,
+        }
+    }
+
+    pub fn set_dns(&mut self, workload: &WorkloadId, ports: DnsPorts) {
+        if let Some(sandbox) = self.local.sandboxes.get_mut(workload) {
+            (sandbox.dns, sandbox.is_inherited) = (Some(ports), false);
+            // The namespace is restored. The process id is no longer needed, and may be reused soon.
+            sandbox.guest = None;
+        }
+    }
+
+    pub fn set_host_ports(&mut self, workload: &WorkloadId, ports: Vec<PortConfig>) {
+        if let Some(sandbox) = self.local.sandboxes.get_mut(workload) {
+            sandbox.host_ports = ports;
+        }
+    }
+
+    pub fn dismiss(&mut self, workload: &WorkloadId) {
+        self.local.sandboxes.remove(workload);
+        self.table.local_changed();
+        if let Some(store) = &mut self.store {
+            store.forget(workload);
+        }
+        self.ports.unbind(workload);
+    }
+
+    /// The sandbox's data if it works, else the problem.
+    pub fn info(&self, workload: &WorkloadId) -> Result<SandboxInfo, NetworkError> {
+        if let Some(fault) = self.fault(workload) {
+            return Err(fault);
+        }
+        let sandbox = self.last.as_ref().and_then(|(desired, _)| desired.sandboxes.get(workload));
+        let sandbox = sandbox.ok_or(NetworkError::Stopping)?;
+        let wanted = self.local.sandboxes.get(workload);
+        let networks = wanted.map(|s| s.networks.as_slice()).unwrap_or_default();
+        Ok(SandboxInfo {
+            netns: sandbox.netns.clone(),
+            networks: sandbox.networks().cloned().collect(),
+            addrs: wanted
+                .iter()
+                .flat_map(|s| &s.workload.endpoints)
+                .flat_map(|e| &e.addrs)
+                .map(|a| a.addr)
+                .collect(),
+            gateway_addrs: sandbox.gateway.iter().flat_map(|l| &l.addrs).map(|a| a.addr).collect(),
+            host_ports: wanted.map(|s| s.host_ports.clone()).unwrap_or_default(),
+            is_internal: !networks.is_empty() && networks.iter().all(|n| n.spec.internal),
+            interfaces: sandbox.interfaces.iter().chain(&sandbox.gateway).cloned().collect(),
+        })
+    }
+
+    /// The problem of a workload's sandbox, or of something that it depends on.
+    pub fn fault(&self, workload: &WorkloadId) -> Option<NetworkError> {
+        let sandbox = self.last.as_ref().and_then(|(desired, _)| desired.sandboxes.get(workload));
+        let networks = sandbox.iter().flat_map(|s| s.networks()).map(|id| UnitKey::Network(id.clone()));
+        // An overlay's failure explains that of the sandbox, so it comes first.
+        let gateway = sandbox.filter(|s| s.gateway.is_some()).map(|_| UnitKey::Gateway);
+        let at_sockets = sandbox.filter(|s| s.translation == Translation::Sockets).map(|_| UnitKey::Sockets);
+        let own = [UnitKey::Bridges, UnitKey::Sandbox(workload.clone())];
+        let bases = networks.chain(gateway).chain(own).chain(at_sockets);
+        let failure = |key: UnitKey| Some(UnitFailure { error: self.failed.get(&key)?.clone(), key });
+        bases.into_iter().find_map(failure).map(NetworkError::Unit)
+    }
+
+    /// The problem of a local network.
+    pub fn network_fault(&self, network: &NetworkId) -> Option<UnitFailure> {
+        let key = UnitKey::Network(network.clone());
+        self.failed.get(&key).map(|error| UnitFailure { error: error.clone(), key })
+    }
+
+    /// A live node for which frames are encrypted, but from which nothing encrypted arrives.
+    pub fn unheard(&self, view: &PeerView) -> Option<UnitFailure> {
+        let (now, (desired, _)) = (Instant::now(), self.last.as_ref()?);
+        let pairs = desired.encrypted_pairs().map(|(pair, _)| pair);
+        let mut silent = pairs.filter(|pair| !self.pairs.is_heard(pair, now));
+        silent.find_map(|(by, other)| {
+            let node = view.nodes.values().find(|node| node.alive && node.vtep == other)?;
+            let error = UnitError::Unheard(node.hostname.clone(), by);
+            Some(UnitFailure { key: UnitKey::Pair(other), error })
+        })
+    }
+
+    /// The problem of the gateway bridge.
+    pub fn gateway_fault(&self) -> Option<NetworkError> {
+        let error = self.failed.get(&UnitKey::Gateway)?.clone();
+        Some(NetworkError::Unit(UnitFailure { key: UnitKey::Gateway, error }))
+    }
+
+    pub fn status(&self) -> Status {
+        // Without a load balancer, sandboxes translate for themselves, and only the log tells.
+        let failed = self.failed.iter().filter(|(key, _)| !matches!(key, UnitKey::Balancer(_)));
+        let failed = failed.map(|(key, error)| UnitFailure { key: key.clone(), error: error.clone() });
+        Status {
+            passes: self.passes,
+            repairs: self.repairs,
+            failed: failed.collect(),
+            port_conflicts: self.ports.conflicts(),
+            dropping: self.dropping.clone(),
+            flowtable: self.flowtable.status.clone(),
+            pairs: self.pairs.verified(),
+            worn_key: self.pairs.is_worn(),
+            senders: self.last.as_ref().and_then(|(desired, _)| desired.senders.as_ref()).map(BTreeSet::len),
+            host_ports: self
+                .local
+                .sandboxes
+                .iter()
+                .filter(|(_, sandbox)| !sandbox.host_ports.is_empty())
+                .map(|(workload, sandbox)| (workload.clone(), sandbox.host_ports.clone()))
+                .collect(),
+            gateway: self.local.gateway,
+            gateway_places: self
+                .local
+                .sandboxes
+                .iter()
+                .filter_map(|(workload, s)| {
+                    Some((workload.clone(), self.local.gateway.host(s.gateway_host?)))
+                })
+                .collect(),
+            ..Status::default()
+        }
+    }
+
+    /// Networks whose desired state has not been reached on this node.
+    fn failed_networks(&self, desired: &NodeDesired) -> BTreeSet<NetworkId> {
+        let mut out = BTreeSet::new();
+        for key in self.failed.keys() {
+            match key {
+                UnitKey::Network(id) => _ = out.insert(id.clone()),
+                UnitKey::Sandbox(id) => {
+                    out.extend(desired.sandboxes.get(id).iter().flat_map(|s| s.networks()).cloned());
+                }
+                UnitKey::Sockets => {
+                    let here = desired.sandboxes.values().filter(|s| s.translation == Translation::Sockets);
+                    out.extend(here.flat_map(|s| s.networks()).cloned());
+                }
+                UnitKey::Mesh => out.extend(desired.mesh.as_ref().map(|m| m.id.clone())),
+                UnitKey::Tunnel => {
+                    let (by, all) = (Some(OverlayEncryption::Wireguard), desired.networks.values());
+                    let behind = all.filter(
+                        |n| matches!(&n.state, DriverState::Overlay { encryption, .. } if *encryption == by),
+                    );
+                    out.extend(behind.map(|n| n.id.clone()));
+                }
+                UnitKey::Gateway
+                | UnitKey::Balancer(_)
+                | UnitKey::FastPath
+                | UnitKey::Bridges
+                | UnitKey::Underlay
+                | UnitKey::ClearText
+                | UnitKey::Pair(_)
+                | UnitKey::Leftovers
+                | UnitKey::User
+                | UnitKey::Firewall => {}
+            }
+        }
+        out
+    }
+}
+
+/// Names of this daemon's kernel objects. The user may choose that of the gateway bridge.
+fn names(config: &Config) -> Names {
+    let mut names = config.names.clone();
+    if let Some(device) = config.gateway.as_deref().and_then(chosen_gateway::device) {
+        names.gateway_bridge.clone_from(device);
+    }
+    names
 }

@@ -31,7 +31,7 @@ fn a_kernel_that_cannot_encrypt_gets_no_device() {
         let mut a = Host::new(&lan, "a", World::seen_by("a"));
         let sandbox = world("a", by).local.sandboxes.into_values().next().unwrap();
         let request = SandboxRequest { workload: sandbox.workload, networks: sandbox.networks, guest: None };
-        let admitted = a.within(|host| host.engine.as_mut().unwrap().admit(request));
+        let admitted = a.within(|host| host.state.as_mut().unwrap().admit(request));
         if need(by).met() {
             assert_eq!(admitted, Ok(()));
             continue;
@@ -113,7 +113,7 @@ fn frames_leave_encrypted_or_not_at_all(by: OverlayEncryption) {
 
     // The keys change on one node first, and then on the other.
     for host in [&mut a, &mut b] {
-        host.engine.as_mut().unwrap().set_data_keys(data_keys(&[2, 3, 4]));
+        host.state.as_mut().unwrap().set_data_keys(data_keys(&[2, 3, 4]));
         host.pass(Depth::Changes);
         assert!(reaches());
     }
@@ -136,7 +136,7 @@ fn frames_leave_encrypted_or_not_at_all(by: OverlayEncryption) {
     // Each node has received the other one's probes and frames.
     for host in [&mut a, &mut b] {
         host.pass(Depth::Light);
-        let status = host.engine.as_ref().unwrap().status();
+        let status = host.state.as_ref().unwrap().status();
         assert!(status.pairs.len() == 1 && status.pairs.values().all(Option::is_some), "{:?}", status.pairs);
     }
     let [clear, encrypted, pieces] = heard(&lan);

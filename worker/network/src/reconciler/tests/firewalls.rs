@@ -24,7 +24,7 @@ fn other_firewalls_that_drop_are_opened_for_us_alone() {
     both("tcp, through other firewalls", "10.77.0.4", || tcp(&client, "10.77.0.1:8080"));
     both("tcp, through other firewalls, v6", "fd77::4", || tcp(&client, "[fd77::1]:8080"));
     assert_eq!(tcp(&task, "10.77.0.4:90").unwrap(), "world 10.77.0.1", "out");
-    assert_eq!(a.engine.as_ref().unwrap().status().dropping.len(), 3);
+    assert_eq!(a.state.as_ref().unwrap().status().dropping.len(), 3);
     a.has_nothing_to_do();
 
     // After another program reloads its rules, ours are added again. If its chain no longer drops packets, our rules
@@ -56,7 +56,7 @@ fn the_flowtable_is_closed_while_the_membership_is_suspended() {
     let (mut a, _b, _lan) = cluster("flow");
     a.sh("sysctl -eqw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0");
     for is_suspended in [false, true, false] {
-        a.within(|a| a.engine.as_mut().unwrap().set_undecided(is_suspended));
+        a.within(|a| a.state.as_mut().unwrap().set_undecided(is_suspended));
         a.pass(Depth::Light);
         let count = u8::from(!is_suspended);
         a.sh(&format!("test $(nft list flowtables | grep -c 'flowtable ') = {count}"));

@@ -56,9 +56,9 @@ fn containers_are_on_the_lan_and_come_back_with_their_parent() {
     a.sh("ip link del eth0");
     let (assigned, view) = (Arc::new(a.world.assigned.clone()), Arc::new(a.world.view.clone()));
     let failed = a.within(|host| {
-        let engine = host.engine.as_mut().unwrap();
-        engine.pass(&assigned, &view, Depth::Light);
-        engine.status().failed
+        let state = host.state.as_mut().unwrap();
+        state.pass(&assigned, &view, Depth::Light);
+        state.status().failed
     });
     assert!(failed.iter().any(|f| f.to_string().contains("no network interface eth0")), "{failed:?}");
     let segment = format!("{}-lan", lan.prefix);

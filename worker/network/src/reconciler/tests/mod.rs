@@ -18,7 +18,7 @@ use kernel::{LinuxKernel, Ns, netns::in_ns};
 use proto::model::TaskId;
 use skip::group::Group;
 
-use super::{state::Depth, state::Engine, *};
+use super::{state::Depth, state::State, *};
 use crate::{
     desired::{DnsPorts, Member, Underlay},
     fixture::{World, id},
@@ -58,7 +58,7 @@ fn root() -> bool {
 struct Host {
     name: String,
     world: World,
-    engine: Option<Engine>,
+    state: Option<State>,
     /// The cgroup of this process, so that its sockets are translated like those of tasks.
     group: Option<Arc<Group>>,
     dir: tempfile::TempDir,
@@ -124,7 +124,7 @@ impl Host {
     fn with(lan: &Lan, name: &str, world: World, way: Way) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let name = format!("{}-{name}", lan.prefix);
-        let mut host = Self { name, world, engine: None, group: None, dir };
+        let mut host = Self { name, world, state: None, group: None, dir };
         host.start(way);
         host
     }
@@ -135,7 +135,7 @@ impl Host {
         Some(BpfPaths { group, pins: self.dir.path().join("bpf") })
     }
 
-    /// Starts a daemon's engine, and replaces the previous one if there is one.
+    /// Starts a reconciler, and replaces the previous one if there is one.
     fn start(&mut self, way: Way) {
         let host = self;
         let translator = match way {
@@ -159,19 +159,19 @@ impl Host {
             networks: host.world.local.networks.clone(),
             translator,
         };
-        host.engine = host.within(|_| Some(Engine::new(config, Arc::new(LinuxKernel::new()))));
+        host.state = host.within(|_| Some(State::new(config, Arc::new(LinuxKernel::new()))));
         let underlay = Underlay { addr: host.underlay(), ..host.world.member.underlay.clone() };
         let member = Member { underlay, ..host.world.member.clone() };
         host.within(|host| {
-            let engine = host.engine.as_mut().unwrap();
-            engine.enter(member, &[]).unwrap();
+            let state = host.state.as_mut().unwrap();
+            state.enter(member, &[]).unwrap();
             for sandbox in host.world.local.sandboxes.values() {
                 let request = SandboxRequest {
                     workload: Arc::clone(&sandbox.workload),
                     networks: sandbox.networks.clone(),
                     guest: None,
                 };
-                engine.admit(request).unwrap();
+                state.admit(request).unwrap();
             }
         });
     }
@@ -197,9 +197,9 @@ impl Host {
     fn pass(&mut self, depth: Depth) {
         let (assigned, view) = (Arc::new(self.world.assigned.clone()), Arc::new(self.world.view.clone()));
         let (status, end) = self.within(|host| {
-            let engine = host.engine.as_mut().unwrap();
-            let end = engine.pass(&assigned, &view, depth).wireguard;
-            (engine.status(), end)
+            let state = host.state.as_mut().unwrap();
+            let end = state.pass(&assigned, &view, depth).wireguard;
+            (state.status(), end)
         });
         // Publish the WireGuard key, as gossip does.
         let me = self.world.view.nodes.get_mut(&self.world.member.me).unwrap();
@@ -212,7 +212,7 @@ impl Host {
     }
 
     fn has_nothing_to_do(&mut self) {
-        let plan = self.within(|host| host.engine.as_ref().unwrap().dry_run());
+        let plan = self.within(|host| host.state.as_ref().unwrap().dry_run());
         assert!(plan.is_empty(), "{}", plan.steps().map(|s| format!("{s}\n")).collect::<String>());
     }
 }
@@ -417,7 +417,7 @@ fn tasks_reach_services(way: Way) {
     assert_eq!(tcp(&task, "[fd77::4]:90").unwrap(), "world fd77::1", "masqueraded");
 
     let web1: WorkloadId = id("web1");
-    let sandbox = a.engine.as_ref().unwrap().info(&web1).unwrap();
+    let sandbox = a.state.as_ref().unwrap().info(&web1).unwrap();
     for addr in sandbox.gateway_addrs {
         let to = SocketAddr::new(addr, 80).to_string();
         assert!(tcp(&task, &to).is_err(), "a task's gateway address is not for other tasks");
@@ -432,7 +432,7 @@ fn tasks_reach_services(way: Way) {
             _ = resolver.send_to(b"answer", peer);
         }
     });
-    a.engine.as_mut().unwrap().set_dns(&cli1, DnsPorts { udp: port, tcp: port });
+    a.state.as_mut().unwrap().set_dns(&cli1, DnsPorts { udp: port, tcp: port });
     a.pass(Depth::Changes);
     assert_eq!(udp(&task, "127.0.0.11:53").unwrap(), "answer");
 }

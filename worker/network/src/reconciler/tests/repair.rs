@@ -12,7 +12,7 @@ fn what_is_broken_is_repaired(way: Way) {
     let client = lan.ns("client");
     let nothing_to_do = |host: &mut Host| {
         host.has_nothing_to_do();
-        let repairs = |host: &Host| host.engine.as_ref().unwrap().status().repairs;
+        let repairs = |host: &Host| host.state.as_ref().unwrap().status().repairs;
         let before = repairs(host);
         host.pass(Depth::Elements);
         assert_eq!(repairs(host), before, "in tables and at sockets");
@@ -55,14 +55,14 @@ fn what_is_broken_is_repaired(way: Way) {
     a.world.view.endpoints.remove(&(ingress, web1.clone()));
     let web1 = WorkloadId::Task(web1);
     a.world.local.sandboxes.remove(&web1);
-    a.engine.as_mut().unwrap().dismiss(&web1);
+    a.state.as_mut().unwrap().dismiss(&web1);
     a.pass(Depth::Changes);
     assert!(!a.netns_dir().join("web1").exists());
     nothing_to_do(&mut a);
 
     // The overlay is removed with its last task. The node still serves the published port.
     let cli1: WorkloadId = id("cli1");
-    a.engine.as_mut().unwrap().dismiss(&cli1);
+    a.state.as_mut().unwrap().dismiss(&cli1);
     a.pass(Depth::Changes);
     assert!(!overlay.exists());
     assert_eq!(tcp(&client, "10.77.0.1:8080").unwrap(), "web2 10.77.0.4");

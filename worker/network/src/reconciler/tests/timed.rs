@@ -40,14 +40,14 @@ fn a_sandbox_is_up_soon() {
     a.world.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     a.pass(Depth::Changes);
     let timed = Arc::new(Timed(a.within(|_| LinuxKernel::new()), Default::default()));
-    a.engine.as_mut().unwrap().use_kernel(timed.clone());
+    a.state.as_mut().unwrap().use_kernel(timed.clone());
     let mut took = Vec::new();
     for n in 0..20u64 {
         let task = a.world.task("web", n, "a", 11 + n as u32, EndpointState::Starting);
         let sandbox = a.world.local.sandboxes[&WorkloadId::Task(task)].clone();
         let began = Instant::now();
         let request = SandboxRequest { workload: sandbox.workload, networks: sandbox.networks, guest: None };
-        a.engine.as_mut().unwrap().admit(request).unwrap();
+        a.state.as_mut().unwrap().admit(request).unwrap();
         a.pass(Depth::Changes);
         took.push(began.elapsed());
     }

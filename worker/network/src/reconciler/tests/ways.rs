@@ -80,7 +80,7 @@ fn a_sandbox_keeps_its_way_and_new_ones_have_the_other() {
     b.pass(Depth::Changes);
     let sandbox = a.world.local.sandboxes[&WorkloadId::Task(new)].clone();
     let request = SandboxRequest { workload: sandbox.workload, networks: sandbox.networks, guest: None };
-    a.engine.as_mut().unwrap().admit(request).unwrap();
+    a.state.as_mut().unwrap().admit(request).unwrap();
     a.pass(Depth::Changes);
     assert!(has_table(&task) && !has_table(&a.task_ns("cli2")));
     let mut answer = String::new();
@@ -94,7 +94,7 @@ fn a_sandbox_keeps_its_way_and_new_ones_have_the_other() {
     // Back to nftables: sandboxes without a table get one, and then the programs are removed.
     a.start(Way::Tables);
     for workload in [id("web1"), id("cli1"), id("cli2")].map(WorkloadId::Task) {
-        a.engine.as_mut().unwrap().set_dns(&workload, DnsPorts { udp: 1, tcp: 1 });
+        a.state.as_mut().unwrap().set_dns(&workload, DnsPorts { udp: 1, tcp: 1 });
     }
     let until = Instant::now() + WARM_UP + ANSWER;
     while a.bpf_paths().is_some_and(|paths| paths.is_used()) {

@@ -9,20 +9,23 @@ use std::{
 };
 
 use gossip::PeerView;
-use kernel::{Ns, Observed, Scope, Step, facts::bridge_netfilter, guard::TranslationGuard};
+use kernel::{
+    Changes, Family, Ns, Observed, Scope, Step, copies::TableCopies, facts::bridge_netfilter,
+    guard::TranslationGuard,
+};
 use proto::model::{NetworkId, Timestamp, WireguardEnd};
 
-use super::{Depth, Engine, Outcome};
+use super::{Depth, Outcome, State};
 use crate::{
     assigned::Assigned,
-    desired::{NodeDesired, Swarm, Tunnel},
+    desired::{NodeDesired, Sandbox, Swarm, Tunnel},
     error::UnitError,
     plan::{self, Focus, Known, Plan, Unit, UnitKey, firewall},
     reconciler::{flows, translation::makes_namespace},
     services::{PublishedAt, ServiceTable},
 };
 
-impl Engine {
+impl State {
     /// Runs one pass. Outside a swarm, `assigned` and `view` are empty.
     pub fn pass(&mut self, assigned: &Arc<Assigned>, view: &Arc<PeerView>, depth: Depth) -> Outcome {
         if self.is_idle() {
@@ -41,8 +44,8 @@ impl Engine {
         self.forget_removed(&desired);
         // Until removals begin, tables may contain more than desired. So their content is read each time, including the
         // first time after that.
-        self.blind = !may_remove;
-        if self.blind {
+        self.removals_deferred = !may_remove;
+        if self.removals_deferred {
             self.known = Known::new();
         }
 
@@ -51,7 +54,7 @@ impl Engine {
         self.guard_connections(&desired);
         let tunnel = desired.tunnel.as_ref();
         self.wireguard = tunnel.and_then(|tunnel| self.wireguard.or_else(|| self.read_end(tunnel)));
-        self.served &= self.member.is_some() || !self.failed.is_empty();
+        self.needs_cleanup &= self.member.is_some() || !self.failed.is_empty();
         let failed_networks = self.failed_networks(&desired);
         self.last = Some((desired, Arc::clone(view)));
         Outcome { table, failed_networks, wireguard: self.wireguard, is_warming_up: self.warm_up.is_some() }
@@ -266,10 +269,12 @@ impl Engine {
 
     fn focus(&mut self, desired: &NodeDesired, depth: Depth) -> Focus {
         let suspects = if depth == Depth::Changes { BTreeSet::new() } else { self.suspects(desired) };
-        let Some((last, _)) = self.last.as_ref().filter(|_| !self.blind) else { return Focus::All(true) };
+        let Some((last, _)) = self.last.as_ref().filter(|_| !self.removals_deferred) else {
+            return Focus::All(true);
+        };
         match depth {
             Depth::Elements => Focus::All(true),
-            Depth::Everything => Focus::All(false),
+            Depth::AllUnits => Focus::All(false),
             Depth::Light | Depth::Changes => {
                 let mut keys = match Focus::between(last, desired) {
                     Focus::Units(keys) => keys,
@@ -280,9 +285,9 @@ impl Engine {
                     keys.extend(FIXED.into_iter().chain(suspects));
                     keys.extend(desired.networks.keys().cloned().map(UnitKey::Network));
                     keys.extend(desired.others().copied().map(UnitKey::Pair));
-                    let shaken = std::mem::take(&mut self.shaken);
+                    let networks = std::mem::take(&mut self.networks_to_recheck);
                     let on_them =
-                        desired.sandboxes.values().filter(|s| s.networks().any(|n| shaken.contains(n)));
+                        desired.sandboxes.values().filter(|s| s.networks().any(|n| networks.contains(n)));
                     keys.extend(on_them.map(|s| UnitKey::Sandbox(s.workload.clone())));
                 }
                 Focus::Units(keys)
@@ -304,7 +309,7 @@ impl Engine {
             if let UnitKey::Network(id) = &key
                 && (obstacle.is_some() || steps.iter().any(Step::makes_link))
             {
-                self.shaken.insert(id.clone());
+                self.networks_to_recheck.insert(id.clone());
             }
             if key == UnitKey::Tunnel {
                 self.wireguard = self.wireguard.filter(|_| !steps.iter().any(Step::makes_link));
@@ -330,6 +335,57 @@ impl Engine {
             self.note(key, result);
         }
         done
+    }
+
+    /// Asks the kernel where something has changed. Forgets what was known about the tables there, so that they are read again,
+    /// and returns the units to look at beside those that every check includes.
+    fn suspects(&mut self, desired: &NodeDesired) -> BTreeSet<UnitKey> {
+        let changes = self.kernel.changes();
+        for (ns, changes) in &changes {
+            if changes.tables {
+                self.known.forget_tables(ns);
+            }
+            // A new namespace in its place would be of no use to the containers in this one.
+            let unmounted = changes.unmounted.clone().zip(ns.path());
+            let wanted = unmounted.filter(|(_, path)| desired.netns_files().any(|file| file == *path));
+            let Some((from, path)) = wanted else { continue };
+            match self.kernel.execute(&Step::BindNetns { from, path: path.to_owned() }) {
+                Ok(()) => self.repairs += 1,
+                Err(error) => tracing::warn!(%error, "cannot mount a network namespace again"),
+            }
+        }
+        let sandboxes = desired.sandboxes.values().filter(|sandbox| is_affected(sandbox, &changes));
+        let filters = changes.get(&Ns::Host).is_some_and(|host| host.filters).then_some(UnitKey::FastPath);
+        sandboxes.map(|sandbox| UnitKey::Sandbox(sandbox.workload.clone())).chain(filters).collect()
+    }
+
+    /// The check of a daemon that does not know its swarm, such as a locked manager: keeps the swarm's tables as it has found
+    /// them. Returns whether a pass should look after the local networks.
+    pub fn hold(&mut self) -> bool {
+        let held = match &mut self.copies {
+            Some(copies) => copies.restore(),
+            None => TableCopies::take(self.tables_of_swarm()).map(|copies| {
+                self.copies = Some(copies);
+                0
+            }),
+        };
+        match held {
+            Ok(restored) => self.repairs += restored,
+            Err(error) => tracing::debug!(%error, "cannot keep the swarm's tables as they are"),
+        }
+        self.member.is_none() && self.last.is_some() && !self.kernel.changes().is_empty()
+    }
+
+    /// The names of a member's tables; none if they may be another daemon's.
+    fn tables_of_swarm(&self) -> Vec<(Family, String)> {
+        let names = &self.local.names;
+        let seen = self.kernel.observe(&Scope::links([names.gateway_bridge.clone()])).unwrap_or_default();
+        if seen.link(&Ns::Host, &names.gateway_bridge).and_then(|l| l.owned_by(&names.daemon)).is_none() {
+            return Vec::new();
+        }
+        let inet = [&names.clear_table, &names.vxlan_table, &names.gateway_table, &names.mesh_table];
+        let inet = inet.map(|table| (Family::Inet, table.clone()));
+        inet.into_iter().chain([(Family::Netdev, names.mesh_table.clone())]).collect()
     }
 }
 
@@ -357,5 +413,45 @@ fn units(desired: &NodeDesired, focus: &Focus) -> Vec<UnitKey> {
     }
 }
 
+/// Whether something has changed in a sandbox, or at the other end of one of its interfaces.
+fn is_affected(sandbox: &Sandbox, changes: &BTreeMap<Ns, Changes>) -> bool {
+    let mut peers = sandbox.interfaces.iter().chain(&sandbox.gateway).map(|interface| interface.link.peer());
+    changes.contains_key(&Ns::Path(sandbox.netns.clone()))
+        || peers.any(|(ns, link)| changes.get(ns).is_some_and(|there| there.links.contains(link)))
+}
+
 #[cfg(test)]
-mod tests;
+mod tests {
+    use kernel::FakeKernel;
+
+    use super::*;
+    use crate::{
+        fixture::World,
+        reconciler::{Config, Translator},
+    };
+
+    #[test]
+    fn failed_steps_and_those_after_them_do_not_count() {
+        let local = World::new().local;
+        let config = Config {
+            names: local.names,
+            state_dir: "/nonexistent".into(),
+            netns_dir: local.netns_dir,
+            gateway: None,
+            firewall_compat: false,
+            bridge_settings: local.bridge_settings,
+            pools: Vec::new(),
+            vxlan_members_only: false,
+            fast_path: None,
+            flowtable: false,
+            networks: BTreeMap::new(),
+            translator: Translator::Tables(None),
+        };
+        let mut state = State::new(config, Arc::new(FakeKernel::new()));
+        let up = |link: &str| Step::SetUp { ns: Ns::Host, link: link.into(), up: true };
+        let steps = vec![up("lo"), up("absent"), up("lo")];
+        let unit = Unit { key: UnitKey::User, steps, known: Known::new(), obstacle: None, after: None };
+        assert_eq!(state.execute(Plan { units: vec![unit] }), 1);
+        assert!(state.failed.contains_key(&UnitKey::User));
+    }
+}
