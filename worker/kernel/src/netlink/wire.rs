@@ -62,11 +62,6 @@ impl Message {
         self.bytes(kind, &value.to_ne_bytes())
     }
 
-    /// Adds a 16-bit number in network byte order.
-    pub(crate) fn be16(&mut self, kind: u16, value: u16) -> &mut Self {
-        self.bytes(kind, &value.to_be_bytes())
-    }
-
     /// Adds a 32-bit number in the machine's byte order.
     pub(crate) fn u32(&mut self, kind: u16, value: u32) -> &mut Self {
         self.bytes(kind, &value.to_ne_bytes())
@@ -221,7 +216,7 @@ mod tests {
     fn what_is_written_is_read_back() {
         let mut m = Message::new(16, 5, &[1, 2, 3, 4, 5]);
         m.text(3, "eth0").nest(18, |m| {
-            m.u32(1, 7).be16(2, 80);
+            m.u32(1, 7).bytes(2, &[0, 80]);
         });
         let bytes = m.finish(9).to_vec();
         let got: Vec<_> = messages(&bytes).collect();
