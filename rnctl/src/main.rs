@@ -23,6 +23,8 @@ mod view;
 
 #[cfg(test)]
 mod flags_table;
+#[cfg(test)]
+mod reference;
 
 fn main() {
     let code = match run() {
