@@ -8,6 +8,7 @@ mod input_limits;
 mod kind;
 mod leaks;
 mod level;
+mod manual;
 mod monitoring;
 mod restarts;
 mod shared_host;
