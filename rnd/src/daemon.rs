@@ -104,7 +104,7 @@ impl Daemon {
             listen_timeout: config.listen_timeout.into(),
             runtime: runtime.clone(),
         })?;
-        runtime.forget_files(|id| engine.containers().watch(id).is_some()).await;
+        runtime.files.retain(|id| engine.containers().watch(id).is_some()).await;
         for open in config.hosts.iter().filter(|l| l.is_open()) {
             tracing::warn!("{}", host::warning(open));
         }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use image::RegistryConfig;
 use node::defaults::Defaults;
-use proto::model::EventKind;
-use runtime::{Event, RegistryConfig};
+use proto::model::{Event, EventKind};
 use tokio::{signal::unix::Signal, sync::watch};
 
 use crate::{

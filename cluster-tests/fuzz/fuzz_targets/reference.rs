@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|text: &str| runtime::fuzzing::reference(text));
+fuzz_target!(|text: &str| image::fuzzing::reference(text));

@@ -2,8 +2,7 @@
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Runs `work`, which waits for the disk. Meanwhile another thread takes this one's place in the async runtime, which also
-/// answers gossip's probes and the managers.
+/// Runs `work`, which waits for the disk. Meanwhile another thread takes this one's place in the async runtime.
 ///
 /// Unlike with `spawn_blocking`, the caller cannot be cancelled between the write and what it changes in memory after it.
 pub fn blocking<T>(work: impl FnOnce() -> T) -> T {

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-/// A set of locks, one per container or image. Waiting for one key does not block the others.
+/// A set of locks, one per key. Waiting for one key does not block the others.
 #[derive(Debug)]
 pub struct KeyedLocks<K>(Mutex<BTreeMap<K, Arc<AsyncMutex<()>>>>);
 

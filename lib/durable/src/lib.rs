@@ -24,7 +24,9 @@ mod write;
 pub use draft::{discard_drafts, draft, load_latest_or_set_aside, settle};
 pub use read::{Damage, Loaded, ReadError, SetAside, load, load_as, load_or_set_aside, set_aside};
 pub use spare::{is_full, remove_reserved, reserve, save_and_reserve, save_reserved};
-pub use write::{create, remove, rename, replace, save, save_unsynced, sweep, sync, sync_dir};
+pub use write::{
+    create, create_private_dir, remove, rename, replace, save, save_unsynced, sweep, sync, sync_dir,
+};
 
 /// Mode of files that only root can read.
 pub const PRIVATE: u32 = 0o600;

@@ -24,10 +24,13 @@ mod meta;
 mod mount;
 mod network;
 mod node;
+mod path;
 mod publish;
 mod service;
 mod task;
+mod transfer;
 mod usage;
+mod volume;
 mod wireguard;
 mod workload;
 
@@ -45,7 +48,7 @@ pub use driver::{
     OPTION_MTU, OPTION_PARENT, OPTION_VNI, OverlayEncryption, OverlayOptions, PluginDriver, Routing,
 };
 pub use endpoint::{EndpointSettings, InterfaceSysctl};
-pub use event::EventKind;
+pub use event::{Event, EventKind};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
 pub use id::{
@@ -67,6 +70,7 @@ pub use node::{
     Availability, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState, NodeStatus,
     Reachability, Role,
 };
+pub use path::{Change, ChangeKind, PathStat};
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, PublishMode, ReplicatedJob, Service,
@@ -78,6 +82,8 @@ pub use task::{
     OPTION_VIP, Placement, Resources, RestartCondition, RestartPolicy, Task, TaskAllocation, TaskSpec,
     TaskState, TaskStatus,
 };
+pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
+pub use volume::Volume;
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

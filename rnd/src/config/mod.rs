@@ -21,13 +21,13 @@ use std::{
 
 use ::network::desired::BridgeSettings;
 use anyhow::{Context, Result, bail};
+use image::{Mirror, Proxies, UnpackLimit};
 use manager::{api::validate::cluster::Limits, keys::ROTATION};
 use node::{defaults::Defaults, networks::DefaultBridge, tasks::LISTEN_TIMEOUT};
 use proto::{
     model::{GenericResources, JSON_FILE, LogDriver, Millis},
     parse::generic,
 };
-use runtime::{Mirror, Proxies, UnpackLimit};
 use serde::Deserialize;
 
 use self::{

@@ -1,6 +1,6 @@
 //! Proxies for access to registries, from the settings or the daemon's environment.
 
-use runtime::Proxies;
+use image::Proxies;
 use serde::Deserialize;
 
 use super::{Refused, network::NetworkKeys, refuse};

@@ -38,12 +38,12 @@ impl Local {
     fn defined(&self, seen: &ContainerStatus, known: &Known) -> container::Container {
         let definition = &seen.definition;
         let (spec, runtime) = (&definition.spec, &self.daemon.runtime);
-        let mounts = runtime.mount_points(&definition.id, spec);
+        let mounts = runtime.files.mount_points(&definition.id, spec);
         container::Container {
             id: definition.id.to_string(),
             name: definition.name.clone(),
             image: spec.image.clone(),
-            image_id: runtime.images().id_of(&spec.image).unwrap_or_default(),
+            image_id: runtime.images.store.id_of(&spec.image).unwrap_or_default(),
             command: spec.command.iter().chain(&spec.args).cloned().collect::<Vec<_>>().join(" "),
             created_at: definition.created_at.0,
             state: "created".into(),

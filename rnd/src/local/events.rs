@@ -10,7 +10,8 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use runtime::{Event, Events};
+use proto::model::Event;
+use runtime::Events;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use ::image::{Credentials, Image, Platform, Progress, PruneFilter, Removed};
 use docker_api::image::{self, PullProgress};
 use futures::Stream;
 use proto::{
     error::ApiError,
-    model::{EventKind, RegistryAuth},
+    model::{Event, EventKind, LayerStep, RegistryAuth},
+    parse::Reference,
 };
-use runtime::{
-    Credentials, Event, Image, LayerStep, Platform, Progress, PruneFilter, Reference, Removed, RuntimeError,
-};
+use runtime::RuntimeError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -35,7 +35,7 @@ fn platform(text: &str) -> Result<Platform, ApiError> {
 impl Local {
     /// All images.
     pub fn images(&self) -> Vec<image::Image> {
-        self.daemon.runtime.images().list().into_iter().map(shown).collect()
+        self.daemon.runtime.images.store.list().into_iter().map(shown).collect()
     }
 
     /// A single image.
@@ -43,7 +43,7 @@ impl Local {
     /// # Errors
     /// It does not exist.
     pub fn image(&self, key: &str) -> Result<image::Image, ApiError> {
-        Ok(shown(self.daemon.runtime.images().resolve(key)?))
+        Ok(shown(self.daemon.runtime.images.store.resolve(key)?))
     }
 
     /// Adds a name to an image.
@@ -51,7 +51,7 @@ impl Local {
     /// # Errors
     /// The image does not exist, or the name is invalid.
     pub fn tag_image(&self, source: &str, target: &str) -> Result<(), ApiError> {
-        let images = self.daemon.runtime.images();
+        let images = &self.daemon.runtime.images.store;
         images.tag(source, target)?;
         if let Ok(image) = images.resolve(target) {
             self.image_event("tag", &image.id, target);
@@ -66,7 +66,7 @@ impl Local {
     pub async fn remove_image(&self, key: String, force: bool) -> Result<Removed, ApiError> {
         let local = self.clone();
         to_its_end(async move {
-            let removed = local.daemon.runtime.remove_image(&key, force).await?;
+            let removed = local.daemon.runtime.images.remove(&key, force).await?;
             local.removal_events(&removed);
             Ok::<_, RuntimeError>(removed)
         })
@@ -80,7 +80,7 @@ impl Local {
     pub async fn prune_images(&self, filter: PruneFilter) -> Result<Removed, ApiError> {
         let local = self.clone();
         to_its_end(async move {
-            let removed = local.daemon.runtime.prune_images(filter).await?;
+            let removed = local.daemon.runtime.images.prune(filter).await?;
             local.removal_events(&removed);
             let event = Event::local(EventKind::Image, "prune", "").with("reclaimed", removed.reclaimed);
             local.daemon.runtime.events().publish(event);
@@ -99,7 +99,7 @@ impl Local {
         auth: Option<RegistryAuth>,
     ) -> Result<Vec<Reference>, ApiError> {
         let credentials = credentials(auth, repository);
-        Ok(self.daemon.runtime.registries().tags(repository, credentials.as_ref()).await?)
+        Ok(self.daemon.runtime.images.registries.tags(repository, credentials.as_ref()).await?)
     }
 
     /// Pulls images one after another and streams the progress. Stops when the stream is dropped; complete layers are kept
@@ -126,7 +126,7 @@ impl Local {
             for image in images {
                 let credentials = credentials(auth.clone(), &image);
                 let pulling =
-                    daemon.runtime.registries().pull(&image, credentials.as_ref(), &platform, &hear);
+                    daemon.runtime.images.registries.pull(&image, credentials.as_ref(), &platform, &hear);
                 let result = tokio::select! {
                     result = pulling => result,
                     () = sender.closed() => return,
@@ -156,7 +156,7 @@ impl Local {
     /// They are refused, or the registry does not answer.
     pub async fn login(&self, auth: RegistryAuth) -> Result<(), ApiError> {
         let credentials = Credentials { username: auth.username, password: auth.password };
-        Ok(self.daemon.runtime.registries().login(&auth.server, &credentials).await?)
+        Ok(self.daemon.runtime.images.registries.login(&auth.server, &credentials).await?)
     }
 
     pub(crate) fn image_event(&self, action: &str, id: &str, name: &str) {

@@ -41,7 +41,7 @@ impl Local {
             .check()?;
         // The image is present, so credentials are no longer needed.
         definition.spec.pull_auth = None;
-        self.daemon.runtime.images().resolve(&definition.spec.image)?;
+        self.daemon.runtime.images.store.resolve(&definition.spec.image)?;
         let (id, _) = self.daemon.containers.create(definition)?;
         Ok(id)
     }

@@ -192,7 +192,7 @@ impl NodeContext {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.paths.swarm())?;
             durable::save(path, &text, PRIVATE)
         };
-        runtime::blocking(write)
+        concurrency::blocking(write)
             .map_err(|e| ApiError::internal(format!("cannot write {}: {e}", path.display())))
     }
 
@@ -365,7 +365,7 @@ impl NodeContext {
     ) -> Result<Member, ApiError> {
         // Remains of an earlier membership would be mistaken for this one's.
         self.forget()?;
-        let saved = runtime::blocking(|| files.save(&identity.current()))
+        let saved = concurrency::blocking(|| files.save(&identity.current()))
             .map_err(|e| ApiError::internal(e.to_string()))
             .and_then(|()| self.save_membership(&membership));
         let started = match saved {
@@ -483,7 +483,8 @@ impl NodeContext {
 
     /// Deletes all files of the swarm.
     pub fn forget(&self) -> Result<(), ApiError> {
-        runtime::blocking(|| self.remove_files()).map_err(|error| ApiError::internal(format!("{error:#}")))
+        concurrency::blocking(|| self.remove_files())
+            .map_err(|error| ApiError::internal(format!("{error:#}")))
     }
 
     fn remove_files(&self) -> anyhow::Result<()> {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use manager::events::ClusterEvent;
-use runtime::{Event, Events};
+use proto::model::Event;
+use runtime::Events;
 use tokio::sync::broadcast;
 
 /// Publishes changes in a manager's store until the manager stops.

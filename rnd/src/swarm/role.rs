@@ -130,7 +130,7 @@ impl RoleReconciler {
             return;
         }
         if (relocked || !kept)
-            && let Err(error) = runtime::blocking(|| files.save(&me))
+            && let Err(error) = concurrency::blocking(|| files.save(&me))
         {
             tracing::error!(%error, "cannot store the certificate");
             return;
@@ -148,7 +148,7 @@ impl RoleReconciler {
     async fn lock_first(&mut self, me: &Identity) -> Result<(), ApiError> {
         let key = unlock_key(&self.manager_addresses.managers(), &self.identity).await?;
         let files = self.files.clone().with_unlock(key.clone());
-        runtime::blocking(|| files.save(me))
+        concurrency::blocking(|| files.save(me))
             .map_err(|e| ApiError::internal(format!("cannot store the certificate: {e}")))?;
         self.files = files;
         self.local_manager.set_unlock_key(key);

@@ -4,15 +4,14 @@ use std::path::Path;
 
 use proto::parse::{duration, signal};
 
-use super::{ImageConfig, config::Empty};
-use crate::{ImageHealthcheck, Result, RuntimeError};
+use crate::{ImageConfig, ImageError, ImageHealthcheck, Result, config::Empty};
 
 /// Applies one instruction.
 pub fn apply(config: &mut ImageConfig, change: &str) -> Result<()> {
     let change = change.trim();
     let (word, rest) = change.split_once(char::is_whitespace).unwrap_or((change, ""));
     let rest = rest.trim();
-    let invalid = |why: &str| RuntimeError::Invalid(format!("invalid change {change:?}: {why}"));
+    let invalid = |why: &str| ImageError::Invalid(format!("invalid change {change:?}: {why}"));
     if rest.is_empty() {
         return Err(invalid("the instruction needs an argument"));
     }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use proto::model::{Healthcheck, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::health::ImageHealthcheck;
 
 /// Default settings for containers of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +117,48 @@ pub struct ImageDocument {
     /// The settings of that container; Docker's place for the name of its image.
     #[serde(skip_serializing_if = "ImageContainer::is_empty", deserialize_with = "null_is_empty")]
     pub container_config: ImageContainer,
+}
+
+/// The health check in an image's configuration; times in ns.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ImageHealthcheck {
+    /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", "…"]`.
+    pub test: Option<Vec<String>>,
+    /// Time between checks.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub interval: u64,
+    /// Time limit of one check.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub timeout: u64,
+    /// Time after the start during which failures do not count.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub start_period: u64,
+    /// Time between checks during the start period.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub start_interval: u64,
+    /// Failures in a row after which the container is unhealthy.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub retries: u64,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde's signature
+fn is_zero(n: &u64) -> bool {
+    *n == 0
+}
+
+impl From<&ImageHealthcheck> for Healthcheck {
+    fn from(check: &ImageHealthcheck) -> Self {
+        let millis = |nanos: u64| Millis(nanos.div_ceil(1_000_000));
+        Self {
+            test: check.test.clone().unwrap_or_default(),
+            interval: millis(check.interval),
+            timeout: millis(check.timeout),
+            retries: u32::try_from(check.retries).unwrap_or(u32::MAX),
+            start_period: millis(check.start_period),
+            start_interval: millis(check.start_interval),
+        }
+    }
 }
 
 /// The part of a container's settings that we keep.

@@ -18,10 +18,10 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    Chunks, Result, RuntimeError,
-    image::{decompressed_tar, hex},
-    shim::{Sender, streamed},
-    tree::{ContainerPath, Tree, extract::ExtractOptions, pack::Packer},
+    Chunks, ImageError, Result,
+    digest::hex,
+    stream::{PieceWriter, decompressed_tar, streamed},
+    tree::{Tree, TreePath, extract::ExtractOptions, pack::Packer},
 };
 
 /// The files of a build. Cheap to clone; deleted with the last clone.
@@ -52,25 +52,25 @@ impl Found {
 
 impl BuildContext {
     /// Unpacks a tar, compressed or not, into a new directory in `below`. Blocks.
-    pub(crate) fn open(archive: impl Read, below: &Path) -> Result<Self> {
+    pub fn open(archive: impl Read, below: &Path) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("context-").tempdir_in(below);
-        let dir = dir.map_err(RuntimeError::io("create a directory in", below))?;
-        let tree = Tree::new(dir.path()).map_err(RuntimeError::io("open", dir.path()))?;
+        let dir = dir.map_err(ImageError::io("create a directory in", below))?;
+        let tree = Tree::new(dir.path()).map_err(ImageError::io("open", dir.path()))?;
         let extracted = tree.extract(Path::new("/"), archive, ExtractOptions::default());
-        extracted.map_err(|error| RuntimeError::BadArchive(error.to_string()))?;
+        extracted.map_err(|error| ImageError::BadArchive(error.to_string()))?;
         Ok(Self(Arc::new(Inner { tree, _dir: dir })))
     }
 
     /// Reads a text file of up to one megabyte.
     pub fn text(&self, path: &str) -> io::Result<String> {
         let mut text = String::new();
-        self.0.tree.open_file(&ContainerPath::of(path).path)?.take(1 << 20).read_to_string(&mut text)?;
+        self.0.tree.open_file(&TreePath::of(path).path)?.take(1 << 20).read_to_string(&mut text)?;
         Ok(text)
     }
 
     /// Removes a file.
     pub fn remove(&self, path: &str) {
-        if let Ok(place) = self.0.tree.place(&ContainerPath::of(path).path) {
+        if let Ok(place) = self.0.tree.place(&TreePath::of(path).path) {
             let _ = std::fs::remove_file(place.path());
         }
     }
@@ -78,7 +78,7 @@ impl BuildContext {
     /// The files that match a path or a pattern with `*`, `?` and `[…]`, in order.
     pub fn find(&self, pattern: &str) -> Vec<Found> {
         let mut found = vec![PathBuf::from("/")];
-        for word in ContainerPath::of(pattern).path.iter().skip(1) {
+        for word in TreePath::of(pattern).path.iter().skip(1) {
             let word = word.to_string_lossy().into_owned();
             found = found.iter().flat_map(|dir| self.below(dir, &word)).collect();
         }
@@ -142,9 +142,9 @@ impl BuildContext {
         Ok(streamed(move |out| context.write(&found, &name, out))?.into())
     }
 
-    fn write(&self, found: &Found, name: &str, out: Sender) -> io::Result<()> {
+    fn write(&self, found: &Found, name: &str, out: PieceWriter) -> io::Result<()> {
         if found.is_dir {
-            let wanted = ContainerPath { path: found.path.clone(), follows: true, name: ".".into() };
+            let wanted = TreePath { path: found.path.clone(), follows: true, name: ".".into() };
             return Packer::new(&self.0.tree, out, false).pack(&wanted).map(drop);
         }
         // Links are followed: the file is copied, not the link.

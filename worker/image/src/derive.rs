@@ -2,10 +2,10 @@
 
 use std::io::Read;
 
+use proto::{model::Timestamp, parse::Reference};
 use serde::{Deserialize, Serialize};
 
-use super::{ImageDocument, ImageStore, Pin, Reference, digest_of, index::ImageFile};
-use crate::{Result, RuntimeError, now_millis};
+use crate::{ImageDocument, ImageError, ImagePin, ImageStore, Result, digest_of, index::ImageFile};
 
 /// A step of a build, kept as build cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,12 +17,12 @@ pub struct BuildStep {
 }
 
 impl ImageStore {
-    /// Stores a tar as a layer and returns its digest. The layer is kept as long as the [`Pin`] lives or an image uses it.
+    /// Stores a tar as a layer and returns its digest. The layer is kept as long as the [`ImagePin`] lives or an image uses it.
     /// Blocks.
     ///
     /// # Errors
     /// The tar is no valid layer, or the disk is full.
-    pub fn add(&self, archive: impl Read + Send + 'static) -> Result<(String, Pin)> {
+    pub fn add(&self, archive: impl Read + Send + 'static) -> Result<(String, ImagePin)> {
         let unpacked = self.unpack(archive)?;
         let diff_id = unpacked.layer.diff_id.clone();
         let pin = self.hold([diff_id.clone()]);
@@ -42,13 +42,13 @@ impl ImageStore {
         let mut index = self.change();
         let diff_ids = &document.rootfs.diff_ids;
         if let Some(missing) = diff_ids.iter().find(|diff_id| !self.has_layer(diff_id)) {
-            return Err(RuntimeError::BadImage(format!("this machine does not have the layer {missing}")));
+            return Err(ImageError::BadImage(format!("this machine does not have the layer {missing}")));
         }
         let layer_sizes: Vec<u64> =
             diff_ids.iter().map(|diff_id| self.size_of_layer(&index, diff_id)).collect();
         let file = ImageFile {
             config: text,
-            created_at: now_millis(),
+            created_at: Timestamp::now().0,
             size: layer_sizes.iter().sum(),
             layer_sizes,
             steps,
@@ -63,13 +63,13 @@ impl ImageStore {
     }
 
     /// Protects an image and its layers from removal.
-    pub fn keep(&self, id: &str, document: &ImageDocument) -> Pin {
+    pub fn keep(&self, id: &str, document: &ImageDocument) -> ImagePin {
         self.hold(document.rootfs.diff_ids.iter().cloned().chain([id.to_owned()]))
     }
 
     /// Looks for this step in the build cache, or only in that of `images` (ids). Returns the layers up to that step, which
-    /// are kept as long as the [`Pin`] lives.
-    pub fn built(&self, key: &str, images: Option<&[String]>) -> Option<(Vec<String>, Pin)> {
+    /// are kept as long as the [`ImagePin`] lives.
+    pub fn built(&self, key: &str, images: Option<&[String]>) -> Option<(Vec<String>, ImagePin)> {
         let layers = {
             let index = self.index();
             index.images.iter().find_map(|(id, (file, document))| {

@@ -1,7 +1,9 @@
 //! Entry points for fuzzing, shared by the fuzz targets and a short test.
 
-use super::{
-    Reference, archive,
+use proto::parse::Reference;
+
+use crate::{
+    archive,
     manifest::{Manifest, Platform, select},
 };
 
@@ -53,25 +55,25 @@ mod tests {
     #[test]
     fn names_manifests_and_configurations_with_slips() {
         let names: [&[u8]; 2] = [
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/reference/full"),
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/reference/short"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/reference/full"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/reference/short"),
         ];
         smoke::smoke(names, 3000, |bytes| text(bytes, reference));
         let manifests: [&[u8]; 2] = [
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/image_manifest/image"),
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/image_manifest/index"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/image_manifest/image"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/image_manifest/index"),
         ];
         smoke::smoke(manifests, 3000, image_manifest);
-        let config: &[u8] = include_bytes!("../../../../cluster-tests/fuzz/seeds/image_config/docker");
+        let config: &[u8] = include_bytes!("../../../cluster-tests/fuzz/seeds/image_config/docker");
         smoke::smoke([config], 3000, |bytes| text(bytes, image_config));
     }
 
     #[test]
     fn archives_with_slips() {
         let archives: [&[u8]; 3] = [
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/image_archive/docker"),
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/image_archive/oci"),
-            include_bytes!("../../../../cluster-tests/fuzz/seeds/image_archive/gzip"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/image_archive/docker"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/image_archive/oci"),
+            include_bytes!("../../../cluster-tests/fuzz/seeds/image_archive/gzip"),
         ];
         smoke::smoke(archives, 200, image_archive);
     }

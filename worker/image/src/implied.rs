@@ -13,8 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::unpack::Layer;
-use crate::{Result, RuntimeError, rootdir};
+use crate::{ImageError, Result, rootdir, unpack::Layer};
 
 /// Stores the implied directories of a layer in `dir`: absolute paths, each followed by a NUL.
 pub fn save(dir: &Path, layer: &Layer) -> Result<()> {
@@ -25,7 +24,7 @@ pub fn save(dir: &Path, layer: &Layer) -> Result<()> {
         [] => durable::remove(&path),
         names => durable::save(&path, names, durable::PRIVATE),
     };
-    saved.map_err(RuntimeError::io("write", &path))
+    saved.map_err(ImageError::io("write", &path))
 }
 
 fn load(dir: &Path, layer: &Path) -> Result<BTreeSet<PathBuf>> {
@@ -39,7 +38,7 @@ fn load(dir: &Path, layer: &Path) -> Result<BTreeSet<PathBuf>> {
         names.collect()
     };
     let kept = durable::load_or_set_aside(&path, parse)
-        .map_err(|e| RuntimeError::Io { what: "open a layer".to_owned(), cause: e.to_string() })?;
+        .map_err(|e| ImageError::Io { what: "open a layer".to_owned(), cause: e.to_string() })?;
     let told = kept.or_tell(|aside| {
         tracing::warn!("{aside}; directories that the layer does not list may have other permissions");
     });
@@ -86,7 +85,7 @@ pub fn on_top(dir: &Path, layers_dir: &Path, layers: &[PathBuf]) -> Result<Vec<(
         let mut first = None;
         for (layer, implied) in layers.iter().zip(&implied) {
             let layer = layers_dir.join(layer);
-            let there = look(&layer, path).map_err(RuntimeError::io("look into", &layer))?;
+            let there = look(&layer, path).map_err(ImageError::io("look into", &layer))?;
             let own = layer.join(path.strip_prefix("/").unwrap_or(path));
             match there {
                 PathKind::Nothing => {}

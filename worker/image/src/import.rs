@@ -2,8 +2,9 @@
 
 use std::io::Read;
 
-use super::{ImageConfig, ImageDocument, ImageStore, Reference, changes, digest_of, index::ImageFile};
-use crate::{Result, now_millis};
+use proto::{model::Timestamp, parse::Reference};
+
+use crate::{ImageConfig, ImageDocument, ImageStore, Result, changes, digest_of, index::ImageFile};
 
 /// Options of an import.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +35,7 @@ impl ImageStore {
         let id = digest_of(text.as_bytes());
         let file = ImageFile {
             config: text,
-            created_at: now_millis(),
+            created_at: Timestamp::now().0,
             size: layer.size,
             layer_sizes: vec![layer.size],
             steps: Vec::new(),

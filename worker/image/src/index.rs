@@ -8,11 +8,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use concurrency::blocking;
 use durable::Loaded;
+use proto::parse::Reference;
 use serde::{Deserialize, Serialize};
 
-use super::{BuildStep, Image, ImageDocument, Reference, digest_of, hex_of, save_record};
-use crate::{Result, RuntimeError};
+use crate::{BuildStep, Image, ImageDocument, ImageError, Result, digest::hex_of, digest_of};
 
 /// The file with the names of all images.
 const TAGS_FILE: &str = "tags.json";
@@ -85,13 +86,13 @@ impl Index {
     /// Reads the store's directory. Damaged files are set aside; their images can be pulled again.
     pub fn load(root: &Path) -> Result<Self> {
         let mut index = Self::default();
-        let failed = |e: durable::ReadError| RuntimeError::Io {
+        let failed = |e: durable::ReadError| ImageError::Io {
             what: "open the images".to_owned(),
             cause: e.to_string(),
         };
         let images = root.join("images");
-        for entry in fs::read_dir(&images).map_err(RuntimeError::io("read", &images))? {
-            let path = entry.map_err(RuntimeError::io("read", &images))?.path();
+        for entry in fs::read_dir(&images).map_err(ImageError::io("read", &images))? {
+            let path = entry.map_err(ImageError::io("read", &images))?.path();
             if path.extension().is_none_or(|ext| ext != "json") {
                 continue;
             }
@@ -123,7 +124,8 @@ impl Index {
     /// Writes an image's file and adds the image.
     pub fn insert(&mut self, root: &Path, id: &str, file: ImageFile, document: ImageDocument) -> Result<()> {
         let path = image_path(root, id);
-        save_record(&path, &serde_json::to_vec(&file).unwrap_or_default())?;
+        let text = serde_json::to_vec(&file).unwrap_or_default();
+        blocking(|| durable::save(&path, &text, durable::PRIVATE)).map_err(ImageError::io("write", &path))?;
         self.images.insert(id.to_owned(), (file, document));
         Ok(())
     }
@@ -131,7 +133,7 @@ impl Index {
     /// Removes an image and its file.
     pub fn delete(&mut self, root: &Path, id: &str) -> Result<()> {
         let path = image_path(root, id);
-        durable::remove(&path).map_err(RuntimeError::io("remove", &path))?;
+        durable::remove(&path).map_err(ImageError::io("remove", &path))?;
         self.images.remove(id);
         Ok(())
     }
@@ -159,8 +161,7 @@ impl Index {
 
     fn replace_tags(&mut self, root: &Path, tags: BTreeMap<String, String>) -> Result<()> {
         let (path, text) = (root.join(TAGS_FILE), serde_json::to_vec_pretty(&tags).unwrap_or_default());
-        durable::save_and_reserve(&path, &text, durable::PRIVATE)
-            .map_err(RuntimeError::io("write", &path))?;
+        durable::save_and_reserve(&path, &text, durable::PRIVATE).map_err(ImageError::io("write", &path))?;
         self.tags = tags;
         Ok(())
     }

@@ -8,15 +8,17 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use concurrency::blocking;
 use proto::model::ContainerId;
 
-use super::{
-    ImageStore, Removed, Users, hex_of, implied,
+use crate::{
+    ImageError, ImageStore, Removed, Result, Users,
+    digest::hex_of,
+    implied,
     index::Index,
     space::Space,
     unpack::{self, Layer},
 };
-use crate::{Result, RuntimeError, blocking};
 
 /// Images (ids) and layers (diff ids) that are in use by an operation such as a build, with the number of uses.
 #[derive(Debug, Clone, Default)]
@@ -35,12 +37,12 @@ impl PinnedImages {
 
 /// Protects images and layers from removal as long as it lives.
 #[derive(Debug)]
-pub struct Pin {
+pub struct ImagePin {
     held: PinnedImages,
     keys: Vec<String>,
 }
 
-impl Drop for Pin {
+impl Drop for ImagePin {
     fn drop(&mut self) {
         let mut held = self.held.lock();
         for key in &self.keys {
@@ -53,11 +55,11 @@ impl Drop for Pin {
 }
 
 /// An unpacked layer that is not yet in its final place.
-pub(super) struct Unpacked {
+pub(crate) struct Unpacked {
     staging: tempfile::TempDir,
     /// The data from which its tar can be rebuilt.
     record: tempfile::NamedTempFile,
-    pub(super) layer: Layer,
+    pub(crate) layer: Layer,
 }
 
 /// Layers that no image has any more, moved away but not deleted yet.
@@ -65,7 +67,7 @@ pub(super) struct Unpacked {
 pub struct Doomed(Vec<PathBuf>);
 
 impl Doomed {
-    pub(super) fn of(dirs: Vec<PathBuf>) -> Self {
+    pub(crate) fn of(dirs: Vec<PathBuf>) -> Self {
         Self(dirs)
     }
 
@@ -88,7 +90,7 @@ impl Doomed {
         let mut reclaimed = 0;
         for dir in self.0 {
             reclaimed += bytes_below(&dir);
-            fs::remove_dir_all(&dir).map_err(RuntimeError::io("remove", &dir))?;
+            fs::remove_dir_all(&dir).map_err(ImageError::io("remove", &dir))?;
         }
         Ok(reclaimed)
     }
@@ -96,7 +98,7 @@ impl Doomed {
 
 impl ImageStore {
     /// Protects layers (diff ids) and images (ids) from removal, even before they exist.
-    pub(super) fn hold(&self, keys: impl IntoIterator<Item = String>) -> Pin {
+    pub(crate) fn hold(&self, keys: impl IntoIterator<Item = String>) -> ImagePin {
         let keys: Vec<String> = keys.into_iter().collect();
         // Wait for a removal that is in progress.
         let _turn = self
@@ -109,62 +111,62 @@ impl ImageStore {
             *held.entry(key.clone()).or_default() += 1;
         }
         drop(held);
-        Pin { held: self.held.clone(), keys }
+        ImagePin { held: self.held.clone(), keys }
     }
 
     /// Whether the store has the unpacked layer.
-    pub(super) fn has_layer(&self, diff_id: &str) -> bool {
+    pub(crate) fn has_layer(&self, diff_id: &str) -> bool {
         self.layers_dir().join(hex_of(diff_id)).exists()
     }
 
     /// A temporary directory for something unfinished.
-    pub(super) fn staging(&self, prefix: &str) -> Result<tempfile::TempDir> {
+    pub(crate) fn staging(&self, prefix: &str) -> Result<tempfile::TempDir> {
         let new = self.root.join("new");
         tempfile::Builder::new()
             .prefix(prefix)
             .tempdir_in(&new)
-            .map_err(RuntimeError::io("create a directory in", &new))
+            .map_err(ImageError::io("create a directory in", &new))
     }
 
     /// Unpacks a tar, compressed or not, and syncs it to disk; [`commit`](Self::commit) puts it in its place.
-    pub(super) fn unpack(&self, input: impl Read + Send + 'static) -> Result<Unpacked> {
+    pub(crate) fn unpack(&self, input: impl Read + Send + 'static) -> Result<Unpacked> {
         let staging = self.staging("layer-")?;
         let new = self.root.join("new");
         let record = tempfile::Builder::new()
             .prefix("tar-")
             .tempfile_in(&new)
-            .map_err(RuntimeError::io("create a file in", &new))?;
-        let file = record.reopen().map_err(RuntimeError::io("open", record.path()))?;
+            .map_err(ImageError::io("create a file in", &new))?;
+        let file = record.reopen().map_err(ImageError::io("open", record.path()))?;
         let layer = unpack::unpack(input, file, staging.path(), Space::of(staging.path(), self.limit)?)?;
         sync_file_system(staging.path())?;
         Ok(Unpacked { staging, record, layer })
     }
 
     /// Moves an unpacked layer to its final place, unless it is already there.
-    pub(super) fn commit(&self, _index: &mut Index, unpacked: Unpacked) -> Result<Layer> {
+    pub(crate) fn commit(&self, _index: &mut Index, unpacked: Unpacked) -> Result<Layer> {
         let Unpacked { staging, record, layer } = unpacked;
         let target = self.layers_dir().join(layer.hex());
         let tar = self.root.join("tars").join(layer.hex());
         if !target.exists() || !tar.exists() {
-            durable::rename(record.path(), &tar).map_err(RuntimeError::io("rename to", &tar))?;
+            durable::rename(record.path(), &tar).map_err(ImageError::io("rename to", &tar))?;
         }
         if !target.exists() {
             implied::save(&self.root.join("implied"), &layer)?;
-            durable::rename(staging.path(), &target).map_err(RuntimeError::io("rename to", &target))?;
+            durable::rename(staging.path(), &target).map_err(ImageError::io("rename to", &target))?;
             let _ = staging.keep();
         }
         Ok(layer)
     }
 
     /// Unpacks the layer with this digest, if it is not here yet. The caller must hold it.
-    pub(super) fn add_layer(&self, input: impl Read + Send + 'static, diff_id: &str) -> Result<()> {
+    pub(crate) fn add_layer(&self, input: impl Read + Send + 'static, diff_id: &str) -> Result<()> {
         if self.has_layer(diff_id) {
             return Ok(());
         }
         let unpacked = self.unpack(input)?;
         let layer = &unpacked.layer;
         if layer.diff_id != diff_id {
-            return Err(RuntimeError::BadImage(format!(
+            return Err(ImageError::BadImage(format!(
                 "a layer's content is {}, the image's configuration says {diff_id}",
                 layer.diff_id
             )));
@@ -176,7 +178,7 @@ impl ImageStore {
     }
 
     /// Size of a stored layer.
-    pub(super) fn size_of_layer(&self, index: &Index, diff_id: &str) -> u64 {
+    pub(crate) fn size_of_layer(&self, index: &Index, diff_id: &str) -> u64 {
         index
             .fresh
             .get(diff_id)
@@ -212,21 +214,21 @@ impl ImageStore {
                 .collect();
             let unused = |hex: &str| !used.contains(hex) && !self.held.has(&format!("sha256:{hex}"));
             let layers = self.layers_dir();
-            for entry in fs::read_dir(&layers).map_err(RuntimeError::io("read", &layers))? {
-                let entry = entry.map_err(RuntimeError::io("read", &layers))?;
+            for entry in fs::read_dir(&layers).map_err(ImageError::io("read", &layers))? {
+                let entry = entry.map_err(ImageError::io("read", &layers))?;
                 let name = entry.file_name();
                 if name.to_str().is_some_and(unused) {
                     // Move it away first. Otherwise a crash could leave half a layer in its place, or somebody could start
                     // to use it. Not into a new directory, for which a full disk has no room.
                     let away = self.new_dir().join(format!("doomed-{}", ContainerId::random()));
-                    durable::rename(&entry.path(), &away).map_err(RuntimeError::io("move", &entry.path()))?;
+                    durable::rename(&entry.path(), &away).map_err(ImageError::io("move", &entry.path()))?;
                     doomed.push((name.to_string_lossy().into_owned(), away));
                 }
             }
             for (hex, _) in &doomed {
                 for kind in ["implied", "tars"] {
                     let path = self.root.join(kind).join(hex);
-                    durable::remove(&path).map_err(RuntimeError::io("remove", &path))?;
+                    durable::remove(&path).map_err(ImageError::io("remove", &path))?;
                 }
             }
             let gone: Vec<String> = doomed.iter().map(|(hex, _)| format!("sha256:{hex}")).collect();
@@ -258,9 +260,9 @@ fn bytes_below(dir: &Path) -> u64 {
 /// One call instead of thousands: syncs the whole file system.
 fn sync_file_system(dir: &Path) -> Result<()> {
     use std::os::fd::AsRawFd;
-    let file = fs::File::open(dir).map_err(RuntimeError::io("open", dir))?;
+    let file = fs::File::open(dir).map_err(ImageError::io("open", dir))?;
     // SAFETY: takes a descriptor, touches no memory.
     nix::errno::Errno::result(unsafe { libc::syncfs(file.as_raw_fd()) })
-        .map_err(|error| RuntimeError::io("sync", dir)(error.into()))
+        .map_err(|error| ImageError::io("sync", dir)(error.into()))
         .map(drop)
 }

@@ -2,8 +2,7 @@
 
 use serde::Deserialize;
 
-use super::config::architecture;
-use crate::{Result, RuntimeError};
+use crate::{ImageError, Result, config::architecture};
 
 /// Media types of the manifests that we can read, for the `Accept` header.
 pub const ACCEPTED: &[&str] = &[
@@ -63,7 +62,7 @@ impl Platform {
                     variant: variant.to_owned(),
                 })
             }
-            _ => Err(RuntimeError::Invalid(format!("{text:?} is not a platform: os/arch[/variant]"))),
+            _ => Err(ImageError::Invalid(format!("{text:?} is not a platform: os/arch[/variant]"))),
         }
     }
 
@@ -106,7 +105,7 @@ impl Manifest {
             layers: Option<Vec<Descriptor>>,
             manifests: Option<Vec<Descriptor>>,
         }
-        let bad = |why: String| RuntimeError::BadImage(format!("unreadable image manifest: {why}"));
+        let bad = |why: String| ImageError::BadImage(format!("unreadable image manifest: {why}"));
         let either: Either = serde_json::from_slice(bytes).map_err(|e| bad(e.to_string()))?;
         match either {
             Either { manifests: Some(manifests), .. } => Ok(Self::Index(manifests)),
@@ -160,7 +159,7 @@ pub fn select<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> Result<&'a 
             .filter(|p| p.os != "unknown")
             .map(Platform::to_string)
             .collect();
-        RuntimeError::BadImage(format!(
+        ImageError::BadImage(format!(
             "no matching manifest for {wanted} in the manifest list entries (there are: {})",
             if there.is_empty() { "none".to_owned() } else { there.join(", ") }
         ))

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    ImageStore, Reference, hex_of,
+use proto::parse::Reference;
+
+use crate::{
+    ImageError, ImageStore, Result,
+    digest::hex_of,
     index::{Index, repository},
     layers::Doomed,
 };
-use crate::{Result, RuntimeError};
 
 /// The containers that use images, by image id.
 #[derive(Debug, Clone, Default)]
@@ -55,7 +57,7 @@ impl ImageStore {
         let mut removed = Removed::default();
         {
             let mut index = self.change();
-            let id = index.find(key).ok_or_else(|| RuntimeError::no_such_image(key))?;
+            let id = index.find(key).ok_or_else(|| ImageError::no_such_image(key))?;
             match named(&index, key, &id) {
                 Some(name) => self.remove_name(&mut index, &id, &name, force, users, &mut removed)?,
                 None => self.remove_id(&mut index, &id, force, users, &mut removed)?,
@@ -79,7 +81,7 @@ impl ImageStore {
             && !force
             && let Some(container) = self.user(users, id)
         {
-            return Err(RuntimeError::Conflict(format!(
+            return Err(ImageError::Conflict(format!(
                 "conflict: unable to remove repository reference {name:?} (must force) - container {container} is using its \
                  referenced image {}",
                 short(id)
@@ -111,7 +113,7 @@ impl ImageStore {
         removed: &mut Removed,
     ) -> Result<()> {
         let conflict = |how: &str, why: String| {
-            Err(RuntimeError::Conflict(format!("conflict: unable to delete {} ({how}) - {why}", short(id))))
+            Err(ImageError::Conflict(format!("conflict: unable to delete {} ({how}) - {why}", short(id))))
         };
         // Even `force` does not remove the layers of a running container.
         if let Some(container) = self.live_user(users, id) {

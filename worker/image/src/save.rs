@@ -5,16 +5,19 @@ use std::{
     io::{self, Read, Write},
 };
 
+use proto::parse::Reference;
 use serde_json::json;
 
-use super::{Image, ImageStore, Pin, Reference, hex_of, stream::Digesting, tar_record::Rebuilt};
-use crate::{Result, RuntimeError, tree::pack::Writer};
+use crate::{
+    Image, ImageError, ImagePin, ImageStore, Result, digest::hex_of, stream::Digesting, tar_record::Rebuilt,
+    tree::pack::Writer,
+};
 
 /// The images for an archive, and the names that they will have after loading.
 #[derive(Debug)]
 pub struct Selection {
     images: Vec<(Image, Vec<String>)>,
-    _held: Vec<Pin>,
+    _held: Vec<ImagePin>,
 }
 
 /// Whether a name has neither tag nor digest.
@@ -45,15 +48,15 @@ impl<R: Read> Read for Checked<R> {
 
 impl ImageStore {
     /// Rebuilds a layer's tar. If it no longer matches its digest, reading it fails at the end.
-    pub(super) fn layer_tar(&self, diff_id: &str) -> Result<(u64, impl Read + Send + use<>)> {
+    pub(crate) fn layer_tar(&self, diff_id: &str) -> Result<(u64, impl Read + Send + use<>)> {
         let record = self.root.join("tars").join(hex_of(diff_id));
         let layer = self.layers_dir().join(hex_of(diff_id));
         let failed = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound => RuntimeError::Conflict(format!(
+            io::ErrorKind::NotFound => ImageError::Conflict(format!(
                 "layer {diff_id} was unpacked by an earlier version of rn and cannot be saved; remove the \
                  image, then pull or load it again"
             )),
-            _ => RuntimeError::io("read", &record)(error),
+            _ => ImageError::io("read", &record)(error),
         };
         let size = Rebuilt::size(&record).map_err(failed)?;
         let rebuilt = Rebuilt::open(&record, &layer).map_err(failed)?;

@@ -12,7 +12,7 @@ use std::{
 use nix::sys::statvfs::{Statvfs, fstatvfs};
 use proto::parse::size;
 
-use crate::{Result, RuntimeError};
+use crate::{ImageError, Result};
 
 /// Free space is checked each time that this many bytes were written.
 const LOOK: u64 = 1 << 20;
@@ -82,7 +82,7 @@ pub struct Space {
 impl Space {
     /// Computes the limits from the space that is now free below `dir`.
     pub fn of(dir: &Path, limit: UnpackLimit) -> Result<Self> {
-        let failed = |e: io::Error| RuntimeError::io("look for space below", dir)(e);
+        let failed = |e: io::Error| ImageError::io("look for space below", dir)(e);
         let file = File::open(dir).map_err(failed)?;
         let free = free(&file).map_err(failed)?;
         let keep = |free: u64| match limit {

@@ -14,47 +14,20 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Result, RuntimeError, blocking, private_dir};
+use concurrency::blocking;
+use proto::parse::Reference;
 
-mod archive;
-mod changes;
-mod config;
-mod derive;
-#[cfg(any(test, fuzzing))]
-pub mod fuzzing;
-mod implied;
-mod import;
-mod index;
-mod kind;
-mod layers;
-mod manifest;
-pub mod registry;
-mod remove;
-mod save;
-mod space;
-mod stream;
-mod tar_record;
-mod unpack;
-
-pub use archive::Loaded;
-pub use changes::apply as apply_change;
-pub use config::{ImageConfig, ImageContainer, ImageDocument};
-pub use derive::BuildStep;
-pub use import::ImportOptions;
-use index::{Change, Index};
-pub(crate) use layers::Doomed;
-pub use layers::Pin;
-use layers::PinnedImages;
-pub use proto::parse::Reference;
-pub use remove::{PruneFilter, Removed, Users};
-pub use save::{Selection, is_repository};
-pub use space::UnpackLimit;
-pub use stream::Chunks;
-pub(crate) use stream::decompressed_tar;
+use crate::{
+    ImageDocument, ImageError, ImagePin, Result, UnpackLimit, implied,
+    index::{self, Change, Index},
+    layers::{Doomed, PinnedImages},
+    rootdir,
+    users::{self, User},
+};
 
 /// An image in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,46 +53,47 @@ pub struct Image {
 /// The images on this node.
 #[derive(Debug)]
 pub struct ImageStore {
-    root: PathBuf,
-    limit: UnpackLimit,
+    pub(crate) root: PathBuf,
+    pub(crate) limit: UnpackLimit,
     /// The last complete state. Readers never wait for the disk.
     index: Mutex<Arc<Index>>,
     /// Writers take turns.
-    writing: Mutex<()>,
-    held: PinnedImages,
+    pub(crate) writing: Mutex<()>,
+    pub(crate) held: PinnedImages,
 }
 
 impl ImageStore {
     /// Opens the store and creates it if needed. Removes unfinished files that a crash left. Unused layers are removed
     /// later, since only the containers know which ones are in use.
     pub fn open(root: PathBuf, limit: UnpackLimit) -> Result<Self> {
-        private_dir(&root)?;
+        // It has the set-uid programs and the devices of any image.
+        durable::create_private_dir(&root).map_err(ImageError::io("create", &root))?;
         for name in ["layers", "implied", "tars", "images", "partial", "new"] {
-            fs::create_dir_all(root.join(name)).map_err(RuntimeError::io("create", &root.join(name)))?;
+            fs::create_dir_all(root.join(name)).map_err(ImageError::io("create", &root.join(name)))?;
         }
         let new = root.join("new");
         let left =
-            fs::read_dir(&new).map_err(RuntimeError::io("read", &new))?.flatten().map(|entry| entry.path());
+            fs::read_dir(&new).map_err(ImageError::io("read", &new))?.flatten().map(|entry| entry.path());
         Doomed::of(left.filter(|path| fs::remove_file(path).is_err()).collect()).delete_in_background();
         for dir in [root.clone(), root.join("images"), root.join("implied")] {
-            durable::sweep(&dir).map_err(RuntimeError::io("read", &dir))?;
+            durable::sweep(&dir).map_err(ImageError::io("read", &dir))?;
         }
         let index = Mutex::new(Arc::new(Index::load(&root)?));
         Ok(Self { root, limit, index, writing: Mutex::default(), held: PinnedImages::default() })
     }
 
-    fn index(&self) -> Arc<Index> {
+    pub(crate) fn index(&self) -> Arc<Index> {
         Arc::clone(&self.index.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Begins a change, after that of another writer. Blocks.
-    fn change(&self) -> Change<'_> {
+    pub(crate) fn change(&self) -> Change<'_> {
         let turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         Change::new(Index::clone(&self.index()), &self.index, turn)
     }
 
     /// The directory for unfinished files; it is emptied at start.
-    pub(crate) fn new_dir(&self) -> PathBuf {
+    pub fn new_dir(&self) -> PathBuf {
         self.root.join("new")
     }
 
@@ -132,6 +106,11 @@ impl ImageStore {
     /// that a layer contains without listing them. Each comes with the directory from which it takes owner, mode and times.
     pub fn directories_on_top(&self, layers: &[PathBuf]) -> Result<Vec<(PathBuf, PathBuf)>> {
         implied::on_top(&self.root.join("implied"), &self.layers_dir(), layers)
+    }
+
+    /// Resolves `user[:group]` and further groups by the files of an image. Blocks.
+    pub fn user_in(&self, image: &Image, who: &str, groups: &[String]) -> Result<User> {
+        users::look_up(who, groups, |path| rootdir::read_layered(&self.layers_dir(), &image.layers, path))
     }
 
     /// All images, newest first.
@@ -150,7 +129,7 @@ impl ImageStore {
     /// Finds an image by name, id, or unique prefix of an id.
     pub fn resolve(&self, key: &str) -> Result<Image> {
         let index = self.index();
-        index.find(key).and_then(|id| index.image(&id)).ok_or_else(|| RuntimeError::no_such_image(key))
+        index.find(key).and_then(|id| index.image(&id)).ok_or_else(|| ImageError::no_such_image(key))
     }
 
     /// The same, but only the id.
@@ -158,16 +137,16 @@ impl ImageStore {
         self.index().find(key)
     }
 
-    /// The same, and protects the image from removal as long as the [`Pin`] lives.
-    pub fn resolve_and_hold(&self, key: &str) -> Result<(Image, Pin)> {
+    /// The same, and protects the image from removal as long as the [`ImagePin`] lives.
+    pub fn resolve_and_hold(&self, key: &str) -> Result<(Image, ImagePin)> {
         let image = self.resolve(key)?;
         let hold = self.hold([image.id.clone()]);
         // It may have been removed before we held it, so look again.
-        Ok((self.resolve(&image.id).map_err(|_| RuntimeError::no_such_image(key))?, hold))
+        Ok((self.resolve(&image.id).map_err(|_| ImageError::no_such_image(key))?, hold))
     }
 
     /// Whether the image with this name came from the name's registry, or was pushed there.
-    pub(crate) fn is_from_registry(&self, name: &Reference) -> bool {
+    pub fn is_from_registry(&self, name: &Reference) -> bool {
         let index = self.index();
         let Some(id) = index.find(&name.tagged()) else { return false };
         let is_digest = |known: &str| known.contains('@') && index::repository(known) == name.name();
@@ -175,7 +154,7 @@ impl ImageStore {
     }
 
     /// Stores the digest under which a registry has an image.
-    fn name_by_digest(&self, id: &str, name: &Reference, digest: &str) -> Result<()> {
+    pub(crate) fn name_by_digest(&self, id: &str, name: &Reference, digest: &str) -> Result<()> {
         blocking(|| {
             let mut index = self.change();
             if let Some((file, document)) = index.images.get(id).filter(|(file, _)| file.loaded).cloned() {
@@ -189,35 +168,16 @@ impl ImageStore {
     pub fn tag(&self, key: &str, name: &str) -> Result<()> {
         let reference: Reference = name.parse()?;
         if reference.digest().is_some() {
-            return Err(RuntimeError::Invalid(format!(
+            return Err(ImageError::Invalid(format!(
                 "refusing to create a tag with a digest reference: {name:?}"
             )));
         }
         blocking(|| {
             let mut index = self.change();
-            let id = index.find(key).ok_or_else(|| RuntimeError::no_such_image(key))?;
+            let id = index.find(key).ok_or_else(|| ImageError::no_such_image(key))?;
             index.name(&self.root, &[reference.tagged()], &id).map(drop)
         })
     }
-}
-
-fn hex_of(id: &str) -> &str {
-    id.strip_prefix("sha256:").unwrap_or(id)
-}
-
-/// The digest of these bytes, `sha256:…`.
-pub fn digest_of(bytes: &[u8]) -> String {
-    format!("sha256:{}", hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref()))
-}
-
-/// The bytes in hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Replaces a file atomically and durably: after a power failure it has either the old or the new content.
-pub fn save_record(path: &Path, content: &[u8]) -> Result<()> {
-    blocking(|| durable::save(path, content, durable::PRIVATE)).map_err(RuntimeError::io("write", path))
 }
 
 #[cfg(test)]
@@ -227,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interrupted_writes_leave_nothing() {
+    pub(crate) fn interrupted_writes_leave_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let open = || ImageStore::open(dir.path().to_owned(), UnpackLimit::default()).unwrap();
         drop(open());

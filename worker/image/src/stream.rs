@@ -1,18 +1,66 @@
-//! Readers for layers and archives on their way to the disk.
+//! Layers and archives on their way to and from the disk.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, Read, Write};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::{ImageError, Result, digest::hex};
+
+/// How many pieces of an archive are buffered for the receiver.
+const QUEUED_PIECES: usize = 16;
+/// Size of such a piece.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// An archive, piece by piece.
+pub type Pieces = mpsc::Receiver<io::Result<Bytes>>;
+
+/// A writer that sends its data in pieces.
+pub struct PieceWriter {
+    to: mpsc::Sender<io::Result<Bytes>>,
+    piece: Vec<u8>,
+}
+
+impl Write for PieceWriter {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.piece.extend_from_slice(data);
+        if self.piece.len() >= PIECE_BYTES {
+            self.flush()?;
+        }
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.piece.is_empty() {
+            return Ok(());
+        }
+        let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE_BYTES));
+        self.to.blocking_send(Ok(piece.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// Runs `write` on a thread of its own, which may change its mounts, and returns what it writes. An error
+/// ends the stream.
+pub fn streamed(write: impl FnOnce(PieceWriter) -> io::Result<()> + Send + 'static) -> Result<Pieces> {
+    let (to, pieces) = mpsc::channel(QUEUED_PIECES);
+    let started = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
+        if let Err(error) = write(PieceWriter { to: to.clone(), piece: Vec::with_capacity(PIECE_BYTES) }) {
+            let _ = to.blocking_send(Err(error));
+        }
+    });
+    started
+        .map_err(|error| ImageError::Io { what: "start a thread".to_owned(), cause: error.to_string() })?;
+    Ok(pieces)
+}
+
 /// Reads the data that arrives on a channel.
 pub struct Chunks {
-    chunks: mpsc::Receiver<io::Result<Bytes>>,
+    chunks: Pieces,
     rest: Bytes,
 }
 
-impl From<mpsc::Receiver<io::Result<Bytes>>> for Chunks {
-    fn from(chunks: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+impl From<Pieces> for Chunks {
+    fn from(chunks: Pieces) -> Self {
         Self { chunks, rest: Bytes::new() }
     }
 }
@@ -52,12 +100,12 @@ impl<R> Digesting<R> {
 
     /// `sha256:…` of the data read so far.
     pub fn digest(&self) -> String {
-        format!("sha256:{}", super::hex(self.digest.clone().finish().as_ref()))
+        format!("sha256:{}", hex(self.digest.clone().finish().as_ref()))
     }
 
     /// `sha256:…` of all data.
     pub fn finish(self) -> String {
-        format!("sha256:{}", super::hex(self.digest.finish().as_ref()))
+        format!("sha256:{}", hex(self.digest.finish().as_ref()))
     }
 }
 

@@ -22,14 +22,13 @@ use nix::{
 };
 use tar_reader::{Entry, Kind, Limits, Reader, Time};
 
-use super::{
+use crate::{
+    ImageError, Result,
+    digest::hex_of,
     space::Space,
     stream::{Digesting, decompressed_tar},
-    tar_record::Recorder,
-};
-use crate::{
-    Result, RuntimeError,
     tar_entry::{make_node, owner, set_time},
+    tar_record::Recorder,
     xattr,
 };
 
@@ -58,7 +57,7 @@ pub struct Layer {
 impl Layer {
     /// Its digest without the algorithm.
     pub fn hex(&self) -> &str {
-        super::hex_of(&self.diff_id)
+        hex_of(&self.diff_id)
     }
 }
 
@@ -66,13 +65,13 @@ impl Layer {
 pub fn unpack(input: impl Read + Send + 'static, record: File, dir: &Path, space: Space) -> Result<Layer> {
     let dir = dir.to_owned();
     let thread = std::thread::Builder::new().name("unpack".to_owned()).spawn(move || {
-        fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(RuntimeError::io("chmod", &dir))?;
-        confine(&dir).map_err(|error| RuntimeError::io("enter", &dir)(error.into()))?;
-        unpack_here(input, record, &space).map_err(|error| RuntimeError::BadArchive(error.to_string()))
+        fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(ImageError::io("chmod", &dir))?;
+        confine(&dir).map_err(|error| ImageError::io("enter", &dir)(error.into()))?;
+        unpack_here(input, record, &space).map_err(|error| ImageError::BadArchive(error.to_string()))
     });
     let thread = thread
-        .map_err(|error| RuntimeError::Io { what: "start a thread".to_owned(), cause: error.to_string() })?;
-    thread.join().unwrap_or_else(|_| Err(RuntimeError::BadArchive("unpacking it has failed".to_owned())))
+        .map_err(|error| ImageError::Io { what: "start a thread".to_owned(), cause: error.to_string() })?;
+    thread.join().unwrap_or_else(|_| Err(ImageError::BadArchive("unpacking it has failed".to_owned())))
 }
 
 fn confine(dir: &Path) -> nix::Result<()> {

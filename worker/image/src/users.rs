@@ -1,6 +1,8 @@
-//! Resolves the user of a container from the image's `/etc/passwd` and `/etc/group`. Pure.
+//! Resolves users by the `/etc/passwd` and `/etc/group` of a root file system.
 
-use super::{Result, RuntimeError};
+use std::{io, path::Path};
+
+use crate::{ImageError, Result, rootdir};
 
 /// A resolved user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +15,24 @@ pub struct User {
     pub groups: Vec<u32>,
     /// Home directory.
     pub home: String,
+}
+
+impl User {
+    /// Resolves `user[:group]` by the files below `root`. Blocks.
+    pub fn in_root(root: &Path, who: &str) -> Result<Self> {
+        look_up(who, &[], |path| rootdir::read(root, path))
+    }
+}
+
+pub fn look_up(
+    who: &str,
+    groups: &[String],
+    read: impl Fn(&str) -> io::Result<Option<String>>,
+) -> Result<User> {
+    let read = |path| {
+        read(path).map(Option::unwrap_or_default).map_err(ImageError::io("read the image's", Path::new(path)))
+    };
+    resolve(who, groups, &read("/etc/passwd")?, &read("/etc/group")?)
 }
 
 struct PasswdEntry<'a> {
@@ -48,7 +68,7 @@ fn parse_group(text: &str) -> impl Iterator<Item = GroupEntry<'_>> {
 
 /// Resolves `user[:group]` (names or numbers; empty means root) and the supplementary groups, as Docker does: a name must
 /// exist in the file, a number need not. With an explicit group, the user's own supplementary groups are ignored.
-pub fn resolve(spec: &str, further: &[String], passwd: &str, group: &str) -> Result<User> {
+fn resolve(spec: &str, further: &[String], passwd: &str, group: &str) -> Result<User> {
     let (user, explicit) = spec.split_once(':').unwrap_or((spec, ""));
     let user = if user.is_empty() { "0" } else { user };
     let entry = parse_passwd(passwd).find(|entry| entry.name == user).or_else(|| {
@@ -58,7 +78,7 @@ pub fn resolve(spec: &str, further: &[String], passwd: &str, group: &str) -> Res
         (Some(entry), _) => (entry.uid, entry.gid, entry.home, Some(entry.name)),
         (None, Ok(uid)) => (uid, 0, "", None),
         (None, Err(_)) => {
-            return Err(RuntimeError::Invalid(format!(
+            return Err(ImageError::Invalid(format!(
                 "unable to find user {user}: no matching entries in passwd file"
             )));
         }
@@ -69,7 +89,7 @@ pub fn resolve(spec: &str, further: &[String], passwd: &str, group: &str) -> Res
             .map(|entry| entry.gid)
             .or_else(|| wanted.parse().ok())
             .ok_or_else(|| {
-                RuntimeError::Invalid(format!(
+                ImageError::Invalid(format!(
                     "unable to find group {wanted}: no matching entries in group file"
                 ))
             })

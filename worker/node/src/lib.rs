@@ -25,7 +25,7 @@ use proto::error::ApiError;
 
 /// 64 hexadecimal digits derived from a text.
 fn digits_of(text: &str) -> String {
-    runtime::digest_of(text.as_bytes()).trim_start_matches("sha256:").to_owned()
+    image::digest_of(text.as_bytes()).trim_start_matches("sha256:").to_owned()
 }
 
 /// The error for a bug or a broken machine.

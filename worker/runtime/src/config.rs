@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
+use image::{RegistryConfig, UnpackLimit};
 use proto::model::LogDriver;
 use shim_wire::{LogLimits, cgroup};
-
-use super::super::{RegistryConfig, UnpackLimit};
 
 /// Settings and directories.
 #[derive(Debug, Clone)]
@@ -46,19 +45,19 @@ impl ShimConfig {
         }
     }
 
-    pub(super) fn dir(&self, id: &str) -> PathBuf {
+    pub(crate) fn dir(&self, id: &str) -> PathBuf {
         self.data_root.join("containers").join(id)
     }
 
-    pub(super) fn run_dir(&self, id: &str) -> PathBuf {
+    pub(crate) fn run_dir(&self, id: &str) -> PathBuf {
         self.exec_root.join("containers").join(id)
     }
 
-    pub(super) fn volumes(&self) -> PathBuf {
+    pub(crate) fn volumes(&self) -> PathBuf {
         self.data_root.join("volumes")
     }
 
-    pub(super) fn cgroup(&self, id: &str) -> String {
+    pub(crate) fn cgroup(&self, id: &str) -> String {
         format!("{}/{id}", cgroup::of_daemon(&self.daemon_id))
     }
 

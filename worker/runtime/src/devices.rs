@@ -8,8 +8,7 @@ use std::{
 
 use proto::model::{DeviceMapping, MachineAccess};
 
-use super::bundle::DeviceNode;
-use crate::{Result, RuntimeError};
+use crate::{Result, RuntimeError, bundle::DeviceNode};
 
 /// Names below `/dev` of which each container has its own.
 const OWN: [&str; 7] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", ".lxc"];

@@ -1,8 +1,19 @@
-//! Errors of containers and images.
+//! Errors of containers and volumes.
 
 use std::{io, path::Path};
 
-use proto::{error::ApiError, parse::InvalidReference};
+use image::ImageError;
+use proto::{
+    error::{ApiError, Reason},
+    model::ContainerId,
+};
+use shim_wire::{ProgramError, ProgramFault};
+use tokio::task::JoinError;
+
+use crate::ContainerState;
+
+/// Result type of this crate.
+pub type Result<T> = std::result::Result<T, RuntimeError>;
 
 /// An error of this crate. Its message is shown to users, and as a task's status.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -21,14 +32,9 @@ pub enum RuntimeError {
         /// The container.
         container: String,
     },
-    /// No image has this name or id.
-    #[error("No such image: {image}{}{why}", if why.is_empty() { "" } else { ": " })]
-    NoSuchImage {
-        /// The name.
-        image: String,
-        /// Why its registry could not provide it; empty if none was asked.
-        why: String,
-    },
+    /// Something is wrong with an image or an archive.
+    #[error(transparent)]
+    Image(#[from] ImageError),
     /// The request is not valid.
     #[error("{0}")]
     Invalid(String),
@@ -56,21 +62,10 @@ pub enum RuntimeError {
     /// It is still in use; the message is complete.
     #[error("{0}")]
     Conflict(String),
-    /// The registry did not answer as expected; the message is complete.
-    #[error("{message}")]
-    Registry {
-        /// What is wrong.
-        message: String,
-        /// Credentials are missing or wrong.
-        denied: bool,
-    },
-    /// The archive is damaged, or of another kind.
-    #[error("cannot use the archive: {0}")]
-    BadArchive(String),
-    /// An image's manifest, configuration or layer does not match its digest or its form; the message is complete.
-    #[error("{0}")]
-    BadImage(String),
-    /// The container could not be created or started.
+    /// The container's program does not exist or cannot be executed.
+    #[error(transparent)]
+    Program(ProgramError),
+    /// A container or an exec did not start, and its program is not to blame.
     #[error("{0}")]
     Create(String),
     /// The shim failed.
@@ -92,25 +87,28 @@ pub enum RuntimeError {
 }
 
 impl RuntimeError {
-    /// For an image that is not here, when no registry was asked.
-    pub fn no_such_image(key: &str) -> Self {
-        let image = match key.parse::<super::Reference>() {
-            Ok(reference) if !key.starts_with("sha256:") => reference.to_string(),
-            _ => key.to_owned(),
-        };
-        RuntimeError::NoSuchImage { image, why: String::new() }
+    pub(crate) fn wrong_state(id: &ContainerId, state: &ContainerState, wanted: &'static str) -> Self {
+        Self::WrongState { id: id.short().to_owned(), state: state.as_str(), wanted }
+    }
+
+    pub(crate) fn shim(id: &ContainerId, message: impl ToString) -> Self {
+        Self::Shim { id: id.short().to_owned(), message: message.to_string() }
+    }
+
+    pub(crate) fn failed(what: impl Into<String>, cause: impl ToString) -> Self {
+        Self::Io { what: what.into(), cause: cause.to_string() }
     }
 
     /// For `map_err` of an I/O error: the verb and the path, as in `"read", path`.
     pub fn io(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let what = format!("{verb} {}", path.display());
-        move |cause| RuntimeError::Io { what, cause: cause.to_string() }
+        move |cause| Self::failed(what, cause)
     }
 }
 
-impl From<InvalidReference> for RuntimeError {
-    fn from(error: InvalidReference) -> Self {
-        RuntimeError::Invalid(error.to_string())
+impl From<JoinError> for RuntimeError {
+    fn from(error: JoinError) -> Self {
+        Self::failed("run a blocking task", error)
     }
 }
 
@@ -122,22 +120,17 @@ impl From<RuntimeError> for ApiError {
                 ApiError::not_found(message).help("to list this node's containers: rnctl ps -a")
             }
             RuntimeError::NoSuchVolume(_) | RuntimeError::NoSuchFile { .. } => ApiError::not_found(message),
-            RuntimeError::NoSuchImage { image, .. } => ApiError::not_found(message).help(format!(
-                "to list this node's images: rnctl images; to get this one: rnctl pull {image}, rnctl load \
-                 -i archive.tar, or rnctl import rootfs.tar {image}"
-            )),
-            RuntimeError::Registry { denied: true, .. } | RuntimeError::Denied(_) => {
-                ApiError::denied(message)
-            }
-            RuntimeError::Registry { denied: false, .. } => ApiError::unavailable(message),
-            RuntimeError::Invalid(_) | RuntimeError::BadArchive(_) | RuntimeError::BadImage(_) => {
-                ApiError::invalid(message)
-            }
+            RuntimeError::Image(error) => error.into(),
+            RuntimeError::Denied(_) => ApiError::denied(message),
+            RuntimeError::Invalid(_) => ApiError::invalid(message),
             RuntimeError::NameInUse { .. } | RuntimeError::Conflict(_) => ApiError::conflict(message),
             RuntimeError::WrongState { .. } => ApiError::precondition(message),
-            RuntimeError::Create(_) | RuntimeError::Shim { .. } | RuntimeError::Io { .. } => {
-                ApiError::internal(message)
-            }
+            RuntimeError::Program(error) => ApiError::invalid(message).because(match error.fault {
+                ProgramFault::NotFound => Reason::ProgramNotFound,
+                ProgramFault::CannotRun => Reason::ProgramCannotRun,
+            }),
+            RuntimeError::Create(_) => ApiError::internal(message).because(Reason::StartFailed),
+            RuntimeError::Shim { .. } | RuntimeError::Io { .. } => ApiError::internal(message),
         }
     }
 }

@@ -1,60 +1,15 @@
 //! Events for `rnctl events`. The most recent ones are kept for clients that connect later, as in dockerd.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
-    fmt::Display,
+    collections::VecDeque,
     sync::{Mutex, PoisonError},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
-use proto::model::EventKind;
+use proto::model::Event;
 use tokio::sync::broadcast;
 
 /// How many events are kept (dockerd keeps 256).
 const KEPT: usize = 1024;
-
-/// An event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
-    /// Time in ns since the epoch.
-    pub at_nanos: u64,
-    /// What it is about.
-    pub kind: EventKind,
-    /// `create`, `start`, …
-    pub action: String,
-    /// The object's id; for images, a name if there is one.
-    pub id: String,
-    /// More details.
-    pub attributes: BTreeMap<String, String>,
-    /// Whether it concerns the whole swarm.
-    pub swarm: bool,
-}
-
-impl Event {
-    /// An event of this node, now.
-    pub fn local(kind: EventKind, action: &str, id: &str) -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self {
-            at_nanos: u64::try_from(since.as_nanos()).unwrap_or(u64::MAX),
-            kind,
-            action: action.to_owned(),
-            id: id.to_owned(),
-            attributes: BTreeMap::new(),
-            swarm: false,
-        }
-    }
-
-    /// An event of the swarm, now.
-    pub fn swarm(kind: EventKind, action: &str, id: &str) -> Self {
-        Self { swarm: true, ..Self::local(kind, action, id) }
-    }
-
-    /// Adds a detail.
-    pub fn with(mut self, name: &str, value: impl Display) -> Self {
-        self.attributes.insert(name.to_owned(), value.to_string());
-        self
-    }
-}
 
 /// The events of this daemon. Publishing never blocks: a reader that is too slow misses some.
 #[derive(Debug)]
@@ -92,6 +47,8 @@ impl Events {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
+
+    use proto::model::EventKind;
 
     use super::*;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use image::ImageHealthcheck;
 use proto::model::{Healthcheck, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -10,48 +11,6 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const START_INTERVAL: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 3;
-
-/// The health check in an image's configuration; times in ns.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct ImageHealthcheck {
-    /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", "…"]`.
-    pub test: Option<Vec<String>>,
-    /// Time between checks.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub interval: u64,
-    /// Time limit of one check.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub timeout: u64,
-    /// Time after the start during which failures do not count.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub start_period: u64,
-    /// Time between checks during the start period.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub start_interval: u64,
-    /// Failures in a row after which the container is unhealthy.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub retries: u64,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde's signature
-fn is_zero(n: &u64) -> bool {
-    *n == 0
-}
-
-impl ImageHealthcheck {
-    fn of_spec(&self) -> Healthcheck {
-        let millis = |nanos: u64| Millis(nanos.div_ceil(1_000_000));
-        Healthcheck {
-            test: self.test.clone().unwrap_or_default(),
-            interval: millis(self.interval),
-            timeout: millis(self.timeout),
-            retries: u32::try_from(self.retries).unwrap_or(u32::MAX),
-            start_period: millis(self.start_period),
-            start_interval: millis(self.start_interval),
-        }
-    }
-}
 
 /// A container's health check, with all defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +31,7 @@ pub struct HealthCheck {
 
 /// The container's settings, completed with the image's. `None` if there is no health check.
 pub fn effective(asked: Option<&Healthcheck>, image: Option<&ImageHealthcheck>) -> Option<HealthCheck> {
-    let image = image.map(ImageHealthcheck::of_spec).unwrap_or_default();
+    let image = image.map(Healthcheck::from).unwrap_or_default();
     let asked = asked.cloned().unwrap_or_default();
     let test = if asked.test.is_empty() { image.test } else { asked.test };
     let args = match test.split_first() {

@@ -9,19 +9,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use proto::model::{ContainerId, MachineNamespace};
+use concurrency::blocking;
+use image::{Image, ImageStore};
+use oci_spec::runtime::Spec;
+use proto::model::{ContainerId, MachineNamespace, Timestamp};
+use serde::Serialize;
 use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, VolumeMount, cgroup};
 
-use super::{RECORD_FILE, ShimConfig, bundle, devices, volumes};
 use crate::{
-    ContainerFile, ContainerRecord, Image, ImageStore, Logging, NewContainer, Result, RuntimeError, health,
-    image,
+    ContainerFile, ContainerRecord, Logging, NewContainer, Result, RuntimeError, ShimConfig, bundle, devices,
+    health,
     logging::Subject,
-    now_millis,
     resolution::{self, Machine},
-    rootdir, users,
+    volumes,
 };
 
+pub const RECORD_FILE: &str = "record.json";
+const OCI_FILE: &str = "bundle/config.json";
 /// Docker's default time between the stop signal and SIGKILL, in ms.
 const DEFAULT_GRACE: u64 = 10_000;
 /// Where distributions install a static init program.
@@ -41,6 +45,9 @@ pub fn prepare(
     let config = &config;
     let id = config.id.as_str();
     let dir = shim_config.dir(id);
+    if dir.exists() {
+        clear(shim_config, id)?;
+    }
     let bundle = compose(shim_config, images, image, config, joined)?;
     make_bind_sources(&bundle.binds)?;
     fs::create_dir_all(dir.join("bundle")).map_err(RuntimeError::io("create", &dir.join("bundle")))?;
@@ -54,7 +61,7 @@ pub fn prepare(
         // Overwrite in place: containers that share its network may still have these files mounted.
         resolution::write_over(&dir.join(name), text).map_err(RuntimeError::io("write", &dir.join(name)))?;
     }
-    write("bundle/config.json", bundle.config.to_string().as_bytes())?;
+    write(OCI_FILE, bundle.config.to_string().as_bytes())?;
     for volume in &bundle.volumes {
         fs::create_dir_all(&volume.to).map_err(RuntimeError::io("create", &volume.to))?;
     }
@@ -113,7 +120,7 @@ pub fn prepare(
         hostname: bundle.hostname,
         domainname: config.spec.domainname.clone(),
         labels: bundle.labels,
-        created_at: now_millis(),
+        created_at: Timestamp::now().0,
         netns: config.netns.clone(),
         shares_with: config.shared.as_ref().map(|shared| shared.container.clone()),
         stop_signal: bundle.stop_signal,
@@ -135,17 +142,11 @@ fn compose(
     config: &NewContainer,
     joined: &BTreeMap<MachineNamespace, i32>,
 ) -> Result<bundle::Bundle> {
-    let layers_dir = &images.layers_dir();
     let id = config.id.as_str();
     let (dir, volumes, cgroup) = (shim_config.dir(id), shim_config.volumes(), shim_config.cgroup(id));
-    let read = |path: &str| {
-        rootdir::read_layered(layers_dir, &image.layers, path)
-            .map(Option::unwrap_or_default)
-            .map_err(RuntimeError::io("read from the image", Path::new(path)))
-    };
     let image_config = &image.document.config;
     let who = if config.spec.user.is_empty() { &image_config.user } else { &config.spec.user };
-    let user = users::resolve(who, &config.spec.groups, &read("/etc/passwd")?, &read("/etc/group")?)?;
+    let user = images.user_in(image, who, &config.spec.groups)?;
     let init = INITS.iter().map(Path::new).find(|path| path.exists());
     let etc = config
         .shared
@@ -193,7 +194,7 @@ fn make_bind_sources(binds: &[(PathBuf, bool)]) -> Result<()> {
             )));
         }
         fs::create_dir_all(source).map_err(|error| {
-            RuntimeError::Invalid(format!("error while creating mount source path '{shown}': {error}"))
+            RuntimeError::failed(format!("error while creating mount source path '{shown}'"), error)
         })?;
     }
     Ok(())
@@ -220,7 +221,7 @@ pub fn prepare_files(shim_config: &ShimConfig, images: &ImageStore, image: &Imag
     let dir = shim_config.dir(id);
     let make = || {
         make_layers(images, image, &dir)?;
-        image::save_record(&dir.join(FILES_FILE), &serde_json::to_vec(&image.id).unwrap_or_default())
+        save_json(&dir.join(FILES_FILE), &image.id)
     };
     make().inspect_err(|_| remove_dir(shim_config, id))
 }
@@ -307,16 +308,29 @@ fn unified_cgroups() -> bool {
 
 /// The last step of creating a container: from now on it exists.
 pub fn save_record(dir: &Path, record: &ContainerRecord) -> Result<()> {
-    image::save_record(&dir.join(RECORD_FILE), &serde_json::to_vec(record).unwrap_or_default())
+    save_json(&dir.join(RECORD_FILE), record)
+}
+
+/// Replaces a file atomically and durably: after a power failure it has either the old or the new content.
+pub fn save_json(path: &Path, value: &impl Serialize) -> Result<()> {
+    let save = || durable::save(path, &serde_json::to_vec(value)?, durable::PRIVATE);
+    blocking(save).map_err(RuntimeError::io("write", path))
+}
+
+/// The OCI configuration with which the container in `dir` was last created. Blocks.
+pub fn load_oci(dir: &Path) -> Result<Spec> {
+    let path = dir.join(OCI_FILE);
+    let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    read.map_err(RuntimeError::io("read", &path))
 }
 
 /// How long a shim may take to clean up, which is a matter of milliseconds where the machine has time for it.
-const SHIM_ENDS: Duration = Duration::from_secs(5);
+const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until a container's shim has gone, but not for ever: it removes its run directory last of all. Blocks.
 pub fn await_shim(run_dir: &Path) {
-    let patience = Instant::now() + SHIM_ENDS;
-    while run_dir.exists() && Instant::now() < patience {
+    let deadline = Instant::now() + SHIM_EXIT_TIMEOUT;
+    while run_dir.exists() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_micros(200));
     }
 }
@@ -325,7 +339,7 @@ pub fn await_shim(run_dir: &Path) {
 ///
 /// # Errors
 /// Some file of the last run cannot be removed.
-pub fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
+fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
     let dir = shim_config.dir(id);
     await_shim(&shim_config.run_dir(id));
     let gone = |path: &Path, result: std::io::Result<()>| match result {

@@ -43,6 +43,7 @@ pub fn create(
     contents: &[Vec<u8>],
     stdin: Option<OwnedFd>,
     [stdout, stderr]: [OwnedFd; 2],
+    program: Program,
     filling: impl Fn() -> io::Result<()>,
 ) -> Result<i32> {
     unshare(CloneFlags::CLONE_NEWNS).context("unshare the mount namespace")?;
@@ -75,7 +76,7 @@ pub fn create(
     fs::create_dir_all(&state).with_context(|| format!("create {}", state.display()))?;
     let causes = ErrorLog::keep();
     let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::default())
-        .with_executor(Program)
+        .with_executor(program)
         .with_root_path(state)
         .and_then(ContainerBuilder::validate_id)?;
     if spec.terminal {

@@ -7,6 +7,7 @@ use std::{
         fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
         unix::net::{UnixListener, UnixStream},
     },
+    rc::Rc,
 };
 
 use anyhow::{Context, Result, bail};
@@ -17,9 +18,9 @@ use nix::{
     sys::{signal::Signal, wait::waitpid},
     unistd::{ForkResult, Pid, fork, pipe2, setpgid},
 };
-use shim_wire::ShimSpec;
+use shim_wire::{ProgramError, ShimSpec};
 
-use crate::{create, monitor, pidfd};
+use crate::{create, monitor, pidfd, program::Program};
 
 /// Time limit for creating a container, in ms, without the time to fill its new volumes. Normally it takes 20.
 const CREATE_LIMIT: u16 = 60_000;
@@ -68,14 +69,15 @@ pub fn make(
             // The container's process would keep this copy until it is started, and a killed shim would seem to be alive.
             // SAFETY: this process ends below, without using or dropping the listener.
             unsafe { libc::close(listener.as_raw_fd()) };
-            let answer_in = fs::File::from(answer_in);
-            let filling = || (&answer_in).write_all(b"\n");
-            let result = create::create(spec, contents, stdin_out, [stdout_in, stderr_in], filling);
+            let answer_in = Rc::new(fs::File::from(answer_in));
+            let program = Program { answer: Rc::clone(&answer_in) };
+            let filling = || (&*answer_in).write_all(b"\n");
+            let result = create::create(spec, contents, stdin_out, [stdout_in, stderr_in], program, filling);
             let text = match result {
                 Ok(pid) => format!("{pid}\n"),
                 Err(error) => format!("{}\n", format!("{error:#}").replace('\n', " ")),
             };
-            let _ = (&answer_in).write_all(text.as_bytes());
+            let _ = (&*answer_in).write_all(text.as_bytes());
             // SAFETY: ends this process without running what belongs to the parent (buffers, destructors).
             unsafe { libc::_exit(0) }
         }
@@ -126,6 +128,11 @@ impl Creator {
                 master = self.receive_master(&listener)?;
             }
             line = self.read_line(CREATE_LIMIT.into())?;
+        }
+        if let Ok(error) = serde_json::from_str::<ProgramError>(&line) {
+            // That was the container's process. The child answers too, when libcontainer has cleaned up.
+            let _ = self.read_line(CREATE_LIMIT.into());
+            return Err(error.into());
         }
         match line.parse() {
             Ok(pid) if pid > 0 => {

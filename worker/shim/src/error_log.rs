@@ -60,10 +60,6 @@ pub fn readable(error: &(dyn Error + 'static), causes: Option<ErrorLog>) -> Stri
         }
         cause = inner.source();
     }
-    // An error of our own code about the program is complete; leave out what libcontainer puts before it.
-    if let Some((_, reason)) = text.rsplit_once("exec: ") {
-        return format!("exec: {reason}");
-    }
     // Leave out the names of libcontainer's internal processes.
     let text = text.rsplit_once("error in executing process : ").map_or(text.as_str(), |(_, last)| last);
     match causes.and_then(|mut causes| causes.first()) {

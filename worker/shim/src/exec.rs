@@ -34,7 +34,7 @@ use nix::{
         setresgid, setresuid, setsid,
     },
 };
-use shim_wire::ExecSpec;
+use shim_wire::{ExecSpec, ProgramFault};
 
 use crate::{cgroup, pidfd, program};
 
@@ -71,7 +71,7 @@ pub fn exec(request: &Path) -> Result<u8> {
                     Ok(()) => {
                         let error = program::become_program(&exec.args, &exec.env);
                         eprintln!("{error}");
-                        i32::from(error.code)
+                        error.fault as i32
                     }
                     Err(error) => print_error(&error),
                 },
@@ -95,7 +95,7 @@ pub fn exec(request: &Path) -> Result<u8> {
 
 fn print_error(error: &anyhow::Error) -> i32 {
     eprintln!("exec: {error:#}");
-    i32::from(program::CANNOT_RUN)
+    ProgramFault::CannotRun as i32
 }
 
 fn code_of(pid: Pid) -> Result<u8> {

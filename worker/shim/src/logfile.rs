@@ -6,7 +6,6 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     thread::JoinHandle,
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use flate2::{Compression, GzBuilder};
@@ -14,13 +13,6 @@ use shim_wire::{LogLimits, LogRecord, Stream, packed};
 
 /// Longer lines are split into several records, as in Docker.
 const MAX_LINE: usize = 16 * 1024;
-
-/// The current time in ns since the epoch.
-pub fn now_nanos() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
-}
 
 /// Splits a stream into lines. Pure; an incomplete line is kept for the next call.
 pub struct Lines {

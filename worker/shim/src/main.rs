@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         Err(error) => {
             // A single line: the daemon shows it to the user as the reason why a task was rejected.
             eprintln!("{error:#}");
-            ExitCode::from(program::CANNOT_RUN)
+            ExitCode::from(shim_wire::ProgramFault::CannotRun as u8)
         }
     }
 }

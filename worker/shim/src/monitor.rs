@@ -23,13 +23,14 @@ use nix::{
 use shim_wire::{
     EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request, STARTED_FILE, STATE_DIR, ShimSpec, Status, Stream,
     attach::{FrameKind, size_of},
+    now_nanos,
 };
 
 use crate::{
     attach::{Client, Input},
     cgroup,
     control::{Connection, Incoming},
-    logfile::{Lines, LogFile, now_nanos},
+    logfile::{Lines, LogFile},
     pidfd,
 };
 

@@ -3,9 +3,11 @@
 use std::{
     collections::HashMap,
     ffi::CString,
-    fs, io,
+    fs,
+    io::{self, Write},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 use libcontainer::{
@@ -17,39 +19,28 @@ use nix::{
     sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask},
     unistd::execve,
 };
-
-/// Exit code for a program that exists but cannot be executed, as in shells.
-pub const CANNOT_RUN: u8 = 126;
-/// Exit code for a program that does not exist.
-pub const NOT_FOUND: u8 = 127;
-
-/// Why a program cannot be executed; the messages are Docker's.
-#[derive(Debug)]
-pub struct ProgramError {
-    /// The exit code.
-    pub code: u8,
-    text: String,
-}
-
-impl std::fmt::Display for ProgramError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for ProgramError {}
+use shim_wire::{
+    ProgramError,
+    ProgramFault::{CannotRun, NotFound},
+};
 
 /// Executes the program for libcontainer. Its default implementation lets the program inherit our ignored signals, requires
 /// more than execute permission, and changes the order of the environment.
 #[derive(Clone)]
-pub struct Program;
+pub struct Program {
+    /// The pipe on which the shim waits for the result of the creation.
+    pub answer: Rc<fs::File>,
+}
 
 impl Executor for Program {
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
         let (args, env) = process(spec);
-        locate(args, env)
-            .map(drop)
-            .map_err(|error| ExecutorValidationError::ArgValidationError(error.to_string()))
+        locate(args, env).map(drop).map_err(|error| {
+            // Of an error in this process, libcontainer passes on only a text.
+            let line = serde_json::to_string(&error).unwrap_or_default() + "\n";
+            let _ = (&*self.answer).write_all(line.as_bytes());
+            ExecutorValidationError::ArgValidationError(error.message)
+        })
     }
 
     fn setup_envs(&self, _: HashMap<String, String>) -> Result<(), ExecutorSetEnvsError> {
@@ -62,7 +53,7 @@ impl Executor for Program {
         // Too late to report it to the daemon; the container's log is where users will look.
         eprintln!("{error}");
         // SAFETY: ends this process without running what belongs to its parent (buffers, destructors).
-        unsafe { libc::_exit(i32::from(error.code)) }
+        unsafe { libc::_exit(error.fault as i32) }
     }
 }
 
@@ -105,7 +96,7 @@ pub fn become_program(args: &[String], env: &[String]) -> ProgramError {
 /// Finds the program as `execvp` does.
 fn locate(args: &[String], env: &[String]) -> Result<PathBuf, ProgramError> {
     let Some(name) = args.first().filter(|name| !name.is_empty()) else {
-        return Err(ProgramError { code: NOT_FOUND, text: "no command specified".to_owned() });
+        return Err(ProgramError { fault: NotFound, message: "no command specified".to_owned() });
     };
     if name.contains('/') {
         return check(Path::new(name)).map_err(|error| failed(args, &error)).map(|()| PathBuf::from(name));
@@ -123,8 +114,8 @@ fn locate(args: &[String], env: &[String]) -> Result<PathBuf, ProgramError> {
     Err(match forbidden {
         Some(error) => failed(args, &error),
         None => ProgramError {
-            code: NOT_FOUND,
-            text: format!("exec: {name:?}: executable file not found in $PATH"),
+            fault: NotFound,
+            message: format!("exec: {name:?}: executable file not found in $PATH"),
         },
     })
 }
@@ -142,14 +133,14 @@ fn check(path: &Path) -> io::Result<()> {
 
 fn failed(args: &[String], error: &io::Error) -> ProgramError {
     let name = args.first().map(String::as_str).unwrap_or_default();
-    let (code, reason) = match error.raw_os_error().map(Errno::from_raw) {
-        Some(Errno::ENOENT) => (NOT_FOUND, "no such file or directory".to_owned()),
-        Some(Errno::EACCES) => (CANNOT_RUN, "permission denied".to_owned()),
-        Some(Errno::EISDIR) => (CANNOT_RUN, "is a directory".to_owned()),
-        Some(Errno::ENOEXEC) => (CANNOT_RUN, "exec format error".to_owned()),
-        _ => (CANNOT_RUN, error.to_string()),
+    let (fault, reason) = match error.raw_os_error().map(Errno::from_raw) {
+        Some(Errno::ENOENT) => (NotFound, "no such file or directory".to_owned()),
+        Some(Errno::EACCES) => (CannotRun, "permission denied".to_owned()),
+        Some(Errno::EISDIR) => (CannotRun, "is a directory".to_owned()),
+        Some(Errno::ENOEXEC) => (CannotRun, "exec format error".to_owned()),
+        _ => (CannotRun, error.to_string()),
     };
-    ProgramError { code, text: format!("exec: {name:?}: {reason}") }
+    ProgramError { fault, message: format!("exec: {name:?}: {reason}") }
 }
 
 #[cfg(test)]
@@ -167,14 +158,14 @@ mod tests {
         let env = list(&["A=b", "PATH=/nowhere:/bin:/usr/bin"]);
         assert!(locate(&list(&["sh"]), &env).unwrap().ends_with("sh"));
         let missing = locate(&list(&["no-such-program"]), &env).unwrap_err();
-        assert_eq!(missing.code, NOT_FOUND);
+        assert_eq!(missing.fault, NotFound);
         assert_eq!(missing.to_string(), "exec: \"no-such-program\": executable file not found in $PATH");
         let plain = locate(&list(&["/etc/passwd"]), &env).unwrap_err();
         assert_eq!(
-            (plain.code, plain.to_string()),
-            (CANNOT_RUN, "exec: \"/etc/passwd\": permission denied".to_owned())
+            (plain.fault, plain.to_string()),
+            (CannotRun, "exec: \"/etc/passwd\": permission denied".to_owned())
         );
-        assert_eq!(locate(&list(&["/etc"]), &env).unwrap_err().code, CANNOT_RUN);
-        assert_eq!(locate(&[], &env).unwrap_err().code, NOT_FOUND);
+        assert_eq!(locate(&list(&["/etc"]), &env).unwrap_err().fault, CannotRun);
+        assert_eq!(locate(&[], &env).unwrap_err().fault, NotFound);
     }
 }

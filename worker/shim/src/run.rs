@@ -18,14 +18,14 @@ use nix::{
     },
     unistd::{ForkResult, dup2_stderr, dup2_stdout, fork, setsid},
 };
-use shim_wire::{CREATED, EXIT_FILE, ExitStatus, SOCKET_FILE, SPEC_FILE, STARTED_FILE, ShimSpec};
+use shim_wire::{
+    CREATED, EXIT_FILE, ExitStatus, ProgramError, SOCKET_FILE, SPEC_FILE, STARTED_FILE, ShimSpec, now_nanos,
+};
 
 use crate::{
     attach, cgroup, create,
     creator::{self, kill},
-    device_filter, files,
-    logfile::now_nanos,
-    monitor,
+    device_filter, files, monitor,
 };
 
 /// Runs a container from its creation to its end. In the calling process this returns at once; the shim is its child.
@@ -41,6 +41,10 @@ pub fn run(dir: &Path) -> Result<()> {
                 Err(error) => {
                     // Standard error still leads to the daemon if the container could not be created; later it is /dev/null.
                     let _ = writeln!(std::io::stderr(), "{error:#}");
+                    if let Some(error) = error.downcast_ref::<ProgramError>() {
+                        let line = serde_json::to_string(error).unwrap_or_default();
+                        let _ = writeln!(std::io::stdout(), "{line}");
+                    }
                     1
                 }
             };

@@ -4,11 +4,11 @@ use axum::{body::Body, extract::State, response::Response};
 use docker_api::container::archive::{self, Changed, PathStat, STAT_HEADER};
 use futures::StreamExt;
 use http::{HeaderValue, header};
+use image::Pieces;
 use proto::{
     error::ApiError,
-    model::{ContainerId, ContainerSpec},
+    model::{ChangeKind, ContainerId, ContainerSpec},
 };
-use runtime::{ChangeKind, Pieces};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
@@ -35,8 +35,8 @@ fn path(query: &Params) -> Result<&str, ApiError> {
     }
 }
 
-fn with_stat(mut response: Response, stat: runtime::PathStat) -> Answer {
-    let runtime::PathStat { name, size, mode, modified_nanos, link_target } = stat;
+fn with_stat(mut response: Response, stat: proto::model::PathStat) -> Answer {
+    let proto::model::PathStat { name, size, mode, modified_nanos, link_target } = stat;
     let stat = PathStat { name, size, mode, modified_nanos, link_target }.header();
     let value = HeaderValue::from_str(&stat).map_err(|error| ApiError::internal(error.to_string()))?;
     response.headers_mut().insert(STAT_HEADER, value);
@@ -50,7 +50,7 @@ fn tar(pieces: Pieces) -> Answer {
 /// `HEAD /containers/{id}/archive`.
 pub async fn stat(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
     let id = api.container(&key)?;
-    let stat = api.daemon.runtime.stat_path(&id, api.spec_of(&id).as_ref(), path(&query)?).await;
+    let stat = api.daemon.runtime.files.stat(&id, api.spec_of(&id).as_ref(), path(&query)?).await;
     with_stat(Response::default(), stat.map_err(ApiError::from)?)
 }
 
@@ -58,7 +58,7 @@ pub async fn stat(State(api): State<Api>, Key(key): Key, query: Params) -> Answe
 pub async fn get(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
     let id = api.container(&key)?;
     let path = path(&query)?;
-    let read = api.daemon.runtime.read_path(&id, api.spec_of(&id).as_ref(), path).await;
+    let read = api.daemon.runtime.files.read(&id, api.spec_of(&id).as_ref(), path).await;
     let (stat, pieces) = read.map_err(ApiError::from)?;
     api.daemon.runtime.container_event(&id, "archive-path", &[]);
     with_stat(tar(pieces)?, stat)
@@ -71,7 +71,7 @@ pub async fn put(State(api): State<Api>, Key(key): Key, query: Params, body: Bod
         (path(&query)?, query.flag("noOverwriteDirNonDir"), query.flag("copyUIDGID"));
     let spec = api.spec_of(&id);
     let (archive, feed) = reader(body);
-    let written = api.daemon.runtime.write_path(&id, spec.as_ref(), path, archive, keep_kinds, as_its_user);
+    let written = api.daemon.runtime.files.write(&id, spec.as_ref(), path, archive, keep_kinds, as_its_user);
     let (written, ()) = tokio::join!(written, feed);
     written.map_err(ApiError::from)?;
     api.daemon.runtime.container_event(&id, "extract-to-dir", &[]);
@@ -81,7 +81,7 @@ pub async fn put(State(api): State<Api>, Key(key): Key, query: Params, body: Bod
 /// `GET /containers/{id}/export`.
 pub async fn export(State(api): State<Api>, Key(key): Key) -> Answer {
     let id = api.container(&key)?;
-    let pieces = api.daemon.runtime.export(&id, api.spec_of(&id).as_ref()).await;
+    let pieces = api.daemon.runtime.files.export(&id, api.spec_of(&id).as_ref()).await;
     api.daemon.runtime.container_event(&id, "export", &[]);
     let mut response = tar(pieces.map_err(ApiError::from)?)?;
     // As in Docker.
@@ -92,7 +92,7 @@ pub async fn export(State(api): State<Api>, Key(key): Key) -> Answer {
 /// `GET /containers/{id}/changes`.
 pub async fn changes(State(api): State<Api>, Key(key): Key) -> Answer {
     let id = api.container(&key)?;
-    let changes = api.daemon.runtime.changes(&id).await.map_err(ApiError::from)?;
+    let changes = api.daemon.runtime.files.changes(&id).await.map_err(ApiError::from)?;
     let shown = changes.into_iter().map(|change| {
         let kind = match change.kind {
             ChangeKind::Modified => Changed::Modified,

@@ -1,5 +1,6 @@
 //! `POST /commit`: creates an image from a container, with the container's changes as a new layer.
 
+use ::image::{ImageConfig, ImageContainer, ImageDocument, ImageError, apply_change};
 use axum::{body::Body, extract::State};
 use docker_api::image;
 use http::StatusCode;
@@ -7,8 +8,8 @@ use node::containers::Definition;
 use proto::{
     error::ApiError,
     model::{ContainerId, PortConfig},
+    parse::Reference,
 };
-use runtime::{ImageConfig, ImageContainer, ImageDocument, Reference, RuntimeError, apply_change};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
@@ -26,7 +27,7 @@ pub async fn commit(State(api): State<Api>, query: Params, body: Body) -> Answer
         repo => Some(
             image::name(repo, query.text("tag"))
                 .parse::<Reference>()
-                .map_err(RuntimeError::from)
+                .map_err(ImageError::from)
                 .map_err(ApiError::from)?,
         ),
     };
@@ -43,11 +44,11 @@ pub async fn commit(State(api): State<Api>, query: Params, body: Body) -> Answer
     if let (Err(_), Some(seen)) = (runtime.inspect(&id), api.daemon.containers.watch(&id)) {
         // A container that was never started gets its layer here.
         let spec = seen.borrow().definition.spec.clone();
-        runtime.is_dir(&id, &spec, "/").await.map_err(ApiError::from)?;
+        runtime.files.is_dir(&id, &spec, "/").await.map_err(ApiError::from)?;
     }
     // So that all files are from the same moment.
     let pauses = query.flag_or("pause", true) && runtime.pause(&id).await.is_ok();
-    let layer = runtime.layer_of(&id).await;
+    let layer = runtime.files.layer_of(&id).await;
     if pauses {
         let _ = runtime.unpause(&id).await;
     }
@@ -55,7 +56,7 @@ pub async fn commit(State(api): State<Api>, query: Params, body: Body) -> Answer
     let made_by = document.config.cmd.join(" ");
     document.add_step(&made_by, query.text("comment"), Some(layer));
     query.text("author").clone_into(&mut document.author);
-    let (images, names) = (runtime.images().clone(), name.clone().into_iter().collect::<Vec<_>>());
+    let (images, names) = (runtime.images.store.clone(), name.clone().into_iter().collect::<Vec<_>>());
     let made = spawn_blocking(move || images.put(document, Vec::new(), &names)).await;
     let image = made.map_err(|error| ApiError::internal(error.to_string()))?.map_err(ApiError::from)?;
     let shown = name.map(|name| name.tagged()).unwrap_or_default();
@@ -76,7 +77,7 @@ impl Api {
         let named =
             seen.as_ref().map(|d| d.spec.image.clone()).or_else(|| record.as_ref().map(|r| r.image.clone()));
         let made_of = record.map(|r| r.image_id).or_else(|| named.clone()).unwrap_or_default();
-        let image = runtime.images().resolve(&made_of)?;
+        let image = runtime.images.store.resolve(&made_of)?;
         let mut document = image.document;
         // These only concern images built on the original one.
         document.config.on_build.clear();

@@ -10,13 +10,13 @@ use docker_api::{
     request::filters::Filters,
 };
 use http::StatusCode;
+use image::Platform;
 use node::containers::Definition;
 use proto::{
     error::ApiError,
     model::{BRIDGE_NETWORK, ContainerId, Routing, Timestamp},
     pb,
 };
-use runtime::Platform;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ impl Api {
     /// `-P`: publishes all exposed ports of the container and its image on free ports, unless they are published already.
     fn publish_all(&self, definition: &mut pb::ContainerDefinition) {
         let image = definition.spec.as_ref().map(|spec| spec.image.as_str()).unwrap_or_default();
-        let image = self.daemon.runtime.images().resolve(image).ok();
+        let image = self.daemon.runtime.images.store.resolve(image).ok();
         let exposed = image.iter().flat_map(|image| image.document.config.exposed_ports.keys());
         let of_image = create::exposed(exposed);
         // Invalid ports in an image are ignored.
@@ -98,7 +98,7 @@ impl Api {
     /// Size of a container's own files, and their size together with its image.
     async fn size(&self, container: &Container) -> (u64, u64) {
         let runtime = &self.daemon.runtime;
-        let image = runtime.images().resolve(&container.image_id).map(|i| i.size).unwrap_or_default();
+        let image = runtime.images.store.resolve(&container.image_id).map(|i| i.size).unwrap_or_default();
         let written = match container.id.parse() {
             Ok(id) => runtime.written_dir(&id),
             Err(_) => return (0, image),
@@ -132,7 +132,7 @@ pub async fn list(State(api): State<Api>, query: Params) -> Answer {
     let limit = query.number::<i64>("limit")?.and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0);
     let all = query.flag("all") || limit.is_some() || filters.has("status");
     let listed = api.listed(query.flag("size")).await;
-    let images = api.daemon.runtime.images();
+    let images = &api.daemon.runtime.images.store;
     let bounds = Bounds {
         before: bound(&api, &listed, &filters, "before")?,
         since: bound(&api, &listed, &filters, "since")?,
@@ -200,7 +200,7 @@ pub async fn inspect(State(api): State<Api>, Key(key): Key, query: Params) -> An
     let by_hand = detail.container.id.parse().ok().and_then(|id| api.daemon.containers.watch(&id));
     let definition = by_hand.map(|seen| api.as_seen(&seen.borrow().definition));
     // The image may have been removed by force.
-    let image = api.daemon.runtime.images().config_json(&detail.container.image_id);
+    let image = api.daemon.runtime.images.store.config_json(&detail.container.image_id);
     let image = image.and_then(|text| serde_json::from_str::<ImageConfig>(&text).ok());
     let image_config = image.unwrap_or_default().config;
     let size = if query.flag("size") { Some(api.size(&detail.container).await) } else { None };
@@ -224,7 +224,7 @@ pub async fn remove(
     removed.map_err(|error| error::removal(error, id.as_str(), version))?;
     api.consoles.take(&id);
     if query.flag("v") {
-        api.daemon.runtime.remove_anonymous_volumes(&id).await;
+        api.daemon.runtime.volumes.remove_anonymous(&id).await;
     }
     done()
 }

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use docker_api::system::disk_usage::{self, DiskUsage, ObjectTypes};
 use proto::{error::ApiError, model::Timestamp};
-use runtime::{Runtime, ShimRuntime};
+use runtime::Runtime;
 
 use super::{
     Answer, Api,
@@ -29,7 +29,7 @@ pub async fn usage(State(api): State<Api>, Version(version): Version, query: Par
         let sizes = tokio::task::spawn_blocking(move || {
             images
                 .into_iter()
-                .map(|image| (runtime.images().layer_sizes(&image.id), image))
+                .map(|image| (runtime.images.store.layer_sizes(&image.id), image))
                 .collect::<Vec<_>>()
         });
         let sizes = sizes.await.map_err(|error| ApiError::internal(error.to_string()))?;
@@ -37,7 +37,7 @@ pub async fn usage(State(api): State<Api>, Version(version): Version, query: Par
     }
     if wanted.volumes {
         let mut shown = Vec::new();
-        for volume in api.blocking(ShimRuntime::volumes).await? {
+        for volume in api.blocking(|runtime| runtime.volumes.list()).await? {
             let users = volume.users.len();
             let path = volume.path.clone();
             let size = tokio::task::spawn_blocking(move || bytes_below(&path)).await.unwrap_or_default();

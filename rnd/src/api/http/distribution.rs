@@ -9,8 +9,11 @@ use docker_api::{
     },
 };
 use http::HeaderMap;
-use proto::{error::ApiError, parse::InvalidReference};
-use runtime::{Credentials, Reference, RuntimeError};
+use image::{Credentials, ImageError};
+use proto::{
+    error::ApiError,
+    parse::{InvalidReference, Reference},
+};
 
 use super::{Answer, Api, request::Key, respond::json};
 
@@ -20,9 +23,9 @@ pub async fn inspect(State(api): State<Api>, Key(rest): Key, headers: HeaderMap)
         return Err(ApiError::not_found(PAGE_NOT_FOUND).into());
     };
     let reference: Reference =
-        name.parse().map_err(|e: InvalidReference| ApiError::from(RuntimeError::from(e)))?;
+        name.parse().map_err(|e: InvalidReference| ApiError::from(ImageError::from(e)))?;
     // An image without a registry's name that was loaded or imported is only known here.
-    let here = api.daemon.runtime.images().resolve(name).ok();
+    let here = api.daemon.runtime.images.store.resolve(name).ok();
     if here.is_some_and(|image| image.digests.is_empty()) && !reference.names_registry() {
         return Err(ApiError::not_found(format!(
             "image {name} was loaded on this node and is not from a registry"
@@ -36,7 +39,8 @@ pub async fn inspect(State(api): State<Api>, Key(rest): Key, headers: HeaderMap)
     let resolved = api
         .daemon
         .runtime
-        .registries()
+        .images
+        .registries
         .resolve(&reference, credentials.as_ref())
         .await
         .map_err(ApiError::from)?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ::image::{Chunks, ImageError, ImportOptions, Loaded, Platform, PruneFilter};
 use axum::{
     body::Body,
     extract::State,
@@ -14,8 +15,11 @@ use docker_api::{
 };
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode};
-use proto::{error::ApiError, model::RegistryAuth, parse::InvalidReference};
-use runtime::{Chunks, ImportOptions, Loaded, Platform, PruneFilter, Reference, RuntimeError};
+use proto::{
+    error::ApiError,
+    model::RegistryAuth,
+    parse::{InvalidReference, Reference},
+};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -56,7 +60,7 @@ pub async fn of_one(State(api): State<Api>, Key(rest): Key) -> Answer {
         Some((name, "get")) => push::archive_of(&api, &[name.to_owned()]).await,
         Some((name, "history")) => {
             let shown = api.local.image(name)?;
-            let (images, id) = (Arc::clone(api.daemon.runtime.images()), shown.id.clone());
+            let (images, id) = (Arc::clone(&api.daemon.runtime.images.store), shown.id.clone());
             let measure = move || {
                 // A layer that occurs twice belongs to two steps.
                 images.layer_sizes(&id).into_iter().rev().map(|(_, size)| size).collect::<Vec<_>>()
@@ -130,7 +134,7 @@ pub async fn create(State(api): State<Api>, query: Params, headers: HeaderMap, b
 /// Pulls an image or, without tag and digest, all of the repository.
 async fn pull(api: &Api, name: String, header: &str, platform: &str) -> Answer {
     let reference: Reference =
-        name.parse().map_err(|e: InvalidReference| ApiError::from(RuntimeError::from(e)))?;
+        name.parse().map_err(|e: InvalidReference| ApiError::from(ImageError::from(e)))?;
     let auth = auth::header(header)?.map(RegistryAuth::from);
     let images = match reference.is_name_only() {
         true => api.local.tags(&reference, auth.clone()).await?,
@@ -201,7 +205,7 @@ async fn import(api: Api, query: &Params, body: Body) -> Answer {
         .into());
     }
     let (archive, feed) = archive(body);
-    let (id, ()) = tokio::join!(api.daemon.runtime.import(archive, options), feed);
+    let (id, ()) = tokio::join!(api.daemon.runtime.images.import(archive, options), feed);
     let id = id.map_err(ApiError::from)?;
     api.local.image_event("import", &id, &reference);
     lines(vec![json!({ "status": id })])
@@ -214,7 +218,7 @@ pub async fn load(State(api): State<Api>, query: Params, body: Body) -> Answer {
         text => Platform::parse(text).map_err(ApiError::from)?,
     };
     let (archive, feed) = archive(body);
-    let (loaded, ()) = tokio::join!(api.daemon.runtime.load(archive, platform), feed);
+    let (loaded, ()) = tokio::join!(api.daemon.runtime.images.load(archive, platform), feed);
     let mut said = Vec::new();
     let loaded = match loaded.map_err(ApiError::from) {
         Ok(loaded) => loaded,

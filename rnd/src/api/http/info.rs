@@ -8,8 +8,8 @@ use docker_api::{
     swarm::ClusterInfo,
     system::{self, Build, Facts, PeerNode, SwarmInfo},
 };
+use image::Proxies;
 use proto::model::{NetworkDriver, Role, Timestamp};
-use runtime::Proxies;
 
 use super::{Answer, respond::json};
 use crate::{

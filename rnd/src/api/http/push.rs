@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use ::image::{Credentials, ImageError, is_repository};
 use axum::{extract::State, response::Response};
 use docker_api::image::{self, auth, push};
 use futures::StreamExt;
 use http::HeaderMap;
-use proto::{error::ApiError, model::EventKind, parse::InvalidReference};
-use runtime::{Credentials, Event, PushStep, Reference, RuntimeError, is_repository};
+use proto::{
+    error::ApiError,
+    model::{Event, EventKind, PushStep},
+    parse::{InvalidReference, Reference},
+};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,9 +41,9 @@ pub async fn save(State(api): State<Api>, query: Params) -> Answer {
 
 /// An archive with these images.
 pub(super) async fn archive_of(api: &Api, names: &[String]) -> Answer {
-    let pieces = api.daemon.runtime.save(names).await.map_err(ApiError::from)?;
+    let pieces = api.daemon.runtime.images.save(names).await.map_err(ApiError::from)?;
     for name in names {
-        if let Ok(image) = api.daemon.runtime.images().resolve(name) {
+        if let Ok(image) = api.daemon.runtime.images.store.resolve(name) {
             api.local.image_event("save", &image.id, name);
         }
     }
@@ -58,7 +62,7 @@ pub async fn no_search() -> Refusal {
 /// `POST /images/{name}/push`. Without a tag, pushes all tags of the repository.
 pub(super) async fn push(api: Api, name: &str, tag: &str, headers: &HeaderMap) -> Answer {
     let parse = |text: &str| -> Result<Reference, ApiError> {
-        text.parse().map_err(|e: InvalidReference| RuntimeError::from(e).into())
+        text.parse().map_err(|e: InvalidReference| ImageError::from(e).into())
     };
     let text = image::name(name, tag);
     let whole = parse(&text)?;
@@ -72,7 +76,7 @@ pub(super) async fn push(api: Api, name: &str, tag: &str, headers: &HeaderMap) -
         false => vec![whole.clone()],
         true => {
             let prefix = format!("{}:", whole.name());
-            let tags = api.daemon.runtime.images().list().into_iter().flat_map(|image| image.tags);
+            let tags = api.daemon.runtime.images.store.list().into_iter().flat_map(|image| image.tags);
             tags.filter(|t| t.strip_prefix(&prefix).is_some_and(|tag| !tag.contains('/')))
                 .map(|tag| parse(&tag))
                 .collect::<Result<_, _>>()?
@@ -80,7 +84,8 @@ pub(super) async fn push(api: Api, name: &str, tag: &str, headers: &HeaderMap) -
     };
     let missing =
         || ApiError::not_found(format!("An image does not exist locally with the tag: {}", whole.name()));
-    if names.is_empty() || names.iter().any(|n| api.daemon.runtime.images().resolve(&n.tagged()).is_err()) {
+    if names.is_empty() || names.iter().any(|n| api.daemon.runtime.images.store.resolve(&n.tagged()).is_err())
+    {
         return Err(missing().into());
     }
     lines(api, whole.name().to_owned(), names, credentials)
@@ -108,7 +113,7 @@ fn lines(
                 // A slow client may miss some progress messages.
                 let _ = told.try_send(Ok(push::layer(&id, step)));
             };
-            let pushing = daemon.runtime.registries().push(&name, credentials.as_ref(), &hear);
+            let pushing = daemon.runtime.images.registries.push(&name, credentials.as_ref(), &hear);
             let result = tokio::select! {
                 result = pushing => result,
                 () = sender.closed() => return,

@@ -3,8 +3,11 @@
 use axum::extract::State;
 use docker_api::volume::{self, VolumeCreate, VolumeInfo};
 use http::StatusCode;
-use proto::{error::ApiError, model::ContainerId};
-use runtime::{RuntimeError, ShimRuntime, Volume};
+use proto::{
+    error::ApiError,
+    model::{ContainerId, Volume},
+};
+use runtime::{RuntimeError, ShimRuntime};
 use serde_json::{Value, json};
 
 use super::{
@@ -43,7 +46,7 @@ pub(super) fn info(volume: Volume) -> VolumeInfo {
 pub async fn list(State(api): State<Api>, query: Params) -> Answer {
     let filters = query.filters(&volume::FILTERS)?;
     let mut shown = Vec::new();
-    for volume in api.blocking(ShimRuntime::volumes).await? {
+    for volume in api.blocking(|runtime| runtime.volumes.list()).await? {
         let volume = info(volume);
         if volume.matches(&filters)? {
             shown.push(volume.json());
@@ -57,20 +60,20 @@ pub async fn create(State(api): State<Api>, Json(wanted): Json<VolumeCreate>) ->
     wanted.check()?;
     // In the format of Docker's names.
     let name = if wanted.name.is_empty() { ContainerId::random().to_string() } else { wanted.name };
-    let make = move |runtime: &ShimRuntime| runtime.create_volume(&name, wanted.labels, wanted.driver_opts);
+    let make = move |runtime: &ShimRuntime| runtime.volumes.create(&name, wanted.labels, wanted.driver_opts);
     let made = api.blocking(make).await?;
     json_with(StatusCode::CREATED, &info(made).json())
 }
 
 /// `GET /volumes/{name}`.
 pub async fn inspect(State(api): State<Api>, Key(name): Key) -> Answer {
-    let volume = api.blocking(move |runtime| runtime.volume(&name)).await?;
+    let volume = api.blocking(move |runtime| runtime.volumes.get(&name)).await?;
     answer(&info(volume).json())
 }
 
 /// `DELETE /volumes/{name}`. With `force`, a missing volume is no error.
 pub async fn remove(State(api): State<Api>, Key(name): Key, query: Params) -> Answer {
-    match api.daemon.runtime.remove_volume(&name).await {
+    match api.daemon.runtime.volumes.remove(&name).await {
         Err(RuntimeError::NoSuchVolume(_)) if query.flag("force") => done(),
         removed => {
             removed.map_err(ApiError::from)?;
@@ -84,7 +87,7 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
     let filters = query.filters(&volume::PRUNE_FILTERS)?;
     let all = filters.switch("all")?.unwrap_or(false);
     let (mut removed, mut reclaimed) = (Vec::new(), 0);
-    for volume in api.blocking(ShimRuntime::volumes).await? {
+    for volume in api.blocking(|runtime| runtime.volumes.list()).await? {
         let wanted = (all || volume.is_anonymous())
             && filters.labels("label", &volume.labels)
             && !(filters.has("label!") && filters.labels("label!", &volume.labels));
@@ -94,7 +97,7 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
         let path = volume.path.clone();
         let size = tokio::task::spawn_blocking(move || disk_usage(&path)).await.unwrap_or_default();
         // Skips volumes that were taken into use meanwhile.
-        if api.daemon.runtime.remove_volume(&volume.name).await.is_ok() {
+        if api.daemon.runtime.volumes.remove(&volume.name).await.is_ok() {
             reclaimed += size;
             removed.push(volume.name);
         }

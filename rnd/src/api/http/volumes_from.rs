@@ -46,7 +46,7 @@ impl Api {
         let id = self.container(key)?;
         let runtime = &self.daemon.runtime;
         Ok(match self.daemon.containers.watch(&id) {
-            Some(seen) => runtime.mount_points(&id, &seen.borrow().definition.spec),
+            Some(seen) => runtime.files.mount_points(&id, &seen.borrow().definition.spec),
             None => runtime.inspect(&id)?.container.record.mounts,
         })
     }

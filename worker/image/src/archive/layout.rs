@@ -1,14 +1,12 @@
 //! The files that make up the images of an archive, according to Docker's `manifest.json` or OCI's `index.json`.
 
+use proto::parse::Reference;
 use serde::Deserialize;
 
 use super::{merge, spool::Spool};
 use crate::{
-    Result, RuntimeError,
-    image::{
-        Reference,
-        manifest::{Descriptor, Manifest, Platform, select},
-    },
+    ImageError, Result,
+    manifest::{Descriptor, Manifest, Platform, select},
 };
 
 /// Limit for indexes within indexes.
@@ -36,7 +34,7 @@ pub fn entries(spool: &Spool, platform: &Platform) -> Result<Vec<Entry>> {
         entries.extend(docker(spool)?);
     }
     match entries.is_empty() {
-        true => Err(RuntimeError::BadArchive(
+        true => Err(ImageError::BadArchive(
             "it contains no image (neither manifest.json nor index.json); for a root file system, use rnctl \
              import"
                 .to_owned(),
@@ -54,7 +52,7 @@ fn docker(spool: &Spool) -> Result<Vec<Entry>> {
         layers: Option<Vec<String>>,
     }
     let saved: Vec<Saved> = serde_json::from_str(&spool.text("manifest.json")?)
-        .map_err(|error| RuntimeError::BadArchive(format!("manifest.json: {error}")))?;
+        .map_err(|error| ImageError::BadArchive(format!("manifest.json: {error}")))?;
     let entry = |saved: Saved| {
         let names = saved.repo_tags.unwrap_or_default();
         Ok(Entry {
@@ -69,7 +67,7 @@ fn docker(spool: &Spool) -> Result<Vec<Entry>> {
 
 fn oci(spool: &Spool, platform: &Platform) -> Result<Vec<Entry>> {
     let Manifest::Index(list) = Manifest::parse(spool.text("index.json")?.as_bytes())? else {
-        return Err(RuntimeError::BadArchive("index.json is not an index".to_owned()));
+        return Err(ImageError::BadArchive("index.json is not an index".to_owned()));
     };
     let images: Vec<&Descriptor> = list.iter().filter(|d| !is_attestation(d)).collect();
     let ours = |d: &&&Descriptor| {
@@ -99,7 +97,7 @@ fn follow(spool: &Spool, top: &Descriptor, platform: &Platform) -> Result<Entry>
             }
         }
     }
-    Err(RuntimeError::BadArchive("its index refers to no image".to_owned()))
+    Err(ImageError::BadArchive("its index refers to no image".to_owned()))
 }
 
 fn is_attestation(descriptor: &Descriptor) -> bool {

@@ -2,17 +2,19 @@
 
 use std::{collections::BTreeMap, io::Read};
 
-use super::{
-    ImageDocument, ImageStore, Reference, digest_of, index::ImageFile, manifest::Platform, space::Space,
+use layout::Entry;
+use proto::{model::Timestamp, parse::Reference};
+use spool::Spool;
+
+use crate::{
+    ImageDocument, ImageError, ImageStore, Result, digest_of, index::ImageFile, manifest::Platform,
+    space::Space,
 };
-use crate::{Result, RuntimeError, now_millis};
 
 mod layout;
 mod spool;
 
-use layout::Entry;
 pub use spool::MAX_TEXT;
-use spool::Spool;
 
 /// An image that was loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +54,7 @@ impl ImageStore {
         let document = read_document(&config)?;
         let diff_ids = &document.rootfs.diff_ids;
         if diff_ids.len() != entry.layers.len() {
-            return Err(RuntimeError::BadArchive(format!(
+            return Err(ImageError::BadArchive(format!(
                 "an image has {} layers, its configuration names {}",
                 entry.layers.len(),
                 diff_ids.len()
@@ -93,7 +95,7 @@ impl ImageStore {
             document.rootfs.diff_ids.iter().map(|diff_id| self.size_of_layer(&index, diff_id)).collect();
         let file = ImageFile {
             config,
-            created_at: now_millis(),
+            created_at: Timestamp::now().0,
             size: layer_sizes.iter().sum(),
             layer_sizes,
             steps: Vec::new(),
@@ -130,13 +132,13 @@ pub(super) fn look(dir: tempfile::TempDir, archive: &[u8], platform: &Platform) 
 /// Parses an image's configuration.
 pub(super) fn read_document(config: &str) -> Result<ImageDocument> {
     let document: ImageDocument = serde_json::from_str(config)
-        .map_err(|e| RuntimeError::BadImage(format!("unreadable image configuration: {e}")))?;
+        .map_err(|e| ImageError::BadImage(format!("unreadable image configuration: {e}")))?;
     let whole = |id: &String| {
         id.strip_prefix("sha256:")
             .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|b| b.is_ascii_hexdigit()))
     };
     if document.rootfs.diff_ids.is_empty() || !document.rootfs.diff_ids.iter().all(whole) {
-        return Err(RuntimeError::BadImage("the image's configuration names no layers".to_owned()));
+        return Err(ImageError::BadImage("the image's configuration names no layers".to_owned()));
     }
     Ok(document)
 }

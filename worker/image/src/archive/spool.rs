@@ -14,11 +14,9 @@ use tar_reader::{Kind, Limits, Reader};
 use tempfile::TempDir;
 
 use crate::{
-    Result, RuntimeError,
-    image::{
-        space::Space,
-        stream::{Digesting, decompressed_tar},
-    },
+    ImageError, Result,
+    space::Space,
+    stream::{Digesting, decompressed_tar},
 };
 
 /// Maximum size of a manifest or a configuration, which normally have a few kilobytes. Registries have the same limit.
@@ -50,9 +48,9 @@ impl Spool {
     /// Reads the whole archive.
     pub fn read(dir: TempDir, archive: impl Read, space: &Space) -> Result<Self> {
         let mut spool = Self { dir, files: BTreeMap::new() };
-        spool.fill(archive, space).map_err(|error| RuntimeError::BadArchive(error.to_string()))?;
+        spool.fill(archive, space).map_err(|error| ImageError::BadArchive(error.to_string()))?;
         if spool.files.is_empty() {
-            return Err(RuntimeError::BadArchive("it is empty, or not a tar".to_owned()));
+            return Err(ImageError::BadArchive("it is empty, or not a tar".to_owned()));
         }
         Ok(spool)
     }
@@ -105,7 +103,7 @@ impl Spool {
                 None => break,
             }
         }
-        Err(RuntimeError::BadArchive(format!("it lacks {name}")))
+        Err(ImageError::BadArchive(format!("it lacks {name}")))
     }
 
     /// Whether the archive has this file.
@@ -116,21 +114,21 @@ impl Spool {
     /// Opens a file.
     pub fn open(&self, name: &str) -> Result<File> {
         let path = self.path(self.find(name)?.0);
-        File::open(&path).map_err(RuntimeError::io("open", &path))
+        File::open(&path).map_err(ImageError::io("open", &path))
     }
 
     /// Reads a small text file.
     pub fn text(&self, name: &str) -> Result<String> {
         let (_, _, size) = self.find(name)?;
         if size > MAX_TEXT {
-            return Err(RuntimeError::BadArchive(format!(
+            return Err(ImageError::BadArchive(format!(
                 "{name} has {size} bytes, and at most {MAX_TEXT} are read"
             )));
         }
         let mut text = String::new();
         self.open(name)?
             .read_to_string(&mut text)
-            .map_err(|error| RuntimeError::BadArchive(format!("{name}: {error}")))?;
+            .map_err(|error| ImageError::BadArchive(format!("{name}: {error}")))?;
         Ok(text)
     }
 
@@ -140,7 +138,7 @@ impl Spool {
         let (_, actual, _) = self.find(&name)?;
         match actual == digest {
             true => Ok(name),
-            false => Err(RuntimeError::BadArchive(format!("{name} is damaged: its digest is {actual}"))),
+            false => Err(ImageError::BadArchive(format!("{name} is damaged: its digest is {actual}"))),
         }
     }
 }
@@ -174,7 +172,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::image::UnpackLimit;
+    use crate::UnpackLimit;
 
     #[test]
     fn a_name_that_comes_twice_is_the_last_and_takes_no_others_place() {

@@ -9,8 +9,8 @@ use std::{
 
 use super::{Failure, Session};
 use crate::{
-    Result, RuntimeError,
-    image::{archive::MAX_TEXT, hex_of, manifest::Descriptor, space::Space, stream::Digesting},
+    ImageError, Result, archive::MAX_TEXT, digest::hex_of, manifest::Descriptor, space::Space,
+    stream::Digesting,
 };
 
 /// As dockerd's `max-download-attempts`.
@@ -21,7 +21,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// Why an attempt failed.
 enum Stop {
     Registry(Failure),
-    Disk(RuntimeError),
+    Disk(ImageError),
     Content(String),
 }
 
@@ -29,13 +29,13 @@ impl Session {
     /// Downloads a small blob into memory and verifies it.
     pub(super) async fn small_blob(&self, descriptor: &Descriptor, partial: &Path) -> Result<Vec<u8>> {
         if descriptor.size > MAX_TEXT {
-            return Err(RuntimeError::BadImage(format!(
+            return Err(ImageError::BadImage(format!(
                 "a configuration of {} bytes, and at most {MAX_TEXT} are read",
                 descriptor.size
             )));
         }
         let path = self.blob(descriptor, partial, &|_| {}).await?;
-        let content = fs::read(&path).map_err(RuntimeError::io("read", &path));
+        let content = fs::read(&path).map_err(ImageError::io("read", &path));
         let _ = fs::remove_file(&path);
         content
     }
@@ -50,7 +50,7 @@ impl Session {
     ) -> Result<PathBuf> {
         let hex = hex_of(&descriptor.digest);
         if hex.len() != 64 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(RuntimeError::BadImage(format!("{:?} is not a sha256 digest", descriptor.digest)));
+            return Err(ImageError::BadImage(format!("{:?} is not a sha256 digest", descriptor.digest)));
         }
         let path = partial.join(hex);
         let mut pause = FIRST_PAUSE;
@@ -70,7 +70,7 @@ impl Session {
                     let _ = fs::remove_file(&path);
                     let message =
                         format!("registry {}: blob {}: {why}", self.image.registry(), descriptor.digest);
-                    (RuntimeError::Registry { message, denied: false }, true)
+                    (ImageError::Registry { message, denied: false }, true)
                 }
             };
             if !again || attempt >= ATTEMPTS {
@@ -80,7 +80,7 @@ impl Session {
             tokio::time::sleep(pause).await;
             pause *= 2;
         }
-        Err(RuntimeError::BadImage("no attempt was made".to_owned()))
+        Err(ImageError::BadImage("no attempt was made".to_owned()))
     }
 
     async fn attempt(
@@ -89,7 +89,7 @@ impl Session {
         path: &Path,
         seen: &(dyn Fn(u64) + Send + Sync),
     ) -> std::result::Result<(), Stop> {
-        let disk = |error: io::Error| Stop::Disk(RuntimeError::io("write", path)(error));
+        let disk = |error: io::Error| Stop::Disk(ImageError::io("write", path)(error));
         let mut have = fs::metadata(path).map_or(0, |there| there.len());
         if have > descriptor.size {
             fs::remove_file(path).map_err(disk)?;
@@ -116,7 +116,7 @@ impl Session {
         have: u64,
         seen: &(dyn Fn(u64) + Send + Sync),
     ) -> std::result::Result<(), Stop> {
-        let disk = |error: io::Error| Stop::Disk(RuntimeError::io("write", path)(error));
+        let disk = |error: io::Error| Stop::Disk(ImageError::io("write", path)(error));
         let (mut response, from) =
             self.client.blob(&descriptor.digest, have).await.map_err(Stop::Registry)?;
         // The size that a registry announces, or sends, cannot be trusted.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use http_auth::ChallengeParser;
-use proto::parse::reference::DEFAULT_REGISTRY;
+use proto::parse::{Reference, reference::DEFAULT_REGISTRY};
 use reqwest::{
     Body, RequestBuilder, Response, StatusCode, Url,
     header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RANGE, WWW_AUTHENTICATE},
@@ -14,7 +14,7 @@ use reqwest::{
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{Credentials, Failure};
-use crate::image::{Reference, archive::MAX_TEXT, digest_of, manifest};
+use crate::{archive::MAX_TEXT, digest_of, manifest};
 
 /// Limit on an answer with a token. Tokens have a few kilobytes.
 const MAX_TOKEN: u64 = 1 << 20;

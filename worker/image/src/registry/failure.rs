@@ -2,10 +2,11 @@
 
 use std::{error::Error, io};
 
+use proto::parse::Reference;
 use reqwest::StatusCode;
 
 use super::{Access, Credentials};
-use crate::{RuntimeError, image::Reference};
+use crate::ImageError;
 
 /// How many characters of a registry's own words are shown.
 const MAX_QUOTE: usize = 500;
@@ -57,19 +58,14 @@ impl Failure {
     }
 
     /// An error message with the image, the problem, and what to do.
-    pub fn explain(
-        self,
-        image: &Reference,
-        credentials: Option<&Credentials>,
-        access: Access,
-    ) -> RuntimeError {
+    pub fn explain(self, image: &Reference, credentials: Option<&Credentials>, access: Access) -> ImageError {
         let registry = image.registry();
         if self.is_unauthorized() {
-            return RuntimeError::Registry { message: denied(image, credentials, access), denied: true };
+            return ImageError::Registry { message: denied(image, credentials, access), denied: true };
         }
         let why = match self {
             Self::Connection(error) => {
-                return RuntimeError::Registry { message: unreachable(registry, &error), denied: false };
+                return ImageError::Registry { message: unreachable(registry, &error), denied: false };
             }
             Self::Refused { status, code, message } => match (access, code.as_str(), status.as_u16()) {
                 (Access::Pull, "MANIFEST_UNKNOWN" | "NOT_FOUND", _) | (Access::Pull, "", 404) => {
@@ -86,7 +82,7 @@ impl Failure {
             Access::Pull => format!("cannot pull {image} from registry {registry}: {why}"),
             Access::Push => format!("cannot push {image} to registry {registry}: {why}"),
         };
-        RuntimeError::Registry { message, denied: false }
+        ImageError::Registry { message, denied: false }
     }
 }
 
@@ -133,8 +129,8 @@ fn unreachable(registry: &str, error: &reqwest::Error) -> String {
     }
 }
 
-fn missing(image: &Reference, why: &str) -> RuntimeError {
-    RuntimeError::NoSuchImage {
+fn missing(image: &Reference, why: &str) -> ImageError {
+    ImageError::NoSuchImage {
         image: image.to_string(),
         why: format!("{why}: registry {} has no such image", image.registry()),
     }

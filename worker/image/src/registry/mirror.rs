@@ -2,8 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
+use proto::parse::Reference;
+
 use super::host_of;
-use crate::{RuntimeError, image::Reference};
+use crate::ImageError;
 
 /// A mirror of Docker Hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,11 +57,11 @@ pub(super) struct Failures(Vec<String>);
 
 impl Failures {
     /// `image` is the image's name on the mirror.
-    pub(super) fn add(&mut self, image: &Reference, error: &RuntimeError) {
+    pub(super) fn add(&mut self, image: &Reference, error: &ImageError) {
         let mirror = image.registry();
         let why = match error {
             // Its advice to log in would not help, as mirrors get no credentials.
-            RuntimeError::Registry { denied: true, .. } => {
+            ImageError::Registry { denied: true, .. } => {
                 "it requires credentials, which rn does not send to mirrors".to_owned()
             }
             error => error.to_string(),
@@ -69,15 +71,13 @@ impl Failures {
     }
 
     /// Adds the failures of the mirrors to the error of the registry itself.
-    pub(super) fn beside(self, error: RuntimeError) -> RuntimeError {
+    pub(super) fn beside(self, error: ImageError) -> ImageError {
         let before = self.0.concat();
         match error {
-            RuntimeError::Registry { message, denied } => {
-                RuntimeError::Registry { message: message + &before, denied }
+            ImageError::Registry { message, denied } => {
+                ImageError::Registry { message: message + &before, denied }
             }
-            RuntimeError::NoSuchImage { image, why } => {
-                RuntimeError::NoSuchImage { image, why: why + &before }
-            }
+            ImageError::NoSuchImage { image, why } => ImageError::NoSuchImage { image, why: why + &before },
             other => other,
         }
     }
@@ -125,11 +125,10 @@ mod tests {
     #[test]
     fn an_error_names_all_who_were_asked() {
         let mut failures = Failures::default();
-        let refused = |denied| RuntimeError::Registry { message: "refused".to_owned(), denied };
+        let refused = |denied| ImageError::Registry { message: "refused".to_owned(), denied };
         failures.add(&"a.lan/library/web".parse().unwrap(), &refused(false));
         failures.add(&"b.lan/library/web".parse().unwrap(), &refused(true));
-        let missing =
-            RuntimeError::NoSuchImage { image: "web".to_owned(), why: "manifest unknown".to_owned() };
+        let missing = ImageError::NoSuchImage { image: "web".to_owned(), why: "manifest unknown".to_owned() };
         assert_eq!(
             failures.beside(missing).to_string(),
             "No such image: web: manifest unknown; mirror a.lan: refused; \

@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
+use concurrency::KeyedLocks;
 use ipnet::IpNet;
-use proto::parse::reference::DEFAULT_REGISTRY;
+use proto::parse::{Reference, reference::DEFAULT_REGISTRY};
 use reqwest::{Certificate, NoProxy, Proxy};
 
 use self::{
     client::{Access, Client},
     failure::Failure,
 };
-use super::{ImageStore, Reference, UnpackLimit, manifest};
-use crate::{KeyedLocks, Result, RuntimeError};
+use crate::{ImageError, ImageStore, Result, UnpackLimit, manifest};
 
 mod blob;
 mod client;
@@ -35,8 +35,8 @@ mod push;
 pub use super::manifest::Platform;
 pub use mirror::Mirror;
 pub use proxy::Proxies;
-pub use pull::{LayerStep, Progress, Pulled};
-pub use push::{PushStep, Pushed};
+pub use pull::{Progress, Pulled};
+pub use push::Pushed;
 
 /// Time limit for connecting, including the DNS look-up.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -251,7 +251,7 @@ impl Registries {
         };
         let session = self.open(&image, Some(credentials), Access::Pull).await?;
         match session.client.manifest(&image).await {
-            Err(error) if error.is_unauthorized() => Err(RuntimeError::Registry {
+            Err(error) if error.is_unauthorized() => Err(ImageError::Registry {
                 message: format!(
                     "login attempt to {}://{}/v2/ failed with status: 401 Unauthorized",
                     session.client.scheme(),
@@ -323,7 +323,7 @@ impl Session {
         self.client.manifest(image).await.map_err(|error| self.explain(error))
     }
 
-    fn explain(&self, error: Failure) -> RuntimeError {
+    fn explain(&self, error: Failure) -> ImageError {
         error.explain(&self.image, self.client.credentials.as_ref(), self.client.access)
     }
 }
@@ -333,7 +333,7 @@ async fn in_time<T>(image: &Reference, asking: impl Future<Output = Result<T>>) 
     tokio::time::timeout(QUESTION, asking).await.unwrap_or_else(|_| {
         let message =
             format!("registry {} cannot be reached: no answer within {QUESTION:?}", image.registry());
-        Err(RuntimeError::Registry { message, denied: false })
+        Err(ImageError::Registry { message, denied: false })
     })
 }
 

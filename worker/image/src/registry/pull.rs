@@ -7,15 +7,14 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
+use proto::{model::LayerStep, parse::Reference};
 use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 
 use super::{Access, Credentials, LayerDescriptor, Platform, Registries, Session, mirror::Failures};
 use crate::{
-    Result, RuntimeError,
-    image::{
-        Reference, archive, hex_of,
-        manifest::{Descriptor, Manifest, select},
-    },
+    ImageError, Result, archive,
+    digest::hex_of,
+    manifest::{Descriptor, Manifest, select},
 };
 
 /// As dockerd's `max-concurrent-downloads`.
@@ -42,26 +41,6 @@ pub enum Progress {
     },
     /// The digest of the image.
     Digest(String),
-}
-
-/// The state of a layer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LayerStep {
-    /// It will be downloaded.
-    Waiting,
-    /// It is already here.
-    Exists,
-    /// It is being downloaded.
-    Downloading {
-        /// Bytes received.
-        current: u64,
-        /// Total bytes.
-        total: u64,
-    },
-    /// It is downloaded.
-    Downloaded,
-    /// It is unpacked.
-    Complete,
 }
 
 /// The result of a pull.
@@ -117,7 +96,7 @@ impl Registries {
         for mirrored in self.config().mirrored(image) {
             match self.pull_as(&mirrored, image, None, platform, progress).await {
                 // If the disk is full, asking another registry does not help.
-                Err(error) if !matches!(error, RuntimeError::Io { .. }) => failures.add(&mirrored, &error),
+                Err(error) if !matches!(error, ImageError::Io { .. }) => failures.add(&mirrored, &error),
                 result => return result,
             }
         }
@@ -146,14 +125,14 @@ impl Registries {
             manifest = Manifest::parse(&bytes)?;
         }
         let Manifest::Image { config, layers } = manifest else {
-            return Err(RuntimeError::BadImage(format!("{image}: an index within an index")));
+            return Err(ImageError::BadImage(format!("{image}: an index within an index")));
         };
         let config = String::from_utf8(self.configuration(&session, &config).await?)
-            .map_err(|_| RuntimeError::BadImage("the image's configuration is not UTF-8".to_owned()))?;
+            .map_err(|_| ImageError::BadImage("the image's configuration is not UTF-8".to_owned()))?;
         let document = archive::read_document(&config)?;
         let diff_ids = document.rootfs.diff_ids.clone();
         if diff_ids.len() != layers.len() {
-            return Err(RuntimeError::BadImage(format!(
+            return Err(ImageError::BadImage(format!(
                 "{image} has {} layers, its configuration names {}",
                 layers.len(),
                 diff_ids.len()
@@ -179,9 +158,9 @@ impl Registries {
         progress(Progress::Digest(digest.clone()));
         let (store, names, known) = (self.store.clone(), [image.clone()], digest.clone());
         let loaded =
-            spawn_blocking(move || store.install(config, document, &names, Some(&known))).await.map_err(
-                |e| RuntimeError::io("run", "a blocking task".as_ref())(std::io::Error::other(e)),
-            )??;
+            spawn_blocking(move || store.install(config, document, &names, Some(&known)))
+                .await
+                .map_err(|e| ImageError::io("run", "a blocking task".as_ref())(std::io::Error::other(e)))??;
         Ok(Pulled {
             newer: before.as_ref() != Some(&loaded.id),
             id: loaded.id,
@@ -219,15 +198,15 @@ impl Registries {
             tell(LayerStep::Downloaded);
             let (store, id) = (self.store.clone(), diff_id.clone());
             let unpacked = spawn_blocking(move || {
-                let file = File::open(&path).map_err(RuntimeError::io("open", &path))?;
+                let file = File::open(&path).map_err(ImageError::io("open", &path))?;
                 let result = store.add_layer(file, &id);
                 // No longer needed, whether unpacking succeeded or not.
                 let _ = fs::remove_file(&path);
                 result
             });
-            unpacked.await.map_err(|e| {
-                RuntimeError::io("run", "a blocking task".as_ref())(std::io::Error::other(e))
-            })??;
+            unpacked
+                .await
+                .map_err(|e| ImageError::io("run", "a blocking task".as_ref())(std::io::Error::other(e)))??;
             self.remember(&diff_id, blob);
         }
         tell(LayerStep::Complete);

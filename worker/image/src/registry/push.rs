@@ -8,13 +8,15 @@ use std::{
 
 use flate2::{Compression, write::GzEncoder};
 use futures::stream;
+use proto::{model::PushStep, parse::Reference};
 use serde_json::json;
 use tokio::{io::AsyncReadExt, sync::watch, task::spawn_blocking};
 
 use super::{Access, Credentials, LayerDescriptor, Registries, Session};
 use crate::{
-    Result, RuntimeError,
-    image::{Image, Reference, digest_of, hex, hex_of},
+    Image, ImageError, Result,
+    digest::{hex, hex_of},
+    digest_of,
 };
 
 /// Docker's manifest format, which every registry accepts.
@@ -23,24 +25,6 @@ const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 /// How many bytes are read at a time.
 const PIECE: usize = 64 << 10;
-
-/// The state of a layer during a push.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PushStep {
-    /// Checks whether the registry has it, and compresses it if not.
-    Preparing,
-    /// The registry already has it.
-    Exists,
-    /// It is being uploaded.
-    Pushing {
-        /// Bytes sent.
-        current: u64,
-        /// Total bytes.
-        total: u64,
-    },
-    /// It is uploaded.
-    Pushed,
-}
 
 /// The result of a push.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +68,7 @@ impl Registries {
         progress: &(dyn Fn(String, PushStep) + Send + Sync),
     ) -> Result<Pushed> {
         let (image, _held) =
-            self.store.resolve_and_hold(&name.tagged()).map_err(|_| RuntimeError::NoSuchImage {
+            self.store.resolve_and_hold(&name.tagged()).map_err(|_| ImageError::NoSuchImage {
                 image: name.tagged(),
                 why: "there is none of this name to push".to_owned(),
             })?;
@@ -162,7 +146,7 @@ impl Registries {
         let (store, diff_id) = (self.store.clone(), diff_id.to_owned());
         let compress = move || {
             let (_, mut tar) = store.layer_tar(&diff_id)?;
-            let failed = |error: io::Error| RuntimeError::Io {
+            let failed = |error: io::Error| ImageError::Io {
                 what: format!("compress layer {diff_id}"),
                 cause: error.to_string(),
             };
@@ -180,7 +164,7 @@ impl Registries {
         };
         spawn_blocking(compress)
             .await
-            .map_err(|e| RuntimeError::Io { what: "compress a layer".to_owned(), cause: e.to_string() })?
+            .map_err(|e| ImageError::Io { what: "compress a layer".to_owned(), cause: e.to_string() })?
     }
 }
 
@@ -198,7 +182,7 @@ impl Session {
     ) -> Result<()> {
         use std::io::Seek;
         let mut file = file;
-        let failed = |error: io::Error| RuntimeError::Io {
+        let failed = |error: io::Error| ImageError::Io {
             what: "read a compressed layer".to_owned(),
             cause: error.to_string(),
         };

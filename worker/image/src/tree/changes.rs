@@ -7,27 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use proto::model::{Change, ChangeKind};
+
 use crate::rootdir::is_opaque;
-
-/// What happened to a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ChangeKind {
-    /// It was changed.
-    Modified,
-    /// It was added.
-    Added,
-    /// It was deleted.
-    Deleted,
-}
-
-/// A changed file.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Change {
-    /// Absolute path.
-    pub path: PathBuf,
-    /// What happened to it.
-    pub kind: ChangeKind,
-}
 
 /// Files and directories that are created in every container as mount points.
 pub(super) const MADE_FOR_ALL: [&str; 6] =

@@ -19,7 +19,7 @@ use tar_reader::{Entry, Kind, Limits, Reader};
 
 use super::{DIR_PATH_FLAGS, Tree};
 use crate::{
-    image::decompressed_tar,
+    stream::decompressed_tar,
     tar_entry::{make_node, owner, set_time},
     xattr,
 };

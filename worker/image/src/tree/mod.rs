@@ -1,8 +1,7 @@
-//! Access to a container's files as the container sees them; links cannot lead out of it.
+//! The files below a root directory, as a process with that root sees them; links cannot lead out of it.
 //!
-//! [`Tree`] is a root directory. The kernel resolves all paths within it (`openat2`, `RESOLVE_IN_ROOT`), even while the
-//! container changes its files. [`pack`] writes files as a tar, [`extract`] unpacks a tar, [`changes`] compares a
-//! container's files with its image, and [`view`] mounts the files of a container that does not run.
+//! The kernel resolves all paths within a [`Tree`] (`openat2`, `RESOLVE_IN_ROOT`), even while its files change.
+//! [`pack`] writes files as a tar, [`extract`] unpacks one, and [`changes`] compares a layer with those below.
 
 use std::{
     ffi::{CString, OsStr, OsString},
@@ -19,13 +18,13 @@ use std::{
 };
 
 use nix::errno::Errno;
+use proto::model::PathStat;
 
 pub mod changes;
 pub mod extract;
 pub mod pack;
-pub mod view;
 
-/// The root of a container's files.
+/// A root directory.
 pub struct Tree {
     root: File,
 }
@@ -35,9 +34,9 @@ const DIR_PATH_FLAGS: i32 = libc::O_PATH | libc::O_DIRECTORY;
 /// Flags to open a directory for listing.
 const LIST: i32 = libc::O_RDONLY | libc::O_DIRECTORY;
 
-/// A path in a container, as given by a client.
+/// A path in a tree, as given by a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ContainerPath {
+pub struct TreePath {
     /// The absolute path, without `.`, `..` and a trailing slash.
     pub path: PathBuf,
     /// Whether to follow a link at its end: if the path ends with `/` or `/.`.
@@ -46,7 +45,7 @@ pub struct ContainerPath {
     pub name: OsString,
 }
 
-impl ContainerPath {
+impl TreePath {
     /// Parses a path. It is relative to the root, and `..` is resolved in the text alone, as in Docker.
     pub fn of(text: &str) -> Self {
         let mut path = PathBuf::from("/");
@@ -193,24 +192,9 @@ impl Tree {
     }
 }
 
-/// Information about a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PathStat {
-    /// Its name.
-    pub name: String,
-    /// Size in bytes.
-    pub size: u64,
-    /// Type and permissions, as in `stat`.
-    pub mode: u32,
-    /// Time of the last modification, in ns since the epoch.
-    pub modified_nanos: u64,
-    /// For a link: the path in the container to which it finally leads; otherwise empty.
-    pub link_target: String,
-}
-
 impl Tree {
     /// Information about the file at a path.
-    pub fn stat(&self, wanted: &ContainerPath) -> io::Result<PathStat> {
+    pub fn stat(&self, wanted: &TreePath) -> io::Result<PathStat> {
         let there = match wanted.follows {
             true => self.open(&wanted.path, libc::O_PATH)?.metadata()?,
             false => self.place(&wanted.path)?.metadata()?,
@@ -238,7 +222,7 @@ impl Tree {
         // A dangling link: use the name of its target.
         let target = fs::read_link(self.place(path)?.path())?;
         let joined = path.parent().unwrap_or(Path::new("/")).join(target);
-        Ok(ContainerPath::of(&joined.to_string_lossy()).path)
+        Ok(TreePath::of(&joined.to_string_lossy()).path)
     }
 }
 
@@ -265,8 +249,8 @@ mod tests {
             ("/..", "/", true, "/"),
             ("/a/../../b", "/b", false, "b"),
         ] {
-            let expected = ContainerPath { path: path.into(), follows, name: name.into() };
-            assert_eq!(ContainerPath::of(text), expected, "{text}");
+            let expected = TreePath { path: path.into(), follows, name: name.into() };
+            assert_eq!(TreePath::of(text), expected, "{text}");
         }
     }
 
@@ -281,15 +265,15 @@ mod tests {
         symlink("/etc", root.join("way")).unwrap();
         symlink("/none/../gone", root.join("nowhere")).unwrap();
         let tree = Tree::new(&root).unwrap();
-        let stat = tree.stat(&ContainerPath::of("/way/up")).unwrap();
+        let stat = tree.stat(&TreePath::of("/way/up")).unwrap();
         assert_eq!((stat.name.as_str(), stat.link_target.as_str()), ("up", "/secret"));
         assert_eq!(stat.mode & libc::S_IFMT, libc::S_IFLNK);
-        assert_eq!(tree.stat(&ContainerPath::of("/nowhere")).unwrap().link_target, "/gone");
-        assert_eq!(tree.stat(&ContainerPath::of("/../secret")).unwrap().size, 2);
-        assert_eq!(tree.stat(&ContainerPath::of("/way/")).unwrap().mode & libc::S_IFMT, libc::S_IFDIR);
+        assert_eq!(tree.stat(&TreePath::of("/nowhere")).unwrap().link_target, "/gone");
+        assert_eq!(tree.stat(&TreePath::of("/../secret")).unwrap().size, 2);
+        assert_eq!(tree.stat(&TreePath::of("/way/")).unwrap().mode & libc::S_IFMT, libc::S_IFDIR);
         tree.make_dirs(Path::new("/way/new/er")).unwrap();
         assert!(root.join("etc/new/er").is_dir());
-        let kind = tree.stat(&ContainerPath::of("/none")).unwrap_err().kind();
+        let kind = tree.stat(&TreePath::of("/none")).unwrap_err().kind();
         assert_eq!(kind, io::ErrorKind::NotFound);
     }
 }

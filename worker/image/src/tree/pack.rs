@@ -16,7 +16,7 @@ use std::{
 
 use tar::{EntryType, Header};
 
-use super::{ContainerPath, LIST, Place, Tree, changes::MADE_FOR_ALL, joined};
+use super::{LIST, Place, Tree, TreePath, changes::MADE_FOR_ALL, joined};
 use crate::{rootdir::is_opaque, xattr};
 
 /// The longest name that fits into a tar header.
@@ -150,7 +150,7 @@ impl<'a, W: Write> Packer<'a, W> {
     }
 
     /// Writes the file at a path under its own name, with everything below.
-    pub fn pack(mut self, wanted: &ContainerPath) -> io::Result<W> {
+    pub fn pack(mut self, wanted: &TreePath) -> io::Result<W> {
         let place = match wanted.follows {
             true => Place { dir: self.tree.open(&wanted.path, libc::O_PATH)?, name: Default::default() },
             false => self.tree.place(&wanted.path)?,
@@ -356,9 +356,8 @@ mod tests {
         fs::hard_link(dir.path().join("a/b").join(&long), dir.path().join("a/z")).unwrap();
         symlink("b", dir.path().join("a/link")).unwrap();
         let tree = Tree::new(dir.path()).unwrap();
-        let pack = |path: &str| {
-            names(&Packer::new(&tree, Vec::new(), false).pack(&ContainerPath::of(path)).unwrap())
-        };
+        let pack =
+            |path: &str| names(&Packer::new(&tree, Vec::new(), false).pack(&TreePath::of(path)).unwrap());
         let of = |name: &str, kind: Kind| (name.to_owned(), kind);
         let all = pack("/a");
         // All entries of a directory come before those of its subdirectories.

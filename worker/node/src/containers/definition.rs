@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
+use concurrency::blocking;
 use prost::Message;
 use proto::{
     convert::Malformed,
@@ -13,7 +14,7 @@ use proto::{
     },
     pb, rules,
 };
-use runtime::{RuntimeError, blocking};
+use runtime::RuntimeError;
 
 use super::policy::RestartRule;
 use crate::internal;

@@ -294,8 +294,8 @@ impl Engine {
     }
 
     /// Applies new settings to later pulls and pushes.
-    pub fn configure_registries(&self, config: runtime::RegistryConfig) {
-        self.0.runtime.registries().configure(config);
+    pub fn configure_registries(&self, config: image::RegistryConfig) {
+        self.0.runtime.images.registries.configure(config);
     }
 
     /// When the daemon started.
@@ -305,7 +305,7 @@ impl Engine {
 
     /// For `info` and the metrics.
     pub fn counts(&self) -> Counts {
-        let mut counts = Counts { images: self.0.runtime.images().list().len(), ..Counts::default() };
+        let mut counts = Counts { images: self.0.runtime.images.store.list().len(), ..Counts::default() };
         for container in self.0.runtime.list() {
             match container.state {
                 ContainerState::Created { .. } => counts.created += 1,

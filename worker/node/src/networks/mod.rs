@@ -40,11 +40,11 @@ use network::{
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, ContainerId, EventKind, GATEWAY_NETWORK, Meta, Network, NetworkAllocation, NetworkId,
-        NetworkSpec, Routing, Timestamp,
+        BRIDGE_NETWORK, ContainerId, Event, EventKind, GATEWAY_NETWORK, Meta, Network, NetworkAllocation,
+        NetworkId, NetworkSpec, Routing, Timestamp,
     },
 };
-use runtime::{Event, Events};
+use runtime::Events;
 use tokio::sync::Mutex as AsyncMutex;
 
 pub use default_bridge::DefaultBridge;

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use concurrency::blocking;
 use kernel::{Kernel, Ns, Scope};
 use network::plan::names::Names;
 use prost::Message;
@@ -14,7 +15,6 @@ use proto::{
     model::{BRIDGE_NETWORK, Network, NetworkDriver, NetworkId, NetworkSpec},
     pb,
 };
-use runtime::blocking;
 
 use super::{DefaultBridge, Networks, default_bridge, disk, gateway, new, with_subnets};
 use crate::internal;

@@ -17,11 +17,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use concurrency::KeyedLocks;
 use kernel::Kernel;
 use network::reconciler::SandboxRequest;
 use plugin::Plugins;
 use proto::model::{Network, NetworkDriver, NetworkId, WorkloadId};
-use runtime::KeyedLocks;
 
 pub use record::endpoint_id;
 use record::{EndpointRecord, NetworkRecord, Records};

@@ -190,21 +190,21 @@ impl Records {
     }
 
     pub fn save_network(&self, record: &NetworkRecord) -> io::Result<()> {
-        runtime::blocking(|| {
+        concurrency::blocking(|| {
             durable::save(&self.network(&record.network), &record.encode(), durable::PRIVATE)
         })
     }
 
     pub fn forget_network(&self, network: &NetworkId) -> io::Result<()> {
-        runtime::blocking(|| durable::remove(&self.network(network)))
+        concurrency::blocking(|| durable::remove(&self.network(network)))
     }
 
     pub fn save_endpoint(&self, record: &EndpointRecord) -> io::Result<()> {
-        runtime::blocking(|| durable::save(&self.endpoint(record), &record.encode(), durable::PRIVATE))
+        concurrency::blocking(|| durable::save(&self.endpoint(record), &record.encode(), durable::PRIVATE))
     }
 
     pub fn forget_endpoint(&self, record: &EndpointRecord) -> io::Result<()> {
-        runtime::blocking(|| durable::remove(&self.endpoint(record)))
+        concurrency::blocking(|| durable::remove(&self.endpoint(record)))
     }
 }
 

@@ -6,8 +6,12 @@ use std::{
     time::Duration,
 };
 
-use proto::model::{TaskState, Workload};
-use runtime::{Credentials, Freshness, ImagePin, LayerStep, Progress, Reference, RuntimeError};
+use image::{Credentials, ImagePin, Progress};
+use proto::{
+    model::{LayerStep, TaskState, Workload},
+    parse::Reference,
+};
+use runtime::{Freshness, RuntimeError};
 use tokio::sync::watch;
 
 use super::actor::{Actor, Failure};

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use image::{ImageConfig, User};
 use proto::{
     model::{MachineNamespace, MountPoint},
     parse::signal,
@@ -15,9 +16,7 @@ use shim_wire::{CopyUp, DeviceAccess, Directory, SharedMount, VolumeMount};
 
 use super::{
     NewContainer, Result, RuntimeError,
-    image::ImageConfig,
     resolution::{Machine, NameServers, PRISTINE, WITH_RESOLVER, hosts, resolv_conf},
-    users::User,
 };
 
 mod capabilities;
@@ -26,7 +25,7 @@ mod mounts;
 mod seccomp;
 
 pub use machine::DeviceNode;
-pub use mounts::points as mount_points;
+pub use mounts::{bind_source, points as mount_points};
 
 /// The `PATH` of a container that sets none, as in Docker.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

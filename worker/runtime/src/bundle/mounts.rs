@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use image::ImageConfig;
+use oci_spec::runtime as oci;
 use proto::{
     error::ApiError,
     model::{ContainerId, ContainerSpec, MachineNamespace, Mount, MountKind, MountPoint},
@@ -11,7 +13,7 @@ use serde_json::{Value, json};
 use shim_wire::{CopyUp, DEV_ASIDE, FILES_DIR, SharedMount, VolumeMount};
 
 use super::{INIT_INSIDE, Inputs};
-use crate::{Result, RuntimeError, image::ImageConfig, resolution};
+use crate::{Result, RuntimeError, resolution};
 
 /// A container's mounts.
 #[derive(Debug, Default)]
@@ -176,6 +178,11 @@ fn system(inputs: &Inputs<'_>) -> Vec<Value> {
 
 fn bind(source: &Path, target: &str, options: &[&str]) -> Value {
     json!({ "type": "bind", "source": source, "destination": target, "options": options })
+}
+
+/// The source of a bind mount; none for other mounts.
+pub fn bind_source(mount: &oci::Mount) -> Option<&Path> {
+    mount.source().as_deref().filter(|_| mount.typ().as_deref() == Some("bind"))
 }
 
 fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {

@@ -2,6 +2,7 @@
 //! between cgroup v1, v2 and hybrid setups stay inside this module.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
     thread::sleep,
@@ -78,6 +79,19 @@ impl Group {
             v1: v1.into_iter().map(|h| (h.controllers.clone(), h.group(cgroup))).collect(),
             unified: unified.first().map(|h| h.group(cgroup)),
         }
+    }
+
+    /// The processes in the group and in those below it, sorted.
+    pub fn processes(&self) -> Vec<u32> {
+        let mut left: Vec<PathBuf> =
+            self.v1.iter().map(|(_, dir)| dir).chain(&self.unified).cloned().collect();
+        let mut pids = BTreeSet::new();
+        while let Some(dir) = left.pop() {
+            pids.extend(read(&dir.join("cgroup.procs")).lines().filter_map(|pid| pid.parse::<u32>().ok()));
+            let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
+            left.extend(entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_dir())).map(|e| e.path()));
+        }
+        pids.into_iter().collect()
     }
 
     fn v1(&self, controller: &str) -> Option<&PathBuf> {

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, path::Path};
 
 use proto::model::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
+use shim_wire::now_nanos;
 
 use super::{ControllerDir, Group, read};
-use crate::now_nanos;
 
 /// The unit of CPU times in /proc (`USER_HZ`): the same on all machines that rn supports.
 const TICKS: u64 = 100;

@@ -6,14 +6,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use image::tree::Tree;
 use nix::{
     mount::{MsFlags, mount},
     sched::{CloneFlags, unshare},
 };
-use serde_json::Value;
+use oci_spec::runtime::{Mount, Root};
 use shim_wire::{DEV_ASIDE, volume};
 
-use super::{DIR_PATH_FLAGS, Tree};
+use crate::{bundle::bind_source, prepare};
 
 /// The parts that make up the container's files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,25 +41,24 @@ pub struct Bind {
 }
 
 impl Stopped {
-    /// Reads the OCI configuration with which the container was created.
-    pub fn of(dir: &Path, config: &Value) -> Self {
-        let text = |value: &Value| PathBuf::from(value.as_str().unwrap_or_default());
-        let binds = config["mounts"].as_array().into_iter().flatten().filter(|m| m["type"] == "bind");
-        let target = |m: &Value| {
-            let target = text(&m["destination"]);
-            let in_dev = target.strip_prefix(DEV_ASIDE).map(|below| Path::new("/dev").join(below));
-            in_dev.unwrap_or(target)
-        };
-        let bind = |m: &Value| Bind {
-            source: text(&m["source"]),
-            target: target(m),
-            read_only: m["options"].as_array().into_iter().flatten().any(|o| o == "ro"),
-            filled: false,
+    /// Reads the OCI configuration with which the container was created. Blocks.
+    pub fn of(dir: &Path) -> Self {
+        // It is not synced, so a power failure may have emptied it. The container's own files are still there.
+        let Ok(oci) = prepare::load_oci(dir) else { return Self { dir: dir.to_owned(), ..Self::default() } };
+        let bind = |mount: &Mount| {
+            let in_dev =
+                mount.destination().strip_prefix(DEV_ASIDE).map(|below| Path::new("/dev").join(below));
+            Some(Bind {
+                source: bind_source(mount).filter(|source| source.exists())?.to_owned(),
+                target: in_dev.unwrap_or_else(|_| mount.destination().clone()),
+                read_only: mount.options().iter().flatten().any(|option| option == "ro"),
+                filled: false,
+            })
         };
         Self {
             dir: dir.to_owned(),
-            binds: binds.map(bind).filter(|bind| bind.source.exists()).collect(),
-            read_only: config["root"]["readonly"] == true,
+            binds: oci.mounts().iter().flatten().filter_map(bind).collect(),
+            read_only: oci.root().as_ref().and_then(Root::readonly) == Some(true),
         }
     }
 
@@ -98,7 +98,7 @@ impl Stopped {
             // The mount point is normally created with the first run.
             Err(_) if bind.source.is_dir() && !self.read_only => {
                 tree.make_dirs(&bind.target)?;
-                tree.open(&bind.target, DIR_PATH_FLAGS)?
+                tree.open(&bind.target, libc::O_PATH | libc::O_DIRECTORY)?
             }
             Err(_) => return Ok(()),
         };

@@ -21,7 +21,7 @@ use crate::LogLine;
 /// Sockets of the local syslog server; the first that exists is used (`/dev/log` is that of `syslog(3)`).
 const MACHINE: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 /// Time limit for connecting and for sending a line.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum Socket {
     Unix(UnixDatagram),
@@ -67,7 +67,7 @@ impl Connection {
     /// Sends a line. After an error, the next call opens a new connection.
     pub async fn send(&mut self, line: &LogLine) -> io::Result<()> {
         let message = text(&self.server, &self.hostname, &self.tag, line);
-        let sent = timeout(PATIENCE, self.write(message))
+        let sent = timeout(SEND_TIMEOUT, self.write(message))
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if sent.is_err() {

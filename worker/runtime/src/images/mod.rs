@@ -1,35 +1,51 @@
-//! Image operations that also need to know which containers use an image.
+//! The images of this machine, as far as containers and the async runtime have a say in them.
 
 use std::{io::Read, sync::Arc};
 
-use proto::model::EventKind;
-use tokio::{sync::mpsc, task::spawn_blocking};
-
-use super::{
-    Pieces, ShimRuntime,
-    files::{AHEAD, Sender},
-    panicked,
+use concurrency::blocking;
+use image::{
+    BuildContext, Credentials, Doomed, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded,
+    Pieces, Platform, Progress, PruneFilter, Registries, Removed, Users,
 };
-use crate::{
-    ContainerState, Credentials, Event, Image, ImagePin, ImageStore, ImportOptions, Loaded, Platform,
-    Progress, PruneFilter, Reference, Registries, Removed, Result, RuntimeError, Users, image::Doomed,
+use proto::{
+    model::{Event, EventKind},
+    parse::Reference,
 };
+use tokio::task::spawn_blocking;
 
-/// Deletes the layers of removed images, which may take long. Meanwhile containers can be created.
-async fn delete((mut removed, doomed): (Removed, Doomed)) -> Result<Removed> {
-    removed.reclaimed = spawn_blocking(move || doomed.delete()).await.map_err(panicked)??;
-    Ok(removed)
+use crate::{Events, Result, ShimConfig, table::Table};
+
+mod refresh;
+
+pub use refresh::Freshness;
+
+/// Pulls images for containers, and removes none that a container uses.
+#[derive(Debug)]
+pub struct Images {
+    /// To remove images, use [`Images::remove`].
+    pub store: Arc<ImageStore>,
+    /// The client for registries.
+    pub registries: Registries,
+    refreshing: refresh::Attempts,
+    table: Arc<Table>,
+    events: Arc<Events>,
 }
 
-impl ShimRuntime {
-    /// The image store. To remove images, use [`ShimRuntime::remove_image`], which respects containers that use them.
-    pub fn images(&self) -> &Arc<ImageStore> {
-        &self.images
+impl Images {
+    /// Blocks.
+    pub(crate) fn open(config: &ShimConfig, table: Arc<Table>, events: Arc<Events>) -> Result<Self> {
+        let store = Arc::new(ImageStore::open(config.data_root.join("images"), config.unpack_limit)?);
+        let registries = Registries::new(store.clone(), config.registries.clone());
+        Ok(Self { store, registries, refreshing: refresh::Attempts::default(), table, events })
     }
 
-    /// The client for registries.
-    pub fn registries(&self) -> &Registries {
-        &self.registries
+    /// Runs blocking work with the store.
+    async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&ImageStore) -> image::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let store = Arc::clone(&self.store);
+        Ok(spawn_blocking(move || work(&store)).await??)
     }
 
     /// Makes an image from an archive of a root file system and returns its id.
@@ -38,77 +54,75 @@ impl ShimRuntime {
         archive: impl Read + Send + 'static,
         options: ImportOptions,
     ) -> Result<String> {
-        let images = Arc::clone(&self.images);
-        spawn_blocking(move || images.import(archive, &options)).await.map_err(panicked)?
+        self.with_store(move |store| store.import(archive, &options)).await
     }
 
     /// Loads the images of an archive.
     pub async fn load(&self, archive: impl Read + Send + 'static, platform: Platform) -> Result<Vec<Loaded>> {
-        let images = Arc::clone(&self.images);
-        spawn_blocking(move || images.load(archive, &platform)).await.map_err(panicked)?
+        self.with_store(move |store| store.load(archive, &platform)).await
     }
 
-    /// Writes images as an archive, from which [`ShimRuntime::load`] and `docker load` restore the same images.
-    ///
-    /// # Errors
-    /// An image does not exist, or one of its layers cannot be rebuilt. Later errors end the archive.
+    /// Writes images as an archive, from which [`Images::load`] and `docker load` restore the same images.
     pub async fn save(&self, keys: &[String]) -> Result<Pieces> {
-        let (images, keys) = (Arc::clone(&self.images), keys.to_vec());
-        let chosen = spawn_blocking(move || images.select(&keys)).await.map_err(panicked)??;
-        let (pieces, archive) = mpsc::channel(AHEAD);
-        let images = Arc::clone(&self.images);
-        // Only the reader of the archive waits for this.
-        drop(spawn_blocking(move || {
-            if let Err(error) = images.save(&chosen, Sender::new(pieces.clone())) {
-                let _ = pieces.blocking_send(Err(error));
-            }
-        }));
-        Ok(archive)
+        let (store, keys) = (Arc::clone(&self.store), keys.to_vec());
+        let selection = self.with_store(move |store| store.select(&keys)).await?;
+        Ok(image::streamed(move |out| store.save(&selection, out))?)
+    }
+
+    /// Unpacks the files sent for a build.
+    pub async fn context(&self, archive: impl Read + Send + 'static) -> Result<BuildContext> {
+        self.with_store(move |store| BuildContext::open(archive, &store.new_dir())).await
+    }
+
+    /// The numeric ids of `user[:group]` in an image.
+    pub fn user_in(&self, image: &str, who: &str) -> Result<(u32, u32)> {
+        let user = blocking(|| self.store.user_in(&self.store.resolve(image)?, who, &[]))?;
+        Ok((user.uid, user.gid))
     }
 
     /// Removes a name, and the image with its last name. An error if a container uses the image.
-    pub async fn remove_image(&self, key: &str, force: bool) -> Result<Removed> {
-        let alone = self.alone().await;
-        let (images, key, users) = (Arc::clone(&self.images), key.to_owned(), self.users());
-        let removed =
-            spawn_blocking(move || images.remove(&key, force, &users)).await.map_err(panicked)??;
-        drop(alone);
-        delete(removed).await
+    pub async fn remove(&self, key: &str, force: bool) -> Result<Removed> {
+        let key = key.to_owned();
+        self.remove_with(move |store, users| store.remove(&key, force, users)).await
     }
 
     /// Removes unused images that match the filter.
-    pub async fn prune_images(&self, filter: PruneFilter) -> Result<Removed> {
-        let alone = self.alone().await;
-        let (images, users) = (Arc::clone(&self.images), self.users());
-        let removed = spawn_blocking(move || images.prune(&filter, &users)).await.map_err(panicked)??;
-        drop(alone);
-        delete(removed).await
+    pub async fn prune(&self, filter: PruneFilter) -> Result<Removed> {
+        self.remove_with(move |store, users| store.prune(&filter, users)).await
     }
 
-    pub(super) fn users(&self) -> Users {
-        let mut users = Users::default();
-        let table = self.table();
-        for (id, entry) in &table.containers {
-            let map = match *entry.state.borrow() {
-                ContainerState::Exited(_) => &mut users.ended,
-                ContainerState::Created { .. } | ContainerState::Running { .. } => &mut users.live,
-            };
-            map.entry(entry.record.image_id.clone()).or_default().push(id.short().to_owned());
+    async fn remove_with(
+        &self,
+        remove: impl FnOnce(&ImageStore, &Users) -> image::Result<(Removed, Doomed)> + Send + 'static,
+    ) -> Result<Removed> {
+        let exclusive = self.table.exclusive().await;
+        let users = self.table.image_users();
+        let (removed, layers) = self.with_store(move |store| remove(store, &users)).await?;
+        // Deleting the layers may take long. Meanwhile containers can be created.
+        drop(exclusive);
+        Ok(Removed { reclaimed: spawn_blocking(move || layers.delete()).await??, ..removed })
+    }
+
+    /// Deletes layers that a crash has left. All containers must be in the table.
+    pub(crate) async fn sweep(&self) {
+        let users = self.table.image_users();
+        match self.with_store(move |store| store.remove_unused_layers(&users, &mut Removed::default())).await
+        {
+            Ok(unused) => unused.delete_in_background(),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove unused layers; tried again with the next image")
+            }
         }
-        for (id, image) in &table.prepared {
-            users.ended.entry(image.clone()).or_default().push(id.short().to_owned());
-        }
-        users
     }
 
     /// Returns the image, and pulls it if it is not here.
-    pub(super) async fn bring_image(
+    pub(crate) async fn ensure(
         &self,
         reference: &str,
         credentials: Option<Credentials>,
         progress: &(dyn Fn(Progress) + Send + Sync),
-    ) -> Result<(Image, ImagePin)> {
-        let missing = match self.images.resolve_and_hold(reference) {
+    ) -> image::Result<(Image, ImagePin)> {
+        let missing = match self.store.resolve_and_hold(reference) {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
@@ -116,13 +130,50 @@ impl ShimRuntime {
         let Ok(name) = reference.parse::<Reference>() else { return Err(missing) };
         match self.registries.ensure(&name, credentials.as_ref(), progress).await {
             Ok(()) => {
-                self.events.publish(
-                    Event::local(EventKind::Image, "pull", &name.to_string()).with("name", name.name()),
-                );
-                self.images.resolve_and_hold(reference)
+                self.pulled(&name);
+                self.store.resolve_and_hold(reference)
             }
-            Err(error @ RuntimeError::NoSuchImage { .. }) => Err(error),
-            Err(error) => Err(RuntimeError::NoSuchImage { image: name.to_string(), why: error.to_string() }),
+            Err(error @ ImageError::NoSuchImage { .. }) => Err(error),
+            Err(error) => Err(ImageError::NoSuchImage { image: name.to_string(), why: error.to_string() }),
         }
+    }
+
+    pub(crate) async fn refresh(
+        &self,
+        reference: &str,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Freshness {
+        let Ok(name) = reference.parse::<Reference>() else { return Freshness::Current };
+        if name.digest().is_some() || self.store.id_of(reference).is_none() {
+            return Freshness::Current;
+        }
+        if !self.store.is_from_registry(&name) {
+            return if name.names_registry() { Freshness::Own } else { Freshness::Current };
+        }
+        self.refreshing
+            .share(name.tagged(), credentials, self.pull_if_moved(&name, credentials, progress))
+            .await
+    }
+
+    /// Asks before it pulls: the question has a time limit, and the usual answer needs no room on the disk.
+    async fn pull_if_moved(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<()> {
+        let there = name.canonical(&self.registries.resolve(name, credentials).await?.digest);
+        let here = self.store.id_of(&name.tagged());
+        if here.is_none() || here != self.store.id_of(&there.to_string()) {
+            self.registries.pull(name, credentials, &Platform::own(), progress).await?;
+            self.pulled(name);
+        }
+        Ok(())
+    }
+
+    fn pulled(&self, name: &Reference) {
+        let event = Event::local(EventKind::Image, "pull", &name.to_string());
+        self.events.publish(event.with("name", name.name()));
     }
 }

@@ -1,16 +1,15 @@
-//! Keeps the images of tasks as new as their tags.
+//! Tasks that start together ask a registry only once whether a tag has moved.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex, PoisonError, Weak},
     time::Instant,
 };
 
-use proto::model::EventKind;
+use image::Credentials;
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::{ShimRuntime, lock};
-use crate::{Credentials, Event, Platform, Progress, Reference, Result};
+use crate::Result;
 
 /// What is known about the image that a name stands for on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +50,7 @@ pub(super) struct Attempts(Mutex<BTreeMap<String, Weak<LastAttempt>>>);
 
 impl Attempts {
     /// Runs `attempt`, unless that of another caller has answered the question meanwhile.
-    async fn share(
+    pub async fn share(
         &self,
         name: String,
         credentials: Option<&Credentials>,
@@ -59,7 +58,7 @@ impl Attempts {
     ) -> Freshness {
         let asked = Instant::now();
         let last = {
-            let mut all = lock(&self.0);
+            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, last| last.strong_count() > 0);
             let last = all.get(&name).and_then(Weak::upgrade).unwrap_or_default();
             all.insert(name, Arc::downgrade(&last));
@@ -75,43 +74,6 @@ impl Attempts {
         let credentials = credentials.cloned();
         *last = Some(Attempt { began, ended: Instant::now(), credentials, result: result.clone() });
         result
-    }
-}
-
-impl ShimRuntime {
-    pub(super) async fn refresh(
-        &self,
-        reference: &str,
-        credentials: Option<&Credentials>,
-        progress: &(dyn Fn(Progress) + Send + Sync),
-    ) -> Freshness {
-        let Ok(name) = reference.parse::<Reference>() else { return Freshness::Current };
-        if name.digest().is_some() || self.images.id_of(reference).is_none() {
-            return Freshness::Current;
-        }
-        if !self.images.is_from_registry(&name) {
-            return if name.names_registry() { Freshness::Own } else { Freshness::Current };
-        }
-        self.refreshing
-            .share(name.tagged(), credentials, self.pull_if_moved(&name, credentials, progress))
-            .await
-    }
-
-    /// Asks before it pulls: the question has a time limit, and the usual answer needs no room on the disk.
-    async fn pull_if_moved(
-        &self,
-        name: &Reference,
-        credentials: Option<&Credentials>,
-        progress: &(dyn Fn(Progress) + Send + Sync),
-    ) -> Result<()> {
-        let there = name.canonical(&self.registries.resolve(name, credentials).await?.digest);
-        let here = self.images.id_of(&name.tagged());
-        if here.is_none() || here != self.images.id_of(&there.to_string()) {
-            self.registries.pull(name, credentials, &Platform::own(), progress).await?;
-            self.events
-                .publish(Event::local(EventKind::Image, "pull", &name.to_string()).with("name", name.name()));
-        }
-        Ok(())
     }
 }
 

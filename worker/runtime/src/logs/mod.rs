@@ -18,14 +18,44 @@ use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, poll},
 };
-use shim_wire::{EXIT_FILE, LogRecord, Stream};
+use shim_wire::{EXIT_FILE, LogRecord, Stream, now_nanos};
 use tokio::sync::mpsc;
 
 use self::generation::{Generation, generations};
-use super::{LogLine, LogOptions, Result, RuntimeError, now_nanos};
+use super::{Result, RuntimeError};
 
 /// How often a reader that waits for new lines checks whether its client is still there, in ms.
 const LISTENER_CHECK: u16 = 500;
+
+/// Which lines of the log to read.
+#[derive(Debug, Clone, Default)]
+pub struct LogOptions {
+    /// Wait for new lines until the container has ended.
+    pub follow: bool,
+    /// Only the last lines of the existing log, this many; `None` for all.
+    pub tail: Option<usize>,
+    /// Only lines from this time on, in ns since the epoch.
+    pub since: u64,
+    /// Only lines up to this time, in ns since the epoch; 0 for all. Following ends there too.
+    pub until: u64,
+}
+
+/// A line of output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogLine {
+    /// When it was written, in ns since the epoch.
+    pub at: u64,
+    /// Standard output or standard error.
+    pub stream: Stream,
+    /// The text without the newline.
+    pub data: Vec<u8>,
+    /// The line continues in the next one of the same stream, because it is longer than 16 KiB.
+    pub partial: bool,
+    /// The stream ended here, without a newline.
+    pub unended: bool,
+    /// Labels and environment variables that the log options ask for ([`crate::Logging::details`]).
+    pub details: Arc<str>,
+}
 
 /// A position in a log: after this many records with this time. The default is the beginning of the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

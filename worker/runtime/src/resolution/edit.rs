@@ -1,38 +1,16 @@
 //! Changes a running container's `/etc/hosts` and `/etc/resolv.conf`.
 
-use std::{fs, path::Path, sync::PoisonError};
+use std::{fs, path::Path};
 
-use proto::model::ContainerId;
-use tokio::task::spawn_blocking;
-
-use super::{ShimRuntime, panicked};
 use crate::{
     HostsEdit, Result, RuntimeError,
     resolution::{PRISTINE, WITH_RESOLVER, hosts, write_over},
 };
 
-impl ShimRuntime {
-    /// See `Runtime::edit_resolution`. A container that shares another's network uses that one's files.
-    pub(super) async fn edit_files(
-        &self,
-        id: &ContainerId,
-        edits: Vec<HostsEdit>,
-        resolver: bool,
-    ) -> Result<()> {
-        let (record, _) = self.record(id)?;
-        if record.shares_with.is_some() || record.netns.is_none() {
-            return Ok(());
-        }
-        let dir = self.config.dir(id.as_str());
-        let own_names = hosts::own_names(&record.hostname, &record.domainname);
-        let editing = self.editing.clone();
-        let edited = spawn_blocking(move || {
-            let _one_at_a_time = editing.lock().unwrap_or_else(PoisonError::into_inner);
-            edit_hosts(&dir.join("hosts"), &own_names, &edits)?;
-            if resolver { use_resolver(&dir) } else { Ok(()) }
-        });
-        edited.await.map_err(panicked)?
-    }
+/// Applies `edits` to the files in `dir`; with `resolver`, the container asks ours from now on. Blocks.
+pub fn edit(dir: &Path, own_names: &str, edits: &[HostsEdit], resolver: bool) -> Result<()> {
+    edit_hosts(&dir.join("hosts"), own_names, edits)?;
+    if resolver { use_resolver(dir) } else { Ok(()) }
 }
 
 fn edit_hosts(path: &Path, own_names: &str, edits: &[HostsEdit]) -> Result<()> {

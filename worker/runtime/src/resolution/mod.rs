@@ -4,8 +4,11 @@
 //! changed, so that edits by the user are kept. The files are mounted into the container, so they must be overwritten in
 //! place, never replaced.
 
+mod edit;
 pub mod hosts;
 pub mod resolv_conf;
+
+pub use edit::edit;
 
 use std::{fs::OpenOptions, io, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 

@@ -1,6 +1,10 @@
 //! Attaches to the standard streams of a container, through its shim.
 
-use std::io;
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Mutex, PoisonError},
+};
 
 use proto::model::ContainerId;
 use shim_wire::{
@@ -13,8 +17,8 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-use super::{ShimRuntime, client, lock};
-use crate::{ContainerState, Result, Runtime, RuntimeError};
+use super::client;
+use crate::{ContainerState, Result};
 
 /// Options of an attachment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -111,14 +115,30 @@ impl AttachedInput {
     }
 }
 
-/// A client that waits for a container to start.
-#[derive(Debug)]
-pub(super) struct Waiting {
-    options: AttachOptions,
-    answer: oneshot::Sender<Result<Attached>>,
+type Waiter = (AttachOptions, oneshot::Sender<Result<Attached>>);
+
+/// Clients that wait for containers to start.
+#[derive(Debug, Default)]
+pub struct Waiting(Mutex<BTreeMap<ContainerId, Vec<Waiter>>>);
+
+impl Waiting {
+    pub fn add(&self, id: &ContainerId, options: AttachOptions) -> oneshot::Receiver<Result<Attached>> {
+        let (answer, attached) = oneshot::channel();
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, waiters| {
+            waiters.retain(|(_, answer)| !answer.is_closed());
+            !waiters.is_empty()
+        });
+        all.entry(id.clone()).or_default().push((options, answer));
+        attached
+    }
+
+    pub fn take(&self, id: &ContainerId) -> Vec<Waiter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(id).unwrap_or_default()
+    }
 }
 
-async fn open(
+pub async fn open(
     run_dir: &std::path::Path,
     options: AttachOptions,
 ) -> io::Result<(AttachedOutput, AttachedInput)> {
@@ -142,67 +162,4 @@ async fn open(
         input.resize(rows, cols).await?;
     }
     Ok((AttachedOutput(reader), input))
-}
-
-impl ShimRuntime {
-    /// Attaches to a container: at once if it runs, otherwise right before its program starts, so that no output is missed.
-    /// The container need not exist yet. Dropping the receiver cancels the request.
-    pub async fn attach(
-        &self,
-        id: &ContainerId,
-        options: AttachOptions,
-    ) -> oneshot::Receiver<Result<Attached>> {
-        let (answer, attached) = oneshot::channel();
-        {
-            let mut waiting = lock(&self.waiting);
-            waiting.retain(|_, all| {
-                all.retain(|w| !w.answer.is_closed());
-                !all.is_empty()
-            });
-            waiting.entry(id.clone()).or_default().push(Waiting { options, answer });
-        }
-        // `start` also checks for waiting clients after the start, so one of the two always sees the other.
-        if let Ok((_, ContainerState::Running { .. })) = self.record(id) {
-            self.attach_waiting(id).await;
-        }
-        attached
-    }
-
-    /// Sets the size of a running container's terminal.
-    ///
-    /// # Errors
-    /// The container does not run.
-    pub async fn resize(&self, id: &ContainerId, rows: u16, cols: u16) -> Result<()> {
-        let (_, state) = self.record(id)?;
-        let ContainerState::Running { .. } = state else {
-            return Err(RuntimeError::Conflict(format!("container {id} is not running")));
-        };
-        let options = AttachOptions { stdin: false, size: Some((rows, cols)) };
-        let opened = open(&self.config.run_dir(id.as_str()), options).await;
-        opened.map(drop).map_err(|error| RuntimeError::Shim {
-            id: id.short().to_owned(),
-            message: format!("resize: {error}"),
-        })
-    }
-
-    /// Attaches all clients that wait for this container.
-    pub(super) async fn attach_waiting(&self, id: &ContainerId) {
-        let waiting = lock(&self.waiting).remove(id).unwrap_or_default();
-        for Waiting { options, answer } in waiting {
-            if answer.is_closed() {
-                continue;
-            }
-            let attached = async {
-                // Subscribe now, to this run: later the container may be gone or run again.
-                let state = self.watch(id)?;
-                let opened = open(&self.config.run_dir(id.as_str()), options).await;
-                let (output, input) = opened.map_err(|error| RuntimeError::Shim {
-                    id: id.short().to_owned(),
-                    message: format!("attach: {error}"),
-                })?;
-                Ok(Attached { output, input, state })
-            };
-            let _ = answer.send(attached.await);
-        }
-    }
 }

@@ -87,6 +87,9 @@ impl ShimBinary {
         if output.stdout.starts_with(shim_wire::CREATED.as_bytes()) {
             return Ok(());
         }
+        if let Ok(error) = serde_json::from_slice(&output.stdout) {
+            return Err(RuntimeError::Program(error));
+        }
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         Err(RuntimeError::Create(match reason.is_empty() {
             true => "the container's shim died without an error message".to_owned(),
@@ -116,7 +119,8 @@ impl ShimBinary {
     /// The program with a subcommand.
     pub fn command(&self, verb: &str) -> Command {
         let mut command = Command::new(self.path());
-        command.arg0("rn-shim").arg(verb).stdin(Stdio::null());
+        // libcontainer must not see the socket on which systemd listens to the daemon.
+        command.arg0("rn-shim").arg(verb).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         command
     }
 }

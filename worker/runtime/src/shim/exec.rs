@@ -11,12 +11,13 @@ use std::{
     process::Stdio,
 };
 
+use concurrency::blocking;
+use image::User;
 use nix::{
     cmsg_space,
     sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
 };
 use proto::model::TaskId;
-use serde_json::Value;
 use shim_wire::ExecSpec;
 use tokio::{
     io::{AsyncReadExt, Interest},
@@ -26,12 +27,61 @@ use tokio::{
 };
 
 use super::ShimBinary;
-use crate::{ExecConfig, ExecIo, ExecSession, Result, RuntimeError, Terminal, bundle, rootdir, users};
+use crate::{Result, RuntimeError, Terminal, bundle, prepare};
+
+/// Another process to run in a running container.
+#[derive(Debug, Clone, Default)]
+pub struct ExecConfig {
+    /// Program and arguments.
+    pub args: Vec<String>,
+    /// `NAME=value` sets a variable, `NAME` removes one; the rest is the container's environment.
+    pub env: Vec<String>,
+    /// `user[:group]`; if empty, the container's.
+    pub user: String,
+    /// Working directory; if empty, the container's.
+    pub dir: String,
+    /// Run with all capabilities of the daemon, and without a seccomp filter.
+    pub privileged: bool,
+    /// Give it a terminal with this many rows and columns.
+    pub tty: Option<(u16, u16)>,
+    /// Whether it gets standard input.
+    pub stdin: bool,
+    /// Kill it when the session is dropped.
+    pub kill_on_drop: bool,
+}
+
+/// The streams of a process started with exec.
+#[derive(Debug)]
+pub enum ExecIo {
+    /// Pipes.
+    Pipes {
+        /// Its standard input, if asked for.
+        stdin: Option<tokio::process::ChildStdin>,
+        /// Its standard output.
+        stdout: tokio::process::ChildStdout,
+        /// Its standard error.
+        stderr: tokio::process::ChildStderr,
+    },
+    /// The master side of its terminal.
+    Terminal(Terminal),
+}
+
+/// A process started with exec.
+#[derive(Debug)]
+pub struct ExecSession {
+    /// Its streams.
+    pub io: ExecIo,
+    /// The id of its parent process, whose only child it is.
+    pub parent_pid: Option<u32>,
+    /// Its exit code, once it has ended; 126 if it could not be run, 127 if it was not found. If the receiver is dropped,
+    /// the process keeps running.
+    pub exit: tokio::sync::oneshot::Receiver<i32>,
+}
 
 /// A running container.
 pub struct Target {
-    /// Its OCI bundle.
-    pub bundle: PathBuf,
+    /// Its directory.
+    pub dir: PathBuf,
     /// Its run directory.
     pub run_dir: PathBuf,
     /// Its cgroup.
@@ -49,7 +99,7 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
     let name = TaskId::random();
     let request = target.run_dir.join(format!("exec-{name}.json"));
     let console = target.run_dir.join(format!("exec-{name}.sock"));
-    let mut spec = compose(&target, &config)?;
+    let mut spec = blocking(|| compose(&target, &config))?;
     let listener = match config.tty {
         Some(_) => {
             let listener = listen(&console).map_err(RuntimeError::io("listen on", &console))?;
@@ -95,32 +145,18 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
 
 /// The process settings: those of the container, changed by `config`.
 fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
-    let path = target.bundle.join("config.json");
-    let text = fs::read(&path).map_err(RuntimeError::io("read", &path))?;
-    let document: Value = serde_json::from_slice(&text).map_err(|error| RuntimeError::Io {
-        what: format!("read {}", path.display()),
-        cause: error.to_string(),
-    })?;
-    let process = document.get("process").unwrap_or(&Value::Null);
-    let number = |key: &str| process["user"][key].as_u64().and_then(|id| u32::try_from(id).ok());
-    let strings = |value: &Value| {
-        let items = value.as_array().into_iter().flatten();
-        items.filter_map(|item| item.as_str().map(str::to_owned)).collect::<Vec<_>>()
-    };
-    let mut env = strings(&process["env"]);
-    let (mut uid, mut gid) = (number("uid").unwrap_or(0), number("gid").unwrap_or(0));
-    let further = process["user"]["additionalGids"].as_array().into_iter().flatten();
-    let mut groups: Vec<u32> =
-        further.filter_map(|id| id.as_u64().and_then(|id| u32::try_from(id).ok())).collect();
+    let oci = prepare::load_oci(&target.dir)?;
+    let process = oci
+        .process()
+        .as_ref()
+        .ok_or_else(|| RuntimeError::Create("exec: the container has no process".to_owned()))?;
+    let mut env = process.env().clone().unwrap_or_default();
+    let (mut uid, mut gid) = (process.user().uid(), process.user().gid());
+    let mut groups = process.user().additional_gids().clone().unwrap_or_default();
     if !config.user.is_empty() {
         // From the running container, whose files may differ from the image's.
         let root = PathBuf::from(format!("/proc/{}/root", target.pid));
-        let read = |path: &str| {
-            rootdir::read(&root, path)
-                .map(Option::unwrap_or_default)
-                .map_err(RuntimeError::io("read from the container", Path::new(path)))
-        };
-        let user = users::resolve(&config.user, &[], &read("/etc/passwd")?, &read("/etc/group")?)?;
+        let user = User::in_root(&root, &config.user)?;
         (uid, gid, groups) = (user.uid, user.gid, user.groups);
         bundle::merge_environment(&mut env, &[format!("HOME={}", user.home)]);
     }
@@ -128,19 +164,19 @@ fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
         env.push("TERM=xterm".to_owned());
     }
     bundle::merge_environment(&mut env, &config.env);
-    let cwd = if config.dir.is_empty() { process["cwd"].as_str().unwrap_or("/") } else { &config.dir };
-    if !cwd.starts_with('/') {
+    let cwd = if config.dir.is_empty() { process.cwd().clone() } else { PathBuf::from(&config.dir) };
+    if !cwd.is_absolute() {
         return Err(RuntimeError::Invalid(format!(
             "the working directory {cwd:?} is invalid, it needs to be an absolute path"
         )));
     }
     Ok(ExecSpec {
-        bundle: target.bundle.clone(),
+        bundle: target.dir.join("bundle"),
         pid: target.pid,
         cgroup: target.cgroup.clone(),
         args: config.args.clone(),
         env,
-        cwd: PathBuf::from(cwd),
+        cwd,
         uid,
         gid,
         groups,

@@ -9,108 +9,75 @@
 //! `record.json` is written last and deleted first. So a directory without it was not completed, or is being deleted.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
+    fs, io,
     os::fd::OwnedFd,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use async_trait::async_trait;
-use binary::ShimBinary;
-use futures::stream::{BoxStream, StreamExt};
-use proto::model::{ContainerId, ContainerSpec, EventKind, MountPoint, Resources, Shares};
-use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request};
+use concurrency::blocking;
+use futures::{
+    future::join_all,
+    stream::{BoxStream, StreamExt},
+};
+use image::{Credentials, Image, ImagePin, Progress};
+use proto::model::{ContainerId, ContainerUsage, LogDriver, Resources, Shares};
+use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request, STARTED_FILE, STATE_DIR};
 use tokio::{
-    sync::{OwnedRwLockWriteGuard, RwLock, mpsc, watch},
+    sync::{OwnedRwLockWriteGuard, RwLock, mpsc, oneshot, watch},
     task::spawn_blocking,
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{
-    Container, ContainerDetail, ContainerRecord, ContainerState, Credentials, Event, Events, ExecConfig,
-    ExecSession, HealthReport, HostsEdit, Image, ImagePin, ImageStore, KeyedLocks, LogLine, LogOptions,
-    NewContainer, Progress, Registries, Removed, Result, Runtime, RuntimeError, blocking, bundle, cgroup,
-    forward::Forwarding, logs, private_dir,
+use self::binary::ShimBinary;
+use crate::{
+    Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HealthReport,
+    HostsEdit, Images, LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
+    cgroup::{self, Group},
+    forward::Forwarding,
+    logs,
+    prepare::{self, RECORD_FILE},
+    resolution,
+    table::{Entry, Table},
 };
 
-mod adopt;
 mod attach;
 mod binary;
 mod client;
-mod config;
-mod derive;
-mod devices;
 mod exec;
-mod files;
-mod images;
-mod live;
-mod making;
-mod prepare;
-mod refresh;
-mod resolution;
-mod volumes;
+mod format_1;
 
 pub use attach::{AttachOptions, Attached, AttachedInput, AttachedOutput, Output};
-pub use config::ShimConfig;
-pub use files::{Pieces, Sender, streamed};
-pub use refresh::Freshness;
-pub use volumes::Volume;
+pub use exec::{ExecConfig, ExecIo, ExecSession};
 
-/// The file with the description of a container.
-const RECORD_FILE: &str = "record.json";
+/// How long the daemon's start waits for the shims. Until a later answer, a container's files tell its state.
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A killed container is gone within milliseconds, unless the kernel is stuck.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// How long [`Runtime::hold_creation`] waits. Filling a new volume may take much longer.
 const CREATION_LIMIT: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
-struct Entry {
-    record: Arc<ContainerRecord>,
-    state: watch::Sender<ContainerState>,
-    health: Option<HealthReport>,
-    /// Whether it is paused; has no meaning once it has ended.
-    paused: bool,
-}
-
-impl Entry {
-    fn new(record: Arc<ContainerRecord>, state: watch::Sender<ContainerState>) -> Self {
-        Self { record, state, health: None, paused: false }
-    }
-}
-
-#[derive(Debug, Default)]
-struct Table {
-    containers: BTreeMap<ContainerId, Entry>,
-    /// Names of containers that are being created.
-    reserved: BTreeSet<String>,
-    /// Containers that were never started but whose files were accessed, with their image's id.
-    prepared: BTreeMap<ContainerId, String>,
-    /// Names of the volumes that containers will use, created or not.
-    claims: BTreeMap<ContainerId, BTreeSet<String>>,
-}
-
 /// Runs containers through shims. Dropping it does not affect the containers.
 #[derive(Debug)]
 pub struct ShimRuntime {
+    /// What containers are made from.
+    pub images: Images,
+    /// What outlives them.
+    pub volumes: Volumes,
+    /// What is in them.
+    pub files: Files,
     config: Arc<ShimConfig>,
     shim: ShimBinary,
-    images: Arc<ImageStore>,
-    registries: Registries,
-    refreshing: refresh::Attempts,
     events: Arc<Events>,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Table>,
     /// Number of containers created so far.
     arrivals: watch::Sender<u64>,
-    /// Clients that wait to be attached to containers that do not run yet.
-    waiting: Mutex<BTreeMap<ContainerId, Vec<attach::Waiting>>>,
-    /// Locked for reading while a container is created, and for writing while images, volumes or cgroups are removed.
-    making: RwLock<()>,
+    waiting: attach::Waiting,
     /// Locked for reading while a container is created, and for writing by [`Runtime::hold_creation`].
     creation: Arc<RwLock<()>>,
-    /// Protects the files of containers that do not run: one user at a time, and no start meanwhile.
-    files: KeyedLocks<ContainerId>,
-    /// Forwards output to the receivers of log drivers.
     forwarding: Forwarding,
     /// Locked for microseconds, while a container's `/etc/hosts` or `/etc/resolv.conf` is changed.
     editing: Arc<Mutex<()>>,
@@ -120,77 +87,202 @@ impl ShimRuntime {
     /// Opens the stores and takes over existing containers: follows running ones, marks those without a shim as ended, and
     /// removes unfinished ones.
     pub async fn open(config: ShimConfig) -> Result<Self> {
-        let config = Arc::new(config);
-        let opened = Arc::clone(&config);
-        let (images, shim) = spawn_blocking(move || {
-            for dir in
-                [opened.data_root.join("containers"), opened.volumes(), opened.exec_root.join("containers")]
-            {
-                private_dir(&dir)?;
-            }
-            volumes::sweep(&opened.volumes())?;
-            Ok::<_, RuntimeError>((
-                ImageStore::open(opened.data_root.join("images"), opened.unpack_limit)?,
-                ShimBinary::open(&opened.shim)?,
-            ))
-        })
-        .await
-        .map_err(panicked)??;
-        let images = Arc::new(images);
-        let runtime = Self {
-            registries: Registries::new(images.clone(), config.registries.clone()),
-            refreshing: refresh::Attempts::default(),
-            events: Arc::default(),
-            config,
-            shim,
+        let runtime = spawn_blocking(move || Self::new(Arc::new(config))).await??;
+        runtime.adopt().await?;
+        runtime.images.sweep().await;
+        Ok(runtime)
+    }
+
+    fn new(config: Arc<ShimConfig>) -> Result<Self> {
+        // They have the set-uid programs and the devices of any image. Containers see them through mounts.
+        for dir in
+            [config.data_root.join("containers"), config.volumes(), config.exec_root.join("containers")]
+        {
+            durable::create_private_dir(&dir).map_err(RuntimeError::io("create", &dir))?;
+        }
+        let (table, events) = (Arc::<Table>::default(), Arc::<Events>::default());
+        let images = Images::open(&config, table.clone(), events.clone())?;
+        Ok(Self {
+            volumes: Volumes::open(config.volumes(), table.clone(), events.clone())?,
+            files: Files::new(config.clone(), images.store.clone(), table.clone()),
+            shim: ShimBinary::open(&config.shim)?,
             images,
-            table: Arc::default(),
+            config,
+            events,
+            table,
             arrivals: watch::Sender::default(),
-            waiting: Mutex::default(),
-            making: RwLock::default(),
+            waiting: attach::Waiting::default(),
             creation: Arc::default(),
-            files: KeyedLocks::default(),
             forwarding: Forwarding::default(),
             editing: Arc::default(),
+        })
+    }
+
+    /// Reads all containers from disk: follows running ones, removes unfinished ones, and sets damaged ones aside.
+    async fn adopt(&self) -> Result<()> {
+        let containers = self.config.data_root.join("containers");
+        let mut records = Vec::new();
+        for entry in fs::read_dir(&containers).map_err(RuntimeError::io("read", &containers))? {
+            let dir = entry.map_err(RuntimeError::io("read", &containers))?.path();
+            if dir.extension().is_some_and(|ext| ext == "damaged") {
+                continue;
+            }
+            let record = durable::load_as(&dir.join(RECORD_FILE), |text| format_1::record(text, &dir));
+            let record: ContainerRecord = match record {
+                Ok(Some(record)) => record,
+                Ok(None) if let Some((id, image)) = prepare::prepared(&dir) => {
+                    self.table.lock().prepared.insert(id, image);
+                    continue;
+                }
+                Ok(None) => {
+                    tracing::info!(dir = %dir.display(), "removing a container that was never finished or half deleted");
+                    self.shim.reap(&dir).await;
+                    let _ = fs::remove_dir_all(&dir);
+                    continue;
+                }
+                // The container's files belong to its user: do not delete them just because our record is damaged.
+                Err(error) => {
+                    self.shim.reap(&dir).await;
+                    let to = durable::set_aside(&dir).map_err(RuntimeError::io("set aside", &dir))?;
+                    tracing::error!(
+                        "{error}; the container was stopped and its files were moved to {}: copy what you \
+                         need, then remove them",
+                        to.display()
+                    );
+                    continue;
+                }
+            };
+            records.push(record);
+        }
+        // All at once, so that shims that do not answer hold up nobody else.
+        let run_dirs = records.iter().map(|record| self.config.run_dir(record.id.as_str()));
+        let answers = join_all(run_dirs.map(|dir| client::Watch::open_within(dir, ADOPT_TIMEOUT))).await;
+        for (record, answer) in records.into_iter().zip(answers) {
+            let mut entry = self.follow(record, answer).await;
+            let cgroup = self.config.cgroup(entry.record.id.as_str());
+            entry.paused = entry.state.borrow().pid().is_some() && Group::of(&cgroup).is_frozen();
+            self.table.insert(entry);
+        }
+        Ok(())
+    }
+
+    /// Follows a container's state and forwards its log from now on.
+    async fn follow(
+        &self,
+        record: ContainerRecord,
+        (first, mut watcher): (client::FirstAnswer, client::Watch),
+    ) -> Entry {
+        let record = Arc::new(record);
+        let dir = self.config.dir(record.id.as_str());
+        let first = match first {
+            Ok(Some(status)) => ContainerState::from(status),
+            Ok(None) => self.shim.ended(&dir).await,
+            // The container itself may be fine, so it is left alone.
+            Err(_) => {
+                tracing::warn!(container = %record.id, "its shim does not answer yet");
+                state_on_disk(&dir, &self.config.run_dir(record.id.as_str()), record.id.as_str())
+            }
         };
-        runtime.adopt().await?;
-        let (images, users) = (Arc::clone(&runtime.images), runtime.users());
-        let unused = spawn_blocking(move || images.remove_unused_layers(&users, &mut Removed::default()));
-        match unused.await.map_err(panicked)? {
-            Ok(unused) => unused.delete_in_background(),
+        self.forwarding.start(dir.clone(), &record);
+        let alive = first.pid().is_some();
+        let (state, _) = watch::channel(first);
+        if alive {
+            let (sender, shim) = (state.clone(), self.shim.clone());
+            let (events, record) = (self.events.clone(), record.clone());
+            tokio::spawn(async move {
+                loop {
+                    let next = match watcher.next().await {
+                        Some(status) => ContainerState::from(status),
+                        None => shim.ended(&dir).await,
+                    };
+                    let over = matches!(next, ContainerState::Exited(_));
+                    if let ContainerState::Exited(end) = &next {
+                        events.publish(record.event("die").with("exitCode", end.code));
+                    }
+                    sender.send_replace(next);
+                    if over {
+                        break;
+                    }
+                }
+            });
+        }
+        Entry { record, state, health: None, paused: false }
+    }
+
+    async fn create_new(&self, config: NewContainer) -> Result<Container> {
+        let _name = self.table.reserve(&config.name)?;
+        let (id, is_task) = (config.id.clone(), config.task.is_some());
+        // If somebody has already accessed its files, its image was fixed at that time.
+        let fixed = self.table.lock().prepared.get(&id).cloned();
+        let image = self.images.store.resolve(fixed.as_deref().unwrap_or(&config.spec.image))?;
+        let entry = self.launch(config, image, None).await.inspect_err(|_| {
+            if fixed.is_some() {
+                let _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE));
+            } else {
+                // A container started by hand still exists, and others may have written to its volumes.
+                let volumes = if is_task { self.volumes.anonymous(&id) } else { BTreeSet::new() };
+                blocking(|| prepare::discard(&self.config, id.as_str(), &volumes));
+            }
+        })?;
+        self.emit("create", &entry.record);
+        let container = self.table.insert(entry);
+        self.arrivals.send_modify(|count| *count += 1);
+        Ok(container)
+    }
+
+    /// Prepares a container that has ended for another run; its files are kept.
+    async fn recreate(&self, config: NewContainer, old: &ContainerRecord) -> Result<Container> {
+        // The image that it was created from, even if the name now stands for another one.
+        let image = self.images.store.resolve(&old.image_id)?;
+        let exit_file = self.config.dir(old.id.as_str()).join(EXIT_FILE);
+        let last_exit = durable::load(&exit_file).ok().flatten();
+        // Finish sending the log of the last run; the new run gets its own forwarder.
+        self.forwarding.finish(&old.id).await;
+        let entry = self.launch(config, image, Some(old.created_at)).await.inspect_err(|_| {
+            if let Some(last_exit) = last_exit {
+                let _ = blocking(|| durable::save_reserved(&exit_file, &last_exit, durable::PUBLIC));
+            }
+        })?;
+        Ok(self.table.insert(entry))
+    }
+
+    /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
+    async fn launch(&self, config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
+        let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
+        let joined = self.table.joined(&config.spec.machine)?;
+        let (files, limits, shares) =
+            (config.files.clone(), config.limits, config.spec.machine.shares.clone());
+        let (shim_config, images) = (Arc::clone(&self.config), Arc::clone(&self.images.store));
+        let prepare = move || prepare::prepare(&shim_config, &images, &image, config, &joined);
+        let created = async {
+            let mut record = spawn_blocking(prepare).await??;
+            record.created_at = created_at.unwrap_or(record.created_at);
+            self.shim.run(&dir, &files).await?;
+            // With a memory limit, there is one for swap too.
+            if shares != Shares::default() || limits.memory_bytes > 0 {
+                // Now its cgroup exists, and its program has not started yet.
+                self.with_group("limit", &record, move |group| group.limit(&limits, &shares)).await?;
+            }
+            prepare::save_record(&dir, &record).map(|()| record)
+        };
+        match created.await {
+            Ok(record) => Ok(self.follow(record, client::Watch::open(run_dir).await).await),
             Err(error) => {
-                tracing::warn!(%error, "cannot remove unused layers; tried again with the next image")
+                self.shim.reap(&dir).await;
+                Err(error)
             }
         }
-        Ok(runtime)
     }
 
     /// Finds a container by name, id, or unique prefix of an id.
     pub fn find(&self, key: &str) -> Result<ContainerId> {
-        let table = self.table();
-        let named = || table.containers.iter().find(|(_, entry)| entry.record.name == key);
-        if let Some((id, _)) = table.containers.get_key_value(key).or_else(named) {
-            return Ok(id.clone());
-        }
-        let mut matching =
-            table.containers.keys().filter(|id| !key.is_empty() && id.as_str().starts_with(key));
-        match (matching.next(), matching.next()) {
-            (Some(id), None) => Ok(id.clone()),
-            (Some(_), Some(_)) => {
-                Err(RuntimeError::Invalid(format!("multiple containers begin with {key:?}")))
-            }
-            _ => Err(RuntimeError::NoSuchContainer(key.to_owned())),
-        }
+        self.table.find(key)
     }
 
     /// A container with the paths of its files.
-    ///
-    /// # Errors
-    /// There is no such container.
     pub fn inspect(&self, id: &ContainerId) -> Result<ContainerDetail> {
-        let (record, state) = self.record(id)?;
         Ok(ContainerDetail {
-            container: Container { record: (*record).clone(), state, paused: self.has_paused(id) },
+            container: self.table.with(id, |entry| entry.container())?,
             log_path: self.config.dir(id.as_str()).join(LOG_FILE),
             rootfs_path: self.written_dir(id),
         })
@@ -201,15 +293,14 @@ impl ShimRuntime {
         self.config.dir(id.as_str()).join("upper")
     }
 
-    /// The future mounts of a container that was never started.
-    pub fn mount_points(&self, id: &ContainerId, spec: &ContainerSpec) -> Vec<MountPoint> {
-        let image = self.images.resolve(&spec.image).map(|image| image.document.config).unwrap_or_default();
-        bundle::mount_points(&self.config.volumes(), id, spec, &image)
+    /// The log driver of containers that name none.
+    pub fn default_log_driver(&self) -> &LogDriver {
+        &self.config.log_driver
     }
 
     /// Whether any container runs or is about to.
     pub fn is_busy(&self) -> bool {
-        self.table().containers.values().any(|entry| entry.state.borrow().pid().is_some())
+        self.table.lock().containers.values().any(|entry| entry.state.borrow().pid().is_some())
     }
 
     /// Events of containers and images, and of whatever else the daemon publishes there.
@@ -219,41 +310,138 @@ impl ShimRuntime {
 
     /// The health of a container; `None` if it has no health check.
     pub fn health(&self, id: &ContainerId) -> Option<HealthReport> {
-        self.table().containers.get(id).and_then(|entry| entry.health.clone())
+        self.table.lock().containers.get(id).and_then(|entry| entry.health.clone())
+    }
+
+    /// Attaches to a container: at once if it runs, otherwise right before its program starts, so that no output is missed.
+    /// The container need not exist yet. Dropping the receiver cancels the request.
+    pub async fn attach(
+        &self,
+        id: &ContainerId,
+        options: AttachOptions,
+    ) -> oneshot::Receiver<Result<Attached>> {
+        let attached = self.waiting.add(id, options);
+        // `start` also checks for waiting clients after the start, so one of the two always sees the other.
+        if let Ok((_, ContainerState::Running { .. })) = self.table.record(id) {
+            self.attach_waiting(id).await;
+        }
+        attached
+    }
+
+    /// Sets the size of a running container's terminal.
+    pub async fn resize(&self, id: &ContainerId, rows: u16, cols: u16) -> Result<()> {
+        let (_, ContainerState::Running { .. }) = self.table.record(id)? else {
+            return Err(RuntimeError::Conflict(format!("container {id} is not running")));
+        };
+        let options = AttachOptions { stdin: false, size: Some((rows, cols)) };
+        let opened = attach::open(&self.config.run_dir(id.as_str()), options).await;
+        opened.map(drop).map_err(|error| RuntimeError::shim(id, format!("resize: {error}")))
+    }
+
+    /// Attaches all clients that wait for this container.
+    async fn attach_waiting(&self, id: &ContainerId) {
+        for (options, answer) in self.waiting.take(id) {
+            if answer.is_closed() {
+                continue;
+            }
+            let attached = async {
+                // Subscribe now, to this run: later the container may be gone or run again.
+                let state = self.watch(id)?;
+                let opened = attach::open(&self.config.run_dir(id.as_str()), options).await;
+                let (output, input) =
+                    opened.map_err(|error| RuntimeError::shim(id, format!("attach: {error}")))?;
+                Ok(Attached { output, input, state })
+            };
+            let _ = answer.send(attached.await);
+        }
+    }
+
+    /// Pauses all its processes until [`ShimRuntime::unpause`]. The processes cannot notice it.
+    ///
+    /// # Errors
+    /// It does not run, is already paused, or cannot be paused.
+    pub async fn pause(&self, id: &ContainerId) -> Result<()> {
+        let (record, state) = self.table.record(id)?;
+        if !matches!(state, ContainerState::Running { .. }) {
+            return Err(RuntimeError::Conflict(format!("Container {id} is not running")));
+        }
+        if self.is_paused(id) {
+            return Err(RuntimeError::Conflict(format!("Container {id} is already paused")));
+        }
+        self.set_paused(&record, true).await
+    }
+
+    /// Resumes a paused container.
+    pub async fn unpause(&self, id: &ContainerId) -> Result<()> {
+        let (record, _) = self.table.record(id)?;
+        if !self.is_paused(id) {
+            return Err(RuntimeError::Conflict(format!("Container {id} is not paused")));
+        }
+        self.set_paused(&record, false).await
+    }
+
+    async fn set_paused(&self, record: &ContainerRecord, paused: bool) -> Result<()> {
+        let action = if paused { "pause" } else { "unpause" };
+        self.with_group(action, record, if paused { Group::freeze } else { Group::thaw }).await?;
+        let before = self.table.with(&record.id, |entry| std::mem::replace(&mut entry.paused, paused));
+        if before.is_ok_and(|before| before != paused) {
+            self.emit(action, record);
+        }
+        Ok(())
+    }
+
+    /// Its resource usage so far; `None` if it does not run.
+    pub async fn usage(&self, id: &ContainerId) -> Result<Option<ContainerUsage>> {
+        let (record, state) = self.table.record(id)?;
+        let ContainerState::Running { pid, .. } = state else { return Ok(None) };
+        let own_network = record.netns.is_some();
+        self.with_group("measure", &record, move |group| Ok(Some(group.usage(pid, own_network)))).await
+    }
+
+    /// The processes in its cgroup and below, by the host's ids; none once it has ended.
+    pub async fn processes(&self, id: &ContainerId) -> Result<Vec<u32>> {
+        let (record, _) = self.table.record(id)?;
+        self.with_group("list", &record, |group| Ok(group.processes())).await
+    }
+
+    /// Runs blocking work with the container's cgroup; `verb` names it in an error.
+    async fn with_group<T: Send + 'static>(
+        &self,
+        verb: &str,
+        record: &ContainerRecord,
+        work: impl FnOnce(&Group) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let cgroup = self.config.cgroup(record.id.as_str());
+        let result = spawn_blocking(move || work(&Group::of(&cgroup))).await?;
+        result
+            .map_err(|error| RuntimeError::failed(format!("Cannot {verb} container {}", record.name), error))
+    }
+
+    /// Publishes an event about a container, with further details.
+    pub fn container_event(&self, id: &ContainerId, action: &str, more: &[(&str, &str)]) {
+        let Ok((record, _)) = self.table.record(id) else { return };
+        let event = record.event(action);
+        self.events.publish(more.iter().fold(event, |event, (name, value)| event.with(name, value)));
     }
 
     fn emit(&self, action: &str, record: &ContainerRecord) {
-        self.events.publish(container_event(action, record));
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        lock(&self.table)
+        self.events.publish(record.event(action));
     }
 
     /// Removes the daemon's cgroup if there is no container, and none is being created.
     fn remove_unused_groups(&self) {
-        let unused = self.table().containers.is_empty();
-        if unused && let Ok(_alone) = self.making.try_write() {
+        let unused = self.table.lock().containers.is_empty();
+        if unused && let Ok(_exclusive) = self.table.creating.try_write() {
             prepare::remove_empty_groups(&self.config);
         }
     }
 
-    fn record(&self, id: &ContainerId) -> Result<(Arc<ContainerRecord>, ContainerState)> {
-        let table = self.table();
-        let entry = table.containers.get(id).ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))?;
-        Ok((Arc::clone(&entry.record), entry.state.borrow().clone()))
-    }
-
     /// Makes sure that a container has ended: kills it if `force` is set.
     async fn end(&self, id: &ContainerId, force: bool) -> Result<()> {
-        let (_, state) = self.record(id)?;
+        let (_, state) = self.table.record(id)?;
         if state.pid().is_some() {
             if !force {
-                return Err(RuntimeError::WrongState {
-                    id: id.short().to_owned(),
-                    state: state.as_str(),
-                    wanted: "exited",
-                });
+                return Err(RuntimeError::wrong_state(id, &state, "exited"));
             }
             let killed = self.signal(id, libc::SIGKILL).await;
             if killed.is_err() || tokio::time::timeout(KILL_LIMIT, self.wait(id)).await.is_err() {
@@ -272,9 +460,8 @@ impl ShimRuntime {
             prepare::await_shim(&config.run_dir(&name));
             prepare::discard(&config, &name, &volumes);
         })
-        .await
-        .map_err(panicked)?;
-        let entry = self.table().containers.remove(id);
+        .await?;
+        let entry = self.table.lock().containers.remove(id);
         let entry = entry.ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))?;
         self.emit("destroy", &entry.record);
         self.remove_unused_groups();
@@ -287,43 +474,24 @@ impl ShimRuntime {
         request: Request,
         fds: Vec<OwnedFd>,
     ) -> Result<(Reply, Vec<OwnedFd>)> {
-        let (_, state) = self.record(id)?;
+        let (_, state) = self.table.record(id)?;
         if let ContainerState::Exited(_) = state {
-            return Err(RuntimeError::WrongState {
-                id: id.short().to_owned(),
-                state: "exited",
-                wanted: "running",
-            });
+            return Err(RuntimeError::wrong_state(id, &state, "running"));
         }
-        let (run_dir, name) = (self.config.run_dir(id.as_str()), id.short().to_owned());
-        let asked = spawn_blocking(move || client::ask(&run_dir, &request, &fds)).await.map_err(panicked)?;
+        let run_dir = self.config.run_dir(id.as_str());
+        let asked = spawn_blocking(move || client::ask(&run_dir, &request, &fds)).await?;
         match asked {
-            Ok((Reply::Error { message }, _)) => Err(RuntimeError::Shim { id: name, message }),
+            Ok((Reply::Error { message }, _)) => Err(RuntimeError::shim(id, message)),
             Ok(answer) => Ok(answer),
-            Err(error) => Err(RuntimeError::Shim { id: name, message: error.to_string() }),
+            Err(error) => Err(RuntimeError::shim(id, error)),
         }
     }
-}
-
-/// As in Docker, labels are among the event's attributes.
-fn container_event(action: &str, record: &ContainerRecord) -> Event {
-    let mut event = Event::local(EventKind::Container, action, record.id.as_str());
-    event.attributes.extend(record.labels.clone());
-    event.with("image", &record.image).with("name", &record.name)
-}
-
-fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn panicked(error: tokio::task::JoinError) -> RuntimeError {
-    RuntimeError::Io { what: "run a blocking task".to_owned(), cause: error.to_string() }
 }
 
 #[async_trait]
 impl Runtime for ShimRuntime {
     async fn resolve_image(&self, reference: &str) -> Result<Image> {
-        self.images.resolve(reference)
+        Ok(self.images.store.resolve(reference)?)
     }
 
     async fn ensure_image(
@@ -332,7 +500,8 @@ impl Runtime for ShimRuntime {
         credentials: Option<Credentials>,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<(Image, Option<ImagePin>)> {
-        self.bring_image(reference, credentials, progress).await.map(|(image, hold)| (image, Some(hold)))
+        let (image, pin) = self.images.ensure(reference, credentials, progress).await?;
+        Ok((image, Some(pin)))
     }
 
     async fn refresh_image(
@@ -341,19 +510,22 @@ impl Runtime for ShimRuntime {
         credentials: Option<Credentials>,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Freshness {
-        self.refresh(reference, credentials.as_ref(), progress).await
+        self.images.refresh(reference, credentials.as_ref(), progress).await
     }
 
     async fn create(&self, config: NewContainer) -> Result<Container> {
         // Runs in the background.
         drop(spawn_blocking(cgroup::expect_migration));
-        // Lock `files` before `making`, as everywhere.
-        let _files = self.files.lock(&config.id).await;
+        // Lock `files` before `creating`, as everywhere.
+        let _files = self.files.locks.lock(&config.id).await;
         let _creation = self.creation.read().await;
-        let making = self.making.read().await;
-        let known = self.table().containers.contains_key(&config.id);
-        let created = if known { self.renew(config).await } else { self.make(config).await };
-        drop(making);
+        let creating = self.table.creating.read().await;
+        let created = match self.table.record(&config.id) {
+            Ok((old, ContainerState::Exited(_))) => self.recreate(config, &old).await,
+            Ok((_, state)) => Err(RuntimeError::wrong_state(&config.id, &state, "exited")),
+            Err(_) => self.create_new(config).await,
+        };
+        drop(creating);
         if created.is_err() {
             self.remove_unused_groups();
         }
@@ -365,13 +537,9 @@ impl Runtime for ShimRuntime {
     }
 
     async fn start(&self, id: &ContainerId) -> Result<i32> {
-        let (record, state) = self.record(id)?;
+        let (record, state) = self.table.record(id)?;
         let ContainerState::Created { pid } = state else {
-            return Err(RuntimeError::WrongState {
-                id: id.short().to_owned(),
-                state: state.as_str(),
-                wanted: "created",
-            });
+            return Err(RuntimeError::wrong_state(id, &state, "created"));
         };
         let mut watch = self.watch(id)?;
         self.attach_waiting(id).await;
@@ -384,36 +552,40 @@ impl Runtime for ShimRuntime {
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<()> {
-        let (record, _) = self.record(id)?;
+        let (record, _) = self.table.record(id)?;
         self.ask(id, Request::Signal { signal }, Vec::new()).await?;
-        self.events.publish(container_event("kill", &record).with("signal", signal));
-        self.wake_for(&record, signal).await;
+        self.events.publish(record.event("kill").with("signal", signal));
+        // A paused process cannot react to a signal that should end it.
+        if (signal == libc::SIGKILL || signal == record.stop_signal)
+            && self.is_paused(id)
+            && let Err(error) = self.set_paused(&record, false).await
+        {
+            tracing::warn!(container = %id, %error, "cannot resume the container; it stays paused");
+        }
         Ok(())
     }
 
     fn watch(&self, id: &ContainerId) -> Result<watch::Receiver<ContainerState>> {
-        let table = self.table();
-        let entry = table.containers.get(id).ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))?;
-        Ok(entry.state.subscribe())
+        self.table.with(id, |entry| entry.state.subscribe())
     }
 
     async fn delete(&self, id: &ContainerId, force: bool) -> Result<()> {
-        self.discard_files(id).await;
+        self.files.discard(id).await;
         self.end(id, force).await?;
         self.discard(id, BTreeSet::new()).await
     }
 
     async fn delete_with_volumes(&self, id: &ContainerId) -> Result<()> {
-        self.discard_files(id).await;
+        self.files.discard(id).await;
         match self.end(id, true).await {
             Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
             Err(error) => return Err(error),
         }
-        self.discard(id, self.anonymous_volumes(id)).await
+        self.discard(id, self.volumes.anonymous(id)).await
     }
 
     fn claim_volumes(&self, id: &ContainerId, volumes: BTreeSet<String>) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if volumes.is_empty() {
             table.claims.remove(id);
         } else {
@@ -422,34 +594,22 @@ impl Runtime for ShimRuntime {
     }
 
     fn list(&self) -> Vec<Container> {
-        let table = self.table();
-        let entries = table.containers.values();
-        entries
-            .map(|entry| {
-                let state = entry.state.borrow().clone();
-                let paused = entry.paused && state.pid().is_some();
-                Container { record: (*entry.record).clone(), state, paused }
-            })
-            .collect()
+        self.table.lock().containers.values().map(Entry::container).collect()
     }
 
     async fn exec(&self, id: &ContainerId, config: ExecConfig) -> Result<ExecSession> {
-        let (_, state) = self.record(id)?;
+        let (_, state) = self.table.record(id)?;
         let ContainerState::Running { pid, .. } = state else {
-            return Err(RuntimeError::WrongState {
-                id: id.short().to_owned(),
-                state: state.as_str(),
-                wanted: "running",
-            });
+            return Err(RuntimeError::wrong_state(id, &state, "running"));
         };
-        if self.has_paused(id) {
+        if self.is_paused(id) {
             return Err(RuntimeError::Conflict(format!(
                 "Container {id} is paused, unpause the container before exec"
             )));
         }
         drop(spawn_blocking(cgroup::expect_migration));
         let target = exec::Target {
-            bundle: self.config.dir(id.as_str()).join("bundle"),
+            dir: self.config.dir(id.as_str()),
             run_dir: self.config.run_dir(id.as_str()),
             cgroup: self.config.cgroup(id.as_str()),
             pid,
@@ -462,40 +622,60 @@ impl Runtime for ShimRuntime {
         id: &ContainerId,
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<LogLine>>> {
-        let (record, _) = self.record(id)?;
+        let (record, _) = self.table.record(id)?;
         let dir = self.config.dir(id.as_str());
         let (lines, receiver) = mpsc::channel(256);
         spawn_blocking(move || logs::read(&dir, logs::Position::default(), &options, &lines));
         let details: Arc<str> = record.logging.details.as_str().into();
-        let told = move |line: Result<LogLine>| line.map(|line| LogLine { details: details.clone(), ..line });
-        Ok(ReceiverStream::new(receiver).map(told).boxed())
+        let with_details =
+            move |line: Result<LogLine>| line.map(|line| LogLine { details: details.clone(), ..line });
+        Ok(ReceiverStream::new(receiver).map(with_details).boxed())
     }
 
     async fn edit_resolution(&self, id: &ContainerId, edits: Vec<HostsEdit>, resolver: bool) -> Result<()> {
-        self.edit_files(id, edits, resolver).await
+        let (record, _) = self.table.record(id)?;
+        // It has the files of the container or the machine whose network it shares.
+        if record.shares_with.is_some() || record.netns.is_none() {
+            return Ok(());
+        }
+        let (dir, editing) = (self.config.dir(id.as_str()), self.editing.clone());
+        let own_names = resolution::hosts::own_names(&record.hostname, &record.domainname);
+        let edit = move || {
+            let _one_at_a_time = editing.lock().unwrap_or_else(PoisonError::into_inner);
+            resolution::edit(&dir, &own_names, &edits, resolver)
+        };
+        spawn_blocking(edit).await?
     }
 
     async fn rename(&self, id: &ContainerId, name: &str) -> Result<()> {
-        self.rename_container(id, name).await
+        let (old, _) = self.table.record(id)?;
+        let record = ContainerRecord { name: name.to_owned(), ..(*old).clone() };
+        prepare::save_record(&self.config.dir(id.as_str()), &record)?;
+        if let Some(entry) = self.table.lock().containers.get_mut(id) {
+            entry.record = Arc::new(record);
+        }
+        Ok(())
     }
 
     async fn limit(&self, id: &ContainerId, limits: Resources, shares: &Shares) -> Result<()> {
-        self.limit_container(id, limits, shares.clone()).await
+        let ((record, state), shares) = (self.table.record(id)?, shares.clone());
+        if state.pid().is_none() {
+            // The limits apply from its next start.
+            return Ok(());
+        }
+        self.with_group("update", &record, move |group| group.limit(&limits, &shares)).await
     }
 
     fn is_paused(&self, id: &ContainerId) -> bool {
-        self.has_paused(id)
+        self.table.with(id, |entry| entry.is_paused()).unwrap_or(false)
     }
 
     fn note_health(&self, id: &ContainerId, report: HealthReport) {
-        let news = {
-            let mut table = self.table();
-            let Some(entry) = table.containers.get_mut(id) else { return };
-            let health = report.health;
-            let before = entry.health.replace(report).map(|before| before.health);
-            (before.is_some_and(|before| before != health)).then(|| (Arc::clone(&entry.record), health))
-        };
-        if let Some((record, health)) = news {
+        let health = report.health;
+        let before = self.table.with(id, |entry| (entry.health.replace(report), Arc::clone(&entry.record)));
+        if let Ok((Some(before), record)) = before
+            && before.health != health
+        {
             self.emit(&format!("health_status: {}", health.as_str()), &record);
         }
     }
@@ -505,7 +685,7 @@ impl Runtime for ShimRuntime {
     }
 
     fn note_interrupted(&self, id: &ContainerId) -> Result<()> {
-        let (_, ContainerState::Exited(end)) = self.record(id)? else { return Ok(()) };
+        let (_, ContainerState::Exited(end)) = self.table.record(id)? else { return Ok(()) };
         let end = ExitStatus { error: "its machine was shut down".to_owned(), ..end };
         let (path, text) =
             (self.config.dir(id.as_str()).join(EXIT_FILE), serde_json::to_vec(&end).unwrap_or_default());
@@ -533,8 +713,20 @@ impl Runtime for ShimRuntime {
             Reply::Parked { count } if count == fds.len() => Ok(fds),
             other => {
                 let message = format!("{} descriptors came along with {other:?}", fds.len());
-                Err(RuntimeError::Shim { id: id.short().to_owned(), message })
+                Err(RuntimeError::shim(id, message))
             }
         }
+    }
+}
+
+/// The state of a container according to its files, until its shim answers.
+fn state_on_disk(dir: &Path, run_dir: &Path, id: &str) -> ContainerState {
+    let state = fs::read(run_dir.join(STATE_DIR).join(id).join("state.json")).unwrap_or_default();
+    let state: serde_json::Value = serde_json::from_slice(&state).unwrap_or_default();
+    let pid = state.get("pid").and_then(serde_json::Value::as_i64);
+    let pid = pid.and_then(|pid| i32::try_from(pid).ok()).unwrap_or_default();
+    match fs::read_to_string(dir.join(STARTED_FILE)) {
+        Ok(text) => ContainerState::Running { pid, started_at: text.trim().parse().unwrap_or_default() },
+        Err(_) => ContainerState::Created { pid },
     }
 }

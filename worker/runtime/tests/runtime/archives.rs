@@ -2,7 +2,8 @@
 
 use std::{fs, io::Write, os::unix::fs::MetadataExt};
 
-use runtime::{Platform, PruneFilter, Runtime, RuntimeError};
+use image::{ImageError, Platform, PruneFilter};
+use runtime::{Runtime, RuntimeError};
 
 use crate::{
     lab::{Lab, busybox_tar, chunks, skip},
@@ -158,10 +159,11 @@ async fn images_of_an_archive_share_their_layers() {
         return;
     }
     let lab = Lab::new().await;
-    let (images, layers) = (lab.runtime.images(), lab.runtime.images().layers_dir());
+    let (images, layers) = (&lab.runtime.images.store, lab.runtime.images.store.layers_dir());
     let count = || fs::read_dir(&layers).unwrap().count();
     let (base, top) = (busybox_tar(), top_layer());
-    let loaded = lab.runtime.load(chunks(gzip(&docker_archive(&base, &top))), Platform::own()).await.unwrap();
+    let loaded =
+        lab.runtime.images.load(chunks(gzip(&docker_archive(&base, &top))), Platform::own()).await.unwrap();
     assert_eq!(loaded.len(), 2);
     assert_eq!(loaded[0].tags, words(&["one:1", "one:latest"]));
     assert!(loaded[1].tags.is_empty());
@@ -193,10 +195,10 @@ async fn images_of_an_archive_share_their_layers() {
     assert_eq!(fs::metadata(name).unwrap().nlink(), 2);
 
     // Loading the same archive again changes nothing. If a name moves to another image, this is reported.
-    let again = lab.runtime.load(chunks(docker_archive(&base, &top)), Platform::own()).await.unwrap();
+    let again = lab.runtime.images.load(chunks(docker_archive(&base, &top)), Platform::own()).await.unwrap();
     assert_eq!((again[0].id.as_str(), again[0].renamed.len(), count()), (loaded[0].id.as_str(), 0, 2));
     let (oci, index) = oci_archive(&base, &top, "docker.io/library/one:1");
-    let oci = lab.runtime.load(chunks(oci), Platform::own()).await.unwrap();
+    let oci = lab.runtime.images.load(chunks(oci), Platform::own()).await.unwrap();
     assert_eq!(
         (oci[0].tags.clone(), oci[0].renamed.clone()),
         (words(&["one:1"]), vec![]),
@@ -207,6 +209,7 @@ async fn images_of_an_archive_share_their_layers() {
     assert!(images.resolve(&format!("one@{}", digest(b"other"))).is_err(), "a digest is not a tag");
     let wrong = lab
         .runtime
+        .images
         .load(chunks(oci_archive(&base, &top, "x").0), Platform::parse("linux/mips").unwrap())
         .await;
     assert!(wrong.unwrap_err().to_string().contains("no matching manifest for linux/mips"));
@@ -218,30 +221,30 @@ async fn what_is_in_use_stays() {
         return;
     }
     let lab = Lab::new().await;
-    let (images, layers) = (lab.runtime.images(), lab.runtime.images().layers_dir());
+    let (images, layers) = (&lab.runtime.images.store, lab.runtime.images.store.layers_dir());
     let (base, top) = (busybox_tar(), top_layer());
-    lab.runtime.load(chunks(docker_archive(&base, &top)), Platform::own()).await.unwrap();
+    lab.runtime.images.load(chunks(docker_archive(&base, &top)), Platform::own()).await.unwrap();
     let one = images.resolve("one:1").unwrap();
     let mut container = lab.sh("exec sleep 1000");
     container.spec.image = "one:1".into();
     let id = lab.run(container).await;
     let short = id.short();
 
-    let says = |result: runtime::Result<runtime::Removed>, words: &[&str]| {
+    let says = |result: runtime::Result<image::Removed>, words: &[&str]| {
         let error = result.unwrap_err();
-        assert!(matches!(error, RuntimeError::Conflict(_)), "{error}");
+        assert!(matches!(error, RuntimeError::Image(ImageError::Conflict(_))), "{error}");
         for word in words {
             assert!(error.to_string().contains(word), "{word:?} in {error}");
         }
     };
-    let removed = lab.runtime.remove_image("one:latest", false).await.unwrap();
+    let removed = lab.runtime.images.remove("one:latest", false).await.unwrap();
     assert_eq!((removed.untagged, removed.deleted), (words(&["one:latest"]), vec![]));
     says(
-        lab.runtime.remove_image("one:1", false).await,
+        lab.runtime.images.remove("one:1", false).await,
         &["conflict: unable to remove repository reference \"one:1\" (must force)", short, &one.id[7..19]],
     );
     says(
-        lab.runtime.remove_image(&one.id, true).await,
+        lab.runtime.images.remove(&one.id, true).await,
         &[
             "conflict: unable to delete",
             "(cannot be forced) - image is being used by running container",
@@ -249,9 +252,9 @@ async fn what_is_in_use_stays() {
         ],
     );
     // Two images have no name, and one of them is not used by a container.
-    let forced = lab.runtime.remove_image("one:1", true).await.unwrap();
+    let forced = lab.runtime.images.remove("one:1", true).await.unwrap();
     assert_eq!((forced.untagged, forced.deleted), (words(&["one:1"]), vec![]));
-    let pruned = lab.runtime.prune_images(PruneFilter::default()).await.unwrap();
+    let pruned = lab.runtime.images.prune(PruneFilter::default()).await.unwrap();
     assert_eq!((pruned.images.len(), fs::read_dir(&layers).unwrap().count()), (1, 2), "{pruned:?}");
     assert_eq!(
         lab.exec(&id, runtime::ExecConfig { args: words(&["cat", "/app/name"]), ..Default::default() })
@@ -262,7 +265,7 @@ async fn what_is_in_use_stays() {
 
     // Images of stopped containers can be removed by force. Labels, age and names exclude images from pruning.
     lab.runtime.stop(&id, 9, std::time::Duration::ZERO).await.unwrap();
-    says(lab.runtime.remove_image(&one.id, false).await, &["(must be forced)", "stopped container", short]);
+    says(lab.runtime.images.remove(&one.id, false).await, &["(must be forced)", "stopped container", short]);
     lab.runtime.delete(&id, false).await.unwrap();
     let labels = |text: &str| vec![(text.to_owned(), None)];
     for spared in [
@@ -270,17 +273,18 @@ async fn what_is_in_use_stays() {
         PruneFilter { not_labels: labels("tier"), ..PruneFilter::default() },
         PruneFilter { until: Some(1), ..PruneFilter::default() },
     ] {
-        assert!(lab.runtime.prune_images(spared).await.unwrap().images.is_empty());
+        assert!(lab.runtime.images.prune(spared).await.unwrap().images.is_empty());
     }
     let pruned = lab
         .runtime
-        .prune_images(PruneFilter { labels: labels("tier"), ..PruneFilter::default() })
+        .images
+        .prune(PruneFilter { labels: labels("tier"), ..PruneFilter::default() })
         .await
         .unwrap();
     assert_eq!(pruned.images, [one.id]);
     assert!(pruned.reclaimed > 0);
     assert_eq!(images.list().len(), 1, "busybox has a name");
-    let all = lab.runtime.prune_images(PruneFilter { all: true, ..PruneFilter::default() }).await.unwrap();
+    let all = lab.runtime.images.prune(PruneFilter { all: true, ..PruneFilter::default() }).await.unwrap();
     assert_eq!((all.untagged, fs::read_dir(&layers).unwrap().count()), (words(&["busybox:latest"]), 0));
 }
 
@@ -290,7 +294,7 @@ async fn bad_archives_leave_nothing() {
         return;
     }
     let lab = Lab::new().await;
-    lab.runtime.remove_image("busybox", true).await.unwrap();
+    lab.runtime.images.remove("busybox", true).await.unwrap();
     let good = layer(&[Entry::File("a", "b")]);
     let with = |manifest: &str, config: Vec<u8>, content: &[u8]| {
         archive(
@@ -327,12 +331,12 @@ async fn bad_archives_leave_nothing() {
         (outside, "outside of the archive"),
     ];
     for (bytes, words) in cases {
-        let error = lab.runtime.load(chunks(bytes), Platform::own()).await.unwrap_err().to_string();
+        let error = lab.runtime.images.load(chunks(bytes), Platform::own()).await.unwrap_err().to_string();
         assert!(error.contains(words), "{words:?} in {error:?}");
     }
     // Files in the archive that do not belong to the image may be malformed.
-    assert_eq!(lab.runtime.load(chunks(damaged), Platform::own()).await.unwrap().len(), 1);
-    lab.runtime.remove_image("x:1", true).await.unwrap();
+    assert_eq!(lab.runtime.images.load(chunks(damaged), Platform::own()).await.unwrap().len(), 1);
+    lab.runtime.images.remove("x:1", true).await.unwrap();
     let images = lab.config.data_root.join("images");
     for name in ["layers", "images", "new"] {
         assert_eq!(fs::read_dir(images.join(name)).unwrap().count(), 0, "{name}");

@@ -44,8 +44,8 @@ async fn layers_containers_and_volumes_are_closed_to_other_users() {
     lab.until_logged(&id, "of the volume").await;
     assert_eq!(lab.log(&id).await, wanted);
 
-    let image = lab.runtime.images().resolve("busybox").unwrap();
-    let layer = lab.runtime.images().layers_dir().join(&image.layers[0]);
+    let image = lab.runtime.images.store.resolve("busybox").unwrap();
+    let layer = lab.runtime.images.store.layers_dir().join(&image.layers[0]);
     let upper = lab.config.data_root.join("containers").join(id.as_str()).join("upper");
     let secrets: Vec<PathBuf> =
         vec![layer.join("bin/suid"), layer.join("bin/busybox"), upper.join("data/seed"), volume.join("file")];

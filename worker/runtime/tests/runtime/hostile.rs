@@ -11,7 +11,8 @@ use std::{
     process::Command,
 };
 
-use runtime::{ImportOptions, Platform, RuntimeError, UnpackLimit};
+use image::{ImageError, ImportOptions, Platform, UnpackLimit};
+use runtime::RuntimeError;
 use skip::Need;
 
 use crate::{
@@ -49,7 +50,7 @@ async fn load(lab: &Lab, name: &str, base: Vec<u8>, top: Vec<u8>) {
         ("top.tar".to_owned(), top),
         ("manifest.json".to_owned(), manifest.into()),
     ];
-    lab.runtime.load(chunks(archive(&files, &[])), Platform::own()).await.unwrap();
+    lab.runtime.images.load(chunks(archive(&files, &[])), Platform::own()).await.unwrap();
 }
 
 /// Peak memory of this process in bytes.
@@ -114,22 +115,27 @@ async fn a_small_archive_costs_neither_memory_nor_disk_without_bound() {
         assert!(bytes.len() < 4 << 20, "{name}");
         for load in [false, true] {
             let error = match load {
-                true => lab.runtime.load(chunks(bytes.clone()), Platform::own()).await.unwrap_err(),
-                false => {
-                    lab.runtime.import(chunks(bytes.clone()), ImportOptions::default()).await.unwrap_err()
-                }
+                true => lab.runtime.images.load(chunks(bytes.clone()), Platform::own()).await.unwrap_err(),
+                false => lab
+                    .runtime
+                    .images
+                    .import(chunks(bytes.clone()), ImportOptions::default())
+                    .await
+                    .unwrap_err(),
             };
-            assert!(matches!(error, RuntimeError::BadArchive(_)), "{name}: {error}");
+            assert!(matches!(error, RuntimeError::Image(ImageError::BadArchive(_))), "{name}: {error}");
             let error = error.to_string();
             assert!(error.contains(words) || (load && error.contains("no image")), "{name}: {error}");
         }
     }
-    let error = lab.runtime.load(chunks(sparse), Platform::own()).await.unwrap_err().to_string();
+    let error = lab.runtime.images.load(chunks(sparse), Platform::own()).await.unwrap_err().to_string();
     assert!(error.contains("unpack-limit"), "{error}");
     // A manifest that is too large.
     let manifest = "[".repeat(5 << 20);
-    let error =
-        lab.runtime.load(chunks(archive(&[("manifest.json".into(), manifest.into())], &[])), Platform::own());
+    let error = lab
+        .runtime
+        .images
+        .load(chunks(archive(&[("manifest.json".into(), manifest.into())], &[])), Platform::own());
     let error = error.await.unwrap_err().to_string();
     assert!(error.contains("manifest.json has 5242880 bytes"), "{error}");
     let grown = peak().saturating_sub(before);
@@ -180,9 +186,9 @@ async fn imported(lab: &Lab, program: &str, args: &[&str], dir: &Path) -> std::p
     let tar =
         Command::new(program).args(args).arg("-cf").arg("-").arg(".").current_dir(dir).output().unwrap();
     assert!(tar.status.success(), "{}", String::from_utf8_lossy(&tar.stderr));
-    let id = lab.runtime.import(chunks(gzip(&tar.stdout)), ImportOptions::default()).await.unwrap();
-    let image = lab.runtime.images().resolve(&id).unwrap();
-    lab.runtime.images().layers_dir().join(&image.layers[0])
+    let id = lab.runtime.images.import(chunks(gzip(&tar.stdout)), ImportOptions::default()).await.unwrap();
+    let image = lab.runtime.images.store.resolve(&id).unwrap();
+    lab.runtime.images.store.layers_dir().join(&image.layers[0])
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use runtime::{ExecConfig, ImportOptions, PruneFilter, Runtime, RuntimeError, ShimRuntime};
+use image::{ImageError, ImportOptions, PruneFilter};
+use runtime::{ExecConfig, Runtime, RuntimeError, ShimRuntime};
 
 use crate::{
     lab::{Lab, busybox_tar, chunks, skip},
@@ -28,9 +29,9 @@ async fn images_come_and_go() {
         changes: words(&["CMD [\"echo\",\"hi\"]"]),
         ..Default::default()
     };
-    let other = lab.runtime.import(chunks(busybox_tar()), options).await.unwrap();
+    let other = lab.runtime.images.import(chunks(busybox_tar()), options).await.unwrap();
     assert_ne!(other, image.id);
-    assert_eq!(fs::read_dir(lab.runtime.images().layers_dir()).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(lab.runtime.images.store.layers_dir()).unwrap().count(), 1);
     let mut config = lab.sh("");
     (config.spec.image, config.spec.command) = ("other:1".to_owned(), vec![]);
     let id = config.id.clone();
@@ -38,13 +39,16 @@ async fn images_come_and_go() {
     lab.runtime.wait(&id).await.unwrap();
     assert_eq!(lab.log(&id).await, "hi\n");
 
-    assert!(matches!(lab.runtime.remove_image("other:1", false).await, Err(RuntimeError::Conflict(_))));
+    assert!(matches!(
+        lab.runtime.images.remove("other:1", false).await,
+        Err(RuntimeError::Image(ImageError::Conflict(_)))
+    ));
     lab.runtime.delete(&id, false).await.unwrap();
-    let removed = lab.runtime.remove_image("other:1", false).await.unwrap();
+    let removed = lab.runtime.images.remove("other:1", false).await.unwrap();
     assert_eq!((removed.untagged, removed.deleted), (words(&["other:1"]), vec![other]));
-    let removed = lab.runtime.remove_image("busybox", false).await.unwrap();
+    let removed = lab.runtime.images.remove("busybox", false).await.unwrap();
     assert_eq!(removed.deleted.len(), 2, "the image and its layer");
-    assert_eq!(fs::read_dir(lab.runtime.images().layers_dir()).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(lab.runtime.images.store.layers_dir()).unwrap().count(), 0);
 
     // Files that are no archives, archives that lead outside, and incomplete ones leave nothing behind.
     let mut evil = tar::Builder::new(Vec::new());
@@ -56,15 +60,15 @@ async fn images_come_and_go() {
     header.set_size(4);
     header.set_mode(0o644);
     evil.append_data(&mut header, "way-out/tmp/rn-escaped", &b"boo\n"[..]).unwrap();
-    lab.runtime.import(chunks(evil.into_inner().unwrap()), ImportOptions::default()).await.unwrap();
+    lab.runtime.images.import(chunks(evil.into_inner().unwrap()), ImportOptions::default()).await.unwrap();
     assert!(!std::path::Path::new("/tmp/rn-escaped").exists(), "the archive led out");
-    let evil = lab.runtime.images().list();
-    lab.runtime.remove_image(&evil[0].id, false).await.unwrap();
+    let evil = lab.runtime.images.store.list();
+    lab.runtime.images.remove(&evil[0].id, false).await.unwrap();
     let mut cut = busybox_tar();
     cut.truncate(700_000);
     for bytes in [b"not a tar at all".repeat(100), Vec::new(), cut] {
-        let error = lab.runtime.import(chunks(bytes), ImportOptions::default()).await.unwrap_err();
-        assert!(matches!(error, RuntimeError::BadArchive(_)), "{error}");
+        let error = lab.runtime.images.import(chunks(bytes), ImportOptions::default()).await.unwrap_err();
+        assert!(matches!(error, RuntimeError::Image(ImageError::BadArchive(_))), "{error}");
     }
     let images = lab.config.data_root.join("images");
     for name in ["layers", "images", "new"] {
@@ -82,12 +86,12 @@ async fn what_a_container_runs_on_stays_though_its_image_is_damaged() {
     let image = lab.runtime.resolve_image("busybox").await.unwrap();
     let hex = image.id.strip_prefix("sha256:").unwrap();
     fs::write(lab.config.data_root.join(format!("images/images/{hex}.json")), "half of it").unwrap();
-    let layers = || fs::read_dir(lab.runtime.images().layers_dir()).unwrap().count();
+    let layers = || fs::read_dir(lab.runtime.images.store.layers_dir()).unwrap().count();
     // The first start renames the damaged file. From then on, there is none.
     for _ in 0..2 {
         let again = ShimRuntime::open(lab.config.clone()).await.unwrap();
-        assert!(again.images().list().is_empty());
-        again.prune_images(PruneFilter::default()).await.unwrap();
+        assert!(again.images.store.list().is_empty());
+        again.images.prune(PruneFilter::default()).await.unwrap();
         assert_eq!(layers(), 1);
     }
     let config = ExecConfig { args: words(&["cat", "/data/seed"]), ..Default::default() };

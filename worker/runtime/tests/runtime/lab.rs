@@ -11,10 +11,11 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
+use image::{Chunks, ImportOptions, UnpackLimit};
 use proto::model::{ContainerId, ContainerSpec, Resources};
 use runtime::{
-    Chunks, ExecConfig, ExecIo, ImportOptions, LogLimits, LogOptions, NameServers, NewContainer, Runtime,
-    ShimConfig, ShimRuntime, Stream, UnpackLimit,
+    ExecConfig, ExecIo, LogLimits, LogOptions, NameServers, NewContainer, Runtime, ShimConfig, ShimRuntime,
+    Stream,
 };
 use skip::Need;
 use tokio::sync::mpsc;
@@ -139,7 +140,7 @@ impl Lab {
             changes: vec!["CMD [\"sh\"]".to_owned()],
             ..Default::default()
         };
-        runtime.import(chunks(gzip.finish().unwrap()), options).await.unwrap();
+        runtime.images.import(chunks(gzip.finish().unwrap()), options).await.unwrap();
         Self { root, config, runtime }
     }
 

@@ -17,8 +17,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use image::ImageError;
 use lab::{Lab, config, skip};
-use proto::model::{Mount, Ulimit};
+use proto::{
+    error::{ApiError, Reason},
+    model::{Mount, Ulimit},
+};
 use runtime::{ContainerState, ExecConfig, ExecIo, LogLimits, LogOptions, Runtime, RuntimeError, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -223,21 +227,36 @@ async fn what_cannot_run_says_so_and_leaves_nothing() {
         return;
     }
     let lab = Lab::new().await;
-    for (command, wanted) in [
-        ("no-such-program", "exec: \"no-such-program\": executable file not found in $PATH"),
-        ("/no/such/program", "exec: \"/no/such/program\": no such file or directory"),
-        ("/bin/plain", "exec: \"/bin/plain\": permission denied"),
+    for (command, reason, wanted) in [
+        (
+            "no-such-program",
+            Reason::ProgramNotFound,
+            "exec: \"no-such-program\": executable file not found in $PATH",
+        ),
+        (
+            "/no/such/program",
+            Reason::ProgramNotFound,
+            "exec: \"/no/such/program\": no such file or directory",
+        ),
+        ("/bin/plain", Reason::ProgramCannotRun, "exec: \"/bin/plain\": permission denied"),
     ] {
-        let error = lab.runtime.create(config(&lab.netns(), &[command])).await.unwrap_err();
-        assert!(matches!(error, RuntimeError::Create(_)), "{error:?}");
-        assert_eq!(error.to_string(), wanted);
+        for tty in [false, true] {
+            let mut config = config(&lab.netns(), &[command]);
+            config.spec.tty = tty;
+            let error = lab.runtime.create(config).await.unwrap_err();
+            assert_eq!(ApiError::from(error), ApiError::invalid(wanted).because(reason));
+        }
     }
     let mut wrong = lab.sh("true");
     wrong.spec.image = "nothing".to_owned();
-    assert!(matches!(lab.runtime.create(wrong).await, Err(RuntimeError::NoSuchImage { .. })));
+    assert!(matches!(
+        lab.runtime.create(wrong).await,
+        Err(RuntimeError::Image(ImageError::NoSuchImage { .. }))
+    ));
     let mut wrong = lab.sh("true");
     wrong.netns = Some("/no/such/netns".into());
-    println!("a missing namespace: {}", lab.runtime.create(wrong).await.unwrap_err());
+    let error = ApiError::from(lab.runtime.create(wrong).await.unwrap_err());
+    assert!(error.is(Reason::StartFailed), "a missing file, but not the program: {error}");
     let mut wrong = lab.sh("true");
     wrong.spec.user = "nobody-here".to_owned();
     assert!(lab.runtime.create(wrong).await.unwrap_err().to_string().contains("unable to find user"));
@@ -245,6 +264,8 @@ async fn what_cannot_run_says_so_and_leaves_nothing() {
     let mut second = lab.sh("true");
     second.name.clone_from(&first.name);
     let id = lab.run(first).await;
+    let pid = lab.runtime.inspect(&id).unwrap().container.state.pid().unwrap();
+    assert!(lab.runtime.processes(&id).await.unwrap().contains(&pid.unsigned_abs()));
     assert!(matches!(lab.runtime.create(second).await, Err(RuntimeError::NameInUse { .. })));
     assert!(matches!(lab.runtime.delete(&id, false).await, Err(RuntimeError::WrongState { .. })));
     lab.runtime.delete(&id, true).await.unwrap();

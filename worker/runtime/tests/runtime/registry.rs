@@ -7,7 +7,8 @@ use std::{
     time::SystemTime,
 };
 
-use runtime::{LayerStep, Platform, Progress, Reference, RegistryConfig, RuntimeError};
+use image::{ImageError, Platform, Progress, RegistryConfig};
+use proto::{model::LayerStep, parse::Reference};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpListener,
@@ -154,7 +155,7 @@ async fn docker_hubs_images_come_from_the_first_mirror_that_has_them() {
     let served = Served { manifest: manifest.clone(), blobs, ..Served::default() };
     let addr = serve(Arc::new(Mutex::new(served))).await;
     let mirrors = ["http://127.0.0.1:1".to_owned(), format!("http://{addr}")];
-    let registries = lab.runtime.registries();
+    let registries = &lab.runtime.images.registries;
     registries.configure(RegistryConfig {
         mirrors: mirrors.iter().map(|url| url.parse().unwrap()).collect(),
         ..RegistryConfig::default()
@@ -166,7 +167,7 @@ async fn docker_hubs_images_come_from_the_first_mirror_that_has_them() {
     assert_eq!(tags, ["web:1", "web:latest"]);
     let pulled = registries.pull(&name, None, &Platform::own(), &|_| {}).await.unwrap();
     assert_eq!(pulled.id, digest(&config));
-    assert_eq!(lab.runtime.images().resolve("web:1").unwrap().tags, words(&["web:1"]));
+    assert_eq!(lab.runtime.images.store.resolve("web:1").unwrap().tags, words(&["web:1"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,8 +178,8 @@ async fn a_layer_is_pushed_in_one_piece() {
     let lab = Lab::new().await;
     let served = Arc::new(Mutex::new(Served::default()));
     let name: Reference = format!("{}/web:1", serve(served.clone()).await).parse().unwrap();
-    lab.runtime.images().tag("busybox", &name.to_string()).unwrap();
-    let pushed = lab.runtime.registries().push(&name, None, &|_, _| {}).await.unwrap();
+    lab.runtime.images.store.tag("busybox", &name.to_string()).unwrap();
+    let pushed = lab.runtime.images.registries.push(&name, None, &|_, _| {}).await.unwrap();
     let blobs = served.lock().unwrap().blobs.clone();
     let manifest: serde_json::Value = serde_json::from_slice(&blobs[&pushed.digest]).unwrap();
     for part in [&manifest["config"], &manifest["layers"][0]] {
@@ -212,7 +213,7 @@ async fn a_pull_survives_what_registries_do() {
     }));
     let addr = serve(served.clone()).await;
     let name: Reference = format!("{addr}/web:1").parse().unwrap();
-    let (registries, images) = (lab.runtime.registries(), lab.runtime.images());
+    let (registries, images) = (&lab.runtime.images.registries, &lab.runtime.images.store);
     let steps = Mutex::new(Vec::new());
     let hear = |progress| steps.lock().unwrap().push(progress);
 
@@ -242,7 +243,7 @@ async fn a_pull_survives_what_registries_do() {
 
     // Wrong content is detected. It is requested again, but not without a limit.
     for (lies, fine) in [(1, true), (9, false)] {
-        lab.runtime.remove_image(&format!("{addr}/web:1"), true).await.unwrap();
+        lab.runtime.images.remove(&format!("{addr}/web:1"), true).await.unwrap();
         served.lock().unwrap().moods.insert(top_digest.clone(), Mood::Lies(lies));
         let result = registries.pull(&name, None, &Platform::own(), &hear).await;
         assert_eq!(result.is_ok(), fine, "{result:?}");
@@ -251,7 +252,7 @@ async fn a_pull_survives_what_registries_do() {
         } else {
             continue;
         }
-        assert!(matches!(images.resolve(&name.to_string()), Err(RuntimeError::NoSuchImage { .. })));
+        assert!(matches!(images.resolve(&name.to_string()), Err(ImageError::NoSuchImage { .. })));
     }
     // A blob cannot be used for two different layers.
     served.lock().unwrap().manifest = serde_json::json!({
@@ -261,7 +262,7 @@ async fn a_pull_survives_what_registries_do() {
     .into_bytes();
     let error = registries.pull(&name, None, &Platform::own(), &hear).await.unwrap_err().to_string();
     assert!(error.contains("the image's configuration says"), "{error}");
-    assert!(matches!(images.resolve(&name.to_string()), Err(RuntimeError::NoSuchImage { .. })));
+    assert!(matches!(images.resolve(&name.to_string()), Err(ImageError::NoSuchImage { .. })));
     for dir in ["partial", "new"] {
         let left = fs::read_dir(lab.config.data_root.join("images").join(dir)).unwrap().count();
         assert_eq!(left, 0, "{dir}");

@@ -3,7 +3,10 @@
 //! A shim may be years older than the daemon that takes over its container. So these types are only ever extended: new
 //! fields have defaults, unknown ones are ignored, and nothing is renamed.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +17,7 @@ pub mod fuzzing;
 mod log;
 pub mod volume;
 
-pub use log::{LogRecord, Stream};
+pub use log::{LogRecord, Stream, now_nanos};
 
 /// File in a container's directory with the shim's instructions ([`ShimSpec`]).
 pub const SPEC_FILE: &str = "shim.json";
@@ -33,7 +36,7 @@ pub const STATE_DIR: &str = "state";
 pub const FILES_DIR: &str = "files";
 /// Path in the container at which a user's mount for `/dev` is kept until it is moved there ([`ShimSpec::has_dev`]).
 pub const DEV_ASIDE: &str = "/dev/.mounted";
-/// The only text that a shim prints to standard output: its container is created and the socket is ready.
+/// What a shim prints to standard output when its container is created and the socket is ready.
 pub const CREATED: &str = "created";
 /// Maximum length of a message on the socket in bytes.
 pub const MAX_MESSAGE: usize = 16 * 1024;
@@ -218,6 +221,34 @@ pub struct ShimSpec {
     #[serde(default)]
     pub shm_of: Option<i32>,
 }
+
+/// Why a program cannot be executed. The values are the exit codes that shells use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[repr(u8)]
+pub enum ProgramFault {
+    /// It exists.
+    CannotRun = 126,
+    /// It does not exist.
+    NotFound = 127,
+}
+
+/// What a shim prints in place of [`CREATED`], as JSON, if the container's program is to blame.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramError {
+    /// What callers decide by.
+    pub fault: ProgramFault,
+    /// In Docker's words.
+    pub message: String,
+}
+
+impl fmt::Display for ProgramError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for ProgramError {}
 
 /// How a container ended. Also the content of [`EXIT_FILE`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,15 @@
 //! A record of a container's log file.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use serde::{Deserialize, Serialize};
+
+/// The current time in ns since the epoch.
+pub fn now_nanos() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+}
 
 /// The stream from which a line came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

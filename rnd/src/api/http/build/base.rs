@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ::image::{Image, ImageDocument, ImageError, digest_of};
 use docker_api::{
     build::{dockerfile::Instruction, expand},
     image,
 };
 use futures::StreamExt;
-use proto::model::RegistryAuth;
-use runtime::{Image, ImageDocument, Reference, RuntimeError, digest_of};
+use proto::{model::RegistryAuth, parse::Reference};
 
 use super::{Build, Result, stage::Stage};
 
@@ -40,7 +40,7 @@ impl Build {
             has_command: false,
         };
         if let Some(before) = stages.iter().rev().find(|before| before.name.eq_ignore_ascii_case(from)) {
-            let images = self.api.daemon.runtime.images();
+            let images = &self.api.daemon.runtime.images.store;
             return Ok(Stage {
                 document: before.document.clone(),
                 unchanged: before.unchanged.clone(),
@@ -55,20 +55,20 @@ impl Build {
             return Ok(stage);
         }
         let image = self.image_named(from).await?;
-        let pin = self.api.daemon.runtime.images().keep(&image.id, &image.document);
+        let pin = self.api.daemon.runtime.images.store.keep(&image.id, &image.document);
         let document = ImageDocument { parent: image.id.clone(), ..image.document };
         Ok(Stage { document, key: image.id.clone(), unchanged: Some(image.id), pins: vec![pin], ..stage })
     }
 
     /// An image, pulled if it is missing or if the client asks for it.
     pub(super) async fn image_named(&self, name: &str) -> Result<Image> {
-        let images = self.api.daemon.runtime.images();
+        let images = &self.api.daemon.runtime.images.store;
         if !self.request.pull
             && let Ok(image) = images.resolve(name)
         {
             return Ok(image);
         }
-        let reference: Reference = name.parse().map_err(RuntimeError::from)?;
+        let reference: Reference = name.parse().map_err(ImageError::from)?;
         let auth = self.registries.get(reference.registry()).cloned().map(RegistryAuth::from);
         let mut pulling = self.api.local.pull_images(vec![reference], auth, "")?.boxed();
         while let Some(progress) = pulling.next().await {

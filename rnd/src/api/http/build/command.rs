@@ -1,9 +1,10 @@
 //! `RUN`: runs a command in a container, whose changes become a layer.
 
 use docker_api::{build::dockerfile::Instruction, container::create};
+use image::{ImageDocument, ImagePin};
 use node::containers::Until;
 use proto::model::ContainerId;
-use runtime::{AttachOptions, ImageDocument, ImagePin, Output};
+use runtime::{AttachOptions, Output};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
@@ -45,7 +46,7 @@ impl Build {
 
     /// The stage so far as an image for a container, used by nobody else.
     pub(super) async fn interim_image(&self, stage: &Stage, mark: &ContainerId) -> Result<String> {
-        let images = self.api.daemon.runtime.images().clone();
+        let images = self.api.daemon.runtime.images.store.clone();
         let document = ImageDocument { container: mark.to_string(), ..stage.document.clone() };
         let made = spawn_blocking(move || {
             let mut document = document;
@@ -63,7 +64,7 @@ impl Build {
     }
 
     pub(super) async fn forget_image(&self, id: &str) {
-        if let Err(error) = self.api.daemon.runtime.remove_image(id, true).await {
+        if let Err(error) = self.api.daemon.runtime.images.remove(id, true).await {
             tracing::warn!(%error, image = id, "cannot remove an intermediate image of a build");
         }
     }
@@ -77,13 +78,13 @@ impl Build {
         let id = self.api.local.create_container(wanted.definition)?;
         let done = self.run_to_its_end(&id, words).await;
         let layer = match done {
-            Ok(()) => self.api.daemon.runtime.layer_of(&id).await.map_err(Failure::from),
+            Ok(()) => self.api.daemon.runtime.files.layer_of(&id).await.map_err(Failure::from),
             Err(failure) => Err(failure),
         };
         if let Err(error) = self.api.daemon.containers.remove(&id, true).await {
             tracing::warn!(%error, container = %id, "cannot remove a container of a build");
         } else {
-            self.api.daemon.runtime.remove_anonymous_volumes(&id).await;
+            self.api.daemon.runtime.volumes.remove_anonymous(&id).await;
         }
         layer
     }

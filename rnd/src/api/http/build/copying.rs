@@ -1,8 +1,8 @@
 //! `COPY` and `ADD`: files are copied into a container that is never started, whose changes become a layer.
 
 use docker_api::build::{dockerfile::Instruction, expand};
+use image::{BuildContext, Chunks, Found, ImagePin};
 use proto::model::{ContainerId, ContainerSpec};
-use runtime::{BuildContext, Chunks, Found, ImagePin};
 use tokio::task::spawn_blocking;
 
 use super::{Build, Result, stage::Stage};
@@ -102,11 +102,11 @@ impl Build {
             };
             let path = path.trim_end_matches('/');
             let (_, pieces) =
-                runtime.read_path(&id, Some(&spec), if path.is_empty() { "/" } else { path }).await?;
-            Ok(runtime.context(Chunks::from(pieces)).await?)
+                runtime.files.read(&id, Some(&spec), if path.is_empty() { "/" } else { path }).await?;
+            Ok(runtime.images.context(Chunks::from(pieces)).await?)
         };
         let read = read.await;
-        runtime.forget(&id).await;
+        runtime.files.discard(&id).await;
         if interim {
             self.forget_image(&image).await;
         }
@@ -120,25 +120,25 @@ impl Build {
         let layer = async {
             let owner = match copy.owner.as_str() {
                 "" => (0, 0),
-                who => runtime.user_in(&image, who)?,
+                who => runtime.images.user_in(&image, who)?,
             };
-            let into_dir = copy.to.ends_with('/') || runtime.is_dir(&id, &spec, &copy.to).await?;
+            let into_dir = copy.to.ends_with('/') || runtime.files.is_dir(&id, &spec, &copy.to).await?;
             for found in &copy.found {
                 let (parent, name) = copy.to.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
                 if let Some(archive) = copy.context.archive(found).filter(|_| copy.unpacks) {
-                    runtime.put_into(&id, &spec, &copy.to, archive, None).await?;
+                    runtime.files.put_into(&id, &spec, &copy.to, archive, None).await?;
                 } else if found.is_dir || into_dir {
                     let archive = copy.context.pack(found, &found.name())?;
-                    runtime.put_into(&id, &spec, &copy.to, archive, Some(owner)).await?;
+                    runtime.files.put_into(&id, &spec, &copy.to, archive, Some(owner)).await?;
                 } else {
                     let archive = copy.context.pack(found, name)?;
-                    runtime.put_into(&id, &spec, parent, archive, Some(owner)).await?;
+                    runtime.files.put_into(&id, &spec, parent, archive, Some(owner)).await?;
                 }
             }
-            Ok(runtime.layer_of(&id).await?)
+            Ok(runtime.files.layer_of(&id).await?)
         };
         let layer = layer.await;
-        runtime.forget(&id).await;
+        runtime.files.discard(&id).await;
         self.forget_image(&image).await;
         layer
     }

@@ -23,8 +23,9 @@ use docker_api::{
 };
 use futures::StreamExt;
 use http::HeaderMap;
-use proto::error::ApiError;
-use runtime::{BuildContext, Platform, Reference, RuntimeError};
+use image::{BuildContext, ImageError, Platform};
+use proto::{error::ApiError, parse::Reference};
+use runtime::RuntimeError;
 use serde_json::{Value, json};
 use tokio::{
     sync::mpsc,
@@ -57,6 +58,12 @@ impl From<ApiError> for Failure {
 
 impl From<RuntimeError> for Failure {
     fn from(error: RuntimeError) -> Self {
+        Self::Message(error.to_string(), None)
+    }
+}
+
+impl From<ImageError> for Failure {
+    fn from(error: ImageError) -> Self {
         Self::Message(error.to_string(), None)
     }
 }
@@ -96,12 +103,12 @@ pub async fn build(State(api): State<Api>, query: Params, headers: HeaderMap, bo
         ))
         .into());
     }
-    let names = request.names.iter().map(|name| name.parse::<Reference>().map_err(RuntimeError::from));
+    let names = request.names.iter().map(|name| name.parse::<Reference>().map_err(ImageError::from));
     let names: Vec<Reference> = names.collect::<std::result::Result<_, _>>().map_err(ApiError::from)?;
     let header = headers.get(request::REGISTRIES).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let registries = request::registries(header)?;
     let (archive, feed) = images::archive(body);
-    let (context, ()) = tokio::join!(api.daemon.runtime.context(archive), feed);
+    let (context, ()) = tokio::join!(api.daemon.runtime.images.context(archive), feed);
     let context = context.map_err(ApiError::from)?;
     let file = if request.dockerfile.is_empty() { "Dockerfile" } else { &request.dockerfile };
     let text = context
@@ -117,7 +124,7 @@ pub async fn build(State(api): State<Api>, query: Params, headers: HeaderMap, bo
         }
     }
     let (out, lines) = mpsc::channel(AHEAD);
-    let store = api.daemon.runtime.images();
+    let store = &api.daemon.runtime.images.store;
     let sources = request.cache_from.iter().filter_map(|name| store.id_of(name)).collect();
     let sources = Some(sources).filter(|_| !request.cache_from.is_empty());
     let build = Build { api, request, names, registries, context, out, sources };
@@ -255,7 +262,7 @@ impl Build {
         if self.request.no_cache || !stage.is_known {
             return Ok(false);
         }
-        let found = self.api.daemon.runtime.images().built(&stage.key, self.sources.as_deref());
+        let found = self.api.daemon.runtime.images.store.built(&stage.key, self.sources.as_deref());
         stage.is_known = found.is_some();
         let Some((layers, pin)) = found else { return Ok(false) };
         stage.document.rootfs.diff_ids = layers;
@@ -266,13 +273,13 @@ impl Build {
 
     async fn finish(&self, mut stage: Stage) -> Result<()> {
         // Nothing has to be stored for a stage that is still its base image.
-        let (images, names) = (self.api.daemon.runtime.images().clone(), self.names.clone());
+        let (images, names) = (self.api.daemon.runtime.images.store.clone(), self.names.clone());
         let (document, steps) = (std::mem::take(&mut stage.document), std::mem::take(&mut stage.steps));
         let base = std::mem::take(&mut stage.unchanged);
         let made = spawn_blocking(move || match base {
             Some(id) => {
                 names.iter().try_for_each(|name| images.tag(&id, &name.to_string()))?;
-                Ok::<_, RuntimeError>(id)
+                Ok::<_, ImageError>(id)
             }
             None => images.put(document, steps, &names),
         });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use docker_api::build::{dockerfile::Instruction, expand};
-use runtime::{BuildStep, ImageDocument, ImagePin, apply_change, digest_of};
+use image::{BuildStep, ImageDocument, ImagePin, apply_change, digest_of};
 
 use super::Result;
 

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use concurrency::KeyedLocks;
 use gossip::EndpointState;
 use kernel::{Kernel, Ns, Scope, netns};
 use network::{
@@ -30,7 +31,6 @@ use proto::{
     error::ApiError,
     model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp, Workload, WorkloadId},
 };
-use runtime::KeyedLocks;
 use tokio::time::timeout;
 
 pub use container::{CniContainer, CniInterface, CniRequest};
@@ -159,7 +159,7 @@ impl CniContainers {
         let container = Arc::new(container);
         if container.interfaces.is_empty() {
             locked(&self.0.table).remove(&container.id);
-            runtime::blocking(|| durable::remove(&path))?;
+            concurrency::blocking(|| durable::remove(&path))?;
         } else {
             locked(&self.0.table).insert(container.id.clone(), container.clone());
             durable::save_unsynced(&path, &durable::record::seal(&container.encode()), durable::PRIVATE)?;

@@ -90,7 +90,9 @@ impl FakeRuntime {
 impl Runtime for FakeRuntime {
     async fn resolve_image(&self, reference: &str) -> RuntimeResult<Image> {
         if reference == "missing" {
-            return Err(RuntimeError::NoSuchImage { image: reference.into(), why: String::new() });
+            return Err(
+                ::image::ImageError::NoSuchImage { image: reference.into(), why: String::new() }.into()
+            );
         }
         if reference == "stalled" {
             // The registry has accepted the connection but does not answer.

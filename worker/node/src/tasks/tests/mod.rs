@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ::image::Image;
 use futures::stream::BoxStream;
 use gossip::{EndpointState, Gossip, GossipConfig, KeyRing, Timing};
 use network::{
@@ -19,8 +20,7 @@ use proto::model::{
 };
 use runtime::{
     Container, ContainerRecord, ContainerState, ExecConfig, ExecIo, ExecSession, ExitStatus, HealthCheck,
-    Image, LogLine, LogOptions, NameServers, NewContainer, Result as RuntimeResult, Runtime, RuntimeError,
-    TaskRef,
+    LogLine, LogOptions, NameServers, NewContainer, Result as RuntimeResult, Runtime, RuntimeError, TaskRef,
 };
 use tokio::{
     sync::{Semaphore, mpsc, watch},

@@ -1,0 +1,52 @@
+//! Images: their store, registries, archives, and the files in their layers. Nothing here runs anything.
+
+// Tests may write and damage files.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod archive;
+mod changes;
+mod config;
+mod context;
+mod derive;
+mod digest;
+mod error;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod implied;
+mod import;
+mod index;
+mod kind;
+mod layers;
+mod manifest;
+mod registry;
+mod remove;
+mod rootdir;
+mod save;
+mod space;
+mod store;
+mod stream;
+mod tar_entry;
+mod tar_record;
+pub mod tree;
+mod unpack;
+mod users;
+mod xattr;
+
+pub use archive::Loaded;
+pub use changes::apply as apply_change;
+pub use config::{ImageConfig, ImageContainer, ImageDocument, ImageHealthcheck};
+pub use context::{BuildContext, Found};
+pub use derive::BuildStep;
+pub use digest::digest_of;
+pub use error::{ImageError, Result};
+pub use import::ImportOptions;
+pub use layers::{Doomed, ImagePin};
+pub use registry::{
+    Credentials, Mirror, Platform, Progress, Proxies, Pulled, Pushed, Registries, RegistryConfig, Resolved,
+};
+pub use remove::{PruneFilter, Removed, Users};
+pub use save::{Selection, is_repository};
+pub use space::UnpackLimit;
+pub use store::{Image, ImageStore};
+pub use stream::{Chunks, PieceWriter, Pieces, streamed};
+pub use users::User;

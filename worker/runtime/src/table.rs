@@ -1,0 +1,181 @@
+//! The containers of this daemon, in memory, and the names, images and volumes that they hold.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use image::Users;
+use proto::model::{ContainerId, MachineAccess, MachineNamespace};
+use tokio::{
+    sync::{RwLock, RwLockWriteGuard, watch},
+    time::{sleep, timeout},
+};
+
+use crate::{Container, ContainerRecord, ContainerState, HealthReport, Result, RuntimeError};
+
+/// How long the creation of containers may be held up by somebody who waits until none is being created.
+const EXCLUSIVE_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub struct Entry {
+    pub record: Arc<ContainerRecord>,
+    pub state: watch::Sender<ContainerState>,
+    pub health: Option<HealthReport>,
+    /// Has no meaning once it has ended.
+    pub paused: bool,
+}
+
+impl Entry {
+    pub fn is_paused(&self) -> bool {
+        self.paused && self.state.borrow().pid().is_some()
+    }
+
+    pub fn container(&self) -> Container {
+        let state = self.state.borrow().clone();
+        Container { record: (*self.record).clone(), paused: self.paused && state.pid().is_some(), state }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Rows {
+    pub containers: BTreeMap<ContainerId, Entry>,
+    /// Names of containers that are being created.
+    reserved: BTreeSet<String>,
+    /// Containers that were never started but whose files were accessed, with their image's id.
+    pub prepared: BTreeMap<ContainerId, String>,
+    /// Names of the volumes that containers will use, created or not.
+    pub claims: BTreeMap<ContainerId, BTreeSet<String>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Table {
+    rows: Mutex<Rows>,
+    /// Locked for reading while a container is created, since no row says yet what it uses; for writing while
+    /// images, volumes or cgroups are removed.
+    pub creating: RwLock<()>,
+}
+
+impl Table {
+    pub fn lock(&self) -> MutexGuard<'_, Rows> {
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn with<T>(&self, id: &ContainerId, work: impl FnOnce(&mut Entry) -> T) -> Result<T> {
+        self.lock()
+            .containers
+            .get_mut(id)
+            .map(work)
+            .ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))
+    }
+
+    pub fn insert(&self, entry: Entry) -> Container {
+        let (mut rows, container) = (self.lock(), entry.container());
+        rows.prepared.remove(&entry.record.id);
+        rows.containers.insert(entry.record.id.clone(), entry);
+        container
+    }
+
+    pub fn record(&self, id: &ContainerId) -> Result<(Arc<ContainerRecord>, ContainerState)> {
+        self.with(id, |entry| (Arc::clone(&entry.record), entry.state.borrow().clone()))
+    }
+
+    /// Finds a container by name, id, or unique prefix of an id.
+    pub fn find(&self, key: &str) -> Result<ContainerId> {
+        let table = self.lock();
+        let named = || table.containers.iter().find(|(_, entry)| entry.record.name == key);
+        if let Some((id, _)) = table.containers.get_key_value(key).or_else(named) {
+            return Ok(id.clone());
+        }
+        let mut matching =
+            table.containers.keys().filter(|id| !key.is_empty() && id.as_str().starts_with(key));
+        match (matching.next(), matching.next()) {
+            (Some(id), None) => Ok(id.clone()),
+            (Some(_), Some(_)) => {
+                Err(RuntimeError::Invalid(format!("multiple containers begin with {key:?}")))
+            }
+            _ => Err(RuntimeError::NoSuchContainer(key.to_owned())),
+        }
+    }
+
+    /// The first processes of the containers whose namespaces it joins.
+    pub fn joined(&self, access: &MachineAccess) -> Result<BTreeMap<MachineNamespace, i32>> {
+        let one = |(namespace, other): (&MachineNamespace, &String)| match self.record(&self.find(other)?)? {
+            (_, ContainerState::Running { pid, .. }) => Ok((*namespace, pid)),
+            (other, _) => Err(RuntimeError::Conflict(format!(
+                "cannot join {namespace} namespace of a non running container: {}",
+                other.name
+            ))),
+        };
+        access.joined.iter().map(one).collect()
+    }
+
+    /// Which containers use which images.
+    pub fn image_users(&self) -> Users {
+        let mut users = Users::default();
+        let table = self.lock();
+        for (id, entry) in &table.containers {
+            let map = match *entry.state.borrow() {
+                ContainerState::Exited(_) => &mut users.ended,
+                ContainerState::Created { .. } | ContainerState::Running { .. } => &mut users.live,
+            };
+            map.entry(entry.record.image_id.clone()).or_default().push(id.short().to_owned());
+        }
+        for (id, image) in &table.prepared {
+            users.ended.entry(image.clone()).or_default().push(id.short().to_owned());
+        }
+        users
+    }
+
+    /// Which containers use which volumes, or will use them.
+    pub fn volume_users(&self) -> BTreeMap<String, BTreeSet<ContainerId>> {
+        let mut users = BTreeMap::<String, BTreeSet<ContainerId>>::new();
+        let table = self.lock();
+        for (id, entry) in &table.containers {
+            for mount in entry.record.mounts.iter().filter(|mount| !mount.volume.is_empty()) {
+                users.entry(mount.volume.clone()).or_default().insert(id.clone());
+            }
+        }
+        for (id, volumes) in &table.claims {
+            for volume in volumes {
+                users.entry(volume.clone()).or_default().insert(id.clone());
+            }
+        }
+        users
+    }
+
+    /// Waits until no container is being created, and lets none be created as long as the guard lives. Filling a new volume may
+    /// take minutes, and other containers must not wait for that: so this gives up its turn and tries again later.
+    pub async fn exclusive(&self) -> RwLockWriteGuard<'_, ()> {
+        loop {
+            if let Ok(guard) = timeout(EXCLUSIVE_WAIT, self.creating.write()).await {
+                return guard;
+            }
+            sleep(10 * EXCLUSIVE_WAIT).await;
+        }
+    }
+
+    pub fn reserve(&self, name: &str) -> Result<Reservation<'_>> {
+        let (mut rows, name) = (self.lock(), name.to_owned());
+        if let Some((id, _)) = rows.containers.iter().find(|(_, entry)| entry.record.name == name) {
+            return Err(RuntimeError::NameInUse { name, id: id.short().to_owned() });
+        }
+        if !rows.reserved.insert(name.clone()) {
+            return Err(RuntimeError::NameInUse { name, id: "being created".to_owned() });
+        }
+        Ok(Reservation { table: self, name })
+    }
+}
+
+/// Holds a name while its container is being created.
+pub struct Reservation<'a> {
+    table: &'a Table,
+    name: String,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.table.lock().reserved.remove(&self.name);
+    }
+}
