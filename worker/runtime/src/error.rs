@@ -3,6 +3,7 @@
 use std::{io, path::Path};
 
 use image::ImageError;
+use oci_spec::OciSpecError;
 use proto::{
     error::{ApiError, Reason},
     model::ContainerId,
@@ -103,6 +104,12 @@ impl RuntimeError {
     pub fn io(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let what = format!("{verb} {}", path.display());
         move |cause| Self::failed(what, cause)
+    }
+}
+
+impl From<OciSpecError> for RuntimeError {
+    fn from(error: OciSpecError) -> Self {
+        Self::failed("compose the OCI configuration", error)
     }
 }
 

@@ -49,7 +49,8 @@ pub fn prepare(
         clear(shim_config, id)?;
     }
     let bundle = compose(shim_config, images, image, config, joined)?;
-    make_bind_sources(&bundle.binds)?;
+    let mounts = bundle.mounts;
+    make_bind_sources(&mounts.binds)?;
     fs::create_dir_all(dir.join("bundle")).map_err(RuntimeError::io("create", &dir.join("bundle")))?;
     let lower = make_layers(images, image, &dir)?;
     let write = |name: &str, text: &[u8]| {
@@ -61,8 +62,8 @@ pub fn prepare(
         // Overwrite in place: containers that share its network may still have these files mounted.
         resolution::write_over(&dir.join(name), text).map_err(RuntimeError::io("write", &dir.join(name)))?;
     }
-    write(OCI_FILE, bundle.config.to_string().as_bytes())?;
-    for volume in &bundle.volumes {
+    write(OCI_FILE, &serde_json::to_vec(&bundle.config).unwrap_or_default())?;
+    for volume in &mounts.volumes {
         fs::create_dir_all(&volume.to).map_err(RuntimeError::io("create", &volume.to))?;
     }
     let subject = Subject {
@@ -89,7 +90,7 @@ pub fn prepare(
             volatile: config.auto_remove,
         },
         directories: bundle.directories,
-        copy_up: bundle
+        copy_up: mounts
             .volumes
             .into_iter()
             .filter(|CopyUp { from, .. }| !from.as_os_str().is_empty())
@@ -98,13 +99,13 @@ pub fn prepare(
         terminal: config.spec.tty,
         stdin: config.spec.open_stdin,
         stdin_once: config.spec.stdin_once,
-        volume_mounts: bundle.volume_mounts.into_iter().map(with_address).collect::<Result<_>>()?,
-        sees_later_mounts: bundle.sees_later_mounts,
-        shared_mounts: bundle.shared_mounts,
+        volume_mounts: mounts.file_systems.into_iter().map(with_address).collect::<Result<_>>()?,
+        sees_later_mounts: mounts.sees_later_mounts,
+        shared_mounts: mounts.shared,
         files: config.files.iter().map(memory_file).collect(),
         devices: bundle.devices,
         needs_group: shim_config.needs_group,
-        has_dev: bundle.has_dev,
+        has_dev: mounts.has_dev,
         shm_of: joined.get(&MachineNamespace::Ipc).copied(),
     };
     write(SPEC_FILE, &serde_json::to_vec(&spec).unwrap_or_default())?;
@@ -116,7 +117,7 @@ pub fn prepare(
         image_id: image.id.clone(),
         command: bundle.command,
         env: bundle.env,
-        mounts: bundle.mount_points,
+        mounts: mounts.points,
         hostname: bundle.hostname,
         domainname: config.spec.domainname.clone(),
         labels: bundle.labels,

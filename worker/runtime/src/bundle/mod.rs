@@ -1,18 +1,24 @@
 //! Turns a container's settings into an OCI runtime configuration and the files that it needs. Pure.
+//!
+//! The defaults of `Spec`, `Process`, `Linux`, `Root` and `LinuxCapabilities` are an example container, not empty.
+//! So what must be absent is set to `None`, which their builders cannot do.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     path::{Path, PathBuf},
 };
 
 use image::{ImageConfig, User};
+use oci_spec::runtime::{
+    Capabilities, LinuxCapabilitiesBuilder, PosixRlimit, PosixRlimitBuilder, PosixRlimitType, Process,
+    ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
+};
 use proto::{
-    model::{MachineNamespace, MountPoint},
+    model::{MachineNamespace, Ulimit},
     parse::signal,
     rules,
 };
-use serde_json::{Value, json};
-use shim_wire::{CopyUp, DeviceAccess, Directory, SharedMount, VolumeMount};
+use shim_wire::{DeviceAccess, Directory};
 
 use super::{
     NewContainer, Result, RuntimeError,
@@ -20,11 +26,12 @@ use super::{
 };
 
 mod capabilities;
-mod machine;
+mod devices;
+mod linux;
 mod mounts;
 mod seccomp;
 
-pub use machine::DeviceNode;
+pub use devices::DeviceNode;
 pub use mounts::{bind_source, points as mount_points};
 
 /// The `PATH` of a container that sets none, as in Docker.
@@ -69,13 +76,13 @@ pub struct Inputs<'a> {
 #[derive(Debug)]
 pub struct Bundle {
     /// OCI runtime configuration.
-    pub config: Value,
+    pub config: Spec,
     /// Program and arguments, without an added init.
     pub command: Vec<String>,
     /// Environment variables.
     pub env: Vec<String>,
-    /// Mounts that its user or its image asked for.
-    pub mount_points: Vec<MountPoint>,
+    /// What its mounts need besides their entries in `config`.
+    pub mounts: mounts::Mounts,
     /// Its host name.
     pub hostname: String,
     /// Its labels.
@@ -86,18 +93,6 @@ pub struct Bundle {
     pub files: Vec<(&'static str, String)>,
     /// Directories to create in its root file system.
     pub directories: Vec<Directory>,
-    /// Sources of bind mounts, and whether a missing one is created as a directory.
-    pub binds: Vec<(PathBuf, bool)>,
-    /// Volumes to create on the host, and the image's directories from which they are filled.
-    pub volumes: Vec<CopyUp>,
-    /// Volumes that a file system must be mounted on first.
-    pub volume_mounts: Vec<VolumeMount>,
-    /// Whether bind mounts show file systems that the host mounts later.
-    pub sees_later_mounts: bool,
-    /// Bind mounts with shared propagation.
-    pub shared_mounts: Vec<SharedMount>,
-    /// Whether something is mounted at `/dev`; it is first mounted at [`shim_wire::DEV_ASIDE`].
-    pub has_dev: bool,
     /// Devices that it may use besides the default ones.
     pub devices: DeviceAccess,
 }
@@ -123,63 +118,71 @@ pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
         true => capabilities::effective(&["ALL".to_owned()], &[], inputs.capabilities)?,
         false => capabilities::effective(&spec.cap_add, &spec.cap_drop, inputs.capabilities)?,
     };
-    let mounts = mounts::mounts(inputs)?;
+    let (oci_mounts, mounts) = mounts::mounts(inputs)?;
     let env = environment(inputs, &hostname);
 
-    let mut args = command.clone();
-    if spec.init == Some(true) {
-        args.splice(0..0, [INIT_INSIDE.to_owned(), "--".to_owned()]);
-    }
-    // A non-root user gains capabilities only from the programs that it executes, limited by the bounding set.
-    let held: &[&str] = if user.uid == 0 { &caps } else { &[] };
-    let process = json!({
-        "terminal": spec.tty,
-        "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
-        "args": args,
-        "env": env,
-        "cwd": cwd,
-        "capabilities": { "bounding": caps, "permitted": held, "effective": held },
-        "rlimits": rlimits(inputs),
-        "oomScoreAdj": 0,
-    });
-    let mut document = json!({
-        "ociVersion": "1.2.0",
-        "hostname": hostname,
-        "process": process,
-        "root": { "path": inputs.dir.join("rootfs"), "readonly": spec.read_only },
-        "mounts": mounts.oci,
-        "annotations": spec.annotations,
-        "linux": {
-            "cgroupsPath": inputs.cgroup,
-            "namespaces": namespaces(inputs),
-            "resources": resources(inputs),
-            "sysctl": sysctls(inputs),
-            "seccomp": seccomp::profile(&caps),
-            "maskedPaths": MASKED,
-            "readonlyPaths": READ_ONLY,
-        },
-    });
-    machine::apply(&mut document, &spec.machine, inputs.devices);
+    let mut oci = SpecBuilder::default()
+        .version("1.2.0")
+        .process(process(inputs, &command, &env, cwd, &caps)?)
+        .root(RootBuilder::default().path(inputs.dir.join("rootfs")).readonly(spec.read_only).build()?)
+        .mounts(oci_mounts)
+        .annotations(spec.annotations.clone().into_iter().collect::<HashMap<_, _>>())
+        .linux(linux::linux(inputs, &caps)?)
+        .build()?;
+    // In the host's namespace the runtime would rename the host.
+    oci.set_hostname((!shares_name).then(|| hostname.clone()));
     let files = resolution(inputs, &hostname);
     let directories = vec![Directory { path: PathBuf::from(cwd), uid: user.uid, gid: user.gid }];
     Ok(Bundle {
-        config: document,
+        config: oci,
         command,
         env,
-        mount_points: mounts.points,
+        mounts,
         hostname,
         labels: labels(config, image),
         stop_signal: stop_signal(&spec.stop_signal, &image.stop_signal)?,
         files,
         directories,
-        binds: mounts.binds,
-        volumes: mounts.volumes,
-        volume_mounts: mounts.file_systems,
-        sees_later_mounts: mounts.sees_later_mounts,
-        shared_mounts: mounts.shared,
-        has_dev: mounts.has_dev,
-        devices: machine::access(&spec.machine, inputs.devices),
+        devices: devices::access(&spec.machine, inputs.devices),
     })
+}
+
+fn process(
+    inputs: &Inputs<'_>,
+    command: &[String],
+    env: &[String],
+    cwd: &str,
+    caps: &Capabilities,
+) -> Result<Process> {
+    let (spec, user) = (&inputs.config.spec, inputs.user);
+    let mut args = command.to_vec();
+    if spec.init == Some(true) {
+        args.splice(0..0, [INIT_INSIDE.to_owned(), "--".to_owned()]);
+    }
+    // A non-root user gains capabilities only from the programs that it executes, limited by the bounding set.
+    let held = if user.uid == 0 { caps.clone() } else { Capabilities::new() };
+    let sets = LinuxCapabilitiesBuilder::default().bounding(caps.clone());
+    let mut sets = sets.permitted(held.clone()).effective(held).build()?;
+    sets.set_inheritable(None).set_ambient(None);
+    let mut process = ProcessBuilder::default()
+        .terminal(spec.tty)
+        .user(UserBuilder::default().uid(user.uid).gid(user.gid).additional_gids(&*user.groups).build()?)
+        .args(args)
+        .env(env)
+        .cwd(cwd)
+        .capabilities(sets)
+        .rlimits(spec.ulimits.iter().map(rlimit).collect::<Result<Vec<_>>>()?)
+        .oom_score_adj(spec.machine.oom_score_adj)
+        .build()?;
+    process.set_no_new_privileges(spec.machine.no_new_privileges.then_some(true));
+    Ok(process)
+}
+
+fn rlimit(Ulimit { name, soft, hard }: &Ulimit) -> Result<PosixRlimit> {
+    let kind = format!("RLIMIT_{}", name.to_ascii_uppercase()).parse::<PosixRlimitType>();
+    let kind = kind.map_err(|_| RuntimeError::Invalid(format!("invalid ulimit type: {name}")))?;
+    let limit = |value: &i64| u64::try_from(*value).unwrap_or(u64::MAX);
+    Ok(PosixRlimitBuilder::default().typ(kind).soft(limit(soft)).hard(limit(hard)).build()?)
 }
 
 /// The container's `hostname`, `hosts` and `resolv.conf`. Empty if it uses the files of the container whose network it
@@ -209,23 +212,6 @@ fn resolution(inputs: &Inputs<'_>, hostname: &str) -> Vec<(&'static str, String)
     files.push(("resolv.conf", resolv_conf));
     files
 }
-
-// Docker's list: parts of /proc and /sys that have no namespace and that containers must not read.
-const MASKED: [&str; 12] = [
-    "/proc/asound",
-    "/proc/acpi",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-    "/sys/devices/virtual/powercap",
-];
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Entrypoint and command. The spec's `command` replaces the image's entrypoint and also its command; an empty one removes
 /// them, which leaves only the spec's arguments.
@@ -287,89 +273,6 @@ pub fn merge_environment(env: &mut Vec<String>, changes: &[String]) {
         }
     }
     env.extend(merged.into_iter().flatten().cloned());
-}
-
-fn rlimits(inputs: &Inputs<'_>) -> Vec<Value> {
-    let limit = |value: i64| u64::try_from(value).unwrap_or(u64::MAX);
-    let one = |ulimit: &proto::model::Ulimit| {
-        let name = format!("RLIMIT_{}", ulimit.name.to_ascii_uppercase());
-        json!({ "type": name, "soft": limit(ulimit.soft), "hard": limit(ulimit.hard) })
-    };
-    inputs.config.spec.ulimits.iter().map(one).collect()
-}
-
-fn namespaces(inputs: &Inputs<'_>) -> Vec<Value> {
-    let one = |kind: &str| match inputs.joined.iter().find(|(joined, _)| joined.as_str() == kind) {
-        Some((_, pid)) => json!({ "type": kind, "path": format!("/proc/{pid}/ns/{kind}") }),
-        None => json!({ "type": kind }),
-    };
-    let mut list: Vec<Value> = ["pid", "mount", "uts", "ipc"].into_iter().map(one).collect();
-    if let Some(netns) = &inputs.config.netns {
-        list.push(json!({ "type": "network", "path": netns }));
-    }
-    // As in Docker: a private cgroup namespace on v2, the host's on v1.
-    if inputs.unified_cgroups {
-        list.push(json!({ "type": "cgroup" }));
-    }
-    list
-}
-
-fn resources(inputs: &Inputs<'_>) -> Value {
-    let limits = &inputs.config.limits;
-    let mut resources = json!({ "devices": devices() });
-    let mut set = |key: &str, value: Value| {
-        if let Some(map) = resources.as_object_mut() {
-            map.insert(key.to_owned(), value);
-        }
-    };
-    if limits.memory_bytes > 0 {
-        set("memory", json!({ "limit": limits.memory_bytes }));
-    }
-    if limits.nano_cpus > 0 {
-        // Microseconds of CPU time per period of 100 ms.
-        let quota = (limits.nano_cpus / 10_000).max(1_000);
-        set("cpu", json!({ "quota": quota, "period": 100_000 }));
-    }
-    if limits.pids > 0 {
-        set("pids", json!({ "limit": limits.pids }));
-    }
-    resources
-}
-
-/// Docker's device rules. On cgroup v2 the shim applies the same ones.
-fn devices() -> Vec<Value> {
-    let allow = |kind: &str, major: Option<i64>, minor: Option<i64>, access: &str| {
-        let mut rule = json!({ "allow": true, "type": kind, "access": access });
-        for (key, number) in [("major", major), ("minor", minor)] {
-            if let (Some(map), Some(number)) = (rule.as_object_mut(), number) {
-                map.insert(key.to_owned(), number.into());
-            }
-        }
-        rule
-    };
-    let mut rules = vec![json!({ "allow": false, "access": "rwm" })];
-    rules.push(allow("c", None, None, "m"));
-    rules.push(allow("b", None, None, "m"));
-    for (major, minor) in [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)] {
-        rules.push(allow("c", Some(major), Some(minor), "rwm"));
-    }
-    rules.push(allow("c", Some(136), None, "rwm"));
-    rules
-}
-
-fn sysctls(inputs: &Inputs<'_>) -> BTreeMap<String, String> {
-    // In its own network namespace, a container may bind low ports and send pings whatever its user is, as in Docker.
-    let mut all = BTreeMap::new();
-    let domain = &inputs.config.spec.domainname;
-    if !domain.is_empty() {
-        all.insert("kernel.domainname".to_owned(), domain.clone());
-    }
-    if inputs.config.netns.is_some() && inputs.config.shared.is_none() {
-        all.insert("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned());
-        all.insert("net.ipv4.ping_group_range".to_owned(), "0 2147483647".to_owned());
-    }
-    all.extend(inputs.config.spec.sysctls.clone());
-    all
 }
 
 fn labels(config: &NewContainer, image: &ImageConfig) -> BTreeMap<String, String> {

@@ -9,17 +9,14 @@ use proto::{
     model::{ContainerId, ContainerSpec, MachineNamespace, Mount, MountKind, MountPoint},
     rules::mount::{self, Propagation, Recursion, clean},
 };
-use serde_json::{Value, json};
 use shim_wire::{CopyUp, DEV_ASIDE, FILES_DIR, SharedMount, VolumeMount};
 
 use super::{INIT_INSIDE, Inputs};
 use crate::{Result, RuntimeError, resolution};
 
-/// A container's mounts.
+/// What the daemon and the shim have to do for a container's mounts.
 #[derive(Debug, Default)]
 pub struct Mounts {
-    /// For the OCI configuration, in mount order.
-    pub oci: Vec<Value>,
     /// Those that its user or its image asked for.
     pub points: Vec<MountPoint>,
     /// Sources of bind mounts, and whether a missing one is created as a directory.
@@ -89,11 +86,11 @@ pub fn points(
 }
 
 /// All mounts of a container: the system's, the files in `/etc`, the image's volumes, the user's.
-pub fn mounts(inputs: &Inputs<'_>) -> Result<Mounts> {
+pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     let spec = &inputs.config.spec;
-    let mut mounts = Mounts { oci: system(inputs), ..Mounts::default() };
+    let (mut list, mut mounts) = (system(inputs), Mounts::default());
     for name in resolution::FILES {
-        mounts.oci.push(bind(&inputs.etc.join(name), &format!("/etc/{name}"), &["rbind", "rw"]));
+        list.push(bind(&inputs.etc.join(name), &format!("/etc/{name}"), &["rbind", "rw"]));
     }
     if spec.init == Some(true) {
         let init = inputs.init.ok_or_else(|| {
@@ -102,48 +99,46 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<Mounts> {
                     .to_owned(),
             )
         })?;
-        mounts.oci.push(bind(init, INIT_INSIDE, &["bind", "ro"]));
+        list.push(bind(init, INIT_INSIDE, &["bind", "ro"]));
     }
     for (n, mount) in wanted(spec, inputs.image).iter().enumerate() {
         let point = point(inputs.volumes, &inputs.config.id, n, mount);
-        add(&point, mount, &mut mounts)?;
+        list.push(add(&point, mount, &mut mounts)?);
         mounts.points.push(point);
     }
     // Last, so that no other mount hides them.
     let dir = inputs.run_dir.join(FILES_DIR);
     let files = inputs.config.files.iter().enumerate();
     let options = ["bind", "ro", "nosuid", "nodev", "noexec"];
-    mounts.oci.extend(files.map(|(n, file)| bind(&dir.join(n.to_string()), &file.target, &options)));
-    mounts.has_dev = put_dev_aside(&mut mounts.oci);
-    Ok(mounts)
+    list.extend(files.map(|(n, file)| bind(&dir.join(n.to_string()), &file.target, &options)));
+    mounts.has_dev = put_dev_aside(&mut list);
+    Ok((list, mounts))
 }
 
 /// libcontainer creates device nodes in whatever is mounted at `/dev`, and fails if they exist, as they do in the host's
 /// `/dev`. So mounts at and below `/dev` are first made elsewhere, and the shim moves them. Returns whether there are any.
-fn put_dev_aside(oci: &mut [Value]) -> bool {
-    let path = |mount: &Value, key: &str| clean(mount[key].as_str().unwrap_or_default());
+fn put_dev_aside(oci: &mut [oci::Mount]) -> bool {
     let dev = Path::new("/dev");
-    let is_dev = |mount: &Value| mount["type"] == "bind" && path(mount, "destination") == dev;
+    let is_dev = |mount: &oci::Mount| bind_source(mount).is_some() && mount.destination() == dev;
     let Some(first) = oci.iter().position(is_dev) else { return false };
     let (own, users) = oci.split_at_mut(first);
     // The container's terminal must then have the same name in the host's `/dev/pts`.
-    if users.first().is_some_and(|mount| path(mount, "source") == dev)
-        && let Some(terminals) = own.iter_mut().find(|mount| mount["destination"] == "/dev/pts")
+    if users.first().and_then(bind_source) == Some(dev)
+        && let Some(terminals) = own.iter_mut().find(|mount| mount.destination() == Path::new("/dev/pts"))
     {
         *terminals = bind(Path::new("/dev/pts"), "/dev/pts", &["rbind", "rw"]);
     }
     for mount in users {
-        if let Ok(below) = path(mount, "destination").strip_prefix(dev) {
+        if let Ok(below) = mount.destination().strip_prefix(dev) {
             let aside: PathBuf = Path::new(DEV_ASIDE).join(below).components().collect();
-            mount["destination"] = json!(aside);
+            mount.set_destination(aside);
         }
     }
     true
 }
 
-fn system(inputs: &Inputs<'_>) -> Vec<Value> {
+fn system(inputs: &Inputs<'_>) -> Vec<oci::Mount> {
     let machine = &inputs.config.spec.machine;
-    let fs = |kind: &str, source: &str, target: &str, options: &[&str]| json!({ "type": kind, "source": source, "destination": target, "options": options });
     let mut list = vec![
         fs("proc", "proc", "/proc", &["nosuid", "noexec", "nodev"]),
         fs("tmpfs", "tmpfs", "/dev", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
@@ -176,8 +171,15 @@ fn system(inputs: &Inputs<'_>) -> Vec<Value> {
     list
 }
 
-fn bind(source: &Path, target: &str, options: &[&str]) -> Value {
-    json!({ "type": "bind", "source": source, "destination": target, "options": options })
+fn fs(kind: &str, source: impl Into<PathBuf>, target: &str, options: &[&str]) -> oci::Mount {
+    let mut mount = oci::Mount::default();
+    mount.set_typ(Some(kind.to_owned())).set_source(Some(source.into())).set_destination(target.into());
+    mount.set_options(Some(options.iter().map(|option| (*option).to_owned()).collect()));
+    mount
+}
+
+fn bind(source: &Path, target: &str, options: &[&str]) -> oci::Mount {
+    fs("bind", source, target, options)
 }
 
 /// The source of a bind mount; none for other mounts.
@@ -185,7 +187,7 @@ pub fn bind_source(mount: &oci::Mount) -> Option<&Path> {
     mount.source().as_deref().filter(|_| mount.typ().as_deref() == Some("bind"))
 }
 
-fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
+fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<oci::Mount> {
     // The image's own volumes are checked here too.
     let invalid =
         |e: ApiError| RuntimeError::Invalid(format!("invalid mount at {:?}: {}", mount.target, e.message));
@@ -205,7 +207,7 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
                 Recursion::Enabled | Recursion::ReadOnly => &["rbind"],
             });
             out.binds.push((point.source.clone(), mount::creates_source(mount)));
-            out.oci.push(bind(&point.source, &mount.target, &options));
+            Ok(bind(&point.source, &mount.target, &options))
         }
         MountKind::Tmpfs => {
             let size = mount::tmpfs_size(mount).map_err(invalid)?.map(|bytes| format!("size={bytes}"));
@@ -214,26 +216,19 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<()> {
             let uid = owner("tmpfs-uid")?.map(|id| format!("uid={id}"));
             let gid = owner("tmpfs-gid")?.map(|id| format!("gid={id}"));
             options.extend(["nosuid", "nodev", if mount::is_executable(mount) { "exec" } else { "noexec" }]);
-            let options: Vec<String> = options
-                .into_iter()
-                .map(str::to_owned)
-                .chain(size)
-                .chain(uid)
-                .chain(gid)
-                .chain([format!("mode={mode:o}")])
-                .collect();
-            out.oci.push(json!({ "type": "tmpfs", "source": "tmpfs", "destination": mount.target, "options": options }));
+            let values = [size, uid, gid, Some(format!("mode={mode:o}"))];
+            options.extend(values.iter().flatten().map(String::as_str));
+            Ok(fs("tmpfs", "tmpfs", &mount.target, &options))
         }
         MountKind::Volume => {
             let dir = &point.source;
             options.push("rbind");
-            out.oci.push(bind(dir, &mount.target, &options));
             out.file_systems.extend(file_system(mount, dir).filter(|f| !out.file_systems.contains(f)));
             let from = if mount::is_nocopy(mount) { PathBuf::new() } else { clean(&mount.target) };
             out.volumes.push(CopyUp { from, to: dir.clone() });
+            Ok(bind(dir, &mount.target, &options))
         }
     }
-    Ok(())
 }
 
 /// Mount options (`mount(8)`) that are flags: the flags (`mount(2)`) that each one sets, and those that it clears.

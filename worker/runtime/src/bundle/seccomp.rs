@@ -3,7 +3,13 @@
 //! An allow list with the same effect as Docker's: a system call that is not listed fails with `EPERM`. Some are allowed
 //! only with a capability. New user namespaces, exotic socket families and unusual personalities are not allowed.
 
-use serde_json::{Value, json};
+use oci_spec::runtime::{
+    Arch, Capabilities, Capability, LinuxSeccomp,
+    LinuxSeccompAction::{ScmpActAllow, ScmpActErrno},
+    LinuxSeccompArgBuilder, LinuxSeccompBuilder,
+    LinuxSeccompOperator::{ScmpCmpEq, ScmpCmpMaskedEq, ScmpCmpNe},
+    LinuxSyscallBuilder,
+};
 
 /// System calls that are always allowed.
 const ALWAYS: &str = "
@@ -42,25 +48,25 @@ const ALWAYS: &str = "
     waitid waitpid write writev";
 
 /// System calls that need a capability.
-const WITH_CAPABILITY: [(&str, &str); 14] = [
-    ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
+const WITH_CAPABILITY: [(Capability, &str); 14] = [
+    (Capability::DacReadSearch, "open_by_handle_at"),
     (
-        "CAP_SYS_ADMIN",
+        Capability::SysAdmin,
         "bpf clone clone3 fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie mount mount_setattr move_mount open_tree \
          perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog umount umount2 unshare",
     ),
-    ("CAP_SYS_BOOT", "reboot"),
-    ("CAP_SYS_CHROOT", "chroot"),
-    ("CAP_SYS_MODULE", "delete_module finit_module init_module"),
-    ("CAP_SYS_PACCT", "acct"),
-    ("CAP_SYS_PTRACE", "kcmp pidfd_getfd process_madvise"),
-    ("CAP_SYS_RAWIO", "ioperm iopl"),
-    ("CAP_SYS_TIME", "clock_settime clock_settime64 settimeofday stime"),
-    ("CAP_SYS_TTY_CONFIG", "vhangup"),
-    ("CAP_SYS_NICE", "get_mempolicy mbind move_pages set_mempolicy set_mempolicy_home_node"),
-    ("CAP_SYSLOG", "syslog"),
-    ("CAP_BPF", "bpf"),
-    ("CAP_PERFMON", "perf_event_open"),
+    (Capability::SysBoot, "reboot"),
+    (Capability::SysChroot, "chroot"),
+    (Capability::SysModule, "delete_module finit_module init_module"),
+    (Capability::SysPacct, "acct"),
+    (Capability::SysPtrace, "kcmp pidfd_getfd process_madvise"),
+    (Capability::SysRawio, "ioperm iopl"),
+    (Capability::SysTime, "clock_settime clock_settime64 settimeofday stime"),
+    (Capability::SysTtyConfig, "vhangup"),
+    (Capability::SysNice, "get_mempolicy mbind move_pages set_mempolicy set_mempolicy_home_node"),
+    (Capability::Syslog, "syslog"),
+    (Capability::Bpf, "bpf"),
+    (Capability::Perfmon, "perf_event_open"),
 ];
 
 /// The flags of `clone(2)` that create namespaces.
@@ -70,71 +76,65 @@ const AF_VSOCK: u64 = 40;
 /// Allowed personalities: Linux, with flags that old programs need, and the query for the current one.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
-/// The filter for a container with these capabilities, in the form of the OCI runtime specification.
-pub fn profile(capabilities: &[&str]) -> Value {
-    let names = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let allow = |names: Vec<String>| json!({ "names": names, "action": "SCMP_ACT_ALLOW" });
+/// The filter for a container with these capabilities.
+pub fn profile(capabilities: &Capabilities) -> oci_spec::Result<LinuxSeccomp> {
+    let rule = |name: &str| LinuxSyscallBuilder::default().names([name.to_owned()]);
+    let first_arg = |op, value: u64| LinuxSeccompArgBuilder::default().index(0_usize).op(op).value(value);
     let allow_if =
-        |name: &str, args: Value| json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": args });
+        |name, arg: LinuxSeccompArgBuilder| rule(name).action(ScmpActAllow).args([arg.build()?]).build();
 
-    let mut allowed = names(ALWAYS);
-    allowed.extend(names(ARCHITECTURE));
-    for (capability, calls) in WITH_CAPABILITY {
-        if capabilities.contains(&capability) {
-            allowed
-                .extend(names(calls).into_iter().filter(|call| !allowed.contains(call)).collect::<Vec<_>>());
+    let mut allowed: Vec<_> =
+        ALWAYS.split_whitespace().chain(ARCHITECTURE.split_whitespace()).map(str::to_owned).collect();
+    let granted = WITH_CAPABILITY.iter().filter(|(capability, _)| capabilities.contains(capability));
+    for call in granted.flat_map(|(_, calls)| calls.split_whitespace()).map(str::to_owned) {
+        if !allowed.contains(&call) {
+            allowed.push(call);
         }
     }
-    let privileged = capabilities.contains(&"CAP_SYS_ADMIN");
-    let mut rules = vec![allow(allowed)];
-    rules.push(allow_if("socket", json!([{ "index": 0, "value": AF_VSOCK, "op": "SCMP_CMP_NE" }])));
+    let mut rules = vec![LinuxSyscallBuilder::default().names(allowed).action(ScmpActAllow).build()?];
+    rules.push(allow_if("socket", first_arg(ScmpCmpNe, AF_VSOCK))?);
     for personality in PERSONALITIES {
-        rules.push(allow_if(
-            "personality",
-            json!([{ "index": 0, "value": personality, "op": "SCMP_CMP_EQ" }]),
-        ));
+        rules.push(allow_if("personality", first_arg(ScmpCmpEq, personality))?);
     }
-    if !privileged {
-        let no_new =
-            json!([{ "index": 0, "value": NEW_NAMESPACES, "valueTwo": 0, "op": "SCMP_CMP_MASKED_EQ" }]);
-        rules.push(allow_if("clone", no_new));
+    if !capabilities.contains(&Capability::SysAdmin) {
+        rules.push(allow_if("clone", first_arg(ScmpCmpMaskedEq, NEW_NAMESPACES).value_two(0_u64))?);
         // A filter cannot see the flags of `clone3`, which are in memory. `ENOSYS` makes libraries fall back to `clone`.
-        rules.push(json!({ "names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSYS }));
+        rules.push(rule("clone3").action(ScmpActErrno).errno_ret(libc::ENOSYS.unsigned_abs()).build()?);
     }
-    json!({
-        "defaultAction": "SCMP_ACT_ERRNO",
-        "defaultErrnoRet": libc::EPERM,
-        "architectures": ARCHITECTURES,
-        "syscalls": rules,
-    })
+    LinuxSeccompBuilder::default()
+        .default_action(ScmpActErrno)
+        .default_errno_ret(libc::EPERM.unsigned_abs())
+        .architectures(ARCHITECTURES)
+        .syscalls(rules)
+        .build()
 }
 
 /// Without x32, which distributions leave out or switch off. The filter is built for each start and each exec, and takes
 /// half the time without it.
 #[cfg(target_arch = "x86_64")]
-const ARCHITECTURES: [&str; 2] = ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"];
+const ARCHITECTURES: [Arch; 2] = [Arch::ScmpArchX86_64, Arch::ScmpArchX86];
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURE: &str = "arch_prctl modify_ldt";
 #[cfg(target_arch = "aarch64")]
-const ARCHITECTURES: [&str; 2] = ["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"];
+const ARCHITECTURES: [Arch; 2] = [Arch::ScmpArchAarch64, Arch::ScmpArchArm];
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: &str =
     "arm_fadvise64_64 arm_sync_file_range breakpoint cacheflush set_tls sync_file_range2";
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-const ARCHITECTURES: [&str; 0] = [];
+const ARCHITECTURES: [Arch; 0] = [];
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCHITECTURE: &str = "";
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
 
-    fn allowed(capabilities: &[&str], call: &str) -> bool {
-        let profile = profile(capabilities);
-        profile["syscalls"].as_array().into_iter().flatten().any(|rule| {
-            rule["action"] == "SCMP_ACT_ALLOW"
-                && rule.get("args").is_none()
-                && rule["names"].as_array().into_iter().flatten().any(|name| name == call)
+    fn allowed(capabilities: &[Capability], call: &str) -> bool {
+        let profile = profile(&capabilities.iter().copied().collect()).unwrap();
+        profile.syscalls().iter().flatten().any(|rule| {
+            rule.action() == ScmpActAllow && rule.args().is_none() && rule.names().contains(&call.into())
         })
     }
 
@@ -151,10 +151,10 @@ mod tests {
             "userfaultfd",
             "io_uring_setup",
         ] {
-            assert!(!allowed(&["CAP_CHOWN"], call), "{call}");
+            assert!(!allowed(&[Capability::Chown], call), "{call}");
         }
-        assert!(allowed(&["CAP_SYS_ADMIN"], "mount"));
-        assert!(allowed(&["CAP_SYS_CHROOT"], "chroot"));
+        assert!(allowed(&[Capability::SysAdmin], "mount"));
+        assert!(allowed(&[Capability::SysChroot], "chroot"));
         assert!(allowed(&[], "openat2"));
         assert!(!allowed(&[], "clone"), "only without new namespaces");
     }

@@ -1,6 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use proto::model::{ContainerId, ContainerSpec, Mount, MountKind, Resources, Ulimit};
+use serde_json::{Value, json};
+use shim_wire::CopyUp;
 
 use super::*;
 
@@ -33,13 +35,14 @@ fn image() -> ImageConfig {
 }
 
 fn compose_with(config: &NewContainer, uid: u32) -> Result<Bundle> {
-    compose_beside(config, uid, &BTreeMap::new())
+    compose_beside(config, uid, &BTreeMap::new(), &[])
 }
 
 fn compose_beside(
     config: &NewContainer,
     uid: u32,
     joined: &BTreeMap<MachineNamespace, i32>,
+    devices: &[DeviceNode],
 ) -> Result<Bundle> {
     let user = User { uid, gid: 7, groups: vec![8], home: "/home/x".to_owned() };
     compose(&Inputs {
@@ -53,7 +56,7 @@ fn compose_beside(
         cgroup: "/rn/d/c",
         unified_cgroups: true,
         init: None,
-        devices: &[],
+        devices,
         joined,
         capabilities: u64::MAX,
         machine: &Machine {
@@ -69,6 +72,13 @@ fn bundle(spec: ContainerSpec) -> Bundle {
     compose_with(&config(spec), 0).unwrap()
 }
 
+impl Bundle {
+    /// What the shim reads.
+    fn json(&self) -> Value {
+        serde_json::to_value(&self.config).unwrap()
+    }
+}
+
 fn strings(value: &Value) -> Vec<&str> {
     value.as_array().unwrap().iter().map(|item| item.as_str().unwrap()).collect()
 }
@@ -78,13 +88,14 @@ fn in_the_machines_network_a_container_goes_by_its_name() {
     let own = bundle(ContainerSpec::default());
     let host = compose_with(&NewContainer { netns: None, ..config(ContainerSpec::default()) }, 0).unwrap();
     let has_netns = |b: &Bundle| {
-        let list = b.config["linux"]["namespaces"].as_array().unwrap();
+        let oci = b.json();
+        let list = oci["linux"]["namespaces"].as_array().unwrap();
         list.iter().any(|n| n["type"] == "network")
     };
     assert!(has_netns(&own) && !has_netns(&host));
     assert_eq!((own.hostname.as_str(), host.hostname.as_str()), ("0123456789ab", "node1"));
-    assert_eq!(own.config["linux"]["sysctl"]["net.ipv4.ip_unprivileged_port_start"], "0");
-    assert_eq!(host.config["linux"]["sysctl"], json!({}), "they would be the machine's");
+    assert_eq!(own.json()["linux"]["sysctl"]["net.ipv4.ip_unprivileged_port_start"], "0");
+    assert_eq!(host.json()["linux"]["sysctl"], json!({}), "they would be the machine's");
     let file = |name: &str| &host.files.iter().find(|(n, _)| *n == name).unwrap().1;
     assert_eq!(file("hosts"), "127.0.0.1\tlocalhost\n10.0.0.1\tnode1\n");
     assert!(file("resolv.conf").contains("\nnameserver 192.0.2.53\n"));
@@ -96,15 +107,16 @@ fn in_another_containers_network_it_goes_by_its_name_and_has_its_files() {
     let shared = Some(crate::SharedNetwork { container, hostname: "web".to_owned() });
     let made = compose_with(&NewContainer { shared, ..config(ContainerSpec::default()) }, 0).unwrap();
     assert_eq!((made.hostname.as_str(), made.files.as_slice()), ("web", &[][..]));
-    assert_eq!(made.config["linux"]["sysctl"], json!({}), "they are the other's");
-    assert!(made.config["linux"]["namespaces"].to_string().contains("/run/rn/netns/t1"));
+    assert_eq!(made.json()["linux"]["sysctl"], json!({}), "they are the other's");
+    assert!(made.json()["linux"]["namespaces"].to_string().contains("/run/rn/netns/t1"));
 }
 
 #[test]
 fn another_containers_namespaces_are_those_of_its_process() {
     let joined = [(MachineNamespace::Pid, 7)].into();
-    let made = compose_beside(&config(ContainerSpec::default()), 0, &joined).unwrap();
-    let namespaces = made.config["linux"]["namespaces"].as_array().unwrap();
+    let made = compose_beside(&config(ContainerSpec::default()), 0, &joined, &[]).unwrap();
+    let oci = made.json();
+    let namespaces = oci["linux"]["namespaces"].as_array().unwrap();
     assert!(namespaces.contains(&json!({"type": "pid", "path": "/proc/7/ns/pid"})));
     assert!(namespaces.contains(&json!({"type": "ipc"})), "its own");
 }
@@ -125,7 +137,7 @@ fn without_a_resolver_it_has_the_machines_name_servers_and_may_get_one_later() {
     );
     assert!(file(WITH_RESOLVER).contains("\nnameserver 127.0.0.11\n"));
     assert!(file("hosts").ends_with("172.17.0.2\tweb.corp.example web\n"));
-    assert_eq!(made.config["linux"]["sysctl"]["kernel.domainname"], "corp.example");
+    assert_eq!(made.json()["linux"]["sysctl"]["kernel.domainname"], "corp.example");
 }
 
 #[test]
@@ -140,7 +152,7 @@ fn the_command_is_put_together_as_docker_does() {
         let made =
             bundle(ContainerSpec { command: list(command), args: list(args), ..ContainerSpec::default() });
         assert_eq!(made.command, want);
-        assert_eq!(strings(&made.config["process"]["args"]), want);
+        assert_eq!(strings(&made.json()["process"]["args"]), want);
     }
 }
 
@@ -149,19 +161,19 @@ fn environment_is_layered() {
     let env = ["A=spec", "B", "C=spec", "HOME=/root"].map(str::to_owned).to_vec();
     let made = bundle(ContainerSpec { env, hostname: "h".to_owned(), ..ContainerSpec::default() });
     assert_eq!(
-        strings(&made.config["process"]["env"]),
+        strings(&made.json()["process"]["env"]),
         [DEFAULT_PATH, "HOSTNAME=h", "A=spec", "C=spec", "HOME=/root"]
     );
     let made = bundle(ContainerSpec::default());
-    assert!(strings(&made.config["process"]["env"]).contains(&"HOSTNAME=0123456789ab"), "the short id");
-    assert!(strings(&made.config["process"]["env"]).contains(&"HOME=/home/x"));
+    assert!(strings(&made.json()["process"]["env"]).contains(&"HOSTNAME=0123456789ab"), "the short id");
+    assert!(strings(&made.json()["process"]["env"]).contains(&"HOME=/home/x"));
 }
 
 #[test]
 fn annotations_are_passed_on() {
     let annotations = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
     let made = bundle(ContainerSpec { annotations, ..ContainerSpec::default() });
-    assert_eq!(made.config["annotations"], json!({"a": "b"}));
+    assert_eq!(made.json()["annotations"], json!({"a": "b"}));
 }
 
 #[test]
@@ -172,18 +184,19 @@ fn limits_confine_and_a_plain_user_holds_no_capability() {
         ..ContainerSpec::default()
     };
     let made = compose_with(&config(spec), 1000).unwrap();
-    let linux = &made.config["linux"];
+    let linux = &made.json()["linux"];
     assert_eq!(linux["resources"]["memory"]["limit"], 64 << 20);
     assert_eq!(linux["resources"]["cpu"]["quota"], 150_000);
     assert_eq!(linux["resources"]["pids"]["limit"], 100);
     assert_eq!(
-        made.config["process"]["rlimits"][0],
+        made.json()["process"]["rlimits"][0],
         json!({ "type": "RLIMIT_NOFILE", "soft": 1024, "hard": u64::MAX })
     );
-    let caps = &made.config["process"]["capabilities"];
+    let caps = &made.json()["process"]["capabilities"];
     assert_eq!((strings(&caps["bounding"]).len(), strings(&caps["effective"]).len()), (14, 0));
+    assert!(caps.get("inheritable").is_none() && caps.get("ambient").is_none());
     assert!(
-        made.config["process"].get("noNewPrivileges").is_none(),
+        made.json()["process"].get("noNewPrivileges").is_none(),
         "its absence is what lets set-user-id programs work"
     );
 }
@@ -205,7 +218,8 @@ fn mounts_are_ordered_checked_and_resolved() {
         ..ContainerSpec::default()
     };
     let made = bundle(spec);
-    let targets: Vec<_> = made.config["mounts"]
+    let oci = made.json();
+    let targets: Vec<_> = oci["mounts"]
         .as_array()
         .unwrap()
         .iter()
@@ -215,8 +229,8 @@ fn mounts_are_ordered_checked_and_resolved() {
         targets.ends_with(&["/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/a", "/c/", "/a/b"]),
         "{targets:?}"
     );
-    assert_eq!(made.binds, [(PathBuf::from("/host"), false)]);
-    assert_eq!(made.volumes, [CopyUp { from: "/a".into(), to: "/data/volumes/data/_data".into() }]);
+    assert_eq!(made.mounts.binds, [(PathBuf::from("/host"), false)]);
+    assert_eq!(made.mounts.volumes, [CopyUp { from: "/a".into(), to: "/data/volumes/data/_data".into() }]);
     for wrong in [
         mount("bind", "relative", "/x"),
         mount("bind", "/ok", "x"),
@@ -240,14 +254,15 @@ fn what_is_mounted_at_dev_waits_until_libcontainer_has_made_devices() {
     let mounts = vec![mount("/x", "/dev/shm"), mount("/dev", "/dev/"), mount("/y", "/device")];
     let made = bundle(ContainerSpec { mounts, ..ContainerSpec::default() });
     let text = |mount: &Value, key: &str| mount[key].as_str().unwrap().to_owned();
-    let mounts = made.config["mounts"].as_array().unwrap().iter();
+    let oci = made.json();
+    let mounts = oci["mounts"].as_array().unwrap().iter();
     let places: Vec<_> = mounts.map(|m| text(m, "source") + " " + &text(m, "destination")).collect();
     assert!(
         places.ends_with(&["/dev /dev/.mounted", "/y /device", "/x /dev/.mounted/shm"].map(str::to_owned)),
         "{places:?}"
     );
-    assert!(made.has_dev && places.contains(&"/dev/pts /dev/pts".to_owned()));
-    assert!(!bundle(ContainerSpec::default()).has_dev);
+    assert!(made.mounts.has_dev && places.contains(&"/dev/pts /dev/pts".to_owned()));
+    assert!(!bundle(ContainerSpec::default()).mounts.has_dev);
 }
 
 #[test]
@@ -285,7 +300,8 @@ fn secrets_are_files_of_their_own_that_nobody_writes() {
         ..ContainerSpec::default()
     };
     let made = compose_with(&NewContainer { files, ..config(spec) }, 0).unwrap();
-    let mounts = made.config["mounts"].as_array().unwrap();
+    let oci = made.json();
+    let mounts = oci["mounts"].as_array().unwrap();
     let last: Vec<_> = mounts[mounts.len() - 3..]
         .iter()
         .map(|m| (m["source"].as_str().unwrap(), m["destination"].as_str().unwrap()))
@@ -300,7 +316,7 @@ fn secrets_are_files_of_their_own_that_nobody_writes() {
         ]
     );
     assert!(strings(&mounts[mounts.len() - 1]["options"]).contains(&"ro"));
-    assert!(!made.config.to_string().contains("\"x\""), "what is in them is elsewhere");
+    assert!(!made.json().to_string().contains("\"x\""), "what is in them is elsewhere");
 }
 
 #[test]
@@ -309,4 +325,35 @@ fn variables_keep_their_place_until_they_are_removed() {
     let mut env = words("A=1 B=2 C=3");
     merge_environment(&mut env, &words("B=x=y A D E= A=4"));
     assert_eq!(env, words("B=x=y C=3 E= A=4"));
+}
+
+#[test]
+fn machine_access_grants_only_what_was_asked() {
+    let fuse = DeviceNode {
+        path: "/dev/fuse".into(),
+        kind: 'c',
+        major: 10,
+        minor: 229,
+        access: "rw".into(),
+        ..DeviceNode::default()
+    };
+    let mut spec = ContainerSpec::default();
+    spec.machine.namespaces = [MachineNamespace::Pid, MachineNamespace::Uts].into();
+    let made = compose_beside(&config(spec), 0, &BTreeMap::new(), &[fuse]).unwrap();
+    let linux = &made.json()["linux"];
+    let own: Vec<_> = linux["namespaces"].as_array().unwrap().iter().map(|n| &n["type"]).collect();
+    assert_eq!(own, ["mount", "ipc", "network", "cgroup"]);
+    assert_eq!(*made.config.hostname(), None, "the machine keeps its name");
+    let rule = json!({"allow": true, "type": "c", "major": 10, "minor": 229, "access": "rw"});
+    assert_eq!(linux["resources"]["devices"].as_array().unwrap().last(), Some(&rule));
+    assert_eq!(linux["devices"][0]["path"], "/dev/fuse");
+    assert_eq!(made.devices.rules[0].access, 6);
+
+    let mut spec = ContainerSpec::default();
+    spec.machine.privileged = true;
+    let privileged = bundle(spec).json();
+    for guard in ["seccomp", "maskedPaths", "readonlyPaths"] {
+        assert!(linux.get(guard).is_some() && privileged["linux"].get(guard).is_none(), "{guard}");
+    }
+    assert_eq!(privileged["hostname"], "0123456789ab");
 }

@@ -1,0 +1,103 @@
+//! How the kernel confines a container: namespaces, limits, hidden paths. Pure.
+
+use std::collections::HashMap;
+
+use oci_spec::runtime::{
+    Capabilities, Linux, LinuxBuilder, LinuxCpuBuilder, LinuxMemoryBuilder, LinuxNamespace,
+    LinuxNamespaceType, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
+};
+use proto::model::MachineNamespace;
+
+use super::{Inputs, devices, seccomp};
+use crate::Result;
+
+// Docker's list: parts of /proc and /sys that have no namespace and that containers must not read.
+const MASKED: [&str; 12] = [
+    "/proc/asound",
+    "/proc/acpi",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/sys/firmware",
+    "/sys/devices/virtual/powercap",
+];
+const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+
+pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
+    let access = &inputs.config.spec.machine;
+    let mut linux = LinuxBuilder::default()
+        .cgroups_path(inputs.cgroup)
+        .namespaces(namespaces(inputs))
+        .resources(resources(inputs)?)
+        .sysctl(sysctls(inputs))
+        .build()?;
+    let confined = !access.privileged;
+    linux
+        .set_masked_paths(confined.then(|| MASKED.map(str::to_owned).into()))
+        .set_readonly_paths(confined.then(|| READ_ONLY.map(str::to_owned).into()))
+        .set_seccomp((confined && !access.unconfined).then(|| seccomp::profile(caps)).transpose()?)
+        .set_devices((!inputs.devices.is_empty()).then(|| inputs.devices.iter().map(Into::into).collect()));
+    Ok(linux)
+}
+
+/// One without a path is created; one that is left out is the host's.
+fn namespaces(inputs: &Inputs<'_>) -> Vec<LinuxNamespace> {
+    let entry = |kind, path| {
+        let mut namespace = LinuxNamespace::default();
+        namespace.set_typ(kind).set_path(path);
+        namespace
+    };
+    let unless_hosts = |kind, which| {
+        let joined = inputs.joined.get(&which).map(|pid| format!("/proc/{pid}/ns/{which}").into());
+        (!inputs.config.spec.machine.namespaces.contains(&which)).then(|| entry(kind, joined))
+    };
+    let all = [
+        unless_hosts(LinuxNamespaceType::Pid, MachineNamespace::Pid),
+        Some(entry(LinuxNamespaceType::Mount, None)),
+        unless_hosts(LinuxNamespaceType::Uts, MachineNamespace::Uts),
+        unless_hosts(LinuxNamespaceType::Ipc, MachineNamespace::Ipc),
+        inputs.config.netns.clone().map(|netns| entry(LinuxNamespaceType::Network, Some(netns))),
+        // As in Docker: a private cgroup namespace on v2, the host's on v1.
+        unless_hosts(LinuxNamespaceType::Cgroup, MachineNamespace::Cgroup).filter(|_| inputs.unified_cgroups),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+fn resources(inputs: &Inputs<'_>) -> Result<LinuxResources> {
+    let limits = &inputs.config.limits;
+    let signed = |limit: u64| i64::try_from(limit).unwrap_or(i64::MAX);
+    let rules = devices::cgroup_rules(&inputs.config.spec.machine, inputs.devices);
+    let mut all = LinuxResourcesBuilder::default().devices(rules);
+    if limits.memory_bytes > 0 {
+        all = all.memory(LinuxMemoryBuilder::default().limit(signed(limits.memory_bytes)).build()?);
+    }
+    if limits.nano_cpus > 0 {
+        // Microseconds of CPU time per period of 100 ms.
+        let quota = signed(limits.nano_cpus / 10_000).max(1_000);
+        all = all.cpu(LinuxCpuBuilder::default().quota(quota).period(100_000_u64).build()?);
+    }
+    if limits.pids > 0 {
+        all = all.pids(LinuxPidsBuilder::default().limit(signed(limits.pids)).build()?);
+    }
+    Ok(all.build()?)
+}
+
+fn sysctls(inputs: &Inputs<'_>) -> HashMap<String, String> {
+    // In its own network namespace, a container may bind low ports and send pings whatever its user is, as in Docker.
+    let mut all = HashMap::new();
+    let domain = &inputs.config.spec.domainname;
+    if !domain.is_empty() {
+        all.insert("kernel.domainname".to_owned(), domain.clone());
+    }
+    if inputs.config.netns.is_some() && inputs.config.shared.is_none() {
+        all.insert("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned());
+        all.insert("net.ipv4.ping_group_range".to_owned(), "0 2147483647".to_owned());
+    }
+    all.extend(inputs.config.spec.sysctls.clone());
+    all
+}
