@@ -1,19 +1,14 @@
 //! A connection from the daemon: requests and replies are lines of text, with file descriptors as ancillary data.
 
 use std::{
-    io::IoSlice,
+    io::ErrorKind::{Interrupted, WouldBlock},
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
+        fd::{AsFd, BorrowedFd, OwnedFd},
         unix::net::UnixStream,
     },
 };
 
-use nix::{
-    cmsg_space,
-    errno::Errno,
-    sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg},
-};
-use shim_wire::{MAX_MESSAGE, MAX_PARKED, Reply, Request};
+use shim_wire::{MAX_MESSAGE, MAX_PARKED, Reply, Request, socket};
 
 /// A connection. Its only state is `watching`.
 pub struct Connection {
@@ -51,24 +46,13 @@ impl Connection {
 
     /// The requests that have arrived; `None` if the connection was closed.
     pub fn receive(&mut self) -> Option<Vec<Incoming>> {
-        let mut bytes = [0; 4096];
-        let mut space = cmsg_space!([RawFd; MAX_PARKED]);
-        let mut iov = [std::io::IoSliceMut::new(&mut bytes)];
-        let (count, fds) = match recvmsg::<()>(
-            self.stream.as_raw_fd(),
-            &mut iov,
-            Some(&mut space),
-            MsgFlags::MSG_CMSG_CLOEXEC,
-        ) {
-            Err(Errno::EAGAIN | Errno::EINTR) => return Some(Vec::new()),
-            Err(_) => return None,
-            Ok(message) => (message.bytes, descriptors(&message)),
+        let (bytes, fds) = match socket::receive(&self.stream) {
+            Ok((bytes, fds)) if !bytes.is_empty() => (bytes, fds),
+            Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => return Some(Vec::new()),
+            _ => return None,
         };
-        if count == 0 {
-            return None;
-        }
         self.fds.extend(fds);
-        self.line.extend_from_slice(bytes.get(..count).unwrap_or_default());
+        self.line.extend(bytes);
         let mut requests = Vec::new();
         while let Some(end) = self.line.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = self.line.drain(..=end).collect();
@@ -82,22 +66,6 @@ impl Connection {
     pub fn send(&self, reply: &Reply, fds: &[OwnedFd]) -> bool {
         let Ok(mut line) = serde_json::to_vec(reply) else { return false };
         line.push(b'\n');
-        let raw: Vec<RawFd> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-        let rights = [ControlMessage::ScmRights(&raw)];
-        let control: &[ControlMessage<'_>] = if raw.is_empty() { &[] } else { &rights };
-        let flags = MsgFlags::MSG_NOSIGNAL;
-        sendmsg::<()>(self.stream.as_raw_fd(), &[IoSlice::new(&line)], control, flags, None) == Ok(line.len())
+        socket::send(&self.stream, &line, fds).is_ok()
     }
-}
-
-fn descriptors(message: &nix::sys::socket::RecvMsg<'_, '_, ()>) -> Vec<OwnedFd> {
-    let mut owned = Vec::new();
-    let Ok(controls) = message.cmsgs() else { return owned };
-    for control in controls {
-        if let ControlMessageOwned::ScmRights(fds) = control {
-            // SAFETY: the kernel has just made these descriptors for us.
-            owned.extend(fds.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
-        }
-    }
-    owned
 }

@@ -4,8 +4,8 @@ use std::{
     fs,
     io::{Read, Write},
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
-        unix::net::{UnixListener, UnixStream},
+        fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
+        unix::net::UnixListener,
     },
     rc::Rc,
 };
@@ -18,7 +18,7 @@ use nix::{
     sys::{signal::Signal, wait::waitpid},
     unistd::{ForkResult, Pid, fork, pipe2, setpgid},
 };
-use shim_wire::{ProgramError, ShimSpec};
+use shim_wire::{ProgramError, ShimSpec, socket};
 
 use crate::{create, monitor, pidfd, program::Program};
 
@@ -194,26 +194,8 @@ impl Creator {
         let (stream, _) = listener.accept().context("accept on the console socket")?;
         // The connection is made early, and the descriptor is sent much later.
         match self.wait_for(stream.as_fd(), CREATE_LIMIT.into())? {
-            true => receive_descriptor(&stream),
+            true => Ok(socket::receive(&stream).context("receive the terminal")?.1.pop()),
             false => Ok(None),
         }
     }
-}
-
-fn receive_descriptor(stream: &UnixStream) -> Result<Option<OwnedFd>> {
-    use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
-    let mut bytes = [0; 4096];
-    let mut space = nix::cmsg_space!([RawFd; 1]);
-    let mut iov = [std::io::IoSliceMut::new(&mut bytes)];
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut iov, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)
-        .context("receive the terminal")?;
-    for control in message.cmsgs().context("receive the terminal")? {
-        if let ControlMessageOwned::ScmRights(fds) = control
-            && let Some(fd) = fds.first()
-        {
-            // SAFETY: the kernel has just made this descriptor for us.
-            return Ok(Some(unsafe { OwnedFd::from_raw_fd(*fd) }));
-        }
-    }
-    Ok(None)
 }

@@ -25,7 +25,6 @@ use nix::{
     sys::{
         prctl,
         signal::Signal,
-        socket::{ControlMessage, MsgFlags, sendmsg},
         statfs::fstatfs,
         wait::{WaitStatus, waitpid},
     },
@@ -34,7 +33,7 @@ use nix::{
         setresgid, setresuid, setsid,
     },
 };
-use shim_wire::{ExecSpec, ProgramFault};
+use shim_wire::{ExecSpec, ProgramFault, socket};
 
 use crate::{cgroup, pidfd, program};
 
@@ -110,15 +109,8 @@ fn code_of(pid: Pid) -> Result<u8> {
     }
 }
 
-/// Connects to a socket, even if its path is longer than a socket address can hold.
 fn connect(path: &Path) -> Result<UnixStream> {
-    let what = || format!("connect to {}", path.display());
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
-        bail!("{}: not a socket", path.display())
-    };
-    let dir = File::open(parent).with_context(what)?;
-    UnixStream::connect(Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name))
-        .with_context(what)
+    socket::at(path, UnixStream::connect).with_context(|| format!("connect to {}", path.display()))
 }
 
 enum Role {
@@ -225,15 +217,5 @@ fn make_terminal(exec: &ExecSpec, console: &UnixStream) -> Result<()> {
     dup2_stdin(&slave).context("dup2")?;
     dup2_stdout(&slave).context("dup2")?;
     dup2_stderr(&slave).context("dup2")?;
-    let rights = [master.as_raw_fd()];
-    let message = [std::io::IoSlice::new(b"pty")];
-    sendmsg::<()>(
-        console.as_raw_fd(),
-        &message,
-        &[ControlMessage::ScmRights(&rights)],
-        MsgFlags::MSG_NOSIGNAL,
-        None,
-    )
-    .context("hand over the terminal")?;
-    Ok(())
+    socket::send(console, b"pty", &[master]).context("hand over the terminal")
 }

@@ -3,14 +3,11 @@
 use std::{
     fs,
     io::Write,
-    os::{
-        fd::AsRawFd,
-        unix::{fs::DirBuilderExt, net::UnixListener},
-    },
+    os::unix::{fs::DirBuilderExt, net::UnixListener},
     path::Path,
 };
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use nix::{
     sys::{
         prctl,
@@ -20,6 +17,7 @@ use nix::{
 };
 use shim_wire::{
     CREATED, EXIT_FILE, ExitStatus, ProgramError, SOCKET_FILE, SPEC_FILE, STARTED_FILE, ShimSpec, now_nanos,
+    socket,
 };
 
 use crate::{
@@ -150,14 +148,8 @@ fn detach() -> Result<()> {
     Ok(())
 }
 
-/// Binds a socket, even if its path is longer than a socket address can hold.
 fn listen(path: &Path) -> Result<UnixListener> {
-    let what = || format!("listen on {}", path.display());
-    let parent = path.parent().ok_or_else(|| anyhow!("{} has no directory", path.display()))?;
-    let name = path.file_name().ok_or_else(|| anyhow!("{} has no name", path.display()))?;
-    let dir = fs::File::open(parent).with_context(what)?;
-    let short = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
-    UnixListener::bind(short).with_context(what)
+    socket::at(path, UnixListener::bind).with_context(|| format!("listen on {}", path.display()))
 }
 
 /// The daemon reads our standard output and error until they are closed.

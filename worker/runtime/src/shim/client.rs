@@ -1,21 +1,13 @@
 //! The client side of the protocol with a shim.
 
 use std::{
-    fs::File,
-    io::{self, IoSlice, IoSliceMut},
-    os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
-        unix::net::UnixStream,
-    },
+    io,
+    os::{fd::OwnedFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use nix::{
-    cmsg_space,
-    sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg},
-};
-use shim_wire::{MAX_MESSAGE, MAX_PARKED, Reply, Request, SOCKET_FILE, Status};
+use shim_wire::{MAX_MESSAGE, Reply, Request, SOCKET_FILE, Status, socket};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
     time::error::Elapsed,
@@ -33,10 +25,8 @@ const GONE: [io::ErrorKind; 4] = [
     io::ErrorKind::BrokenPipe,
 ];
 
-/// Connects to the shim's socket, even if its path is longer than a socket address can hold.
 pub fn connect(run_dir: &Path) -> io::Result<UnixStream> {
-    let dir = File::open(run_dir)?;
-    UnixStream::connect(Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(SOCKET_FILE))
+    socket::at(&run_dir.join(SOCKET_FILE), UnixStream::connect)
 }
 
 /// Sends a request and waits for the reply; both can carry file descriptors. Blocks.
@@ -46,14 +36,7 @@ pub fn ask(run_dir: &Path, request: &Request, fds: &[OwnedFd]) -> io::Result<(Re
     stream.set_write_timeout(Some(ANSWER_LIMIT))?;
     let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
-    let raw: Vec<RawFd> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-    let rights = [ControlMessage::ScmRights(&raw)];
-    let control: &[ControlMessage<'_>] = if raw.is_empty() { &[] } else { &rights };
-    let sent =
-        sendmsg::<()>(stream.as_raw_fd(), &[IoSlice::new(&line)], control, MsgFlags::MSG_NOSIGNAL, None)?;
-    if sent != line.len() {
-        return Err(io::ErrorKind::WriteZero.into());
-    }
+    socket::send(&stream, &line, fds)?;
     receive(&stream)
 }
 
@@ -61,22 +44,12 @@ fn receive(stream: &UnixStream) -> io::Result<(Reply, Vec<OwnedFd>)> {
     let mut line = Vec::new();
     let mut fds = Vec::new();
     while !line.ends_with(b"\n") {
-        let mut bytes = [0; 4096];
-        let mut space = cmsg_space!([RawFd; MAX_PARKED]);
-        let mut iov = [IoSliceMut::new(&mut bytes)];
-        let message =
-            recvmsg::<()>(stream.as_raw_fd(), &mut iov, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)?;
-        for control in message.cmsgs()? {
-            if let ControlMessageOwned::ScmRights(received) = control {
-                // SAFETY: the kernel has just made these descriptors for us.
-                fds.extend(received.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
-            }
-        }
-        let count = message.bytes;
-        if count == 0 || line.len() > MAX_MESSAGE {
+        let (bytes, more) = socket::receive(stream)?;
+        fds.extend(more);
+        if bytes.is_empty() || line.len() > MAX_MESSAGE {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        line.extend_from_slice(bytes.get(..count).unwrap_or_default());
+        line.extend(bytes);
     }
     Ok((serde_json::from_slice(&line)?, fds))
 }

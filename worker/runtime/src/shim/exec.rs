@@ -1,27 +1,18 @@
 //! Starts another process in a running container.
 
 use std::{
-    fs::{self, File},
-    io,
-    os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
-        unix::net::UnixListener as StdUnixListener,
-    },
+    fs,
     path::{Path, PathBuf},
     process::Stdio,
 };
 
 use concurrency::blocking;
 use image::User;
-use nix::{
-    cmsg_space,
-    sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
-};
 use proto::model::TaskId;
-use shim_wire::ExecSpec;
+use shim_wire::{ExecSpec, socket};
 use tokio::{
     io::{AsyncReadExt, Interest},
-    net::{UnixListener, UnixStream},
+    net::UnixListener,
     process::Child,
     sync::oneshot,
 };
@@ -102,7 +93,8 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
     let mut spec = blocking(|| compose(&target, &config))?;
     let listener = match config.tty {
         Some(_) => {
-            let listener = listen(&console).map_err(RuntimeError::io("listen on", &console))?;
+            let listener =
+                socket::at(&console, UnixListener::bind).map_err(RuntimeError::io("listen on", &console))?;
             spec.console = Some(console.clone());
             Some(listener)
         }
@@ -190,29 +182,11 @@ fn write_private(path: &Path, content: &[u8]) -> Result<()> {
     durable::save_unsynced(path, content, durable::PRIVATE).map_err(RuntimeError::io("write", path))
 }
 
-/// Binds a socket, even if its path is longer than a socket address can hold.
-fn listen(path: &Path) -> io::Result<UnixListener> {
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::ErrorKind::InvalidInput.into());
-    };
-    let dir = File::open(parent)?;
-    let listener =
-        StdUnixListener::bind(Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name))?;
-    listener.set_nonblocking(true)?;
-    UnixListener::from_std(listener)
-}
-
 /// The master side of the terminal, or the error that prevented it.
 async fn receive_terminal(listener: &UnixListener, child: &mut Child) -> Result<Terminal> {
     let arrive = async {
         let (stream, _) = listener.accept().await?;
-        loop {
-            stream.readable().await?;
-            match stream.try_io(Interest::READABLE, || receive_descriptor(&stream)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                other => return other,
-            }
-        }
+        stream.async_io(Interest::READABLE, || Ok(socket::receive(&stream)?.1.pop())).await
     };
     let ended = tokio::select! {
         biased;
@@ -235,20 +209,4 @@ async fn receive_terminal(listener: &UnixListener, child: &mut Child) -> Result<
         (Ok(status), _) => format!("exec: ended without a terminal: {status}"),
         (Err(error), _) => format!("exec: {error}"),
     }))
-}
-
-fn receive_descriptor(stream: &UnixStream) -> io::Result<Option<OwnedFd>> {
-    let mut bytes = [0; 64];
-    let mut space = cmsg_space!([RawFd; 1]);
-    let mut iov = [io::IoSliceMut::new(&mut bytes)];
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut iov, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)?;
-    for control in message.cmsgs()? {
-        if let ControlMessageOwned::ScmRights(fds) = control
-            && let Some(fd) = fds.first()
-        {
-            // SAFETY: the kernel has just made this descriptor for us.
-            return Ok(Some(unsafe { OwnedFd::from_raw_fd(*fd) }));
-        }
-    }
-    Ok(None)
 }

@@ -15,6 +15,7 @@ pub mod cgroup;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod log;
+pub mod socket;
 pub mod volume;
 
 pub use log::{LogRecord, Stream, now_nanos};
