@@ -19,9 +19,6 @@ pub struct BuildStep {
 impl ImageStore {
     /// Stores a tar as a layer and returns its digest. The layer is kept as long as the [`ImagePin`] lives or an image uses it.
     /// Blocks.
-    ///
-    /// # Errors
-    /// The tar is no valid layer, or the disk is full.
     pub fn add(&self, archive: impl Read + Send + 'static) -> Result<(String, ImagePin)> {
         let unpacked = self.unpack(archive)?;
         let diff_id = unpacked.layer.diff_id.clone();
@@ -33,9 +30,6 @@ impl ImageStore {
     }
 
     /// Creates an image from layers that are already stored and returns its id. Blocks.
-    ///
-    /// # Errors
-    /// A layer is missing, or the disk is full.
     pub fn put(&self, document: ImageDocument, steps: Vec<BuildStep>, names: &[Reference]) -> Result<String> {
         let text = document.to_json();
         let id = digest_of(text.as_bytes());

@@ -28,8 +28,8 @@ pub fn image_manifest(bytes: &[u8]) {
 /// An image name. If it is valid, it must stay the same when it is printed and parsed again.
 pub fn reference(text: &str) {
     if let Ok(reference) = text.parse::<Reference>() {
-        let said = reference.to_string();
-        assert_eq!(said.parse::<Reference>().map(|again| again.to_string()).ok(), Some(said));
+        let shown = reference.to_string();
+        assert_eq!(shown.parse::<Reference>().map(|again| again.to_string()).ok(), Some(shown));
         assert!(!reference.name().is_empty() && !reference.repository().is_empty(), "an empty name");
     }
 }

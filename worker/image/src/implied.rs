@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_layer_does_not_list_is_as_the_layer_below_has_it() {
+    fn implied_directories_follow_the_layer_below() {
         let root = tempfile::tempdir().unwrap();
         let (dir, layers_dir) = (root.path().join("implied"), root.path().join("layers"));
         fs::create_dir_all(&dir).unwrap();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_tar_has_a_name() {
+    fn other_formats_are_named() {
         assert_eq!(describe(b"hello, w\xc3\xb6rld\n"), "text");
         assert_eq!(describe(&[0xff, 0, 1, 2]), "data of a kind unknown here");
         assert!(describe(b"\xfd7zXZ\0...").contains("xz -d"));

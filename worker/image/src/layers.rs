@@ -64,9 +64,9 @@ pub(crate) struct Unpacked {
 
 /// Layers that no image has any more, moved away but not deleted yet.
 #[derive(Debug, Default)]
-pub struct Doomed(Vec<PathBuf>);
+pub struct UnusedLayers(Vec<PathBuf>);
 
-impl Doomed {
+impl UnusedLayers {
     pub(crate) fn of(dirs: Vec<PathBuf>) -> Self {
         Self(dirs)
     }
@@ -197,14 +197,14 @@ impl ImageStore {
 
     /// Moves layers away that no image uses and nothing holds. Moves none while a container runs whose image is unknown, for
     /// example because its file was damaged: the container may be using them.
-    pub fn remove_unused_layers(&self, users: &Users, removed: &mut Removed) -> Result<Doomed> {
-        let mut doomed = Vec::new();
+    pub fn remove_unused_layers(&self, users: &Users, removed: &mut Removed) -> Result<UnusedLayers> {
+        let mut moved = Vec::new();
         {
             let mut index = self.change();
             let unknown = users.live.iter().find(|(id, _)| !index.images.contains_key(*id));
             if let Some((image, containers)) = unknown {
                 tracing::warn!(%image, ?containers, "not removing unused layers: the images of some containers are not known");
-                return Ok(Doomed::default());
+                return Ok(UnusedLayers::default());
             }
             let used: BTreeSet<&str> = index
                 .images
@@ -220,22 +220,22 @@ impl ImageStore {
                 if name.to_str().is_some_and(unused) {
                     // Move it away first. Otherwise a crash could leave half a layer in its place, or somebody could start
                     // to use it. Not into a new directory, for which a full disk has no room.
-                    let away = self.new_dir().join(format!("doomed-{}", ContainerId::random()));
+                    let away = self.new_dir().join(format!("moved-{}", ContainerId::random()));
                     durable::rename(&entry.path(), &away).map_err(ImageError::io("move", &entry.path()))?;
-                    doomed.push((name.to_string_lossy().into_owned(), away));
+                    moved.push((name.to_string_lossy().into_owned(), away));
                 }
             }
-            for (hex, _) in &doomed {
+            for (hex, _) in &moved {
                 for kind in ["implied", "tars"] {
                     let path = self.root.join(kind).join(hex);
                     durable::remove(&path).map_err(ImageError::io("remove", &path))?;
                 }
             }
-            let gone: Vec<String> = doomed.iter().map(|(hex, _)| format!("sha256:{hex}")).collect();
+            let gone: Vec<String> = moved.iter().map(|(hex, _)| format!("sha256:{hex}")).collect();
             index.fresh.retain(|id, _| !gone.contains(id));
             removed.deleted.extend(gone);
         }
-        Ok(Doomed(doomed.into_iter().map(|(_, away)| away).collect()))
+        Ok(UnusedLayers(moved.into_iter().map(|(_, away)| away).collect()))
     }
 }
 

@@ -40,7 +40,7 @@ pub use derive::BuildStep;
 pub use digest::digest_of;
 pub use error::{ImageError, Result};
 pub use import::ImportOptions;
-pub use layers::{Doomed, ImagePin};
+pub use layers::{ImagePin, UnusedLayers};
 pub use registry::{
     Credentials, Mirror, Platform, Progress, Proxies, Pulled, Pushed, Registries, RegistryConfig, Resolved,
 };

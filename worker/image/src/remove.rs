@@ -8,7 +8,7 @@ use crate::{
     ImageError, ImageStore, Result,
     digest::hex_of,
     index::{Index, repository},
-    layers::Doomed,
+    layers::UnusedLayers,
 };
 
 /// The containers that use images, by image id.
@@ -53,7 +53,7 @@ fn short(id: &str) -> &str {
 impl ImageStore {
     /// Removes a name, and the image with its last name. An id removes all names of one repository, or with `force` of all
     /// repositories. The caller deletes the layers and adds their size.
-    pub fn remove(&self, key: &str, force: bool, users: &Users) -> Result<(Removed, Doomed)> {
+    pub fn remove(&self, key: &str, force: bool, users: &Users) -> Result<(Removed, UnusedLayers)> {
         let mut removed = Removed::default();
         {
             let mut index = self.change();
@@ -63,8 +63,8 @@ impl ImageStore {
                 None => self.remove_id(&mut index, &id, force, users, &mut removed)?,
             }
         }
-        let doomed = self.remove_unused_layers(users, &mut removed)?;
-        Ok((removed, doomed))
+        let moved = self.remove_unused_layers(users, &mut removed)?;
+        Ok((removed, moved))
     }
 
     fn remove_name(
@@ -138,7 +138,7 @@ impl ImageStore {
     }
 
     /// Removes unused images that match the filter. The caller deletes the layers and adds their size.
-    pub fn prune(&self, filter: &PruneFilter, users: &Users) -> Result<(Removed, Doomed)> {
+    pub fn prune(&self, filter: &PruneFilter, users: &Users) -> Result<(Removed, UnusedLayers)> {
         let mut removed = Removed::default();
         {
             let mut index = self.change();
@@ -165,8 +165,8 @@ impl ImageStore {
                 removed.deleted.push(id);
             }
         }
-        let doomed = self.remove_unused_layers(users, &mut removed)?;
-        Ok((removed, doomed))
+        let moved = self.remove_unused_layers(users, &mut removed)?;
+        Ok((removed, moved))
     }
 }
 

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_more_than_allowed_ends_with_the_limits_name() {
+    fn exceeded_limit_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let read = |limit: UnpackLimit, len: u64| {
             let space = Space::of(dir.path(), limit).unwrap();

@@ -24,7 +24,7 @@ use proto::parse::Reference;
 use crate::{
     ImageDocument, ImageError, ImagePin, Result, UnpackLimit, implied,
     index::{self, Change, Index},
-    layers::{Doomed, PinnedImages},
+    layers::{PinnedImages, UnusedLayers},
     rootdir,
     users::{self, User},
 };
@@ -74,7 +74,7 @@ impl ImageStore {
         let new = root.join("new");
         let left =
             fs::read_dir(&new).map_err(ImageError::io("read", &new))?.flatten().map(|entry| entry.path());
-        Doomed::of(left.filter(|path| fs::remove_file(path).is_err()).collect()).delete_in_background();
+        UnusedLayers::of(left.filter(|path| fs::remove_file(path).is_err()).collect()).delete_in_background();
         for dir in [root.clone(), root.join("images"), root.join("implied")] {
             durable::sweep(&dir).map_err(ImageError::io("read", &dir))?;
         }

@@ -9,7 +9,6 @@ use crate::{ImageError, Result, digest::hex};
 
 /// How many pieces of an archive are buffered for the receiver.
 const QUEUED_PIECES: usize = 16;
-/// Size of such a piece.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// An archive, piece by piece.
@@ -88,7 +87,6 @@ pub struct Digesting<R> {
 }
 
 impl<R> Digesting<R> {
-    /// Starts with an empty digest.
     pub fn new(inner: R) -> Self {
         Self { inner, digest: ring::digest::Context::new(&ring::digest::SHA256), passed: 0 }
     }
@@ -156,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compressed_is_seen_by_its_first_bytes() {
+    fn compression_is_detected_by_magic() {
         let content = b"some content".repeat(1000);
         let zstd = zstd::encode_all(content.as_slice(), 1).unwrap();
         // pzstd writes a skippable frame with four bytes before each data frame, which contain the size of that frame.

@@ -16,7 +16,7 @@ use std::{
 };
 
 /// Bytes to buffer before writing.
-const GATHERED: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum length of a path.
 const MAX_PATH: u64 = 4096;
 const LEVEL: i32 = 3;
@@ -126,7 +126,7 @@ impl<R: Read> Read for Recording<R> {
         if !log.in_content {
             log.flush_content()?;
             log.raw.extend_from_slice(buffer.get(..len).unwrap_or_default());
-            if log.raw.len() >= GATHERED {
+            if log.raw.len() >= BUFFER_BYTES {
                 log.flush_raw()?;
             }
         }
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_read_comes_out_again() {
+    fn record_rebuilds_the_tar() {
         let dir = tempfile::tempdir().unwrap();
         let record = dir.path().join("record");
         std::fs::create_dir(dir.path().join("layer")).unwrap();

@@ -14,9 +14,6 @@ use crate::{Result, RuntimeError, bundle::DeviceNode};
 const OWN: [&str; 7] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", ".lxc"];
 
 /// The device nodes to create in the container. Blocks.
-///
-/// # Errors
-/// A requested device does not exist or is not a device.
 pub fn nodes(access: &MachineAccess) -> Result<Vec<DeviceNode>> {
     let mut found = Vec::new();
     if access.privileged {

@@ -318,10 +318,11 @@ pub fn save_json(path: &Path, value: &impl Serialize) -> Result<()> {
     blocking(save).map_err(RuntimeError::io("write", path))
 }
 
-/// The OCI configuration with which the container in `dir` was last created. Blocks.
-pub fn load_oci(dir: &Path) -> Result<Spec> {
+/// The OCI configuration with which the container in `dir` was last created. None if it is damaged: it is not
+/// synced, so a power failure can do that. Blocks.
+pub fn load_oci(dir: &Path) -> Result<Option<Spec>> {
     let path = dir.join(OCI_FILE);
-    let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let read = fs::read(&path).map(|text| serde_json::from_slice(&text).ok());
     read.map_err(RuntimeError::io("read", &path))
 }
 
@@ -337,9 +338,6 @@ pub fn await_shim(run_dir: &Path) {
 }
 
 /// Prepares the directory of an ended container for another run. Its files and log are kept. Blocks.
-///
-/// # Errors
-/// Some file of the last run cannot be removed.
 fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
     let dir = shim_config.dir(id);
     await_shim(&shim_config.run_dir(id));

@@ -136,9 +136,6 @@ impl Volumes {
     }
 
     /// Creates a volume. If there is one with this name, it is returned unchanged. Blocks.
-    ///
-    /// # Errors
-    /// The name is not valid, or the disk is full.
     pub fn create(
         &self,
         name: &str,

@@ -23,7 +23,6 @@ pub struct Connection {
 pub struct Incoming {
     /// The request, or why it cannot be parsed.
     pub request: Result<Request, String>,
-    /// The descriptors.
     pub fds: Vec<OwnedFd>,
 }
 

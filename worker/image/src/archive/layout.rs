@@ -14,11 +14,9 @@ const MAX_DEPTH: usize = 4;
 
 /// An image of the archive; its parts are names of files in the archive.
 pub struct Entry {
-    /// Its configuration.
     pub config: String,
     /// Its layers, lowest first.
     pub layers: Vec<String>,
-    /// Its names.
     pub names: Vec<Reference>,
     /// The digest of its manifest, or of the index that contains it.
     pub digest: Option<String>,

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_registry_is_no_mirror() {
+    fn mirror_must_be_a_registry_url() {
         for text in
             ["mirror.lan", "ftp://mirror.lan", "https://", "https://mirror.lan/hub", "https://a:b@mirror.lan"]
         {

@@ -41,7 +41,7 @@ pub use push::Pushed;
 /// Time limit for connecting, including the DNS look-up.
 const CONNECT: Duration = Duration::from_secs(5);
 /// Time limit without any data.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a request about a manifest.
 const QUESTION: Duration = Duration::from_secs(20);
 /// Limit on the tags of a repository, whose pages might never end.
@@ -273,7 +273,7 @@ impl Registries {
         access: Access,
     ) -> Result<Session> {
         let opening = async {
-            let http = self.http(image.registry(), Some(SILENCE))?;
+            let http = self.http(image.registry(), Some(IDLE_TIMEOUT))?;
             let open = |scheme| Client::open(http.clone(), scheme, image, credentials, access);
             match open("https").await {
                 // No TLS there: try plain HTTP, if allowed.

@@ -112,12 +112,12 @@ impl Registries {
         }
         // A registry answers only when it has all of the layer, so the time without an answer is not limited; a broken
         // connection still ends it.
-        let patient =
+        let untimed =
             self.http(session.image.registry(), None).map_err(|error| session.explain(error.into()))?;
         let total = layer.size;
         let (sent, mut seen) = watch::channel(0);
         {
-            let sending = session.push_blob(&patient, file, &layer, sent);
+            let sending = session.push_blob(&untimed, file, &layer, sent);
             tokio::pin!(sending);
             loop {
                 tokio::select! {

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_is_found() {
+    fn changes_list_every_difference() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
         for path in [

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_stays_inside() {
+    fn extract_stays_inside_the_root() {
         use tar::EntryType::{Directory, Link, Regular, Symlink};
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packed_has_the_names_that_clients_expect() {
+    fn pack_names_entries_as_docker_does() {
         let dir = tempfile::tempdir().unwrap();
         let long = "n".repeat(150);
         fs::create_dir_all(dir.path().join("a/b")).unwrap();

@@ -11,9 +11,7 @@ pub struct DeviceNode {
     pub path: String,
     /// `c` (character device) or `b` (block device).
     pub kind: char,
-    /// Major number.
     pub major: u32,
-    /// Minor number.
     pub minor: u32,
     /// Permissions, as on the host.
     pub mode: u32,

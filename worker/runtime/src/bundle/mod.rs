@@ -42,21 +42,15 @@ const INIT_INSIDE: &str = "/sbin/docker-init";
 /// Everything that determines a container's configuration.
 #[derive(Debug)]
 pub struct Inputs<'a> {
-    /// The container's settings.
     pub config: &'a NewContainer,
-    /// The image's settings.
     pub image: &'a ImageConfig,
-    /// The user that it runs as.
     pub user: &'a User,
-    /// Its directory.
     pub dir: &'a Path,
     /// The directory with its `hosts`, `resolv.conf` and so on: its own, or that of the container whose network it shares.
     pub etc: &'a Path,
-    /// Its run directory.
     pub run_dir: &'a Path,
     /// The directory of all volumes.
     pub volumes: &'a Path,
-    /// Its cgroup.
     pub cgroup: &'a str,
     /// The host has only cgroup v2.
     pub unified_cgroups: bool,
@@ -75,19 +69,14 @@ pub struct Inputs<'a> {
 /// A container, ready to be created.
 #[derive(Debug)]
 pub struct Bundle {
-    /// OCI runtime configuration.
     pub config: Spec,
     /// Program and arguments, without an added init.
     pub command: Vec<String>,
-    /// Environment variables.
     pub env: Vec<String>,
     /// What its mounts need besides their entries in `config`.
     pub mounts: mounts::Mounts,
-    /// Its host name.
     pub hostname: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// The signal that asks it to stop.
     pub stop_signal: i32,
     /// Files to write into its directory: name and content.
     pub files: Vec<(&'static str, String)>,
@@ -97,7 +86,6 @@ pub struct Bundle {
     pub devices: DeviceAccess,
 }
 
-/// Composes a container's configuration.
 pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
     let Inputs { config, image, user, .. } = inputs;
     let spec = &config.spec;

@@ -244,7 +244,7 @@ fn mounts_are_ordered_checked_and_resolved() {
 }
 
 #[test]
-fn what_is_mounted_at_dev_waits_until_libcontainer_has_made_devices() {
+fn mounts_at_dev_are_put_aside() {
     let mount = |source: &str, target: &str| Mount {
         kind: MountKind::Bind,
         source: source.to_owned(),
@@ -266,7 +266,7 @@ fn what_is_mounted_at_dev_waits_until_libcontainer_has_made_devices() {
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_with_a_reason() {
+fn invalid_specs_are_refused_with_a_reason() {
     for (spec, reason) in [
         (ContainerSpec { init: Some(true), ..ContainerSpec::default() }, "init"),
         (ContainerSpec { dir: "relative".to_owned(), ..ContainerSpec::default() }, "absolute"),

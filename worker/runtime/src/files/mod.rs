@@ -104,7 +104,7 @@ impl Files {
             Ok((_, state)) => match state.pid() {
                 Some(pid) => Ok(Source::Running(PathBuf::from(format!("/proc/{pid}/root")))),
                 None => {
-                    let files = blocking(|| Stopped::of(&dir));
+                    let files = blocking(|| Stopped::of(&dir))?;
                     Ok(Source::Stopped { files, _lock: lock })
                 }
             },
@@ -242,7 +242,7 @@ impl Files {
 
     /// The user of a container, unless it is root.
     fn user_of(&self, id: &ContainerId) -> Option<(u32, u32)> {
-        let oci = blocking(|| prepare::load_oci(&self.config.dir(id.as_str()))).ok()?;
+        let oci = blocking(|| prepare::load_oci(&self.config.dir(id.as_str()))).ok()??;
         let user = oci.process().as_ref()?.user();
         Some((user.uid(), user.gid())).filter(|user| *user != (0, 0))
     }
@@ -278,9 +278,6 @@ impl Files {
 
     /// Stores a container's writable layer as an image layer and returns its digest. The layer is kept as long as the
     /// [`ImagePin`] lives or an image uses it.
-    ///
-    /// # Errors
-    /// The container has no files yet, or the disk is full.
     pub async fn layer_of(&self, id: &ContainerId) -> Result<(String, ImagePin)> {
         let upper = self.config.dir(id.as_str()).join("upper");
         let archive = streamed(move |out| Packer::of_layer(&Tree::new(&upper)?, out).pack_root().map(drop))?;
@@ -303,9 +300,6 @@ impl Files {
     }
 
     /// Unpacks a tar into a directory of such a container. The directory is created if needed; the files get this `owner`.
-    ///
-    /// # Errors
-    /// The archive cannot be unpacked there, or the disk is full.
     pub async fn put_into(
         &self,
         id: &ContainerId,

@@ -14,7 +14,7 @@ use nix::{
 use oci_spec::runtime::{Mount, Root};
 use shim_wire::{DEV_ASIDE, volume};
 
-use crate::{bundle::bind_source, prepare};
+use crate::{Result, bundle::bind_source, prepare};
 
 /// The parts that make up the container's files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,7 +34,6 @@ pub struct Bind {
     pub source: PathBuf,
     /// Path in the container.
     pub target: PathBuf,
-    /// It is mounted read-only.
     pub read_only: bool,
     /// If it is empty, it is first filled with the image's content at that path.
     pub filled: bool,
@@ -42,9 +41,11 @@ pub struct Bind {
 
 impl Stopped {
     /// Reads the OCI configuration with which the container was created. Blocks.
-    pub fn of(dir: &Path) -> Self {
-        // It is not synced, so a power failure may have emptied it. The container's own files are still there.
-        let Ok(oci) = prepare::load_oci(dir) else { return Self { dir: dir.to_owned(), ..Self::default() } };
+    pub fn of(dir: &Path) -> Result<Self> {
+        // Without it, the container's own files are still there.
+        let Some(oci) = prepare::load_oci(dir)? else {
+            return Ok(Self { dir: dir.to_owned(), ..Self::default() });
+        };
         let bind = |mount: &Mount| {
             let in_dev =
                 mount.destination().strip_prefix(DEV_ASIDE).map(|below| Path::new("/dev").join(below));
@@ -55,11 +56,11 @@ impl Stopped {
                 filled: false,
             })
         };
-        Self {
+        Ok(Self {
             dir: dir.to_owned(),
             binds: oci.mounts().iter().flatten().filter_map(bind).collect(),
             read_only: oci.root().as_ref().and_then(Root::readonly) == Some(true),
-        }
+        })
     }
 
     /// Mounts everything for this thread, which must not be shared; with `volumes`, also what is mounted over the root file

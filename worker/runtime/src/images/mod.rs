@@ -4,8 +4,8 @@ use std::{io::Read, sync::Arc};
 
 use concurrency::blocking;
 use image::{
-    BuildContext, Credentials, Doomed, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded,
-    Pieces, Platform, Progress, PruneFilter, Registries, Removed, Users,
+    BuildContext, Credentials, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded, Pieces,
+    Platform, Progress, PruneFilter, Registries, Removed, UnusedLayers, Users,
 };
 use proto::{
     model::{Event, EventKind},
@@ -93,7 +93,7 @@ impl Images {
 
     async fn remove_with(
         &self,
-        remove: impl FnOnce(&ImageStore, &Users) -> image::Result<(Removed, Doomed)> + Send + 'static,
+        remove: impl FnOnce(&ImageStore, &Users) -> image::Result<(Removed, UnusedLayers)> + Send + 'static,
     ) -> Result<Removed> {
         let exclusive = self.table.exclusive().await;
         let users = self.table.image_users();

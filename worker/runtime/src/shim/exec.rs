@@ -71,17 +71,13 @@ pub struct ExecSession {
 
 /// A running container.
 pub struct Target {
-    /// Its directory.
     pub dir: PathBuf,
-    /// Its run directory.
     pub run_dir: PathBuf,
-    /// Its cgroup.
     pub cgroup: String,
     /// Its first process.
     pub pid: i32,
 }
 
-/// Starts the process.
 pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Result<ExecSession> {
     if config.args.is_empty() {
         return Err(RuntimeError::Invalid("no command specified".to_owned()));
@@ -138,10 +134,9 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
 /// The process settings: those of the container, changed by `config`.
 fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
     let oci = prepare::load_oci(&target.dir)?;
-    let process = oci
-        .process()
-        .as_ref()
-        .ok_or_else(|| RuntimeError::Create("exec: the container has no process".to_owned()))?;
+    let Some(process) = oci.as_ref().and_then(|oci| oci.process().as_ref()) else {
+        return Err(RuntimeError::Create("exec: the container's OCI configuration is damaged".to_owned()));
+    };
     let mut env = process.env().clone().unwrap_or_default();
     let (mut uid, mut gid) = (process.user().uid(), process.user().gid());
     let mut groups = process.user().additional_gids().clone().unwrap_or_default();

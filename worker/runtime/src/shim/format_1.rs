@@ -16,7 +16,7 @@ pub(super) fn record(text: &[u8], dir: &Path) -> serde_json::Result<ContainerRec
     let written: Value = serde_json::from_slice(text)?;
     let mut record = ContainerRecord::deserialize(&written)?;
     if written.get("mounts").is_none() {
-        let Ok(oci) = prepare::load_oci(dir) else { return Ok(record) };
+        let Ok(Some(oci)) = prepare::load_oci(dir) else { return Ok(record) };
         record.env = oci.process().as_ref().and_then(|process| process.env().clone()).unwrap_or_default();
         let spec = serde_json::from_slice::<ShimSpec>(&fs::read(dir.join(SPEC_FILE)).unwrap_or_default());
         // `<data root>/containers/<id>/bundle`, as it was called then.
