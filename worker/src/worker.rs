@@ -262,7 +262,7 @@ impl Worker {
 
     /// Stops the worker. Containers and their networks continue, and the next start adopts them.
     pub async fn shutdown(mut self) {
-        self.engine.containers().pause().await;
+        self.engine.containers().suspend().await;
         self.agent.shutdown().await;
         self.work.shutdown().await;
         self.engine.suspend().await;

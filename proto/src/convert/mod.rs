@@ -4,6 +4,7 @@
 //! broken.
 
 mod cluster;
+mod definition;
 mod enums;
 mod file;
 mod generic;
@@ -53,11 +54,13 @@ fn parse<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result<T>
     text.parse().map_err(|e: T::Err| Malformed { field, reason: format!("{text:?}: {e}") })
 }
 
-fn parse_opt<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result<Option<T>> {
+/// Parses a field that is empty if absent.
+pub fn parse_opt<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result<Option<T>> {
     if text.is_empty() { Ok(None) } else { parse(field, text).map(Some) }
 }
 
-fn parse_all<T: FromStr<Err: Display>>(field: &'static str, texts: &[String]) -> Result<Vec<T>> {
+/// Parses a repeated field.
+pub fn parse_all<T: FromStr<Err: Display>>(field: &'static str, texts: &[String]) -> Result<Vec<T>> {
     texts.iter().map(|t| parse(field, t)).collect()
 }
 

@@ -8,12 +8,14 @@ mod addr;
 mod cluster;
 mod condition;
 mod container;
+mod definition;
 mod digest;
 mod driver;
 mod endpoint;
 mod event;
 mod file;
 mod generic;
+mod health;
 mod id;
 mod idempotency;
 mod level;
@@ -26,10 +28,12 @@ mod network;
 mod node;
 mod path;
 mod publish;
+mod restart;
 mod service;
 mod task;
 mod transfer;
 mod usage;
+mod view;
 mod volume;
 mod wireguard;
 mod workload;
@@ -41,6 +45,9 @@ pub use cluster::{
 };
 pub use condition::{Condition, ConditionCode, ConditionKind, ObjectKind, Severity};
 pub use container::{ContainerSpec, DnsConfig, Healthcheck, RegistryAuth, Ulimit};
+pub use definition::{
+    ContainerInterface, CreateOptions, Definition, DefinitionUpdate, NetworkMode, OF_CONTAINER, StartFailure,
+};
 pub use digest::{EndpointDigest, endpoint_digest};
 pub use driver::{
     BridgeOptions, DRIVERS, DriverError, DriverInfo, GatewayMode, IpvlanFlag, IpvlanMode, IpvlanOptions,
@@ -51,6 +58,7 @@ pub use endpoint::{EndpointSettings, InterfaceSysctl};
 pub use event::{Event, EventKind};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
+pub use health::{Check, Health, HealthReport};
 pub use id::{
     CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, IdempotencyKey, InvalidId, NetworkId, NodeId,
     SWARM_ID_LEN, SecretId, ServiceId, SessionId, TaskId,
@@ -72,6 +80,7 @@ pub use node::{
 };
 pub use path::{Change, ChangeKind, PathStat};
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
+pub use restart::{RestartRule, restart_delay};
 pub use service::{
     EndpointMode, EndpointSpec, FailureAction, PortConfig, PublishMode, ReplicatedJob, Service,
     ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState,
@@ -84,6 +93,7 @@ pub use task::{
 };
 pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
+pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
 pub use volume::Volume;
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

@@ -46,6 +46,19 @@ pub struct PortConfig {
     pub mesh: MeshOptions,
 }
 
+impl PortConfig {
+    /// Parses a port that a container or an image exposes: `53/udp`, or `80` for TCP.
+    ///
+    /// # Errors
+    /// What is wrong with the text.
+    pub fn exposed(text: &str) -> Result<Self, &'static str> {
+        let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let target = number.parse().ok().filter(|n| *n != 0).ok_or("a port is a number from 1 to 65535")?;
+        let protocol = protocol.parse().map_err(|_| "a protocol is tcp, udp or sctp")?;
+        Ok(Self { protocol, target, mode: PublishMode::Host, ..Self::default() })
+    }
+}
+
 /// How many tasks a service has, and whether they are to end (jobs).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceMode {

@@ -65,6 +65,20 @@ impl TaskState {
         self > TaskState::Running
     }
 
+    /// The message of a node's status that says no more than the state, in swarmkit's words.
+    pub const fn message(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Preparing | Self::Rejected => "preparing",
+            Self::Ready => "prepared",
+            Self::Starting => "starting",
+            Self::Running | Self::Failed => "started",
+            Self::Complete => "finished",
+            Self::Shutdown => "shutdown",
+            Self::New | Self::Pending | Self::Assigned | Self::Remove | Self::Orphaned => "",
+        }
+    }
+
     /// The word shown by `service ps`.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -308,9 +322,6 @@ pub struct Task {
     pub log_driver: Option<LogDriver>,
 }
 
-/// Messages that say no more than the state itself.
-const PLAIN: [&str; 5] = ["", "preparing", "prepared", "starting", "started"];
-
 impl Task {
     /// The task that holds the addresses of a container started by hand: assigned and wanted running from the beginning.
     pub fn attached(
@@ -364,7 +375,7 @@ impl Task {
             }
             // What the node reports beyond the state: `pulling …`, `waiting for port 80/tcp`.
             _ if (TaskState::Preparing..=TaskState::Running).contains(state)
-                && !PLAIN.contains(&message.as_str()) =>
+                && message != state.message() =>
             {
                 message
             }

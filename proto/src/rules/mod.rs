@@ -5,6 +5,7 @@
 //! object, the reason and what to do. Where Docker has a rule, it is the same here.
 
 pub mod capability;
+pub mod definition;
 mod file;
 pub mod interface;
 mod machine;

@@ -2,7 +2,7 @@
 
 use docker_api::container::{
     bind,
-    config::{Device, DeviceRequest, RestartPolicy, ThrottleDevice, WeightDevice},
+    host_config::{Device, DeviceRequest, RestartPolicy, ThrottleDevice, WeightDevice},
 };
 use proto::parse::size;
 

@@ -1,10 +1,8 @@
 //! Requests about containers and images of this machine.
 
-mod container_networks;
-mod containers;
 mod events;
 mod images;
-mod standalone;
+mod logs;
 
 use std::sync::Arc;
 

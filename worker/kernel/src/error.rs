@@ -39,6 +39,9 @@ pub enum Cause {
     /// What `nft` printed.
     #[error("nft: {0}")]
     Nft(String),
+    /// Not in the words of `ENOENT`, which clients take for a fault of the container's program.
+    #[error("the program nft is not in the daemon's PATH")]
+    NoNft,
     /// The namespace does not exist.
     #[error("no network namespace at {0}")]
     NoNamespace(PathBuf),

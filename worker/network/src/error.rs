@@ -4,12 +4,15 @@
 use std::{path::PathBuf, sync::Arc};
 
 use ebpf::{mesh::MeshError, sockets::SocketsError};
-use kernel::KernelError;
-use proto::model::{ConditionCode, ConditionKind, NetworkId, OverlayEncryption};
+use kernel::{Cause, KernelError};
+use proto::{
+    error::ApiError,
+    model::{ConditionCode, ConditionKind, NetworkId, OverlayEncryption},
+};
 
 use crate::{
     plan::{Obstacle, UnitKey, firewall::DroppingChain},
-    reconciler::PortConflict,
+    reconciler::{ConflictCause, PortConflict},
 };
 
 /// Why a unit is not as desired.
@@ -136,6 +139,26 @@ pub enum NetworkError {
     Stopping,
 }
 
+/// None of these is the fault of a request. A taken port is an internal error in Docker too.
+impl From<NetworkError> for ApiError {
+    fn from(error: NetworkError) -> Self {
+        let message = error.to_string();
+        match error {
+            NetworkError::NoNetwork(_) => Self::not_found(message),
+            NetworkError::Stopping => Self::unavailable(message),
+            NetworkError::Port(PortConflict { cause: ConflictCause::InUse(_), .. }) => {
+                Self::internal(message).help("publish another port, or stop what uses this one")
+            }
+            NetworkError::Unit(UnitFailure { error: UnitError::Kernel(error), .. })
+                if matches!(error.cause, Cause::NoNft) =>
+            {
+                Self::internal(message).help("install the package nftables")
+            }
+            _ => Self::internal(message),
+        }
+    }
+}
+
 /// A problem that this node cannot solve by itself. The managers report it on the node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
@@ -166,7 +189,6 @@ impl Fault {
 
 #[cfg(test)]
 mod tests {
-    use kernel::Cause;
 
     use super::*;
 

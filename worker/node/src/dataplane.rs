@@ -20,7 +20,7 @@ use kernel::{
 use network::{
     assigned::Assigned,
     desired::netns_file,
-    reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest},
+    reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest, Status},
 };
 use proto::model::{
     ContainerId, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol, Workload, WorkloadId,
@@ -99,17 +99,10 @@ impl DataPlane {
         SandboxRequest::of(&self.networks.with_addresses(workload), known)
     }
 
-    /// Assigns addresses on networks that each node sets up by itself, and returns those networks.
-    async fn assign_addresses(
-        &self,
-        workload: &Arc<Workload>,
-        known: &Assigned,
-    ) -> Result<Vec<NetworkId>, NetworkError> {
-        let assigned = self.networks.assign_addresses(workload, &known.networks).await;
-        assigned.map_err(|error| {
-            let help = error.help.map(|help| format!("; {help}")).unwrap_or_default();
-            NetworkError::LocalNetwork(error.message + &help)
-        })
+    /// This node's assignments, and what the reconciler has made of them.
+    pub(crate) fn snapshot(&self) -> (Arc<Assigned>, Arc<Status>) {
+        let assigned = self.assigned.borrow().clone();
+        (assigned, self.reconciler.status().borrow().clone())
     }
 
     /// The sandboxes to keep when a membership begins or when there is none: those of running containers whose tasks are in
@@ -154,7 +147,8 @@ impl DataPlane {
     /// are as before. `guest`: a process that is still in the namespace of an earlier run.
     async fn wire(&self, workload: &Arc<Workload>, guest: Option<i32>) -> Result<SandboxInfo, NetworkError> {
         let known = self.assigned.borrow().clone();
-        let assigned = self.assign_addresses(workload, &known).await?;
+        let assigned = self.networks.assign_addresses(workload, &known.networks).await;
+        let assigned = assigned.map_err(NetworkError::LocalNetwork)?;
         let result = match self.request(workload, &known) {
             Ok(request) => self.ensure_sandbox(SandboxRequest { guest, ..request }).await,
             Err(error) => Err(error.into()),

@@ -12,6 +12,7 @@
 pub mod containers;
 pub mod dataplane;
 pub mod defaults;
+pub mod disk_usage;
 pub mod engine;
 mod host_gateway;
 pub mod managers;

@@ -36,7 +36,7 @@ pub use container::{
 pub use error::{Result, RuntimeError};
 pub use events::Events;
 pub use files::Files;
-pub use health::{Check, Health, HealthCheck, HealthReport, Tracker};
+pub use health::{HealthCheck, Tracker};
 pub use images::{Freshness, Images};
 pub use logging::Logging;
 pub use logs::{LogLine, LogOptions};

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use image::{Credentials, Image, ImagePin, Progress};
-use proto::model::{ContainerId, Resources, Shares};
+use proto::model::{ContainerId, HealthReport, Resources, Shares};
 use shim_wire::ExitStatus;
 use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 use crate::{
-    Container, ContainerState, ExecConfig, ExecSession, Freshness, HealthReport, HostsEdit, LogLine,
-    LogOptions, NewContainer, Result, RuntimeError,
+    Container, ContainerState, ExecConfig, ExecSession, Freshness, HostsEdit, LogLine, LogOptions,
+    NewContainer, Result, RuntimeError,
 };
 
 /// How long a shim may take to report the end of its container.

@@ -7,13 +7,13 @@ use std::{
 };
 
 use image::Users;
-use proto::model::{ContainerId, MachineAccess, MachineNamespace};
+use proto::model::{ContainerId, HealthReport, MachineAccess, MachineNamespace};
 use tokio::{
     sync::{RwLock, RwLockWriteGuard, watch},
     time::{sleep, timeout},
 };
 
-use crate::{Container, ContainerRecord, ContainerState, HealthReport, Result, RuntimeError};
+use crate::{Container, ContainerRecord, ContainerState, Result, RuntimeError};
 
 /// How long the creation of containers may be held up by somebody who waits until none is being created.
 const EXCLUSIVE_WAIT: Duration = Duration::from_millis(500);

@@ -2,99 +2,56 @@
 //! An unsupported field may be empty or have its default value; otherwise the request is refused and the error names the
 //! field.
 
+use std::sync::LazyLock;
+
 use proto::error::ApiError;
+use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use serde_json::Value;
 
+use super::{config::ContainerConfig, host_config::HostConfig};
 use crate::json::means_something;
 
 /// Supported fields of the body, and those that only matter to the client itself.
-pub(crate) const CONFIG: [&str; 23] = [
-    "MacAddress",
-    "Hostname",
-    "Domainname",
-    "User",
-    "Tty",
-    "OpenStdin",
-    "StdinOnce",
-    "AttachStdin",
-    "AttachStdout",
-    "AttachStderr",
-    "Env",
-    "Cmd",
-    "Entrypoint",
-    "Image",
-    "Labels",
-    "Volumes",
-    "ExposedPorts",
-    "WorkingDir",
-    "StopSignal",
-    "StopTimeout",
-    "Healthcheck",
-    "HostConfig",
-    "NetworkingConfig",
-];
+pub(crate) static CONFIG: LazyLock<&[&str]> = LazyLock::new(field_names::<ContainerConfig>);
 
-/// The same for `HostConfig`.
-pub(crate) const HOST_CONFIG: [&str; 55] = [
-    "Links",
-    // Access to the host.
-    "Privileged",
-    "PidMode",
-    "IpcMode",
-    "UTSMode",
-    "UsernsMode",
-    "CgroupnsMode",
-    "Devices",
-    "DeviceCgroupRules",
-    "SecurityOpt",
-    "ShmSize",
-    "OomScoreAdj",
-    "CpuShares",
-    "CpusetCpus",
-    "CpusetMems",
-    "MemoryReservation",
-    "MemorySwap",
-    "MemorySwappiness",
-    "BlkioWeight",
-    "BlkioWeightDevice",
-    "BlkioDeviceReadBps",
-    "BlkioDeviceWriteBps",
-    "BlkioDeviceReadIOps",
-    "BlkioDeviceWriteIOps",
-    // Resolved by the daemon, which knows the other containers.
-    "VolumesFrom",
-    "VolumeDriver",
-    "Isolation",
-    "PublishAllPorts",
-    "Binds",
-    "Mounts",
-    "Tmpfs",
-    "NetworkMode",
-    "PortBindings",
-    "RestartPolicy",
-    "AutoRemove",
-    "CapAdd",
-    "CapDrop",
-    "Dns",
-    "DnsOptions",
-    "DnsSearch",
-    "ExtraHosts",
-    "GroupAdd",
-    "ReadonlyRootfs",
-    "Memory",
-    "NanoCpus",
-    "CpuQuota",
-    "CpuPeriod",
-    "PidsLimit",
-    "Ulimits",
-    "Sysctls",
-    "Annotations",
-    "Init",
-    "LogConfig",
-    "ConsoleSize",
-    // Only a note of the client: the file into which it wrote the id.
-    "ContainerIDFile",
-];
+/// The same for `HostConfig`. `ContainerIDFile` is only a note of the client.
+pub(crate) static HOST_CONFIG: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let for_other_daemons = ["DeviceRequests", "OomKillDisable", "Runtime", "StorageOpt"];
+    let all = field_names::<HostConfig>().iter().copied();
+    all.filter(|name| !for_other_daemons.contains(name)).chain(["ContainerIDFile"]).collect()
+});
+
+/// The names that a struct's derived `Deserialize` asks for, so that no list has to repeat them.
+fn field_names<T: DeserializeOwned>() -> &'static [&'static str] {
+    struct Probe(&'static [&'static str]);
+
+    impl<'de> Deserializer<'de> for &mut Probe {
+        type Error = de::value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+            Err(de::Error::custom("a probe has no values"))
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &'static str,
+            fields: &'static [&'static str],
+            visitor: V,
+        ) -> Result<V::Value, Self::Error> {
+            self.0 = fields;
+            self.deserialize_any(visitor)
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+            newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    let mut probe = Probe(&[]);
+    let _ = T::deserialize(&mut probe);
+    probe.0
+}
 
 /// Supported fields of an endpoint, and those that only have a meaning in answers.
 pub(crate) const ENDPOINT: [&str; 15] = [

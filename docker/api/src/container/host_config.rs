@@ -1,16 +1,24 @@
-//! The fields of `HostConfig` that give a container access to the host, and its limits.
+//! Docker's `HostConfig`: its fields, how they are read into the model, and how they are shown from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZero,
+};
 
 use proto::{
     error::ApiError,
-    model::{BlockDeviceLimits, DeviceMapping, MachineAccess, MachineNamespace, Shares},
+    model::{
+        BlockDeviceLimits, ContainerView, Definition, DeviceMapping, JSON_FILE, MachineAccess,
+        MachineNamespace, RestartRule, Shares,
+    },
 };
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::{as_written::AsWritten, network_mode, null_or_list, or_empty, port_key};
 use crate::{
-    container::config::{Device, HostConfig},
-    json::fields_of,
+    json::{empty, fields_of},
+    service::{container_spec::Ulimit, mount::Mount},
 };
 
 /// Docker's default size of `/dev/shm`.
@@ -19,12 +27,288 @@ const SHM_BYTES: u64 = 64 << 20;
 /// The kernel's default period for CPU limits, in microseconds.
 const PERIOD: u64 = 100_000;
 
-fn amount(name: &str, value: i64) -> Result<u64, ApiError> {
+/// Settings that concern the host.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HostConfig {
+    /// Mounts in the form `source:target[:options]`.
+    #[serde(skip_serializing_if = "empty")]
+    pub binds: Vec<String>,
+    /// Mounts.
+    #[serde(skip_serializing_if = "empty")]
+    pub mounts: Vec<Mount>,
+    /// Tmpfs mounts: paths in the container, with options as for `mount(8)`.
+    #[serde(skip_serializing_if = "empty")]
+    pub tmpfs: BTreeMap<String, String>,
+    /// Its first network; empty for the default.
+    #[serde(skip_serializing_if = "empty")]
+    pub network_mode: String,
+    /// Published ports: `80/tcp`, and where.
+    #[serde(skip_serializing_if = "empty")]
+    pub port_bindings: BTreeMap<String, Option<Vec<PortBinding>>>,
+    /// When it is restarted.
+    #[serde(skip_serializing_if = "empty")]
+    pub restart_policy: RestartPolicy,
+    /// Whether it is removed once it has ended.
+    #[serde(skip_serializing_if = "empty")]
+    pub auto_remove: bool,
+    /// Additional capabilities.
+    #[serde(skip_serializing_if = "empty")]
+    pub cap_add: Vec<String>,
+    /// Default capabilities that it does not get.
+    #[serde(skip_serializing_if = "empty")]
+    pub cap_drop: Vec<String>,
+    /// DNS servers.
+    #[serde(skip_serializing_if = "empty")]
+    pub dns: Vec<String>,
+    /// Resolver options.
+    #[serde(skip_serializing_if = "empty")]
+    pub dns_options: Vec<String>,
+    /// Search domains.
+    #[serde(skip_serializing_if = "empty")]
+    pub dns_search: Vec<String>,
+    /// `name:address`, for `/etc/hosts`.
+    #[serde(skip_serializing_if = "empty")]
+    pub extra_hosts: Vec<String>,
+    /// `container:alias`, on the default bridge. For other networks, the links of the endpoint count.
+    #[serde(skip_serializing_if = "empty")]
+    pub links: Vec<String>,
+    /// Supplementary groups.
+    #[serde(skip_serializing_if = "empty")]
+    pub group_add: Vec<String>,
+    /// Whether its root file system is read-only.
+    #[serde(skip_serializing_if = "empty")]
+    pub readonly_rootfs: bool,
+    /// Memory limit in bytes; 0 for none, also below.
+    #[serde(skip_serializing_if = "empty")]
+    pub memory: i64,
+    /// CPU limit in billionths of a processor.
+    #[serde(skip_serializing_if = "empty")]
+    pub nano_cpus: i64,
+    /// Maximum number of processes; -1 also means no limit.
+    #[serde(skip_serializing_if = "empty")]
+    pub pids_limit: i64,
+    /// Resource limits of its processes.
+    #[serde(skip_serializing_if = "empty")]
+    pub ulimits: Vec<Ulimit>,
+    /// Kernel parameters.
+    #[serde(skip_serializing_if = "empty")]
+    pub sysctls: BTreeMap<String, String>,
+    /// Whether to add an init process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub init: Option<bool>,
+    /// The log driver.
+    #[serde(skip_serializing_if = "empty")]
+    pub log_config: LogConfig,
+    /// Rows and columns of its terminal.
+    #[serde(skip_serializing_if = "empty")]
+    pub console_size: Vec<u16>,
+    /// Whether it gets all capabilities and devices.
+    #[serde(skip_serializing_if = "empty")]
+    pub privileged: bool,
+    /// Host devices.
+    #[serde(skip_serializing_if = "empty")]
+    pub devices: Vec<Device>,
+    /// Devices to be found by a driver, such as GPUs.
+    #[serde(skip_serializing_if = "empty")]
+    pub device_requests: Vec<DeviceRequest>,
+    /// PID namespace: `host`, `container:NAME`, or empty for its own.
+    #[serde(skip_serializing_if = "empty")]
+    pub pid_mode: String,
+    /// IPC namespace: `private`, `shareable`, `host`, `container:NAME`, `none`; empty for private.
+    #[serde(skip_serializing_if = "empty")]
+    pub ipc_mode: String,
+    /// UTS namespace: `host`, or empty for its own.
+    #[serde(rename = "UTSMode", skip_serializing_if = "empty")]
+    pub uts_mode: String,
+    /// User namespace: `host`, or empty for the daemon's default.
+    #[serde(skip_serializing_if = "empty")]
+    pub userns_mode: String,
+    /// Cgroup namespace: `private` or `host`; empty for private.
+    #[serde(skip_serializing_if = "empty")]
+    pub cgroupns_mode: String,
+    /// Options for AppArmor, seccomp and SELinux.
+    #[serde(skip_serializing_if = "empty")]
+    pub security_opt: Vec<String>,
+    /// Devices that it may use if it has device nodes for them: `c 7:128 rwm`.
+    #[serde(skip_serializing_if = "empty")]
+    pub device_cgroup_rules: Vec<String>,
+    /// Containers whose mounts it gets too: `NAME[:ro]`.
+    #[serde(skip_serializing_if = "empty")]
+    pub volumes_from: Vec<String>,
+    /// Driver for its volumes; empty for `local`.
+    #[serde(skip_serializing_if = "empty")]
+    pub volume_driver: String,
+    /// The OCI runtime. rn has only its own.
+    #[serde(skip_serializing_if = "empty")]
+    pub runtime: String,
+    /// Options for the storage driver. rn has none.
+    #[serde(skip_serializing_if = "empty")]
+    pub storage_opt: BTreeMap<String, String>,
+    /// Annotations for the runtime.
+    #[serde(skip_serializing_if = "empty")]
+    pub annotations: BTreeMap<String, String>,
+    /// For Windows; `default` here.
+    #[serde(skip_serializing_if = "empty")]
+    pub isolation: String,
+    /// Size of `/dev/shm` in bytes.
+    #[serde(skip_serializing_if = "empty")]
+    pub shm_size: i64,
+    /// Whether to publish all exposed ports.
+    #[serde(skip_serializing_if = "empty")]
+    pub publish_all_ports: bool,
+    /// Its share of the CPU when processors are busy; 0 for the default, 1024.
+    #[serde(skip_serializing_if = "empty")]
+    pub cpu_shares: i64,
+    /// Length of the period for `CpuQuota`, in microseconds.
+    #[serde(skip_serializing_if = "empty")]
+    pub cpu_period: i64,
+    /// CPU time per period, in microseconds.
+    #[serde(skip_serializing_if = "empty")]
+    pub cpu_quota: i64,
+    /// Processors that it may use: `0-3,7`.
+    #[serde(skip_serializing_if = "empty")]
+    pub cpuset_cpus: String,
+    /// Memory nodes that it may use.
+    #[serde(skip_serializing_if = "empty")]
+    pub cpuset_mems: String,
+    /// Memory in bytes that it keeps when the host runs short.
+    #[serde(skip_serializing_if = "empty")]
+    pub memory_reservation: i64,
+    /// Limit for memory and swap together, in bytes; -1 for none.
+    #[serde(skip_serializing_if = "empty")]
+    pub memory_swap: i64,
+    /// How readily its memory is swapped out, 0 to 100.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_swappiness: Option<i64>,
+    /// Whether it is exempt from being killed when memory runs out.
+    #[serde(skip_serializing_if = "empty")]
+    pub oom_kill_disable: bool,
+    /// The higher, the earlier it is killed when memory runs out; -1000 to 1000.
+    #[serde(skip_serializing_if = "empty")]
+    pub oom_score_adj: i64,
+    /// Its share of block I/O when disks are busy, 10 to 1000; 0 for the default.
+    #[serde(skip_serializing_if = "empty")]
+    pub blkio_weight: u16,
+    /// The same for single devices.
+    #[serde(skip_serializing_if = "empty")]
+    pub blkio_weight_device: Vec<WeightDevice>,
+    /// Bytes that it may read from devices per second.
+    #[serde(skip_serializing_if = "empty")]
+    pub blkio_device_read_bps: Vec<ThrottleDevice>,
+    /// Bytes that it may write to devices per second.
+    #[serde(skip_serializing_if = "empty")]
+    pub blkio_device_write_bps: Vec<ThrottleDevice>,
+    /// Read operations on devices per second.
+    #[serde(rename = "BlkioDeviceReadIOps", skip_serializing_if = "empty")]
+    pub blkio_device_read_iops: Vec<ThrottleDevice>,
+    /// Write operations on devices per second.
+    #[serde(rename = "BlkioDeviceWriteIOps", skip_serializing_if = "empty")]
+    pub blkio_device_write_iops: Vec<ThrottleDevice>,
+}
+
+/// A container's share of the I/O on a block device.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct WeightDevice {
+    /// Path on the host.
+    pub path: String,
+    /// 10 to 1000.
+    pub weight: u16,
+}
+
+/// A limit for the I/O on a block device.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ThrottleDevice {
+    /// Path on the host.
+    pub path: String,
+    /// Bytes or operations per second.
+    pub rate: u64,
+}
+
+/// A host device for a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Device {
+    /// Path on the host.
+    pub path_on_host: String,
+    /// Path in the container.
+    pub path_in_container: String,
+    /// Allowed access, of `r`, `w` and `m`.
+    pub cgroup_permissions: String,
+}
+
+/// A request for devices that a driver finds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DeviceRequest {
+    /// The driver; empty for any with the right capabilities.
+    pub driver: String,
+    /// How many; -1 for all.
+    pub count: i64,
+    /// Ids of the devices, instead of a count.
+    #[serde(rename = "DeviceIDs", skip_serializing_if = "empty")]
+    pub device_ids: Vec<String>,
+    /// Required capabilities: one of these lists.
+    pub capabilities: Vec<Vec<String>>,
+    /// Options for the driver.
+    pub options: BTreeMap<String, String>,
+}
+
+/// Where a port is published.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PortBinding {
+    /// Address on the host; empty for all.
+    pub host_ip: String,
+    /// Port on the host; empty to let the daemon choose.
+    pub host_port: String,
+}
+
+/// When a container is restarted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RestartPolicy {
+    /// `no`, `on-failure`, `always`, `unless-stopped`; empty = no.
+    pub name: String,
+    /// Maximum number of restarts; 0 for no limit.
+    pub maximum_retry_count: i64,
+}
+
+/// The log driver of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LogConfig {
+    /// Its name; empty for the daemon's default.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// Its options.
+    pub config: BTreeMap<String, String>,
+}
+
+impl RestartPolicy {
+    pub(super) fn rule(&self) -> Result<RestartRule, ApiError> {
+        let Self { name, maximum_retry_count: times } = self;
+        if *times != 0 && name != "on-failure" {
+            return Err(ApiError::invalid(format!(
+                "invalid restart policy: maximum retry count can only be used with 'on-failure', not with '{name}'"
+            )));
+        }
+        match times {
+            ..0 => Err(ApiError::invalid("invalid restart policy: maximum retry count cannot be negative")),
+            0 => name.parse(),
+            times => format!("{name}:{times}").parse(),
+        }
+    }
+}
+
+pub(super) fn amount(name: &str, value: i64) -> Result<u64, ApiError> {
     u64::try_from(value)
         .map_err(|_| ApiError::invalid(format!("invalid HostConfig.{name}: {value}: it cannot be negative")))
 }
 
-/// Reads these fields.
+/// Reads the fields that give a container access to the host.
 ///
 /// # Errors
 /// Names the field that is not valid or not supported.
@@ -180,8 +464,71 @@ fn device(device: &Device) -> DeviceMapping {
     }
 }
 
-/// The same fields for `inspect` of a container with this memory limit.
-pub(crate) fn show(access: &MachineAccess, memory: u64) -> Map<String, Value> {
+/// All of `HostConfig`, for `inspect`.
+pub(super) fn show(container: &ContainerView, written: &AsWritten) -> Value {
+    let definition = &container.definition;
+    let Definition { name, spec: own, limits, .. } = definition;
+    let log = own.log_driver.clone().unwrap_or_default();
+    let (policy, times) = match definition.restart {
+        RestartRule::OnFailure(Some(times)) => (RestartRule::OnFailure(None), times),
+        rule => (rule, 0),
+    };
+    let mut bindings = BTreeMap::<String, Vec<PortBinding>>::new();
+    for port in &definition.ports {
+        let (host_ip, host_port) = (or_empty(port.host_ip), or_empty(NonZero::new(port.published)));
+        bindings.entry(port_key(port)).or_default().push(PortBinding { host_ip, host_port });
+    }
+    let links = definition.links().iter().map(|link| format!("/{}:/{name}/{}", link.container, link.alias));
+    let links: Vec<String> = links.collect();
+    let mode = definition.networks.first().map_or_else(|| network_mode(container), |n| &n.network);
+    let mut host_config = empty_host_config();
+    let set = json!({
+        "LogConfig": {"Type": if log.name.is_empty() { JSON_FILE } else { &log.name }, "Config": log.options},
+        "NetworkMode": mode,
+        "Links": null_or_list(&links),
+        "PortBindings": bindings,
+        "RestartPolicy": {"Name": policy.to_string(), "MaximumRetryCount": times},
+        "AutoRemove": definition.auto_remove,
+        "Binds": null,
+        "Mounts": own.mounts.iter().map(Mount::from).collect::<Vec<_>>(),
+        "CapAdd": null_or_list(&own.cap_add),
+        "CapDrop": null_or_list(&own.cap_drop),
+        "Dns": own.dns.nameservers.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "DnsOptions": own.dns.options,
+        "DnsSearch": own.dns.search,
+        // The line in `/etc/hosts` starts with the address.
+        "ExtraHosts": null_or_list(&own.hosts.iter().filter_map(|line| {
+            let (addr, name) = line.split_once(' ')?;
+            Some(format!("{name}:{addr}"))
+        }).collect::<Vec<_>>()),
+        "GroupAdd": null_or_list(&own.groups),
+        "ReadonlyRootfs": own.read_only,
+        "Memory": limits.memory_bytes,
+        "NanoCpus": limits.nano_cpus,
+        "PidsLimit": if limits.pids == 0 { Value::Null } else { limits.pids.into() },
+        "Ulimits": own.ulimits.iter().map(|u| json!({"Name": u.name, "Hard": u.hard, "Soft": u.soft})).collect::<Vec<_>>(),
+        "Sysctls": own.sysctls,
+        "Init": own.init,
+    });
+    host_config.extend(fields_of(set));
+    host_config.extend(show_access(&own.machine, limits.memory_bytes));
+    written.host_config(&mut host_config);
+    host_config.into()
+}
+
+/// Fields of `HostConfig` that clients expect, empty.
+fn empty_host_config() -> Map<String, Value> {
+    fields_of(json!({
+        "ContainerIDFile": "", "VolumeDriver": "", "VolumesFrom": null, "Cgroup": "", "Links": null, "PublishAllPorts": false,
+        "UsernsMode": "", "Runtime": "runc", "Isolation": "", "CgroupParent": "", "CpuPeriod": 0, "CpuQuota": 0,
+        "BlkioWeightDevice": null, "BlkioDeviceReadBps": null, "BlkioDeviceWriteBps": null, "BlkioDeviceReadIOps": null,
+        "BlkioDeviceWriteIOps": null,
+        "DeviceRequests": null, "OomKillDisable": false, "ConsoleSize": [0, 0],
+    }))
+}
+
+/// The way back of [`read`], for a container with this memory limit.
+fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
     let MachineAccess { shares, .. } = access;
     let mode = |namespace: MachineNamespace, usual: &str| match access.joined.get(&namespace) {
         Some(other) => format!("container:{other}"),
@@ -238,11 +585,17 @@ mod tests {
             "OomScoreAdj": 5, "CpuShares": 512, "CpusetCpus": "0,1", "CpusetMems": "0", "MemoryReservation": 4096,
             "MemorySwap": -1, "MemorySwappiness": 40, "BlkioWeight": 300,
         });
-        assert_eq!(Value::Object(show(&read(&host(asked.clone())).unwrap(), 1 << 29)), asked);
-        assert_eq!(show(&MachineAccess::default(), 1 << 29)["MemorySwap"], 1 << 30, "as much swap as memory");
+        assert_eq!(Value::Object(show_access(&read(&host(asked.clone())).unwrap(), 1 << 29)), asked);
+        assert_eq!(
+            show_access(&MachineAccess::default(), 1 << 29)["MemorySwap"],
+            1 << 30,
+            "as much swap as memory"
+        );
         assert_eq!(read(&HostConfig::default()).unwrap(), MachineAccess::default());
-        let others =
-            show(&read(&host(json!({"PidMode": "container:db", "IpcMode": "container:web"}))).unwrap(), 0);
+        let others = show_access(
+            &read(&host(json!({"PidMode": "container:db", "IpcMode": "container:web"}))).unwrap(),
+            0,
+        );
         assert_eq!(
             (&others["PidMode"], &others["IpcMode"]),
             (&json!("container:db"), &json!("container:web"))

@@ -1,27 +1,15 @@
 //! `POST /containers/{id}/update`.
 
-use proto::{error::ApiError, model::Shares};
+use proto::{error::ApiError, model::DefinitionUpdate};
 use serde_json::Value;
 
 use crate::{
-    container::{config::HostConfig, fields::refuse_others, host_config},
+    container::{
+        fields::refuse_others,
+        host_config::{self, HostConfig},
+    },
     json::misfit,
 };
-
-/// Changes to a container; fields that are `None` stay unchanged.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Change {
-    /// CPU limit in billionths of a processor.
-    pub nano_cpus: Option<u64>,
-    /// Memory limit in bytes.
-    pub memory_bytes: Option<u64>,
-    /// Maximum number of processes; 0 for no limit.
-    pub pids: Option<u64>,
-    /// Further limits; those that are 0 or empty stay unchanged.
-    pub shares: Shares,
-    /// The restart policy in the form of `--restart`.
-    pub restart: Option<String>,
-}
 
 /// Supported fields.
 const READ: [&str; 13] = [
@@ -45,7 +33,7 @@ const READ: [&str; 13] = [
 ///
 /// # Errors
 /// Names the field that has a wrong type or value, or is not supported.
-pub fn read(body: Value) -> Result<Change, ApiError> {
+pub fn read(body: Value) -> Result<DefinitionUpdate, ApiError> {
     refuse_others("", Some(&body), &READ)?;
     // Here, 0 is not the same as absent.
     let pids = body.get("PidsLimit").is_some();
@@ -56,12 +44,12 @@ pub fn read(body: Value) -> Result<Change, ApiError> {
         Err(_) => Err(ApiError::invalid(format!("invalid {name}: {value}: it cannot be negative"))),
     };
     let nano_cpus = host_config::nano_cpus(&body)?;
-    Ok(Change {
+    Ok(DefinitionUpdate {
         nano_cpus: (nano_cpus != 0 || body.cpu_quota < 0).then_some(nano_cpus),
         memory_bytes: amount("Memory", body.memory)?,
         pids: pids.then(|| u64::try_from(body.pids_limit).unwrap_or_default()),
         shares: host_config::shares(&body)?,
-        restart: Some(body.restart_policy.text()?).filter(|text| !text.is_empty()),
+        restart: Some(body.restart_policy.rule()?).filter(|_| !body.restart_policy.name.is_empty()),
     })
 }
 
@@ -77,11 +65,11 @@ mod tests {
     fn what_is_not_said_stays() {
         let body = json!({"BlkioWeight": 0, "CpuShares": 0, "Memory": 0, "MemorySwap": 0, "NanoCpus": 0, "CpusetCpus": "",
             "RestartPolicy": {"Name": "", "MaximumRetryCount": 0}});
-        assert_eq!(read(body).unwrap(), Change::default());
+        assert_eq!(read(body).unwrap(), DefinitionUpdate::default());
         let body = json!({"Memory": 4096, "PidsLimit": -1, "RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 2}});
         let change = read(body).unwrap();
         assert_eq!((change.memory_bytes, change.pids, change.nano_cpus), (Some(4096), Some(0), None));
-        assert_eq!(change.restart.as_deref(), Some("on-failure:2"));
+        assert_eq!(change.restart.unwrap().to_string(), "on-failure:2");
         assert_eq!(read(json!({"CpuShares": 3})).unwrap().shares.cpu_shares, 3);
         assert_eq!(read(json!({"BlkioWeight": 5})).unwrap().shares.block_io_weight, 5);
         let processors = |body| read(body).unwrap().nano_cpus;

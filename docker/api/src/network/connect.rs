@@ -1,6 +1,10 @@
 //! Connecting containers to networks and disconnecting them.
 
-use proto::{error::ApiError, pb};
+use proto::{
+    convert::{parse_all, parse_opt},
+    error::ApiError,
+    model::EndpointSettings,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -27,20 +31,21 @@ impl Endpoint {
     }
 
     /// The settings of this endpoint on a network.
-    pub fn on(self, network: String) -> pb::EndpointSettings {
-        let addrs = [self.ipam.v4, self.ipam.v6].into_iter().filter(|a| !a.is_empty()).collect();
-        let Self { aliases, mac, gateway_priority, links, driver_opts, .. } = self;
-        let link_local = self.ipam.link_local;
-        pb::EndpointSettings {
+    ///
+    /// # Errors
+    /// An address or a link is not valid.
+    pub fn on(self, network: String) -> Result<EndpointSettings, ApiError> {
+        let addrs: Vec<_> = [self.ipam.v4, self.ipam.v6].into_iter().filter(|a| !a.is_empty()).collect();
+        Ok(EndpointSettings {
             network,
-            aliases,
-            addrs,
-            mac,
-            gateway_priority,
-            links,
-            link_local,
-            driver_opts,
-        }
+            aliases: self.aliases,
+            addrs: parse_all("endpoint addrs", &addrs)?,
+            mac: parse_opt("endpoint mac", &self.mac)?,
+            gateway_priority: self.gateway_priority,
+            links: parse_all("endpoint links", &self.links)?,
+            link_local: parse_all("endpoint link-local addresses", &self.ipam.link_local)?,
+            driver_opts: self.driver_opts,
+        })
     }
 }
 
@@ -112,10 +117,10 @@ mod tests {
         let body = r#"{"Container":"n1","EndpointConfig":{"IPAMConfig":{"IPv4Address":"1.2.3.4"},"Aliases":["a"],"Links":[]}}"#;
         let connect = read(body).unwrap();
         assert_eq!(connect.container, "n1");
-        let on = connect.endpoint_config.on("app".into());
-        assert_eq!((on.addrs, on.aliases), (vec!["1.2.3.4".to_owned()], vec!["a".to_owned()]));
+        let on = connect.endpoint_config.on("app".into()).unwrap();
+        assert_eq!((on.addrs, on.aliases), (vec![[1, 2, 3, 4].into()], vec!["a".to_owned()]));
         let bare = read(r#"{"Container":"n1","EndpointConfig":null}"#).unwrap();
-        assert!(bare.endpoint_config.on("app".into()).addrs.is_empty());
+        assert!(bare.endpoint_config.on("app".into()).unwrap().addrs.is_empty());
     }
 
     #[test]

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use proto::{error::ApiError, model::Timestamp};
+use proto::{
+    error::ApiError,
+    model::{ContainerView, Timestamp},
+};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    container::{self, ListedContainer},
+    container,
     image::{self, Image},
     request::version::ApiVersion,
     volume::VolumeInfo,
@@ -57,7 +60,7 @@ impl ObjectTypes {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DiskUsage {
     /// Containers, with their sizes.
-    pub containers: Option<Vec<ListedContainer>>,
+    pub containers: Option<Vec<ContainerView>>,
     /// Images, with the digests and sizes of their layers.
     pub images: Option<Vec<(Image, Vec<(String, u64)>)>>,
     /// Number of containers per image id.

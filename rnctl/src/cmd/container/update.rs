@@ -1,7 +1,7 @@
 //! `update`: changes the resource limits of containers, even while they run.
 
 use clap::Args;
-use docker_api::container::config::RestartPolicy;
+use docker_api::container::host_config::RestartPolicy;
 use serde_json::{Map, Value, json};
 
 use super::flags::signed;

@@ -49,14 +49,14 @@ fn tar(pieces: Pieces) -> Answer {
 
 /// `HEAD /containers/{id}/archive`.
 pub async fn stat(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let stat = api.daemon.runtime.files.stat(&id, api.spec_of(&id).as_ref(), path(&query)?).await;
     with_stat(Response::default(), stat.map_err(ApiError::from)?)
 }
 
 /// `GET /containers/{id}/archive`.
 pub async fn get(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let path = path(&query)?;
     let read = api.daemon.runtime.files.read(&id, api.spec_of(&id).as_ref(), path).await;
     let (stat, pieces) = read.map_err(ApiError::from)?;
@@ -66,7 +66,7 @@ pub async fn get(State(api): State<Api>, Key(key): Key, query: Params) -> Answer
 
 /// `PUT /containers/{id}/archive`.
 pub async fn put(State(api): State<Api>, Key(key): Key, query: Params, body: Body) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let (path, keep_kinds, as_its_user) =
         (path(&query)?, query.flag("noOverwriteDirNonDir"), query.flag("copyUIDGID"));
     let spec = api.spec_of(&id);
@@ -80,7 +80,7 @@ pub async fn put(State(api): State<Api>, Key(key): Key, query: Params, body: Bod
 
 /// `GET /containers/{id}/export`.
 pub async fn export(State(api): State<Api>, Key(key): Key) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let pieces = api.daemon.runtime.files.export(&id, api.spec_of(&id).as_ref()).await;
     api.daemon.runtime.container_event(&id, "export", &[]);
     let mut response = tar(pieces.map_err(ApiError::from)?)?;
@@ -91,7 +91,7 @@ pub async fn export(State(api): State<Api>, Key(key): Key) -> Answer {
 
 /// `GET /containers/{id}/changes`.
 pub async fn changes(State(api): State<Api>, Key(key): Key) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let changes = api.daemon.runtime.files.changes(&id).await.map_err(ApiError::from)?;
     let shown = changes.into_iter().map(|change| {
         let kind = match change.kind {

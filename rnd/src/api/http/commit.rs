@@ -4,10 +4,9 @@ use ::image::{ImageConfig, ImageContainer, ImageDocument, ImageError, apply_chan
 use axum::{body::Body, extract::State};
 use docker_api::image;
 use http::StatusCode;
-use node::containers::Definition;
 use proto::{
     error::ApiError,
-    model::{ContainerId, PortConfig},
+    model::{ContainerId, Definition, PortConfig},
     parse::Reference,
 };
 use serde_json::json;
@@ -21,7 +20,7 @@ use super::{
 
 /// `POST /commit`.
 pub async fn commit(State(api): State<Api>, query: Params, body: Body) -> Answer {
-    let id = api.container(query.text("container"))?;
+    let id = api.daemon.containers.resolve(query.text("container"))?;
     let name = match query.text("repo") {
         "" => None,
         repo => Some(

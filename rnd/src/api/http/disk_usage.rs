@@ -7,7 +7,6 @@ use runtime::Runtime;
 
 use super::{
     Answer, Api,
-    containers::disk_usage as bytes_below,
     request::{Params, Version},
     respond::json,
     volumes::info,
@@ -18,7 +17,7 @@ pub async fn usage(State(api): State<Api>, Version(version): Version, query: Par
     let wanted = ObjectTypes::of(query.texts("type"), version)?;
     let mut usage = DiskUsage { builds: wanted.builds, ..DiskUsage::default() };
     if wanted.containers {
-        usage.containers = Some(api.listed(true).await);
+        usage.containers = Some(api.daemon.containers.list(true).await);
     }
     if wanted.images {
         let runtime = api.daemon.runtime.clone();
@@ -40,7 +39,7 @@ pub async fn usage(State(api): State<Api>, Version(version): Version, query: Par
         for volume in api.blocking(|runtime| runtime.volumes.list()).await? {
             let users = volume.users.len();
             let path = volume.path.clone();
-            let size = tokio::task::spawn_blocking(move || bytes_below(&path)).await.unwrap_or_default();
+            let size = node::disk_usage::size_of_dir(path).await;
             shown.push((info(volume), size, users));
         }
         usage.volumes = Some(shown);

@@ -166,7 +166,7 @@ impl Api {
 
 /// `POST /containers/{id}/exec`.
 pub async fn create(State(api): State<Api>, Key(key): Key, Json(wanted): Json<ExecCreateRequest>) -> Answer {
-    let container = api.container(&key)?;
+    let container = api.daemon.containers.resolve(&key)?;
     if wanted.cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified").into());
     }

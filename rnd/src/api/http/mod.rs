@@ -21,9 +21,7 @@ mod exec;
 mod files;
 mod images;
 mod info;
-mod lifecycle;
 mod listener;
-mod live;
 mod logs;
 mod networks;
 mod nodes;
@@ -38,7 +36,6 @@ mod system;
 mod tasks;
 mod top;
 mod volumes;
-mod volumes_from;
 
 use std::{os::fd::AsFd, sync::Arc};
 
@@ -85,8 +82,6 @@ pub struct Api {
     local: Local,
     /// Processes started by `exec`.
     execs: exec::Execs,
-    /// Terminal sizes for containers that have not been started yet.
-    consoles: streams::Consoles,
 }
 
 impl FromRef<Api> for node::engine::Engine {
@@ -116,12 +111,7 @@ impl FromRef<Api> for Networks {
 impl Api {
     /// The context for this daemon.
     pub fn new(daemon: Arc<Daemon>) -> Self {
-        Self {
-            local: Local::new(daemon.clone()),
-            daemon,
-            execs: exec::Execs::default(),
-            consoles: streams::Consoles::default(),
-        }
+        Self { local: Local::new(daemon.clone()), daemon, execs: exec::Execs::default() }
     }
 }
 

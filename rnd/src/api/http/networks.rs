@@ -11,7 +11,7 @@ use docker_api::{
 use http::StatusCode;
 use proto::{
     error::ApiError,
-    model::{EndpointSettings, IpamConfig, Network, NetworkScope, Timestamp},
+    model::{IpamConfig, Network, NetworkScope, Timestamp},
     rules,
 };
 use serde_json::Value;
@@ -77,12 +77,11 @@ pub async fn connect(
 ) -> Answer {
     let connect = Connect::read(body)?;
     let target = networks.find(key).await?;
-    let id = api.local.by_hand(&connect.container)?;
+    let id = api.daemon.containers.by_hand(&connect.container)?;
     if let Some(network) = &target.network {
         rules::network::attachable(network)?;
     }
-    let endpoint = connect.endpoint_config.on(target.name);
-    let endpoint = EndpointSettings::try_from(endpoint).map_err(|e| ApiError::invalid(e.to_string()))?;
+    let endpoint = connect.endpoint_config.on(target.name)?;
     api.daemon.containers.connect(&id, endpoint).await?;
     Ok(Response::default())
 }
@@ -96,7 +95,7 @@ pub async fn disconnect(
 ) -> Answer {
     body.check()?;
     let target = networks.find(key).await?;
-    let id = api.local.by_hand(&body.container)?;
+    let id = api.daemon.containers.by_hand(&body.container)?;
     api.daemon.containers.disconnect(&id, target.names).await?;
     Ok(Response::default())
 }

@@ -18,8 +18,8 @@ use tower::ServiceExt;
 
 use super::{
     Api, archive, build, cni, commit, containers, converged, disk_usage, distribution, exec, files, images,
-    info, lifecycle, live, logs, networks, nodes, push, respond::Refusal, services, streams, swarm, system,
-    tasks, top, volumes,
+    info, logs, networks, nodes, push, respond::Refusal, services, streams, swarm, system, tasks, top,
+    volumes,
 };
 use crate::managers::stale;
 
@@ -79,19 +79,19 @@ pub fn router(api: Api) -> Router {
         .route("/containers/{id}/{alias}", delete(containers::unlink))
         .route("/containers/{id}/json", get(containers::inspect))
         .route("/containers/{id}/top", get(top::top))
-        .route("/containers/{id}/start", post(lifecycle::start))
-        .route("/containers/{id}/stop", post(lifecycle::stop))
-        .route("/containers/{id}/restart", post(lifecycle::restart))
-        .route("/containers/{id}/kill", post(lifecycle::kill))
-        .route("/containers/{id}/rename", post(live::rename))
-        .route("/containers/{id}/pause", post(live::pause))
-        .route("/containers/{id}/unpause", post(live::unpause))
-        .route("/containers/{id}/update", post(live::update))
-        .route("/containers/{id}/stats", get(live::stats_of))
+        .route("/containers/{id}/start", post(containers::start))
+        .route("/containers/{id}/stop", post(containers::stop))
+        .route("/containers/{id}/restart", post(containers::restart))
+        .route("/containers/{id}/kill", post(containers::kill))
+        .route("/containers/{id}/rename", post(containers::rename))
+        .route("/containers/{id}/pause", post(containers::pause))
+        .route("/containers/{id}/unpause", post(containers::unpause))
+        .route("/containers/{id}/update", post(containers::update))
+        .route("/containers/{id}/stats", get(containers::stats))
         .route("/containers/{id}/archive", get(archive::get).head(archive::stat).put(archive::put))
         .route("/containers/{id}/export", get(archive::export))
         .route("/containers/{id}/changes", get(archive::changes))
-        .route("/containers/{id}/wait", post(lifecycle::wait))
+        .route("/containers/{id}/wait", post(containers::wait))
         .route("/containers/{id}/logs", get(streams::logs))
         .route("/containers/{id}/attach", post(streams::attach))
         .route("/containers/{id}/attach/ws", get(system::no_web_socket))

@@ -1,9 +1,6 @@
 //! Container logs and attaching to containers.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::Arc;
 
 use axum::{body::Body, extract::State};
 use docker_api::{
@@ -40,27 +37,6 @@ const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
 
 /// Bytes per read.
 const CHUNK: usize = 32 << 10;
-
-/// Initial terminal sizes (rows, columns) of containers.
-#[derive(Debug, Clone, Default)]
-pub struct Consoles(Arc<Mutex<BTreeMap<ContainerId, (u16, u16)>>>);
-
-impl Consoles {
-    /// Remembers a size until the container starts.
-    pub fn put(&self, id: ContainerId, size: (u16, u16)) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, size);
-    }
-
-    /// The remembered size.
-    pub fn get(&self, id: &ContainerId) -> Option<(u16, u16)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied()
-    }
-
-    /// Removes and returns the remembered size.
-    pub fn take(&self, id: &ContainerId) -> Option<(u16, u16)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(id)
-    }
-}
 
 impl Api {
     /// Whether a container has a terminal.
@@ -150,7 +126,7 @@ async fn lines(
 
 /// `GET /containers/{id}/logs`.
 pub async fn logs(State(api): State<Api>, Key(key): Key, Version(version): Version, query: Params) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
     if !stdout && !stderr {
         return Err(ApiError::invalid("Bad parameters: you must choose at least one stream").into());
@@ -169,7 +145,7 @@ pub async fn logs(State(api): State<Api>, Key(key): Key, Version(version): Versi
 
 /// `POST /containers/{id}/resize`.
 pub async fn resize(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let (rows, cols) = size(&query)?;
     api.daemon.runtime.resize(&id, rows, cols).await.map_err(ApiError::from)?;
     Ok(axum::response::Response::default())
@@ -193,7 +169,7 @@ pub async fn attach(
     query: Params,
     mut request: Request<Body>,
 ) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let keys = DetachKeys::parse(query.text("detachKeys"))?;
     if api.daemon.runtime.is_paused(&id) {
         let why = format!("Container {id} is paused, unpause the container before attach");
@@ -215,8 +191,10 @@ pub async fn attach(
         stream::empty().boxed()
     };
     // The attachment must be established before the response is sent, because clients then start the container.
-    let options =
-        AttachOptions { stdin: wanted.stdin && wanted.stream, size: api.consoles.get(&id).filter(|_| tty) };
+    let options = AttachOptions {
+        stdin: wanted.stdin && wanted.stream,
+        size: api.daemon.containers.console_size(&id).filter(|_| tty),
+    };
     let seen = api.daemon.containers.watch(&id);
     let attached = match wanted.stream {
         true => Some(api.daemon.runtime.attach(&id, options).await),

@@ -14,7 +14,7 @@ use super::{
 
 /// `GET /containers/{id}/top`: output of `ps` for the container's PID namespace.
 pub async fn top(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let id = api.container(&key)?;
+    let id = api.daemon.containers.resolve(&key)?;
     let state = api.daemon.runtime.watch(&id).map_err(ApiError::from)?.borrow().clone();
     let ContainerState::Running { pid, .. } = state else {
         return Err(ApiError::conflict(format!("container {id} is not running")).into());

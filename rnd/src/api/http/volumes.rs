@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::{
     Answer, Api,
-    containers::disk_usage,
     request::{Json, Key, Params},
     respond::{Refusal, done, json as answer, json_with},
 };
@@ -95,7 +94,7 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
             continue;
         }
         let path = volume.path.clone();
-        let size = tokio::task::spawn_blocking(move || disk_usage(&path)).await.unwrap_or_default();
+        let size = node::disk_usage::size_of_dir(path).await;
         // Skips volumes that were taken into use meanwhile.
         if api.daemon.runtime.volumes.remove(&volume.name).await.is_ok() {
             reclaimed += size;

@@ -11,7 +11,7 @@ mod template;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Write,
+    io::{self, Write},
     process::{Command, Stdio},
 };
 
@@ -49,7 +49,10 @@ pub(super) fn run(ns: &Namespace, script: &str) -> Result<(), Cause> {
         }
         child.wait_with_output()
     };
-    let output = ns.run("enter the namespace", run)?.map_err(Cause::system("run nft"))?;
+    let output = ns.run("enter the namespace", run)?.map_err(|error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => Cause::NoNft,
+        _ => Cause::system("run nft")(error),
+    })?;
     if output.status.success() {
         let mut socket = ns.netfilter();
         socket.commits = socket.commits.wrapping_add(1);

@@ -6,12 +6,12 @@ use std::{sync::Arc, time::Duration};
 use network::assigned::Assigned;
 use proto::{
     error::ApiError,
-    model::{EndpointSettings, Network, Task, TaskId},
+    model::{Definition, EndpointSettings, Network, Task, TaskId},
 };
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Definition, SwarmServices, networks, run::void};
+use super::{SwarmServices, networks, run::released};
 use crate::managers::AttachmentRequest;
 
 /// How long the assignment may take to arrive after the managers have agreed.
@@ -126,7 +126,7 @@ pub(super) async fn undo_change(
 }
 
 fn release_task(swarm: &SwarmServices, id: TaskId) {
-    swarm.reports.report(id, void("its container does not start"));
+    swarm.reports.report(id, released("its container does not start"));
 }
 
 /// Waits until the task is assigned to this node with its networks; if it had others before, with those that are `wanted`.

@@ -6,11 +6,11 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use proto::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, ContainerId, Link, Protocol},
+    model::{BRIDGE_NETWORK, ContainerId, Definition, Link, PortConfig, Protocol},
 };
-use runtime::{ContainerState, HostsEdit};
+use runtime::{ContainerState, HostsEdit, Runtime};
 
-use super::{Containers, Definition, mode::NetworkMode};
+use super::Containers;
 
 /// What a container gets from its links.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ struct Target {
 }
 
 /// Variables that are not passed on, because every container has its own.
-const ITS_OWN: [&str; 4] = ["HOME", "HOSTNAME", "PATH", "TERM"];
+const NOT_INHERITED: [&str; 4] = ["HOME", "HOSTNAME", "PATH", "TERM"];
 
 impl Target {
     /// Docker's variables: for each port, for port ranges, and the linked container's own environment.
@@ -69,7 +69,7 @@ impl Target {
         env.push(format!("{prefix}_NAME=/{parent}/{alias}"));
         let own = self.env.iter().filter_map(|entry| entry.split_once('='));
         env.extend(
-            own.filter(|(name, _)| !ITS_OWN.contains(name))
+            own.filter(|(name, _)| !NOT_INHERITED.contains(name))
                 .map(|(name, value)| format!("{prefix}_ENV_{name}={value}")),
         );
         env
@@ -82,127 +82,75 @@ impl Target {
     }
 }
 
-/// A container's links on the default bridge.
-fn links(definition: &Definition) -> &[Link] {
-    let bridge = definition.networks.iter().find(|n| n.network == BRIDGE_NETWORK);
-    bridge.map(|endpoint| endpoint.links.as_slice()).unwrap_or_default()
+/// Collects what a starting container gets from its links.
+///
+/// # Errors
+/// A linked container does not run, or is not on the default bridge.
+pub(super) async fn linked(containers: &Containers, definition: &Definition) -> Result<Linked, ApiError> {
+    let mut linked = Linked::default();
+    for link in definition.links() {
+        let id = link.container.parse::<ContainerId>().ok();
+        if let Some(id) = &id {
+            containers.await_start(id).await;
+        }
+        let target =
+            target(containers, &link.container, &format!("/{}/{}", definition.name, link.alias)).await?;
+        linked.env.extend(target.variables(&definition.name, &link.alias));
+        linked.hosts.extend(target.lines(&link.alias));
+    }
+    Ok(linked)
 }
 
-impl Containers {
-    /// Replaces names by ids in a new container's links, so that renaming does not break them.
-    ///
-    /// # Errors
-    /// A container does not exist, or cannot be linked to.
-    pub(super) fn know_others_by_id(&self, definition: &mut Definition) -> Result<(), ApiError> {
-        let missing = |key: &str, what: &str| ApiError::invalid(format!("{what}: No such container: {key}"));
-        if let NetworkMode::Container(key) = definition.network_mode() {
-            let id = self.find(key).or_else(|| self.any(key).map(|other| other.record.id));
-            let id = id.ok_or_else(|| missing(key, "joining network namespace of container"))?;
-            for endpoint in &mut definition.networks {
-                endpoint.network = format!("{}{id}", super::mode::OF_CONTAINER);
-            }
-        }
-        for (namespace, key) in &mut definition.spec.machine.joined {
-            let id = self.find(key).or_else(|| self.any(key).map(|other| other.record.id));
-            let id =
-                id.ok_or_else(|| missing(key, &format!("joining {namespace} namespace of container")))?;
-            *key = id.to_string();
-        }
-        let bridge = definition.networks.iter_mut().find(|n| n.network == BRIDGE_NETWORK);
-        for link in bridge.into_iter().flat_map(|endpoint| &mut endpoint.links) {
-            let mut key = link.container.clone();
-            // A container that shares another's network is reached at that one's addresses.
-            link.container = loop {
-                let seen = self.find(&key).and_then(|id| self.watch(&id));
-                let seen =
-                    seen.ok_or_else(|| missing(&key, &format!("could not get container for {key}")))?;
-                let target = seen.borrow().definition.clone();
-                match target.network_mode() {
-                    NetworkMode::Container(other) => key = other.to_owned(),
-                    NetworkMode::Host => {
-                        return Err(ApiError::invalid(
-                            "conflicting options: host type networking can't be used with links. This would result in \
-                             undefined behavior",
-                        ));
-                    }
-                    NetworkMode::Networks | NetworkMode::None => break target.id.to_string(),
-                }
-            };
-        }
-        Ok(())
-    }
+async fn target(containers: &Containers, id: &str, seen_as: &str) -> Result<Target, ApiError> {
+    let seen = containers.find(id).and_then(|id| containers.watch(&id));
+    let Some(seen) = seen else {
+        return Err(ApiError::precondition(format!("Cannot link to {seen_as}: No such container: {id}"))
+            .help("create the container again without the link"));
+    };
+    let definition = seen.borrow().definition.clone();
+    let made = containers
+        .in_runtime(&definition.id)
+        .filter(|container| matches!(container.state, ContainerState::Running { .. }));
+    let Some(made) = made else {
+        return Err(ApiError::precondition(format!(
+            "Cannot link to a non running container: /{} AS {seen_as}",
+            definition.name
+        ))
+        .help(format!("start it first: rnctl start {}", definition.name)));
+    };
+    let Some(addrs) = on_bridge(&definition) else {
+        return Err(ApiError::precondition(format!(
+            "Cannot link to /{}, as it does not belong to the default network",
+            definition.name
+        )));
+    };
+    // Invalid ports in an image are ignored.
+    let image = containers.0.runtime.resolve_image(&made.record.image_id).await.ok();
+    let exposed = image.map(|image| image.document.config.exposed_ports).unwrap_or_default();
+    let of_image = exposed.keys().filter_map(|text| PortConfig::exposed(text).ok());
+    let ports = definition.ports.iter().chain(&definition.exposed).cloned().chain(of_image);
+    Ok(Target {
+        name: definition.name.clone(),
+        hostname: made.record.hostname,
+        addrs,
+        env: made.record.env,
+        ports: ports.map(|port| (port.protocol, port.target)).collect(),
+    })
+}
 
-    /// Collects what a starting container gets from its links.
-    ///
-    /// # Errors
-    /// A linked container does not run, or is not on the default bridge.
-    pub(super) async fn linked(&self, definition: &Definition) -> Result<Linked, ApiError> {
-        let mut linked = Linked::default();
-        for link in links(definition) {
-            let id = link.container.parse::<ContainerId>().ok();
-            if let Some(id) = &id {
-                self.on_its_way(id).await;
-            }
-            let target =
-                self.target(&link.container, &format!("/{}/{}", definition.name, link.alias)).await?;
-            linked.env.extend(target.variables(&definition.name, &link.alias));
-            linked.hosts.extend(target.lines(&link.alias));
-        }
-        Ok(linked)
-    }
-
-    async fn target(&self, id: &str, seen_as: &str) -> Result<Target, ApiError> {
-        let seen = self.find(id).and_then(|id| self.watch(&id));
-        let Some(seen) = seen else {
-            return Err(ApiError::precondition(format!("Cannot link to {seen_as}: No such container: {id}"))
-                .help("create the container again without the link"));
+/// Updates the address of a container for all containers that are linked to it.
+pub(super) async fn update_linkers(containers: &Containers, definition: &Definition) {
+    let Some(addrs) = on_bridge(definition) else { return };
+    for parent in containers.statuses() {
+        let to_it = |link: &&Link| link.container == definition.id.as_str();
+        let aliases = parent.definition.links().iter().filter(to_it).map(|link| &link.alias);
+        let point = |alias: &String| {
+            addrs.iter().map(|addr| HostsEdit::Point(alias.clone(), *addr)).collect::<Vec<_>>()
         };
-        let definition = seen.borrow().definition.clone();
-        let made = self.any(id).filter(|container| matches!(container.state, ContainerState::Running { .. }));
-        let Some(made) = made else {
-            return Err(ApiError::precondition(format!(
-                "Cannot link to a non running container: /{} AS {seen_as}",
-                definition.name
-            ))
-            .help(format!("start it first: rnctl start {}", definition.name)));
-        };
-        let Some(addrs) = on_bridge(&definition) else {
-            return Err(ApiError::precondition(format!(
-                "Cannot link to /{}, as it does not belong to the default network",
-                definition.name
-            )));
-        };
-        // Invalid ports in an image are ignored.
-        let image = self.0.runtime.resolve_image(&made.record.image_id).await.ok();
-        let exposed = image.map(|image| image.document.config.exposed_ports).unwrap_or_default();
-        let port = |text: &String| {
-            let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-            Some((protocol.parse().ok()?, number.parse().ok()?))
-        };
-        let own = definition.ports.iter().chain(&definition.exposed).map(|port| (port.protocol, port.target));
-        Ok(Target {
-            name: definition.name.clone(),
-            hostname: made.record.hostname,
-            addrs,
-            env: made.record.env,
-            ports: own.chain(exposed.keys().filter_map(port)).collect(),
-        })
-    }
-
-    /// Updates the address of a container for all containers that are linked to it.
-    pub(super) async fn point_to(&self, definition: &Definition) {
-        let Some(addrs) = on_bridge(definition) else { return };
-        for parent in self.list() {
-            let to_it = |link: &&Link| link.container == definition.id.as_str();
-            let aliases = links(&parent.definition).iter().filter(to_it).map(|link| &link.alias);
-            let point = |alias: &String| {
-                addrs.iter().map(|addr| HostsEdit::Point(alias.clone(), *addr)).collect::<Vec<_>>()
-            };
-            let edits: Vec<HostsEdit> = aliases.flat_map(point).collect();
-            if !edits.is_empty() && parent.active {
-                // A container that is not created yet gets the address when it is.
-                let _ = self.0.runtime.edit_resolution(&parent.definition.id, edits, false).await;
-            }
+        let edits: Vec<HostsEdit> = aliases.flat_map(point).collect();
+        if !edits.is_empty() && parent.active {
+            // A container that is not created yet gets the address when it is.
+            let _ = containers.0.runtime.edit_resolution(&parent.definition.id, edits, false).await;
         }
     }
 }

@@ -1,30 +1,27 @@
-//! Containers that users start by hand on this machine (`rnctl run`).
+//! The containers of this machine. Those of tasks can be looked at; those started by hand can be controlled too.
 //!
-//! * [`definition`]: what is stored about one. [`policy`]: restart policies. Pure. `controller`: the life of one container.
-//!   `run`: a single start of it.
-//! * `attach`: attaches it to the swarm's networks. `live`: changes those while it runs.
-//! * [`mode`]: which kind of network it has. `shared_network`: that of another container. `links`: `--link` on the default
-//!   bridge.
+//! * [`Containers`]: the operations. `creation`: completes a new definition. `view`: what users see of a container.
+//! * `store`: definitions on disk. `controller`: the life of one container. `run`: a single start of it.
+//! * `attach`: the swarm's networks. `shared_network`: that of another container. `links`: `--link`.
 //! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a task in the
 //!   managers' state, which is deleted once this node reports it as ended.
 //! * [`cni`]: containers of other runtimes, for which we only provide networks.
-//! * Joining and leaving a swarm ([`Containers::enter`], [`Containers::pause`], [`Containers::unplug`]) does not stop
+//! * Joining and leaving a swarm ([`Containers::enter`], [`Containers::suspend`], [`Containers::unplug`]) does not stop
 //!   containers.
 
 mod attach;
 pub mod cni;
 mod controller;
-pub mod definition;
+mod creation;
 mod links;
-mod live;
-pub mod mode;
+mod store;
+mod view;
+
 mod names;
 mod own_network;
-pub mod policy;
-mod rename;
+
 mod run;
 mod shared_network;
-mod waiting;
 
 use std::{
     collections::BTreeMap,
@@ -34,32 +31,64 @@ use std::{
     time::Duration,
 };
 
-use proto::{
-    error::ApiError,
-    model::{ContainerId, NetworkId, Task, TaskId, TaskStatus, Timestamp, Workload},
-};
-use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
-use tokio_util::sync::CancellationToken;
-
-pub use definition::{ContainerInterface, Definition, DefinitionUpdate};
-pub use own_network::NoNetwork;
-pub(crate) use shared_network::guest;
-pub use waiting::Until;
-
-use crate::{
-    defaults::CurrentDefaults,
-    locked,
-    managers::Attachments,
-    managers::Reports,
-    networks::LocalNetworks,
-    tasks::{Network, NodeName},
-};
-use cni::CniContainers;
-use controller::{ContainerCommand, ContainerController};
-use definition::Definitions;
+use futures::{Stream, stream};
 use gossip::Gossip;
 use network::assigned::Assigned;
-use runtime::{ContainerState, Runtime, parse_signal};
+use proto::{
+    error::ApiError,
+    model::{
+        ContainerId, ContainerPaths, ContainerUsage, ContainerView, CreateOptions, Definition,
+        DefinitionUpdate, EndpointSettings, NetworkId, PortConfig, RunState, Task, TaskId, TaskStatus,
+        Workload,
+    },
+    rules::definition::check_name,
+};
+use runtime::{Container, ContainerState, Runtime, RuntimeError, ShimRuntime, parse_signal};
+use tokio::{
+    sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot, watch},
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+pub use own_network::NoNetwork;
+pub(crate) use shared_network::guest;
+
+use crate::{
+    dataplane::DataPlane,
+    defaults::CurrentDefaults,
+    disk_usage::size_of_dir,
+    locked,
+    managers::{Attachments, Reports},
+    networks::LocalNetworks,
+    tasks::NodeName,
+};
+use attach::{attachment_request, change_attachment, undo_change};
+use cni::CniContainers;
+use controller::{Answer, ContainerCommand, ContainerController};
+use store::Definitions;
+use view::Viewer;
+
+/// The condition to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    /// It does not run, even if it is about to be restarted. True at once if it was never started.
+    NotRunning,
+    /// It ends after this call.
+    NextExit,
+    /// It is removed.
+    Removed,
+}
+
+/// A change of a running container's networks that the managers have accepted.
+struct Rejoin {
+    /// The container's state when they were asked.
+    before: Arc<ContainerStatus>,
+    /// The new definition.
+    after: Definition,
+    /// The task with its addresses on the swarm's networks; none if it is on none of them any more.
+    task: Option<Arc<Task>>,
+    swarm: Arc<SwarmServices>,
+}
 
 /// What a swarm provides for containers.
 #[derive(Clone)]
@@ -97,7 +126,27 @@ pub struct StopOptions {
     pub grace: Option<Duration>,
 }
 
-/// The visible state of a container.
+/// A new container.
+#[derive(Debug)]
+pub struct Created {
+    /// Its id.
+    pub id: ContainerId,
+    /// About options that have no effect.
+    pub warnings: Vec<String>,
+}
+
+/// What a container uses; nothing while it does not run.
+#[derive(Debug, Default)]
+pub struct UsageSample {
+    /// The container's name, which may change between samples.
+    pub name: String,
+    /// The counters now.
+    pub now: Option<ContainerUsage>,
+    /// Those of the previous sample.
+    pub before: Option<ContainerUsage>,
+}
+
+/// What its controller says about a container started by hand.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerStatus {
     /// Its definition.
@@ -119,7 +168,7 @@ pub struct ContainerStatus {
 /// The networks that containers can have.
 pub struct ContainerNetworks {
     /// Creates sandboxes.
-    pub sandboxes: Arc<dyn Network>,
+    pub sandboxes: Arc<DataPlane>,
     /// The machine's local networks.
     pub own: LocalNetworks,
     /// For containers without a network.
@@ -129,21 +178,22 @@ pub struct ContainerNetworks {
 }
 
 struct Handle {
-    orders: mpsc::Sender<ContainerCommand>,
+    commands: mpsc::Sender<ContainerCommand>,
     /// Before a container with `--rm` is removed, all clones of this must have been dropped.
     seen: watch::Receiver<Arc<ContainerStatus>>,
     /// Held while its networks are being changed, since the request to the managers depends on the existing ones.
     changing: Arc<AsyncMutex<()>>,
+    console_size: Option<(u16, u16)>,
 }
 
 struct Shared {
-    runtime: Arc<dyn Runtime>,
+    runtime: Arc<ShimRuntime>,
     definitions: Definitions,
     defaults: CurrentDefaults,
     hostname: String,
     access: watch::Sender<SwarmAccess>,
     /// Creates sandboxes.
-    network: Arc<dyn Network>,
+    network: Arc<DataPlane>,
     networks: LocalNetworks,
     no_network: NoNetwork,
     /// Containers of other runtimes.
@@ -157,7 +207,7 @@ struct Shared {
     closing: CancellationToken,
 }
 
-/// All containers that users have started by hand on this machine. Cheap to clone.
+/// The operations on containers. Cheap to clone.
 #[derive(Clone)]
 pub struct Containers(Arc<Shared>);
 
@@ -168,7 +218,7 @@ impl Containers {
     /// The directory cannot be created or read.
     pub fn open(
         data_root: &Path,
-        runtime: Arc<dyn Runtime>,
+        runtime: Arc<ShimRuntime>,
         defaults: CurrentDefaults,
         hostname: String,
         networks: ContainerNetworks,
@@ -201,12 +251,12 @@ impl Containers {
                 containers.0.networks.holds(network, &definition.id, addrs);
             }
         }
-        // Before any of them is removed, which begins with `live`.
+        // Before any of them is removed, which its controller may do at once.
         for definition in &all {
             containers.0.runtime.claim_volumes(&definition.id, definition.volumes());
         }
         for definition in all {
-            containers.live(definition, true);
+            containers.spawn_controller(definition, true, None);
         }
         Ok(containers)
     }
@@ -220,30 +270,28 @@ impl Containers {
         &self.0.cni
     }
 
-    fn live(&self, definition: Definition, found: bool) {
+    fn spawn_controller(&self, definition: Definition, found: bool, console_size: Option<(u16, u16)>) {
         let id = definition.id.clone();
-        let (orders, inbox) = mpsc::channel(16);
-        let (life, seen) = ContainerController::new(self.clone(), definition, inbox);
-        self.table().insert(id, Handle { orders, seen, changing: Arc::default() });
-        tokio::spawn(life.run(found));
+        let (commands, inbox) = mpsc::channel(16);
+        let (controller, seen) = ContainerController::new(self.clone(), definition, inbox);
+        self.table().insert(id, Handle { commands, seen, changing: Arc::default(), console_size });
+        tokio::spawn(controller.run(found));
     }
 
-    /// Creates a container without starting it.
+    /// Creates a container from an image that is present, without starting it.
     ///
     /// # Errors
-    /// The name is taken, or the disk is full.
-    pub fn create(&self, definition: Definition) -> Result<(ContainerId, String), ApiError> {
-        let mut definition =
-            Definition { created_at: Timestamp::now(), stopped: true, task: None, ..definition };
-        definition.networks.iter().try_for_each(|wanted| self.0.networks.check(wanted))?;
-        self.know_others_by_id(&mut definition)?;
+    /// The definition is not valid, the image is missing, the name is taken, or the disk is full.
+    pub fn create(&self, mut definition: Definition, options: CreateOptions) -> Result<Created, ApiError> {
+        creation::complete(self, &mut definition, &options)?;
+        let warnings = creation::discarded_ports(&definition, &self.0.networks).into_iter().collect();
         let mut naming = locked(&self.0.naming);
         if definition.name.is_empty() {
             definition.name = names::free(|name| naming.contains_key(name) || self.holder(name).is_some());
         }
         if let Some(holder) = naming.get(&definition.name).cloned().or_else(|| self.holder(&definition.name))
         {
-            return Err(rename::taken(&definition.name, &holder));
+            return Err(name_taken(&definition.name, &holder));
         }
         let (id, name) = (definition.id.clone(), definition.name.clone());
         naming.insert(name.clone(), id.clone());
@@ -251,10 +299,10 @@ impl Containers {
         let saved = self.0.definitions.save(&definition);
         if saved.is_ok() {
             self.0.runtime.claim_volumes(&id, definition.volumes());
-            self.live(definition, false);
+            self.spawn_controller(definition, false, options.console_size);
         }
         locked(&self.0.naming).remove(&name);
-        saved.map(|()| (id, name))
+        saved.map(|()| Created { id, warnings })
     }
 
     /// The container with this name.
@@ -269,8 +317,64 @@ impl Containers {
         })
     }
 
-    /// All containers.
-    pub fn list(&self) -> Vec<Arc<ContainerStatus>> {
+    /// All containers, newest first.
+    pub async fn list(&self, with_size: bool) -> Vec<ContainerView> {
+        let mut all = Viewer::new(self).all();
+        for container in all.iter_mut().filter(|_| with_size) {
+            container.size = Some(self.size(container).await);
+        }
+        all
+    }
+
+    /// One container, without its size.
+    pub fn inspect(&self, id: &ContainerId) -> Result<ContainerView, ApiError> {
+        Viewer::new(self).one(self.status(id).ok().as_deref(), self.in_runtime(id)).ok_or_else(|| no_such(id))
+    }
+
+    /// Bytes of a container's own files, and of these together with its image.
+    pub async fn size(&self, container: &ContainerView) -> (u64, u64) {
+        let runtime = &self.0.runtime;
+        let image = runtime.images.store.resolve(&container.image_id).map_or(0, |image| image.size);
+        let written = size_of_dir(runtime.written_dir(&container.definition.id)).await;
+        (written, written.saturating_add(image))
+    }
+
+    /// Where a container's files are.
+    pub fn paths(&self, id: &ContainerId) -> ContainerPaths {
+        let Ok(detail) = self.0.runtime.inspect(id) else { return ContainerPaths::default() };
+        // A container that shares another's network also uses its files.
+        let owner = detail.container.record.shares_with.as_ref().unwrap_or(id);
+        let etc = detail.log_path.parent().map(|dir| dir.with_file_name(owner.as_str()));
+        ContainerPaths { log: detail.log_path, upper: detail.rootfs_path, etc }
+    }
+
+    /// Samples a container's use of resources now and then each second, until it is removed.
+    pub fn stats(&self, id: ContainerId) -> impl Stream<Item = UsageSample> + Send + use<> {
+        stream::unfold((self.clone(), id, None, Instant::now()), |(this, id, before, at)| async move {
+            sleep_until(at).await;
+            let name = this.inspect(&id).ok()?.definition.name;
+            let now = this.0.runtime.usage(&id).await.ok().flatten();
+            let next = (this, id, now.clone(), Instant::now() + STATS_INTERVAL);
+            Some((UsageSample { name, now, before }, next))
+        })
+    }
+
+    /// Rows and columns that its terminal gets at its first start.
+    pub fn console_size(&self, id: &ContainerId) -> Option<(u16, u16)> {
+        self.table().get(id)?.console_size
+    }
+
+    /// None before its first start.
+    fn in_runtime(&self, id: &ContainerId) -> Option<Container> {
+        Some(self.0.runtime.inspect(id).ok()?.container)
+    }
+
+    fn is_running(&self, id: &ContainerId) -> bool {
+        self.0.runtime.watch(id).is_ok_and(|state| matches!(*state.borrow(), ContainerState::Running { .. }))
+    }
+
+    /// The states of all containers started by hand.
+    pub(crate) fn statuses(&self) -> Vec<Arc<ContainerStatus>> {
         self.table().values().map(|h| h.seen.borrow().clone()).collect()
     }
 
@@ -279,8 +383,27 @@ impl Containers {
         self.table().get(id).map(|h| h.seen.clone())
     }
 
-    /// Finds a container by its name, id or unique id prefix.
-    pub fn find(&self, key: &str) -> Option<ContainerId> {
+    /// Finds any container by its name, id or unique id prefix.
+    pub fn resolve(&self, key: &str) -> Result<ContainerId, ApiError> {
+        Ok(self.find(key).map_or_else(|| self.0.runtime.find(key), Ok)?)
+    }
+
+    /// Finds a container that users may control.
+    ///
+    /// # Errors
+    /// There is none, or it belongs to a task.
+    pub fn by_hand(&self, key: &str) -> Result<ContainerId, ApiError> {
+        if let Some(id) = self.find(key) {
+            return Ok(id);
+        }
+        Err(ApiError::precondition(format!(
+            "container {} is a task of a service, and the managers would replace it",
+            self.0.runtime.find(key)?.short()
+        ))
+        .help("change the service instead: rnctl service scale, update or rm"))
+    }
+
+    fn find(&self, key: &str) -> Option<ContainerId> {
         let table = self.table();
         let named = || table.iter().find(|(_, h)| h.seen.borrow().definition.name == key);
         if let Some((id, _)) = table.get_key_value(key).or_else(named) {
@@ -290,32 +413,52 @@ impl Containers {
         matching.next().filter(|_| matching.next().is_none()).cloned()
     }
 
-    async fn order<T>(
+    async fn send<T>(
         &self,
         id: &ContainerId,
-        order: impl FnOnce(oneshot::Sender<T>) -> ContainerCommand,
+        command: impl FnOnce(oneshot::Sender<T>) -> ContainerCommand,
     ) -> Result<T, ApiError> {
-        let gone = || ApiError::not_found(format!("No such container: {id}"));
-        let orders = self.table().get(id).map(|h| h.orders.clone()).ok_or_else(gone)?;
+        let commands = self.table().get(id).map(|h| h.commands.clone()).ok_or_else(|| no_such(id))?;
         let (reply, answer) = oneshot::channel();
-        orders.send(order(reply)).await.map_err(|_| gone())?;
-        answer.await.map_err(|_| gone())
+        commands.send(command(reply)).await.map_err(|_| no_such(id))?;
+        answer.await.map_err(|_| no_such(id))
     }
 
-    /// Starts a container and returns when it runs. Succeeds if it runs already.
+    /// Starts a container and returns when it runs. False if it ran already.
     ///
     /// # Errors
     /// Why it does not run.
-    pub async fn start(&self, id: &ContainerId) -> Result<(), ApiError> {
-        self.order(id, ContainerCommand::Start).await?
+    pub async fn start(&self, id: &ContainerId) -> Result<bool, ApiError> {
+        if self.is_running(id) && !self.0.runtime.is_paused(id) {
+            return Ok(false);
+        }
+        self.start_by(id, ContainerCommand::Start).await.map(|()| true)
     }
 
-    /// Stops a container and returns when it has ended.
+    /// Sends a command that starts a container, and gives its terminal its first size.
+    async fn start_by(
+        &self,
+        id: &ContainerId,
+        command: impl FnOnce(Answer) -> ContainerCommand,
+    ) -> Result<(), ApiError> {
+        let size = self.table().get_mut(id).and_then(|handle| handle.console_size.take());
+        self.send(id, command).await??;
+        if let Some((rows, columns)) = size {
+            // It may have ended already.
+            let _ = self.0.runtime.resize(id, rows, columns).await;
+        }
+        Ok(())
+    }
+
+    /// Stops a container and returns when it has ended. False if there was nothing to stop.
     ///
     /// # Errors
     /// There is no such container; or it has ended, but that could not be stored.
-    pub async fn stop(&self, id: &ContainerId, how: StopOptions) -> Result<(), ApiError> {
-        self.order(id, |reply| ContainerCommand::Stop(how, reply)).await?
+    pub async fn stop(&self, id: &ContainerId, how: StopOptions) -> Result<bool, ApiError> {
+        if self.status(id).ok().is_none_or(|status| status.idle) && !self.is_running(id) {
+            return Ok(false);
+        }
+        self.send(id, |reply| ContainerCommand::Stop(how, reply)).await?.map(|()| true)
     }
 
     /// The machine goes down: stops all containers at once, and starts none any more. They do not count as stopped by their
@@ -325,7 +468,7 @@ impl Containers {
         let ids: Vec<ContainerId> = self.table().keys().cloned().collect();
         let stop = async |id: &ContainerId| {
             // Otherwise it was removed meanwhile.
-            if let Ok(Err(error)) = self.order(id, ContainerCommand::Interrupt).await {
+            if let Ok(Err(error)) = self.send(id, ContainerCommand::Interrupt).await {
                 tracing::warn!(container = %id, %error, "cannot stop a container in order");
             }
         };
@@ -337,15 +480,36 @@ impl Containers {
     /// # Errors
     /// Why it does not run.
     pub async fn restart(&self, id: &ContainerId, how: StopOptions) -> Result<(), ApiError> {
-        self.order(id, |reply| ContainerCommand::Restart(how, reply)).await?
+        self.start_by(id, |reply| ContainerCommand::Restart(how, reply)).await?;
+        self.0.runtime.container_event(id, "restart", &[]);
+        Ok(())
     }
 
-    /// Sends a signal to its first process.
+    /// Sends a signal to its first process. As in Docker, after SIGKILL it has ended when this returns.
     ///
     /// # Errors
     /// It does not run.
     pub async fn kill(&self, id: &ContainerId, signal: i32) -> Result<(), ApiError> {
-        self.order(id, |reply| ContainerCommand::Kill(signal, reply)).await?
+        let ending = (signal == libc::SIGKILL).then(|| self.ending(id, Until::NotRunning)).transpose()?;
+        self.send(id, |reply| ContainerCommand::Kill(signal, reply)).await??;
+        if let Some(ending) = ending {
+            let _ = timeout(CHANGE_TIMEOUT, ending).await;
+        }
+        Ok(())
+    }
+
+    /// Freezes its processes, or lets them continue.
+    ///
+    /// # Errors
+    /// It does not run, or is in that state already.
+    pub async fn set_paused(&self, id: &ContainerId, paused: bool) -> Result<(), ApiError> {
+        let runtime = &self.0.runtime;
+        let changed = if paused { runtime.pause(id).await } else { runtime.unpause(id).await };
+        changed.map_err(|error| match error {
+            // It was never started.
+            RuntimeError::NoSuchContainer(_) => ApiError::conflict(format!("Container {id} is not running")),
+            error => error.into(),
+        })
     }
 
     /// Removes a container and its files. If it runs, only with `force`.
@@ -353,7 +517,30 @@ impl Containers {
     /// # Errors
     /// It runs, or something could not be removed.
     pub async fn remove(&self, id: &ContainerId, force: bool) -> Result<(), ApiError> {
-        self.order(id, |reply| ContainerCommand::Remove(force, reply)).await?
+        self.send(id, |reply| ContainerCommand::Remove(force, reply)).await?
+    }
+
+    /// Like [`Containers::remove`], and removes its anonymous volumes too.
+    pub async fn remove_with_volumes(&self, id: &ContainerId, force: bool) -> Result<(), ApiError> {
+        self.remove(id, force).await?;
+        self.0.runtime.volumes.remove_anonymous(id).await;
+        Ok(())
+    }
+
+    /// Removes the selected containers that do not run, except those of tasks. Returns them and the bytes freed.
+    pub async fn prune(&self, select: impl Fn(&Definition) -> bool) -> (Vec<ContainerId>, u64) {
+        let mut all = self.list(false).await;
+        all.retain(|c| c.task.is_none() && !c.run.state.is_active() && select(&c.definition));
+        let (mut removed, mut freed) = (Vec::new(), 0);
+        for container in all {
+            let (written, _) = self.size(&container).await;
+            // It may have been started meanwhile.
+            if self.remove(&container.definition.id, false).await.is_ok() {
+                removed.push(container.definition.id);
+                freed += written;
+            }
+        }
+        (removed, freed)
     }
 
     /// Removes a link by its alias (`--link`).
@@ -361,27 +548,189 @@ impl Containers {
     /// # Errors
     /// There is no such link.
     pub async fn unlink(&self, id: &ContainerId, alias: &str) -> Result<(), ApiError> {
-        self.order(id, |reply| ContainerCommand::Unlink(alias.to_owned(), reply)).await?
+        self.send(id, |reply| ContainerCommand::Unlink(alias.to_owned(), reply)).await?
     }
 
-    /// Waits until it has ended for good, and with `--rm` was removed. Returns exit code and error.
+    /// Renames a container. The swarm's networks resolve the new name after its next start.
+    ///
+    /// # Errors
+    /// The name is invalid or taken.
+    pub async fn rename(&self, id: &ContainerId, name: &str) -> Result<(), ApiError> {
+        let name = name.strip_prefix('/').unwrap_or(name);
+
+        let before = self.status(id)?.definition.name.clone();
+        if name.is_empty() {
+            return Err(ApiError::invalid("Neither old nor new names may be empty"));
+        }
+        if name == before {
+            return Err(ApiError::invalid("Renaming a container with the same name as its current name"));
+        }
+        check_name(name)?;
+        {
+            let mut naming = locked(&self.0.naming);
+            if let Some(holder) = naming.get(name).cloned().or_else(|| self.holder(name)) {
+                return Err(name_taken(name, &holder));
+            }
+            naming.insert(name.to_owned(), id.clone());
+        }
+        let renamed = self.send(id, |reply| ContainerCommand::Rename(name.to_owned(), reply)).await;
+        locked(&self.0.naming).remove(name);
+        renamed??;
+        self.0.runtime.container_event(id, "rename", &[("oldName", &format!("/{before}"))]);
+        Ok(())
+    }
+
+    /// Changes limits and restart policy. Limits of a running container change at once.
+    ///
+    /// # Errors
+    /// A value is invalid, or refused by the kernel. Nothing is changed then.
+    pub async fn update(&self, id: &ContainerId, update: DefinitionUpdate) -> Result<(), ApiError> {
+        self.send(id, |reply| ContainerCommand::Update(update, reply)).await??;
+        self.0.runtime.container_event(id, "update", &[]);
+        Ok(())
+    }
+
+    /// Connects a container to a network, at once if it runs.
+    ///
+    /// # Errors
+    /// It is connected already, or cannot be.
+    pub async fn connect(&self, id: &ContainerId, endpoint: EndpointSettings) -> Result<(), ApiError> {
+        let _lock = self.lock_networks(id).await?;
+        let seen = self.status(id)?;
+        if !seen.active || self.0.networks.find(&endpoint.network).is_some() {
+            return self.send(id, |reply| ContainerCommand::Connect(endpoint, reply)).await?;
+        }
+        let after = seen.definition.connected(endpoint, has_gateway_interface(&seen.definition))?;
+        self.rejoin(id, seen, after).await
+    }
+
+    /// Disconnects a container from the network with one of these names, at once if it runs.
+    ///
+    /// # Errors
+    /// It is not connected.
+    pub async fn disconnect(&self, id: &ContainerId, names: Vec<String>) -> Result<(), ApiError> {
+        let _lock = self.lock_networks(id).await?;
+        let seen = self.status(id)?;
+        let of_swarm = |name: &String| self.0.networks.find(name).is_none();
+        if !seen.active || !names.iter().all(of_swarm) {
+            return self.send(id, |reply| ContainerCommand::Disconnect(names, reply)).await?;
+        }
+        let after = seen.definition.disconnected(&names)?;
+        self.rejoin(id, seen, after).await
+    }
+
+    /// Locks the container's networks against other changes.
+    async fn lock_networks(&self, id: &ContainerId) -> Result<OwnedMutexGuard<()>, ApiError> {
+        let changing = self.table().get(id).map(|handle| handle.changing.clone());
+        Ok(changing.ok_or_else(|| no_such(id))?.lock_owned().await)
+    }
+
+    fn status(&self, id: &ContainerId) -> Result<Arc<ContainerStatus>, ApiError> {
+        let seen = self.watch(id).ok_or_else(|| no_such(id))?;
+        let seen = seen.borrow().clone();
+        Ok(seen)
+    }
+
+    /// The managers may take a while, so they are asked outside of the controller, which gets the result.
+    async fn rejoin(
+        &self,
+        id: &ContainerId,
+        before: Arc<ContainerStatus>,
+        after: Definition,
+    ) -> Result<(), ApiError> {
+        let access = self.0.access.borrow().clone();
+        let SwarmAccess::Member(swarm) = access else {
+            return Err(ApiError::precondition(format!(
+                "container {}: network not found on this machine, and this node is not in a swarm",
+                after.name
+            ))
+            .help("to list the networks: rnctl network ls"));
+        };
+        let task = match attachment_request(&after) {
+            request if request.networks.is_empty() => None,
+            request => Some(change_attachment(&swarm, request).await?),
+        };
+        let given = task.as_ref().map(|task| task.id.clone());
+        let rejoin = Rejoin { before: before.clone(), after, task, swarm: swarm.clone() };
+        let ordered = self.send(id, |reply| ContainerCommand::Rejoin(Box::new(rejoin), reply)).await;
+        let done = ordered.and_then(|done| done);
+        if let (Err(_), Some(given)) = (&done, given) {
+            let now = self.status(id).ok();
+            let now = now.as_ref().map(|seen| &seen.definition);
+            undo_change(&swarm, before.definition.task.as_ref(), given, now).await;
+        }
+        done
+    }
+
+    /// Waits for the condition and returns the exit code. Misses nothing that happens after the call.
     ///
     /// # Errors
     /// There is no such container.
-    pub async fn wait(&self, id: &ContainerId) -> Result<(i32, String), ApiError> {
-        let gone = || ApiError::not_found(format!("No such container: {id}"));
-        let mut seen = self.watch(id).ok_or_else(gone)?;
-        let last = seen.wait_for(|s| s.idle && s.status.is_some()).await.map_err(|_| gone())?.clone();
-        drop(seen);
-        if last.definition.auto_remove
-            && let Ok(mut state) = self.0.runtime.watch(id)
-        {
-            // Its name must be free when this returns.
-            let removed = async { while state.changed().await.is_ok() {} };
-            let _ = tokio::time::timeout(PATIENCE, removed).await;
-        }
-        let status = last.status.clone().unwrap_or_default();
-        Ok((run::exit_code(&status), status.err))
+    pub fn ending(
+        &self,
+        id: &ContainerId,
+        until: Until,
+    ) -> Result<impl Future<Output = i32> + Send + 'static + use<>, ApiError> {
+        let mut seen = self.watch(id).ok_or_else(|| no_such(id))?;
+        let first = seen.borrow_and_update().clone();
+        let (runtime, id) = (self.0.runtime.clone(), id.clone());
+        Ok(async move {
+            let mut last = first.clone();
+            let mut began = !first.idle;
+            let again = loop {
+                let ended = last.idle && last.status.is_some();
+                // As in Docker, an exit counts even if the container is restarted at once.
+                let again = ends(&last) > ends(&first);
+                let over = match until {
+                    Until::NotRunning => last.idle || again,
+                    Until::NextExit if again => true,
+                    Until::NextExit => ended && (began || last.status != first.status),
+                    // With `--rm` it is removed as soon as nobody watches it.
+                    Until::Removed => ended && last.definition.auto_remove,
+                };
+                if over {
+                    break again;
+                }
+                if seen.changed().await.is_err() {
+                    return code(&last, false);
+                }
+                last = seen.borrow_and_update().clone();
+                began |= !last.idle;
+            };
+            drop(seen);
+            if until == Until::Removed
+                && let Ok(mut state) = runtime.watch(&id)
+            {
+                // Its name must be free when this returns.
+                let removed = async { while state.changed().await.is_ok() {} };
+                let _ = timeout(CHANGE_TIMEOUT, removed).await;
+            }
+            code(&last, again)
+        })
+    }
+
+    /// A container whose namespace another one is to join. Waits a moment if it is about to run.
+    ///
+    /// # Errors
+    /// It does not run. Docker's message.
+    async fn to_join(&self, kind: &str, key: &str) -> Result<Container, ApiError> {
+        let missing = |_| format!("joining {kind} namespace of container: No such container: {key}");
+        let id = self.resolve(key).map_err(missing).map_err(ApiError::not_found)?;
+        self.await_start(&id).await;
+        let (name, state) = match self.in_runtime(&id) {
+            Some(other @ Container { state: ContainerState::Running { .. }, .. }) => return Ok(other),
+            Some(other) => (other.record.name, other.state.as_str()),
+            None => (self.status(&id)?.definition.name.clone(), RunState::Created.as_str()),
+        };
+        Err(ApiError::conflict(format!(
+            "cannot join {kind} namespace of a non running container: container {name} is {state}"
+        )))
+    }
+
+    /// Waits for a container that is about to run, because the daemon has just started or by its restart policy.
+    async fn await_start(&self, id: &ContainerId) {
+        let Some(mut seen) = self.watch(id) else { return };
+        let _ = timeout(CHANGE_TIMEOUT, seen.wait_for(|seen| seen.idle || self.is_running(id))).await;
     }
 
     /// The workloads of running containers that are on local networks, or whose attachments are among `assigned`. Their
@@ -415,7 +764,7 @@ impl Containers {
     }
 
     /// The membership is suspended because the daemon stops or its address changes. Containers and their networks continue.
-    pub async fn pause(&self) {
+    pub async fn suspend(&self) {
         self.0.cni.pause();
         let _held = self.0.runtime.hold_creation().await;
         self.0.access.send_replace(SwarmAccess::Detached);
@@ -433,8 +782,8 @@ impl Containers {
     /// Waits until every container's controller has reacted to the change of the membership.
     async fn settled(&self) {
         let ids: Vec<ContainerId> = self.table().keys().cloned().collect();
-        let noted = ids.iter().map(|id| self.order(id, ContainerCommand::Synchronize));
-        let _ = tokio::time::timeout(PATIENCE, futures::future::join_all(noted)).await;
+        let noted = ids.iter().map(|id| self.send(id, ContainerCommand::Synchronize));
+        let _ = timeout(CHANGE_TIMEOUT, futures::future::join_all(noted)).await;
     }
 
     /// Whether a container uses this task for its addresses, or may be about to.
@@ -461,10 +810,11 @@ pub fn signal(name: &str) -> Result<i32, ApiError> {
     parse_signal(name).ok_or_else(|| ApiError::invalid(format!("Invalid signal: {name}")))
 }
 
-/// How long to wait for controllers to react to a change of the membership, or for containers to end.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for controllers to react to a change of the membership, or for containers to start or end.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the search for attachments without a container.
-const SWEEP: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Releases attachments that no container uses, for instance because the daemon was killed before it stored the id.
 async fn sweep(containers: Containers, swarm: SwarmServices) {
@@ -476,11 +826,11 @@ async fn sweep(containers: Containers, swarm: SwarmServices) {
         let strays: Vec<TaskId> = assigned.tasks.values().filter(stray).map(|t| t.id.clone()).collect();
         for id in strays.iter().filter(|id| suspects.contains(id)) {
             tracing::info!(task = %id, "releasing an attachment without a container");
-            swarm.reports.report(id.clone(), run::void("its container no longer exists"));
+            swarm.reports.report(id.clone(), run::released("its container no longer exists"));
         }
         suspects = strays;
         tokio::select! {
-            () = tokio::time::sleep(SWEEP) => {}
+            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
             _ = access.changed() => if !matches!(&*access.borrow_and_update(), SwarmAccess::Member(f) if f.reports.same(&swarm.reports)) { return },
         }
     }
@@ -491,10 +841,47 @@ fn networks(task: &Task) -> impl Iterator<Item = &NetworkId> {
     task.allocation.iter().flat_map(|a| &a.attachments).map(|a| &a.network)
 }
 
-fn disk(error: io::Error) -> ApiError {
-    ApiError::internal(format!("cannot store the container's definition: {error}"))
+/// Adds the ports whose targets are not among `ports` yet.
+fn add_exposed(ports: &mut Vec<PortConfig>, exposed: impl IntoIterator<Item = PortConfig>) {
+    for port in exposed {
+        if !ports.iter().any(|p| (p.target, p.protocol) == (port.target, port.protocol)) {
+            ports.push(port);
+        }
+    }
 }
 
 fn is_alive(state: &ContainerState) -> bool {
     state.pid().is_some()
+}
+
+/// The error if the name is taken.
+fn name_taken(name: &str, holder: &ContainerId) -> ApiError {
+    ApiError::conflict(format!(
+        "Conflict. The container name {name:?} is already in use by container \"{holder}\". You have to remove (or rename) that \
+         container to be able to reuse that name."
+    ))
+}
+
+/// Whether it has an interface on the gateway bridge, which occupies the lowest free interface number.
+fn has_gateway_interface(definition: &Definition) -> bool {
+    definition.interfaces.iter().all(|i| i.local.is_none())
+}
+
+fn no_such(id: &ContainerId) -> ApiError {
+    ApiError::not_found(format!("No such container: {id}"))
+}
+
+/// How often it has ended and was, or will be, restarted automatically. A restart is counted when it begins.
+fn ends(seen: &ContainerStatus) -> u32 {
+    seen.definition.restarts + u32::from(seen.restarting)
+}
+
+/// Its exit code; `again` if it is being restarted. A container that was removed while running counts as killed.
+fn code(seen: &ContainerStatus, again: bool) -> i32 {
+    match &seen.status {
+        Some(status) if again => status.exit_code.unwrap_or_default(),
+        _ if !seen.idle => 128 + libc::SIGKILL,
+        Some(status) => status.exit_code.unwrap_or_default(),
+        None => 0,
+    }
 }

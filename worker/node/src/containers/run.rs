@@ -4,10 +4,11 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use gossip::Gossip;
 use proto::{
+    error::ApiError,
     model::{
-        Attachment, AttachmentId, BRIDGE_NETWORK, ContainerSpec, Endpoint, EndpointSettings,
-        InterfaceSettings, NodeId, Owner, SubnetAddr, Task, TaskId, TaskState, TaskStatus, Timestamp,
-        Workload, WorkloadId,
+        Attachment, AttachmentId, BRIDGE_NETWORK, ContainerSpec, Definition, Endpoint, EndpointSettings,
+        InterfaceSettings, NetworkMode, NodeId, Owner, SubnetAddr, Task, TaskId, TaskState, TaskStatus,
+        Timestamp, Workload, WorkloadId,
     },
     rules,
 };
@@ -18,21 +19,18 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    Containers, Definition, SwarmServices, mode::NetworkMode, own_network::OwnNetwork,
-    shared_network::OthersNetwork,
-};
+use super::{Containers, SwarmServices, own_network::OwnNetwork, shared_network::OthersNetwork};
 use crate::tasks::{Deps, Network, NodeName, supervise};
 
 /// How long to wait until the managers know that it has ended.
-const TELLING: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A start of the container, under supervision.
 pub(super) struct Run {
     pub(super) workload: Arc<Workload>,
     pub(super) desired: watch::Sender<Option<Arc<Workload>>>,
-    /// Statuses from the supervisor.
-    pub(super) statuses: mpsc::UnboundedReceiver<TaskStatus>,
+    /// Statuses from the supervisor, with the error if the start has failed.
+    pub(super) statuses: mpsc::UnboundedReceiver<(TaskStatus, Option<ApiError>)>,
     pub(super) actor: AbortOnDropHandle<WorkloadId>,
     /// Set if a task in the managers' state holds its addresses.
     pub(super) swarm: Option<Arc<SwarmServices>>,
@@ -54,7 +52,7 @@ impl Run {
         found: Option<Container>,
     ) -> Self {
         let (desired, wished) = watch::channel(Some(workload.clone()));
-        let ((say, statuses), shared) = (mpsc::unbounded_channel(), &containers.0);
+        let ((sink, statuses), shared) = (mpsc::unbounded_channel(), &containers.0);
         let (gossip, assigned, node) = match &swarm {
             Some(swarm) => (swarm.gossip.clone(), swarm.assigned.clone(), swarm.node.clone()),
             None => {
@@ -73,7 +71,7 @@ impl Run {
         let has_sandbox = !workload.endpoints.is_empty();
         let defaults = shared.defaults.clone();
         let deps =
-            Deps::new(node, defaults, shared.runtime.clone(), network, gossip, Arc::new(say), assigned);
+            Deps::new(node, defaults, shared.runtime.clone(), network, gossip, Arc::new(sink), assigned);
         let up = found.is_some();
         let settling = containers.settling().clone().filter(|_| up);
         let actor = AbortOnDropHandle::new(supervise(deps, workload.clone(), wished, found, settling));
@@ -91,7 +89,7 @@ impl Run {
         let attachment = self.attachment().map(|(swarm, task)| (swarm.reports.clone(), task.clone()));
         async move {
             if let Some((reports, id)) = attachment {
-                let _ = timeout(TELLING, reports.delivered(|task| *task == id)).await;
+                let _ = timeout(REPORT_TIMEOUT, reports.delivered(|task| *task == id)).await;
             }
         }
     }
@@ -105,7 +103,7 @@ impl Run {
 }
 
 /// The final status of a task that no container uses any more.
-pub(super) fn void(why: &str) -> TaskStatus {
+pub(super) fn released(why: &str) -> TaskStatus {
     TaskStatus {
         state: TaskState::Shutdown,
         at: Timestamp::now(),
@@ -204,10 +202,4 @@ pub(super) fn with_settings(
         ..endpoint
     };
     endpoint.without_disabled(spec.disables_ipv6())
-}
-
-/// A container's exit code, including that of one that never ran.
-pub(super) fn exit_code(status: &TaskStatus) -> i32 {
-    let not_started = || if status.err.is_empty() { 0 } else { proto::exit_code::not_started(&status.err) };
-    status.exit_code.unwrap_or_else(not_started)
 }

@@ -134,7 +134,7 @@ impl Endpoints<'_> {
     fn containers_of_tasks(&self) -> BTreeMap<TaskId, ContainerId> {
         let of_services = self.0.0.runtime.list().into_iter();
         let of_services = of_services.filter_map(|c| Some((c.record.task?.task, c.record.id)));
-        let by_hand = self.0.containers().list().into_iter();
+        let by_hand = self.0.containers().statuses().into_iter();
         let by_hand = by_hand.filter_map(|s| Some((s.definition.task.clone()?, s.definition.id.clone())));
         let others = self.0.containers().cni().list().into_iter();
         let others = others.filter_map(|c| Some((c.task.clone()?, c.id.clone())));

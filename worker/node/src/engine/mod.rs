@@ -258,6 +258,11 @@ impl Engine {
         &self.0.containers
     }
 
+    /// The images of this machine.
+    pub fn image_store(&self) -> &image::ImageStore {
+        &self.0.runtime.images.store
+    }
+
     /// The machine's local networks.
     pub fn networks(&self) -> &LocalNetworks {
         &self.0.networks

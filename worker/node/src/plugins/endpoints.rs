@@ -174,7 +174,7 @@ impl PluginNetworks {
                 let is_there =
                     self.created().networks.get(&network.id).is_some_and(|record| record.driver.is_some());
                 if !is_there {
-                    self.create(network).await.map_err(|e| NetworkError::LocalNetwork(e.to_string()))?;
+                    self.create(network).await.map_err(NetworkError::LocalNetwork)?;
                 }
             }
             let driver = self.0.plugins.network(plugin).await?;

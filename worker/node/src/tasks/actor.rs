@@ -1,40 +1,59 @@
 //! The actor for one workload: repeatedly asks [`lifecycle::next`] what to do, does it, and reports the status.
 
-mod ending;
-
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use gossip::EndpointState;
+use image::{Credentials, ImagePin};
 use proto::{
-    model::{ContainerId, ContainerSpec, Owner, TaskState, TaskStatus, Timestamp, Workload, WorkloadId},
-    template::Context,
+    error::ApiError,
+    model::{
+        ContainerId, ContainerSpec, Health, Owner, TaskState, TaskStatus, Timestamp, Workload, WorkloadId,
+    },
+    parse::Reference,
 };
 use runtime::{
-    Container, ContainerFile, ContainerRecord, ContainerState, ExitStatus, Health, NewContainer,
-    RuntimeError, TaskRef,
+    Container, ContainerFile, ContainerRecord, ContainerState, ExitStatus, Freshness, NewContainer,
+    RuntimeError, TaskRef, parse_signal,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc, watch},
+    time::{sleep, timeout},
+};
 
 use super::{
     TaskNetwork,
     advertise::{self, records},
+    expanded_spec,
     families::Families,
     files,
-    health::{HealthState, Monitor},
-    image,
+    health::{HealthState, Monitor, since},
     lifecycle::{self, Action, Advertised, ContainerPhase, Goal, Observed},
-    start_limit::StartPermit,
+    listening::{self, Awaited},
+    pull::{self, PullProgress},
     supervisor::Deps,
 };
 use crate::host_gateway;
 
+/// How long clients may take to connect that were answered: if they did not hear it, they ask again after a second.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first pause between two looks whether they have. It doubles, because each look walks through all connections of the machine.
+const HANDSHAKE_POLL: Duration = Duration::from_millis(10);
+
 /// Delay before a failed step is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Minimum interval between progress reports, since each is an entry in the managers' log.
+const PULL_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A task that waits longer reports it. Shorter waits are not worth an entry in the managers' log.
+const PERMIT_REPORT_DELAY: Duration = Duration::from_secs(1);
+
 /// Why a step failed.
-pub(super) enum Failure {
+enum Failure {
     /// The task ends in this state, with this error.
-    Ends(TaskState, String),
+    Ends(TaskState, ApiError),
+    /// It was told to stop before it had a container.
+    Unwanted,
     /// The step is repeated later.
     Again(String),
 }
@@ -49,13 +68,13 @@ enum Volumes {
 }
 
 pub(super) struct Actor {
-    pub(super) deps: Arc<Deps>,
+    deps: Arc<Deps>,
     /// The workload as last wanted.
-    pub(super) workload: Arc<Workload>,
-    pub(super) desired: watch::Receiver<Option<Arc<Workload>>>,
-    pub(super) container: Option<ContainerRecord>,
-    pub(super) state: Option<watch::Receiver<ContainerState>>,
-    pub(super) network: Option<TaskNetwork>,
+    workload: Arc<Workload>,
+    desired: watch::Receiver<Option<Arc<Workload>>>,
+    container: Option<ContainerRecord>,
+    state: Option<watch::Receiver<ContainerState>>,
+    network: Option<TaskNetwork>,
     /// Whether there may be a sandbox that this actor has not created or adopted.
     maybe_network: bool,
     advertised: Advertised,
@@ -63,8 +82,12 @@ pub(super) struct Actor {
     health: Option<Monitor>,
     families: Families,
     status: TaskStatus,
+    /// Why its start has failed.
+    failure: Option<ApiError>,
+    /// Its container was created before this actor.
+    adopted: bool,
     /// Why its image may not be the one that its user expects.
-    pub(super) image_note: Option<String>,
+    image_note: Option<String>,
     found: bool,
     /// Held until the task has settled for the first time.
     settling: Option<mpsc::Sender<()>>,
@@ -90,6 +113,8 @@ impl Actor {
             health: None,
             families: Families::default(),
             image_note: None,
+            failure: None,
+            adopted: false,
             deps,
             workload,
             desired,
@@ -115,11 +140,11 @@ impl Actor {
                     if observed.health != Health::Starting {
                         self.settling = None;
                     }
-                    self.say_what_it_waits_for();
-                    self.something().await;
+                    self.report_waiting();
+                    self.next_change().await;
                     self.follow_families().await;
                 }
-                Action::Delete => match self.delete(self.its_volumes()).await {
+                Action::Delete => match self.delete(self.volume_policy()).await {
                     Ok(()) => return self.workload.id.clone(),
                     Err(failure) => self.fail(failure).await,
                 },
@@ -146,7 +171,7 @@ impl Actor {
             held,
             // A sandbox from an earlier start only counts when it has to be removed, not when one is needed.
             network: self.network.is_some()
-                || (self.maybe_network && (self.status.state.is_terminal() || self.found_over(held))),
+                || (self.maybe_network && (self.status.state.is_terminal() || self.found_exited(held))),
             advertised: self.advertised,
             // An unhealthy container that a user started by hand is reported but not stopped.
             health: match &mut self.health {
@@ -158,10 +183,10 @@ impl Actor {
         }
     }
 
-    fn say_what_it_waits_for(&mut self) {
+    fn report_waiting(&mut self) {
         let note = self.note();
         if self.status.state == TaskState::Starting && !note.is_empty() && self.status.message != note {
-            self.report(TaskState::Starting, &note);
+            self.report_with(TaskState::Starting, &note);
         }
     }
 
@@ -170,41 +195,17 @@ impl Actor {
         self.health.as_ref().map(|m| m.finding.borrow().note.clone()).unwrap_or_default()
     }
 
-    fn found_over(&self, held: ContainerPhase) -> bool {
+    fn found_exited(&self, held: ContainerPhase) -> bool {
         self.found && matches!(held, ContainerPhase::Exited { .. })
     }
 
     /// Waits for a change of what is wanted, of the container or of its health.
-    async fn something(&mut self) {
-        let state = async {
-            let over = match &mut self.state {
-                Some(state) => state.changed().await.is_err(),
-                None => true,
-            };
-            if over {
-                // There is nothing to wait for.
-                std::future::pending::<()>().await;
-            }
-        };
-        let health = async {
-            let over = match &mut self.health {
-                Some(monitor) => monitor.finding.changed().await.is_err(),
-                None => true,
-            };
-            if over {
-                std::future::pending::<()>().await;
-            }
-        };
+    async fn next_change(&mut self) {
         tokio::select! {
-            () = state => {}
-            () = health => {}
+            () = changed(self.state.as_mut()) => {}
+            () = changed(self.health.as_mut().map(|monitor| &mut monitor.finding)) => {}
             () = self.families.due(), if self.advertised == Advertised::Ready => {}
-            changed = self.desired.changed() => {
-                if changed.is_err() {
-                    // The supervisor has ended, and is about to abort this task.
-                    std::future::pending::<()>().await;
-                }
-            }
+            () = changed(Some(&mut self.desired)) => {}
         }
     }
 
@@ -212,7 +213,7 @@ impl Actor {
         match action {
             Action::Prepare => self.prepare().await,
             Action::Ready => {
-                self.report(TaskState::Ready, "prepared");
+                self.report(TaskState::Ready);
                 Ok(())
             }
             Action::Adopt => self.adopt().await,
@@ -236,16 +237,22 @@ impl Actor {
 
     async fn fail(&mut self, failure: Failure) {
         match failure {
-            Failure::Ends(state, err) => {
-                tracing::warn!(workload = %self.workload.id, %err, "task {state}");
-                self.clean_up().await;
-                self.status.err = err;
-                let message = match state {
-                    TaskState::Rejected => "preparing",
-                    TaskState::Shutdown => "shutdown",
-                    _ => "starting",
+            Failure::Ends(state, error) => {
+                // A task's status has one line for both.
+                self.status.err = match &error.help {
+                    Some(help) => format!("{}; {help}", error.message),
+                    None => error.message.clone(),
                 };
-                self.report(state, message);
+                tracing::warn!(workload = %self.workload.id, err = %self.status.err, "task {state}");
+                self.clean_up().await;
+                self.failure = Some(error);
+                let step =
+                    if state == TaskState::Rejected { TaskState::Preparing } else { TaskState::Starting };
+                self.report_with(state, step.message());
+            }
+            Failure::Unwanted => {
+                self.clean_up().await;
+                self.report(TaskState::Shutdown);
             }
             Failure::Again(why) => {
                 tracing::warn!(workload = %self.workload.id, %why, "trying again in a second");
@@ -254,8 +261,12 @@ impl Actor {
         }
     }
 
-    /// Reports a state. States never go back: a task that a reboot has set back is reported again once it runs.
-    pub(super) fn report(&mut self, state: TaskState, message: &str) {
+    fn report(&mut self, state: TaskState) {
+        self.report_with(state, state.message());
+    }
+
+    /// States never go back: a task that a reboot has set back is reported again once it runs.
+    fn report_with(&mut self, state: TaskState, message: &str) {
         if state < self.status.state {
             return;
         }
@@ -263,24 +274,17 @@ impl Actor {
         self.status.message = message.to_owned();
         self.status.at = Timestamp::now();
         if !self.deps.closing.is_cancelled() {
-            self.deps.reports.say(&self.workload, self.status.clone());
+            self.deps.reports.publish(&self.workload, self.status.clone(), self.failure.clone());
         }
     }
 
     async fn prepare(&mut self) -> Step {
-        self.report(TaskState::Accepted, "accepted");
-        self.report(TaskState::Preparing, "preparing");
+        self.report(TaskState::Accepted);
+        self.report(TaskState::Preparing);
         // Pulled before waiting for the start limit, so that a slow registry does not block other tasks.
         let _image = self.image().await?;
-        if self.status.message.starts_with(image::LOCAL) {
-            // That was about the container that a reboot has ended.
-            self.status.message = "started".to_owned();
-        }
-        let StartPermit::Mine(_turn) = self.permit(TaskState::Preparing).await else {
-            return Err(Failure::Ends(TaskState::Shutdown, String::new()));
-        };
+        let _permit = self.permit(TaskState::Preparing).await.ok_or(Failure::Unwanted)?;
         let deps = self.deps.clone();
-        let rejected = |why: String| Failure::Ends(TaskState::Rejected, why);
         let spec = self.complete_spec().await.map_err(rejected)?;
         let files = self.files(&spec)?;
         // A container started by hand keeps its id, and its files from earlier runs.
@@ -289,7 +293,7 @@ impl Actor {
             Owner::Task(_) => ContainerId::random(),
         };
         self.maybe_network = true;
-        let network = deps.network.up(&self.workload, &id).await.map_err(|e| rejected(e.to_string()))?;
+        let network = deps.network.up(&self.workload, &id).await.map_err(rejected)?;
         // Other nodes learn the addresses while the container is being created.
         self.advertised = Advertised::Starting;
         for record in self.records(EndpointState::Starting) {
@@ -313,25 +317,25 @@ impl Actor {
             files,
             auto_remove: matches!(self.workload.owner, Owner::User { auto_remove: true, .. }),
         };
-        let made = deps.runtime.create(config).await.map_err(|e| rejected(e.to_string()))?;
+        let made = deps.runtime.create(config).await.map_err(rejected)?;
         deps.network.created(&self.workload, &id).await;
         self.status.container_id = id.to_string();
         self.status.ports = network.host_ports.clone();
         self.network = Some(network);
-        self.state = Some(deps.runtime.watch(&id).map_err(|e| rejected(e.to_string()))?);
+        self.state = Some(deps.runtime.watch(&id).map_err(rejected)?);
         self.container = Some(made.record);
-        self.found = false;
-        self.report(TaskState::Ready, "prepared");
+        (self.found, self.adopted) = (false, false);
+        self.report(TaskState::Ready);
         Ok(())
     }
 
     /// The container spec as the runtime needs it: with the node's defaults, and without templates.
-    async fn complete_spec(&self) -> Result<ContainerSpec, String> {
+    async fn complete_spec(&self) -> Result<ContainerSpec, ApiError> {
         let defaults = self.deps.defaults.borrow().clone();
-        let mut spec = self.expanded()?;
+        let mut spec = expanded_spec(&self.workload, &self.deps.assigned.borrow())?;
         spec.env.extend(self.workload.task().iter().flat_map(|task| task.generic_resources.environment()));
         defaults.complete(&mut spec);
-        host_gateway::fill_in(&mut spec, &*self.deps.network).await.map_err(|e| e.to_string())?;
+        host_gateway::fill_in(&mut spec, &*self.deps.network).await?;
         Ok(spec)
     }
 
@@ -342,24 +346,11 @@ impl Actor {
             Ok(files) => Ok(files),
             Err(files::Missing::Yet(what)) => {
                 let why = format!("waiting for {what} from the managers");
-                self.report(TaskState::Preparing, &why);
+                self.report_with(TaskState::Preparing, &why);
                 Err(Failure::Again(why))
             }
-            Err(files::Missing::Never(why)) => Err(Failure::Ends(TaskState::Rejected, why)),
+            Err(files::Missing::Never(why)) => Err(rejected(ApiError::invalid(why))),
         }
-    }
-
-    /// The container spec with its templates expanded.
-    fn expanded(&self) -> Result<ContainerSpec, String> {
-        let spec = &self.workload.spec;
-        let assigned = self.deps.assigned.borrow();
-        // Only services have templates.
-        let (Some(node), Some(task)) = (assigned.node.as_ref(), self.workload.task()) else {
-            return Ok(spec.clone());
-        };
-        let service = assigned.services.get(&task.service_id);
-        let labels = service.map(|s| s.labels.clone()).unwrap_or_default();
-        Context::of(task, node, labels).container(spec)
     }
 
     async fn adopt(&mut self) -> Step {
@@ -369,11 +360,11 @@ impl Actor {
         self.status.container_id = container.id.to_string();
         self.status.ports = network.host_ports.clone();
         self.network = Some(network);
-        self.found = false;
+        (self.found, self.adopted) = (false, true);
         // A task that was reported as running was healthy, and stays so until a check fails. Others are checked at once,
         // since the stored assignments may be older than their last report.
-        let told = self.workload.task().is_some() && self.status.state == TaskState::Running;
-        self.watch_health(told.then_some(Health::Healthy)).await;
+        let was_running = self.workload.task().is_some() && self.status.state == TaskState::Running;
+        self.watch_health(was_running.then_some(Health::Healthy)).await;
         Ok(())
     }
 
@@ -397,11 +388,12 @@ impl Actor {
         let Some(container) = &self.container else { return Ok(()) };
         let id = container.id.clone();
         // Not wanted any more; the next call of `next` decides what to do instead.
-        let StartPermit::Mine(_turn) = self.permit(TaskState::Starting).await else { return Ok(()) };
-        self.report(TaskState::Starting, "starting");
-        let failed =
-            |e: RuntimeError| Failure::Ends(TaskState::Failed, format!("starting container failed: {e}"));
-        self.deps.runtime.start(&id).await.map_err(failed)?;
+        let Some(_permit) = self.permit(TaskState::Starting).await else { return Ok(()) };
+        self.report(TaskState::Starting);
+        self.deps.runtime.start(&id).await.map_err(|error| {
+            let message = format!("starting container failed: {error}");
+            Failure::Ends(TaskState::Failed, ApiError { message, ..error.into() })
+        })?;
         self.until(|state| !matches!(state, ContainerState::Created { .. })).await;
         self.watch_health(Some(Health::Starting)).await;
         Ok(())
@@ -428,24 +420,23 @@ impl Actor {
         let is_advertised = !self.records(EndpointState::Ready).is_empty();
         let netns = self.network.as_ref().filter(|_| is_advertised).and_then(|network| network.netns.clone());
         self.families = Families::of(netns).await;
-        let said = advertise::publish(&self.deps.gossip, self.records(EndpointState::Ready)).await;
-        if !said.all {
-            tracing::warn!(workload = %self.workload.id, missing = ?said.missing, "not all nodes have confirmed the endpoint yet");
+        let confirmed = advertise::publish(&self.deps.gossip, self.records(EndpointState::Ready)).await;
+        if !confirmed.all {
+            tracing::warn!(workload = %self.workload.id, missing = ?confirmed.missing, "not all nodes have confirmed the endpoint yet");
         }
         self.advertised = Advertised::Ready;
         if let Some(pid) = self.state.as_ref().and_then(|s| s.borrow().pid()) {
             self.status.pid = u32::try_from(pid).unwrap_or(0);
         }
-        let is_adopted = self.health.is_none() || self.status.message.starts_with(image::LOCAL);
         let notes = self.image_note.clone().into_iter().chain([self.note()]).filter(|note| !note.is_empty());
         let note = notes.collect::<Vec<_>>().join("; ");
         let message = match note.is_empty() {
-            // Adopted: keep its message.
-            true if is_adopted && self.status.state == TaskState::Running => self.status.message.clone(),
-            true => "started".to_owned(),
+            // The notes of its start still hold.
+            true if self.adopted && self.status.state == TaskState::Running => self.status.message.clone(),
+            true => TaskState::Running.message().to_owned(),
             false => note,
         };
-        self.report(TaskState::Running, &message);
+        self.report_with(TaskState::Running, &message);
         Ok(())
     }
 
@@ -459,5 +450,264 @@ impl Actor {
         let mut all = records(&workload, &self.deps.node.id, &self.deps.assigned.borrow(), &names, state);
         all.iter_mut().for_each(|record| record.ipv4_only = self.families.ipv4_only);
         all
+    }
+
+    /// Makes sure that the image is present and, for a task, as new as its tag. Pins it while the result is held. Aborts the
+    /// pull if the task is no longer wanted.
+    async fn image(&mut self) -> Result<Option<ImagePin>, Failure> {
+        let (deps, image) = (self.deps.clone(), self.workload.spec.image.clone());
+        let credentials = self.workload.spec.pull_auth.clone().filter(|auth| {
+            image.parse::<Reference>().is_ok_and(|reference| reference.registry() == auth.server)
+        });
+        let credentials = credentials.map(|a| Credentials { username: a.username, password: a.password });
+        let seen = PullProgress::default();
+        let on_progress = |progress| seen.record(progress);
+        let is_task = self.workload.task().is_some();
+        let pulling = async {
+            let freshness = match is_task {
+                true => deps.runtime.refresh_image(&image, credentials.clone(), &on_progress).await,
+                false => Freshness::Current,
+            };
+            deps.runtime
+                .ensure_image(&image, credentials, &on_progress)
+                .await
+                .map(|(_, hold)| (freshness, hold))
+        };
+        tokio::pin!(pulling);
+        let mut ticks = tokio::time::interval(PULL_REPORT_INTERVAL);
+        ticks.reset();
+        loop {
+            tokio::select! {
+                pulled = &mut pulling => return match pulled {
+                    Ok((freshness, hold)) => {
+                        self.image_note = pull::note(&freshness);
+                        Ok(hold)
+                    }
+                    Err(error) => Err(self.no_image(error)),
+                },
+                _ = ticks.tick() => {
+                    if let Some(progress) = seen.summary() {
+                        self.report_with(TaskState::Preparing, &format!("pulling {image}: {progress}"));
+                    }
+                }
+                () = unwanted(&mut self.desired) => return Err(Failure::Unwanted),
+            }
+        }
+    }
+
+    fn no_image(&self, error: RuntimeError) -> Failure {
+        let help = format!("or load the image on {}: rnctl load or rnctl import", self.deps.node.hostname);
+        rejected(ApiError::from(error).help(help))
+    }
+
+    /// Waits until this task may be created or started; none if it is no longer wanted.
+    async fn permit(&mut self, state: TaskState) -> Option<OwnedSemaphorePermit> {
+        let starts = self.deps.starts.clone();
+        let taken = starts.free.clone().acquire_owned();
+        tokio::pin!(taken);
+        let mut reported = false;
+        loop {
+            tokio::select! {
+                biased;
+                // The semaphore is never closed.
+                taken = &mut taken => return taken.ok(),
+                () = unwanted(&mut self.desired) => return None,
+                () = sleep(PERMIT_REPORT_DELAY), if !reported => {
+                    reported = true;
+                    let message = format!(
+                        "waiting for other tasks to start: this node starts only {} at a time",
+                        starts.at_once
+                    );
+                    self.report_with(state, &message);
+                }
+            }
+        }
+    }
+
+    /// Waits for a running container without a health check to listen. None = it is ready at once, because there is nothing
+    /// to wait for, this machine cannot tell, or a user started it by hand. `found`: it has survived a restart of the
+    /// daemon, and part of its time is over.
+    async fn listening(&self, found: bool) -> Option<Monitor> {
+        let limit = self.deps.listen_timeout;
+        // Jobs do not serve clients.
+        if limit.is_zero() || self.workload.task().is_none_or(|task| task.job) {
+            return None;
+        }
+        let (pid, started_at) = match &*self.state.as_ref()?.borrow() {
+            ContainerState::Running { pid, started_at } => (*pid, *started_at),
+            _ => return None,
+        };
+        let image = self.deps.runtime.resolve_image(&self.container.as_ref()?.image_id).await;
+        let exposed = image.map(|image| image.document.config.exposed_ports).unwrap_or_default();
+        let awaited = Awaited::of(&self.workload, exposed.keys().map(String::as_str))?;
+        match self.deps.network.sockets(self.network.as_ref()?.netns.as_deref(), pid).await {
+            Ok(sockets) => {
+                let gone = if found { since(started_at) } else { Duration::ZERO };
+                Some(listening::watch(awaited, sockets, limit.saturating_sub(gone), limit))
+            }
+            Err(why) => {
+                tracing::debug!(workload = %self.workload.id, %why, "cannot check whether it listens on its ports: assuming that it is ready");
+                None
+            }
+        }
+    }
+
+    async fn drain(&mut self) -> Step {
+        let confirmed = advertise::publish(&self.deps.gossip, self.records(EndpointState::Draining)).await;
+        if !confirmed.all {
+            tracing::warn!(workload = %self.workload.id, missing = ?confirmed.missing, "not all nodes have confirmed that the endpoint is draining");
+        }
+        // Nothing takes over from a container started by hand. Clients are refused a moment later anyway, and its user waits.
+        if self.workload.task().is_some() {
+            let _ = timeout(HANDSHAKE_TIMEOUT, self.finish_handshakes()).await;
+        }
+        self.advertised = Advertised::Draining;
+        Ok(())
+    }
+
+    /// Waits for clients that the task has answered, and that have yet to say that they heard it: once its program listens no more, they are
+    /// refused. In the node's own network they may be anybody's.
+    async fn finish_handshakes(&self) {
+        let Some(netns) = self.network.as_ref().and_then(|network| network.netns.as_deref()) else { return };
+        let mut waiting = self.deps.network.half_open(netns).await;
+        let mut pause = HANDSHAKE_POLL;
+        while !waiting.is_empty() {
+            sleep(pause).await;
+            pause *= 2;
+            // Others may still come, by a port of this node or by an address that they remember.
+            let now = self.deps.network.half_open(netns).await;
+            waiting.retain(|connection| now.contains(connection));
+        }
+    }
+
+    async fn stop(&mut self) -> Step {
+        if let Some(monitor) = &self.health {
+            monitor.stop();
+        }
+        let Some(container) = &self.container else { return Ok(()) };
+        // The user may have changed signal and grace period since the container was created.
+        let spec = &self.workload.spec;
+        let grace = spec.stop_grace_period.map_or(container.stop_grace_ms, |grace| grace.0);
+        let signal = parse_signal(&spec.stop_signal).unwrap_or(container.stop_signal);
+        let (id, grace) = (container.id.clone(), Duration::from_millis(grace));
+        let by_hand = self.workload.task().is_none();
+        let stopped = tokio::select! {
+            stopped = self.deps.runtime.stop(&id, signal, grace) => stopped,
+            // A second stop request may shorten the grace period.
+            Ok(()) = self.desired.changed(), if by_hand => return Ok(()),
+        };
+        match stopped {
+            Ok(_) => {
+                self.until(|state| matches!(state, ContainerState::Exited(_))).await;
+                Ok(())
+            }
+            // Gone already.
+            Err(RuntimeError::NoSuchContainer(_)) => {
+                (self.container, self.state) = (None, None);
+                Ok(())
+            }
+            Err(error) => Err(Failure::Again(format!("cannot stop it: {error}"))),
+        }
+    }
+
+    async fn finish(&mut self, state: TaskState) -> Step {
+        let is_interrupted = state == TaskState::Shutdown && self.deps.closing.is_cancelled();
+        if let Some(container) = self.container.as_ref().filter(|_| is_interrupted) {
+            let noted = self.deps.runtime.note_interrupted(&container.id);
+            noted.map_err(|error| Failure::Again(format!("cannot store why it has ended: {error}")))?;
+        }
+        self.clean_up().await;
+        self.status.pid = 0;
+        let end = self.state.as_ref().and_then(|s| match &*s.borrow() {
+            ContainerState::Exited(end) => Some(end.clone()),
+            _ => None,
+        });
+        self.status.exit_code = end.as_ref().map(|e| e.code);
+        if state == TaskState::Failed {
+            let finding = self.health.take().map(|m| m.finding.borrow().clone());
+            let unhealthy = finding.filter(|f| f.health == Health::Unhealthy);
+            let by_hand = self.workload.task().is_none();
+            let why = |end: &ExitStatus| match by_hand {
+                // Users see the exit code; the error is only set if the container could not be watched.
+                true => end.error.clone(),
+                false => reason(end, unhealthy.as_ref()),
+            };
+            self.status.err = end.as_ref().map(why).unwrap_or_default();
+        }
+        self.health = None;
+        self.report(state);
+        Ok(())
+    }
+
+    /// Withdraws the endpoints and removes the sandbox.
+    async fn clean_up(&mut self) {
+        for record in self.records(EndpointState::Draining) {
+            self.deps.gossip.withdraw(record.network, record.task).await;
+        }
+        self.advertised = Advertised::Nothing;
+        if self.network.take().is_some() || self.maybe_network {
+            self.deps.network.down_in_background(&self.workload.id).await;
+            self.maybe_network = false;
+        }
+    }
+
+    /// As in Docker, a task's anonymous volumes go with it. For other containers their user decides.
+    fn volume_policy(&self) -> Volumes {
+        if self.workload.task().is_some() { Volumes::Remove } else { Volumes::Keep }
+    }
+
+    async fn delete(&mut self, volumes: Volumes) -> Step {
+        if let Some(container) = &self.container {
+            let deleted = match volumes {
+                Volumes::Keep => self.deps.runtime.delete(&container.id, true).await,
+                Volumes::Remove => self.deps.runtime.delete_with_volumes(&container.id).await,
+            };
+            match deleted {
+                Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
+                Err(error) => {
+                    return Err(Failure::Again(format!("cannot delete its container: {error}")));
+                }
+            }
+        }
+        (self.container, self.state, self.found) = (None, None, false);
+        self.health = None;
+        Ok(())
+    }
+}
+
+/// The reason for a task's failure, worded like swarmkit.
+fn reason(end: &ExitStatus, unhealthy: Option<&HealthState>) -> String {
+    let cause = match (unhealthy, end.error.as_str()) {
+        (Some(finding), _) if finding.output.is_empty() => "unhealthy container".to_owned(),
+        (Some(finding), _) => format!("unhealthy container: {}", finding.output),
+        (None, "") if end.oom => "out of memory".to_owned(),
+        (None, error) => error.to_owned(),
+    };
+    match (end.code, cause.as_str()) {
+        (code, "") => format!("task: non-zero exit ({code})"),
+        // It exited with code 0 after being stopped, or its end was not observed.
+        (0, cause) => format!("task: {cause}"),
+        (_, cause) if unhealthy.is_none() && !end.error.is_empty() => format!("task: {cause}"),
+        (code, cause) => format!("task: non-zero exit ({code}): {cause}"),
+    }
+}
+
+fn rejected(error: impl Into<ApiError>) -> Failure {
+    Failure::Ends(TaskState::Rejected, error.into())
+}
+
+/// Waits for the next value, and for ever if none can come.
+async fn changed<T>(values: Option<&mut watch::Receiver<T>>) {
+    let Some(values) = values else { return pending().await };
+    if values.changed().await.is_err() {
+        pending::<()>().await;
+    }
+}
+
+/// Waits until the workload should not run any more.
+async fn unwanted(desired: &mut watch::Receiver<Option<Arc<Workload>>>) {
+    if desired.wait_for(|now| now.as_ref().is_none_or(|w| w.desired > TaskState::Running)).await.is_err() {
+        // The supervisor has ended, and is about to abort this task.
+        pending::<()>().await;
     }
 }

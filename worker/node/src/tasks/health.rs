@@ -5,8 +5,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use proto::model::ContainerId;
-use runtime::{Check, ExecConfig, ExecIo, Health, HealthCheck, HealthReport, Runtime, Tracker};
+use proto::model::{Check, ContainerId, Health, HealthReport};
+use runtime::{ExecConfig, ExecIo, HealthCheck, Runtime, Tracker};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     sync::watch,
@@ -75,7 +75,7 @@ impl Monitor {
                 tracing::debug!(container = %id.short(), ?outcome, ?health, "health");
                 let output = outcome.complaint();
                 let Outcome { exit_code, output: said } = outcome;
-                report.note(&tracker, Check { start, end: nanos(), exit_code, output: said });
+                tracker.report(Check { start, end: nanos(), exit_code, output: said }, &mut report);
                 runtime.note_health(&id, report.clone());
                 tx.send_if_modified(|old| {
                     let news = old.health != health;

@@ -1,8 +1,7 @@
 //! Decides the next step for one task: a pure function of what is wanted and what exists. No steps are remembered, so after
 //! a restart of the daemon the same function continues from what it finds.
 
-use proto::model::{TaskState, Workload};
-use runtime::Health;
+use proto::model::{Health, TaskState, Workload};
 
 /// What the managers, or a user, want for a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,18 +7,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use network::services::published::LONG;
-use proto::model::{Port, Protocol, Workload};
-use runtime::{ContainerState, Health};
+use proto::model::{Health, Port, Protocol, Workload};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
     time::{Instant, sleep},
 };
 
-use super::{
-    actor::Actor,
-    health::{HealthState, Monitor, since},
-};
+use super::health::{HealthState, Monitor};
 
 /// First interval between two looks; doubles up to [`LONGEST`].
 const SHORTEST: Duration = Duration::from_millis(5);
@@ -106,7 +102,12 @@ fn all_ports(
 
 /// Looks until the expected ports are open, or `left` has passed, after which the task counts as ready. `limit` is the total
 /// time, for the message.
-fn watch(awaited: Awaited, mut sockets: Box<dyn Sockets>, left: Duration, limit: Duration) -> Monitor {
+pub(super) fn watch(
+    awaited: Awaited,
+    mut sockets: Box<dyn Sockets>,
+    left: Duration,
+    limit: Duration,
+) -> Monitor {
     let (tx, finding) = watch::channel(HealthState::of(Health::Starting));
     let task = tokio::spawn(async move {
         let (began, mut pause) = (Instant::now(), SHORTEST);
@@ -146,36 +147,6 @@ fn watch(awaited: Awaited, mut sockets: Box<dyn Sockets>, left: Duration, limit:
         tx.send_replace(HealthState { note, ..HealthState::of(Health::Healthy) });
     });
     Monitor { finding, task }
-}
-
-impl Actor {
-    /// Waits for a running container without a health check to listen. None = it is ready at once, because there is nothing
-    /// to wait for, this machine cannot tell, or a user started it by hand. `found`: it has survived a restart of the
-    /// daemon, and part of its time is over.
-    pub(super) async fn listening(&self, found: bool) -> Option<Monitor> {
-        let limit = self.deps.listen_timeout;
-        // Jobs do not serve clients.
-        if limit.is_zero() || self.workload.task().is_none_or(|task| task.job) {
-            return None;
-        }
-        let (pid, started_at) = match &*self.state.as_ref()?.borrow() {
-            ContainerState::Running { pid, started_at } => (*pid, *started_at),
-            _ => return None,
-        };
-        let image = self.deps.runtime.resolve_image(&self.container.as_ref()?.image_id).await;
-        let exposed = image.map(|image| image.document.config.exposed_ports).unwrap_or_default();
-        let awaited = Awaited::of(&self.workload, exposed.keys().map(String::as_str))?;
-        match self.deps.network.sockets(self.network.as_ref()?.netns.as_deref(), pid).await {
-            Ok(sockets) => {
-                let gone = if found { since(started_at) } else { Duration::ZERO };
-                Some(watch(awaited, sockets, limit.saturating_sub(gone), limit))
-            }
-            Err(why) => {
-                tracing::debug!(workload = %self.workload.id, %why, "cannot check whether it listens on its ports: assuming that it is ready");
-                None
-            }
-        }
-    }
 }
 
 #[cfg(test)]

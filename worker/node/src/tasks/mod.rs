@@ -3,7 +3,7 @@
 //! * [`lifecycle`]: decides the next step. Pure. `actor`: carries it out and reports. [`Supervisor`]: starts an actor for
 //!   each task.
 //! * [`StartLimiter`]: limits how many tasks start at the same time.
-//! * `image`: pulls images. `health`, [`listening`]: detect when a task is ready. `advertise`: publishes its endpoints by
+//! * `pull`: progress of pulls. `health`, [`listening`]: detect when a task is ready. `advertise`: publishes its endpoints by
 //!   gossip. [`logs`]: output of tasks.
 
 mod actor;
@@ -11,10 +11,10 @@ mod advertise;
 mod families;
 mod files;
 mod health;
-mod image;
 pub mod lifecycle;
 pub mod listening;
 pub mod logs;
+mod pull;
 mod start_limit;
 mod supervisor;
 #[cfg(test)]
@@ -28,7 +28,12 @@ use std::{
 };
 
 use async_trait::async_trait;
-use proto::model::{ContainerId, NodeId, PortConfig, TaskStatus, Workload, WorkloadId};
+use network::assigned::Assigned;
+use proto::{
+    error::ApiError,
+    model::{ContainerId, ContainerSpec, NodeId, PortConfig, TaskStatus, Workload, WorkloadId},
+    template::Context,
+};
 use runtime::{NameServers, SharedNetwork};
 use tokio::sync::mpsc;
 
@@ -44,13 +49,13 @@ use crate::managers::Reports;
 
 /// Takes statuses from supervisors.
 pub(crate) trait StatusSink: Send + Sync + 'static {
-    /// A workload's status has changed.
-    fn say(&self, workload: &Workload, status: TaskStatus);
+    /// A workload's status has changed. `failure` says why, if its start has failed.
+    fn publish(&self, workload: &Workload, status: TaskStatus, failure: Option<ApiError>);
 }
 
 /// Sends tasks' statuses to the managers.
 impl StatusSink for Reports {
-    fn say(&self, workload: &Workload, status: TaskStatus) {
+    fn publish(&self, workload: &Workload, status: TaskStatus, _: Option<ApiError>) {
         if let Some(task) = workload.id.task() {
             self.report(task.clone(), status);
         }
@@ -58,11 +63,20 @@ impl StatusSink for Reports {
 }
 
 /// For a caller that follows a single workload.
-impl StatusSink for mpsc::UnboundedSender<TaskStatus> {
-    fn say(&self, _: &Workload, status: TaskStatus) {
+impl StatusSink for mpsc::UnboundedSender<(TaskStatus, Option<ApiError>)> {
+    fn publish(&self, _: &Workload, status: TaskStatus, failure: Option<ApiError>) {
         // Nobody listens if the workload is being dropped.
-        let _ = self.send(status);
+        let _ = self.send((status, failure));
     }
+}
+
+/// A workload's spec with its templates expanded. Only services have any.
+pub(crate) fn expanded_spec(workload: &Workload, assigned: &Assigned) -> Result<ContainerSpec, ApiError> {
+    let (Some(node), Some(task)) = (assigned.node.as_ref(), workload.task()) else {
+        return Ok(workload.spec.clone());
+    };
+    let labels = assigned.services.get(&task.service_id).map(|s| s.labels.clone()).unwrap_or_default();
+    Context::of(task, node, labels).container(&workload.spec).map_err(ApiError::invalid)
 }
 
 /// The network settings of a task's container.
@@ -91,7 +105,7 @@ pub enum NetworkError {
     Namespace(String),
     /// No address on a network that each node sets up by itself.
     #[error("{0}")]
-    LocalNetwork(String),
+    LocalNetwork(ApiError),
     /// The resolver has no sockets.
     #[error("cannot create the resolver's sockets: {0}")]
     Resolver(String),
@@ -103,7 +117,7 @@ pub enum NetworkError {
     Record(String),
     /// The container whose network it shares cannot be joined. Docker's message.
     #[error("{0}")]
-    Joining(String),
+    Joining(ApiError),
     /// `host-gateway` has no address on this machine.
     #[error("unable to derive the IP value for host-gateway")]
     NoHostGateway,
@@ -116,6 +130,23 @@ pub enum NetworkError {
          again"
     )]
     LeftSwarm,
+}
+
+impl From<NetworkError> for ApiError {
+    fn from(error: NetworkError) -> Self {
+        match error {
+            NetworkError::Sandbox(error) => error.into(),
+            NetworkError::LocalNetwork(error) | NetworkError::Joining(error) => error,
+            NetworkError::Fixed | NetworkError::LeftSwarm => Self::precondition(error.to_string()),
+            NetworkError::NoHostGateway => {
+                Self::internal(error.to_string()).help("set host-gateway-ips in the daemon's settings")
+            }
+            NetworkError::Namespace(_)
+            | NetworkError::Resolver(_)
+            | NetworkError::Plugin(_)
+            | NetworkError::Record(_) => Self::internal(error.to_string()),
+        }
+    }
 }
 
 /// The data plane, as supervisors need it.

@@ -24,7 +24,7 @@ use futures::{
     stream::{BoxStream, StreamExt},
 };
 use image::{Credentials, Image, ImagePin, Progress};
-use proto::model::{ContainerId, ContainerUsage, LogDriver, Resources, Shares};
+use proto::model::{ContainerId, ContainerUsage, HealthReport, LogDriver, Resources, Shares};
 use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request, STARTED_FILE, STATE_DIR};
 use tokio::{
     sync::{OwnedRwLockWriteGuard, RwLock, mpsc, oneshot, watch},
@@ -34,8 +34,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::binary::ShimBinary;
 use crate::{
-    Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HealthReport,
-    HostsEdit, Images, LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
+    Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HostsEdit, Images,
+    LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
     cgroup::{self, Group},
     forward::Forwarding,
     logs,

@@ -7,8 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use proto::{
     error::ApiError,
-    model::{self, BRIDGE_NETWORK, HOST_NETWORK, Millis, PublishMode},
-    pb,
+    model::{self, BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, HOST_NETWORK, Millis, PortConfig},
     rules::HOST_GATEWAY,
 };
 use serde_json::Value;
@@ -17,9 +16,9 @@ use crate::{
     container::{
         as_written,
         bind::{bind, tmpfs},
-        config::{ContainerConfig, Endpoint, PortBinding, RestartPolicy},
+        config::{ContainerConfig, Endpoint},
         fields::{CONFIG, HOST_CONFIG, refuse_others},
-        host_config,
+        host_config::{self, PortBinding},
     },
     json::misfit,
     service::container_spec::{HealthConfig, isolation},
@@ -29,13 +28,9 @@ use crate::{
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerCreateRequest {
     /// Its definition.
-    pub definition: pb::ContainerDefinition,
-    /// Whether to publish every port that it or its image exposes, on free ports of the host.
-    pub publish_all: bool,
-    /// Containers whose mounts it gets too: `NAME[:ro]`.
-    pub volumes_from: Vec<String>,
-    /// Initial size of its terminal in rows and columns, if given.
-    pub console: Option<(u16, u16)>,
+    pub definition: Definition,
+    /// What the engine resolves.
+    pub options: CreateOptions,
     /// Warnings for the user, in Docker's words.
     pub warnings: Vec<String>,
 }
@@ -63,7 +58,7 @@ impl ContainerConfig {
         let host = self.host_config;
         let (machine, nano_cpus) = (host_config::read(&host)?, host_config::nano_cpus(&host)?);
         let ports = ports(&host.port_bindings)?;
-        let exposed = exposed(self.exposed_ports.keys())?;
+        let exposed = self.exposed_ports.keys().map(|text| exposed(text)).collect::<Result<_, _>>()?;
         let mut mounts: Vec<model::Mount> = host.binds.iter().map(|b| bind(b)).collect::<Result<_, _>>()?;
         for mount in host.mounts {
             mounts.push(mount.try_into()?);
@@ -111,12 +106,14 @@ impl ContainerConfig {
                 "conflicting options: port publishing and the container type network mode",
             ));
         }
-        // For user-defined networks, Docker's client also repeats the links in the endpoint.
-        if let Some(first) = networks.first_mut().filter(|first| first.links.is_empty()) {
-            first.links = host.links;
-        }
-        if let Some(first) = networks.first_mut().filter(|first| first.mac.is_empty()) {
-            first.mac = self.mac_address;
+        if let Some((_, first)) = networks.first_mut() {
+            // For user-defined networks, Docker's client also repeats the links in the endpoint.
+            if first.links.is_empty() {
+                first.links = host.links;
+            }
+            if first.mac.is_empty() {
+                first.mac = self.mac_address;
+            }
         }
         let spec = model::ContainerSpec {
             image: self.image,
@@ -159,24 +156,27 @@ impl ContainerConfig {
             configs: Vec::new(),
             machine,
         };
-        let limits = pb::Resources {
+        let limits = model::Resources {
             nano_cpus,
-            memory_bytes: amount("HostConfig.Memory", host.memory)?,
+            memory_bytes: host_config::amount("Memory", host.memory)?,
             // Docker uses -1 for no limit.
-            pids: amount("HostConfig.PidsLimit", host.pids_limit.max(0))?,
+            pids: host_config::amount("PidsLimit", host.pids_limit.max(0))?,
         };
-        let definition = pb::ContainerDefinition {
+        let definition = Definition {
             name: name.strip_prefix('/').unwrap_or(name).to_owned(),
-            spec: Some((&spec).into()),
-            limits: Some(limits),
-            networks,
+            spec,
+            limits,
+            networks: networks
+                .into_iter()
+                .map(|(name, endpoint)| endpoint.on(name))
+                .collect::<Result<_, _>>()?,
             ports,
             exposed,
-            restart: host.restart_policy.text()?,
+            restart: host.restart_policy.rule()?,
             auto_remove: host.auto_remove,
-            ..Default::default()
+            ..Definition::new(ContainerId::random())
         };
-        let console = match host.console_size.as_slice() {
+        let console_size = match host.console_size.as_slice() {
             [rows, cols] if *rows > 0 && *cols > 0 => Some((*rows, *cols)),
             _ => None,
         };
@@ -184,35 +184,25 @@ impl ContainerConfig {
         let warnings =
             discarded.then(|| "Published ports are discarded when using host network mode".to_owned());
         let warnings = warnings.into_iter().collect();
-        Ok(ContainerCreateRequest {
-            definition,
+        let options = CreateOptions {
             publish_all: host.publish_all_ports,
-            volumes_from: host.volumes_from,
-            console,
-            warnings,
-        })
+            volumes_from: host
+                .volumes_from
+                .iter()
+                .map(|text| volumes_from(text))
+                .collect::<Result<_, _>>()?,
+            console_size,
+            ..CreateOptions::default()
+        };
+        Ok(ContainerCreateRequest { definition, options, warnings })
     }
 }
 
-fn amount(name: &str, value: i64) -> Result<u64, ApiError> {
-    u64::try_from(value)
-        .map_err(|_| ApiError::invalid(format!("invalid {name}: {value}: it cannot be negative")))
-}
-
-impl RestartPolicy {
-    /// The policy in the form of `--restart`.
-    pub(crate) fn text(&self) -> Result<String, ApiError> {
-        let Self { name, maximum_retry_count: times } = self;
-        if *times != 0 && name != "on-failure" {
-            return Err(ApiError::invalid(format!(
-                "invalid restart policy: maximum retry count can only be used with 'on-failure', not with '{name}'"
-            )));
-        }
-        match times {
-            ..0 => Err(ApiError::invalid("invalid restart policy: maximum retry count cannot be negative")),
-            0 => Ok(name.clone()),
-            times => Ok(format!("{name}:{times}")),
-        }
+/// Parses `NAME[:ro]`.
+fn volumes_from(text: &str) -> Result<(String, bool), ApiError> {
+    match text.split_once(':').unwrap_or((text, "rw")) {
+        (container, mode @ ("ro" | "rw" | "z" | "Z")) => Ok((container.to_owned(), mode == "ro")),
+        (_, mode) => Err(ApiError::invalid(format!("invalid mode for volumes-from: {mode}"))),
     }
 }
 
@@ -230,7 +220,7 @@ fn extra_host(text: &str) -> Result<String, ApiError> {
 }
 
 /// The endpoint on the network in `NetworkMode`, then the others.
-fn endpoints(mode: &str, mut config: BTreeMap<String, Option<Endpoint>>) -> Vec<pb::EndpointSettings> {
+fn endpoints(mode: &str, mut config: BTreeMap<String, Option<Endpoint>>) -> Vec<(String, Endpoint)> {
     // Clients send these if the user names no network.
     let unnamed = matches!(mode, "" | "default");
     let mode = match mode {
@@ -243,40 +233,21 @@ fn endpoints(mode: &str, mut config: BTreeMap<String, Option<Endpoint>>) -> Vec<
         config.entry(mode.to_owned()).or_insert(endpoint);
     }
     let first = config.remove(mode).flatten().unwrap_or_default();
-    let all = std::iter::once((mode.to_owned(), first))
-        .chain(config.into_iter().map(|(name, endpoint)| (name, endpoint.unwrap_or_default())));
-    all.map(|(network, endpoint)| endpoint.on(network)).collect()
+    std::iter::once((mode.to_owned(), first))
+        .chain(config.into_iter().map(|(name, endpoint)| (name, endpoint.unwrap_or_default())))
+        .collect()
 }
 
-/// Parses `80/tcp`; without a protocol it is TCP.
-fn port(field: &str, text: &str) -> Result<(u16, model::Protocol), ApiError> {
-    let bad = |why: &str| ApiError::invalid(format!("{field} {text:?}: {why}"));
-    let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let number = number.parse::<u16>().ok().filter(|n| *n != 0);
-    let number = number.ok_or_else(|| bad("a port is a number from 1 to 65535"))?;
-    Ok((number, protocol.parse().map_err(|_| bad("a protocol is tcp, udp or sctp"))?))
-}
-
-/// Parses exposed ports: `80/tcp`.
-///
-/// # Errors
-/// One is not valid.
-pub fn exposed<'a>(ports: impl Iterator<Item = &'a String>) -> Result<Vec<pb::PortConfig>, ApiError> {
-    let one = |text: &String| {
-        let (target, protocol) = port("ExposedPorts", text)?;
-        let config =
-            model::PortConfig { protocol, target, mode: PublishMode::Host, ..model::PortConfig::default() };
-        Ok(pb::PortConfig::from(&config))
-    };
-    ports.map(one).collect()
+fn exposed(text: &str) -> Result<PortConfig, ApiError> {
+    PortConfig::exposed(text).map_err(|why| ApiError::invalid(format!("ExposedPorts {text:?}: {why}")))
 }
 
 /// Parses `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}]`.
-fn ports(bindings: &BTreeMap<String, Option<Vec<PortBinding>>>) -> Result<Vec<pb::PortConfig>, ApiError> {
+fn ports(bindings: &BTreeMap<String, Option<Vec<PortBinding>>>) -> Result<Vec<PortConfig>, ApiError> {
     let mut ports = Vec::new();
     for (text, bindings) in bindings {
         let bad = |why: &str| ApiError::invalid(format!("HostConfig.PortBindings {text:?}: {why}"));
-        let (target, protocol) = port("HostConfig.PortBindings", text)?;
+        let port = PortConfig::exposed(text).map_err(bad)?;
         let mut wanted = Vec::new();
         for PortBinding { host_ip, host_port } in bindings.iter().flatten() {
             let host_ip = match host_ip.as_str() {
@@ -287,20 +258,18 @@ fn ports(bindings: &BTreeMap<String, Option<Vec<PortBinding>>>) -> Result<Vec<pb
                 "" => 0,
                 text => text.parse::<u16>().map_err(|_| bad("HostPort is a number, or empty"))?,
             };
-            let mode = PublishMode::Host;
-            let numbers = model::PortConfig { protocol, target, published, ..model::PortConfig::default() };
-            wanted.push(model::PortConfig { mode, host_ip, ..numbers });
+            wanted.push(PortConfig { published, host_ip, ..port.clone() });
         }
         both_families(&mut wanted);
-        ports.extend(wanted.iter().map(pb::PortConfig::from));
+        ports.extend(wanted);
     }
     Ok(ports)
 }
 
 /// Merges "any port on 0.0.0.0" and "any port on ::" into one entry for all addresses, so that both families get the same
 /// port.
-fn both_families(ports: &mut Vec<model::PortConfig>) {
-    let is_any = |port: &model::PortConfig, v4: bool| {
+fn both_families(ports: &mut Vec<PortConfig>) {
+    let is_any = |port: &PortConfig, v4: bool| {
         port.host_ip.is_some_and(|ip| ip.is_unspecified() && ip.is_ipv4() == v4)
     };
     while let Some(four) = ports.iter().position(|p| is_any(p, true) && p.published == 0) {
@@ -308,7 +277,7 @@ fn both_families(ports: &mut Vec<model::PortConfig>) {
         ports[four].host_ip = None;
         ports.remove(six);
     }
-    let mut seen: Vec<model::PortConfig> = Vec::new();
+    let mut seen: Vec<PortConfig> = Vec::new();
     ports.retain(|port| {
         let is_new = !seen.contains(port);
         seen.extend(is_new.then(|| port.clone()));

@@ -34,10 +34,10 @@ fn with(pointer: &str, value: Value) -> Value {
 fn what_clients_send_of_themselves_means_nothing() {
     let wanted = wanted(plain()).unwrap();
     let spec = ContainerSpec { image: "img".into(), ..ContainerSpec::default() };
-    assert_eq!(wanted.definition.spec, Some((&spec).into()));
-    assert_eq!((wanted.definition.name.as_str(), wanted.definition.restart.as_str()), ("web", "no"));
+    assert_eq!(wanted.definition.spec, spec);
+    assert_eq!((wanted.definition.name.as_str(), wanted.definition.restart), ("web", model::RestartRule::No));
     assert_eq!(wanted.definition.networks.len(), 1);
-    assert_eq!(wanted.console, None);
+    assert_eq!(wanted.options.console_size, None);
 }
 
 #[test]
@@ -53,8 +53,8 @@ fn what_is_asked_for_is_read() {
         },
         "NetworkingConfig": {"EndpointsConfig": {"app": {"IPAMConfig": {"IPv4Address": "10.1.2.3"}, "Aliases": ["al"]}, "more": {}}},
     });
-    let ContainerCreateRequest { definition, console, .. } = wanted(body).unwrap();
-    let spec = ContainerSpec::try_from(definition.spec.unwrap()).unwrap();
+    let ContainerCreateRequest { definition, options, .. } = wanted(body).unwrap();
+    let spec = definition.spec;
     assert_eq!((spec.args, spec.command), (vec!["one word".to_owned()], vec!["/e".to_owned()]));
     let mounts: Vec<_> = spec
         .mounts
@@ -78,17 +78,17 @@ fn what_is_asked_for_is_read() {
     assert_eq!(spec.hosts, ["1.2.3.4 x"]);
     assert_eq!(spec.healthcheck.unwrap().interval, Millis::secs(5));
     assert_eq!(definition.ports.len(), 2, "one for each family");
-    let exposed: Vec<_> = definition.exposed.iter().map(|p| (p.target_port, p.published_port)).collect();
+    let exposed: Vec<_> = definition.exposed.iter().map(|p| (p.target, p.published)).collect();
     assert_eq!(exposed, [(53, 0), (80, 0)]);
-    assert_eq!(definition.restart, "on-failure:3");
+    assert_eq!(definition.restart.to_string(), "on-failure:3");
     assert_eq!(
-        definition.limits.unwrap(),
-        pb::Resources { memory_bytes: 4096, nano_cpus: 500_000_000, ..pb::Resources::default() }
+        definition.limits,
+        model::Resources { memory_bytes: 4096, nano_cpus: 500_000_000, ..model::Resources::default() }
     );
     let networks: Vec<_> =
         definition.networks.iter().map(|n| (n.network.as_str(), n.addrs.len(), n.aliases.len())).collect();
     assert_eq!(networks, [("app", 1, 1), ("more", 0, 0)]);
-    assert_eq!(console, Some((40, 100)));
+    assert_eq!(options.console_size, Some((40, 100)));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn who_names_no_network_is_on_the_bridge() {
         body["NetworkingConfig"]["EndpointsConfig"] = endpoints;
         let networks = wanted(body).unwrap().definition.networks;
         assert_eq!((networks.len(), networks[0].network.as_str()), (1, "bridge"));
-        assert_eq!(networks[0].mac.is_empty(), mode.is_empty());
+        assert_eq!(networks[0].mac.is_none(), mode.is_empty());
     }
 }
 
@@ -110,7 +110,7 @@ fn links_are_the_containers_on_the_bridge_and_the_places_elsewhere() {
         let mut body = with("/HostConfig/Links", json!(["db:store"]));
         body["HostConfig"]["NetworkMode"] = json!(mode);
         body["NetworkingConfig"]["EndpointsConfig"] = json!({ mode: endpoint });
-        wanted(body).unwrap().definition.networks[0].links.clone()
+        wanted(body).unwrap().definition.networks[0].links.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(links("bridge", json!({})), ["db:store"]);
     assert_eq!(links("app", json!({"Links": ["db:other"]})), ["db:other"]);
@@ -133,8 +133,12 @@ fn ports_keep_their_addresses() {
         {"HostIp": "127.0.0.1", "HostPort": "8080"}, {"HostIp": "0.0.0.0", "HostPort": "81"}, {"HostIp": "::1", "HostPort": ""},
     ], "53/udp": [{"HostIp": "0.0.0.0", "HostPort": ""}, {"HostIp": "::", "HostPort": ""}]});
     let ports = wanted(with("/HostConfig/PortBindings", bindings)).unwrap().definition.ports;
-    let said: Vec<_> = ports.iter().map(|p| (p.target_port, p.host_ip.as_str(), p.published_port)).collect();
-    assert_eq!(said, [(53, "", 0), (80, "127.0.0.1", 8080), (80, "0.0.0.0", 81), (80, "::1", 0)]);
+    let said: Vec<_> = ports.iter().map(|p| (p.target, p.host_ip, p.published)).collect();
+    let ip = |text: &str| text.parse::<IpAddr>().ok();
+    assert_eq!(
+        said,
+        [(53, None, 0), (80, ip("127.0.0.1"), 8080), (80, ip("0.0.0.0"), 81), (80, ip("::1"), 0)]
+    );
 }
 
 #[test]
@@ -145,6 +149,8 @@ fn what_is_not_there_is_refused_by_name() {
             json!("/a"),
             "HostConfig.CgroupParent is not supported by rn; leave it out",
         ),
+        ("/HostConfig/OomKillDisable", json!(true), "OomKillDisable is not supported"),
+        ("/HostConfig/VolumesFrom", json!(["db:x"]), "invalid mode for volumes-from"),
         ("/HostConfig/Runtime", json!("runsc"), "rn's own runtime"),
         ("/HostConfig/StorageOpt", json!({"size": "1g"}), "--tmpfs"),
         ("/HostConfig/Devices", json!([{"PathOnHost": 7}]), "HostConfig.Devices"),

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use docker_api::{
-    container::config::{
-        ContainerConfig, Endpoint, HostConfig, Ipam, LogConfig, NetworkingConfig, PortBinding, Words,
+    container::{
+        config::{ContainerConfig, Endpoint, Ipam, NetworkingConfig, Words},
+        host_config::{HostConfig, LogConfig, PortBinding},
     },
     service::mount::Mount,
 };

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use docker_api::container::create::{self, ContainerCreateRequest};
-use proto::{model, pb};
+use proto::model;
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn args(line: &str) -> CreateArgs {
         .args
 }
 
-fn definition(line: &str) -> pb::ContainerDefinition {
+fn definition(line: &str) -> model::Definition {
     wanted(line).definition
 }
 
@@ -41,7 +41,7 @@ fn the_daemon_understands_what_was_typed() {
          --log-opt max-size=1m --sysctl net.core.somaxconn=9 --cap-add NET_ADMIN --init --read-only -l a=b img one two",
     )
     .definition;
-    let spec = model::ContainerSpec::try_from(made.spec.unwrap()).unwrap();
+    let spec = made.spec;
     assert_eq!((spec.image.as_str(), spec.args), ("img", vec!["one".to_owned(), "two".to_owned()]));
     assert_eq!((spec.command, spec.env), (vec!["/e".to_owned()], vec!["A=1".to_owned()]));
     assert_eq!(
@@ -54,10 +54,10 @@ fn the_daemon_understands_what_was_typed() {
     assert!(spec.healthcheck.is_some() && spec.log_driver.is_some() && spec.ulimits.len() == 1);
     let networks: Vec<_> = made.networks.iter().map(|n| (n.network.as_str(), n.aliases.len())).collect();
     assert_eq!(networks, [("app", 1), ("more", 1)]);
-    let ports: Vec<_> = made.ports.iter().map(|p| (p.published_port, p.target_port)).collect();
+    let ports: Vec<_> = made.ports.iter().map(|p| (p.published, p.target)).collect();
     assert_eq!(ports, [(0, 80), (8080, 80), (8081, 81)]);
-    assert_eq!((made.restart.as_str(), made.auto_remove), ("on-failure:3", true));
-    let limits = made.limits.unwrap();
+    assert_eq!((made.restart, made.auto_remove), (model::RestartRule::OnFailure(Some(3)), true));
+    let limits = made.limits;
     assert_eq!((limits.nano_cpus, limits.memory_bytes, limits.pids), (500_000_000, 64 << 20, 0));
 }
 
@@ -69,9 +69,9 @@ fn each_network_has_what_is_said_of_it() {
     let [bridge] = made.networks.as_slice() else { panic!("{:?}", made.networks) };
     assert_eq!(
         (bridge.network.as_str(), bridge.addrs.len(), bridge.links.as_slice()),
-        ("bridge", 1, &["db:store".to_owned()][..])
+        ("bridge", 1, &["db:store".parse().unwrap()][..])
     );
-    let spec = model::ContainerSpec::try_from(made.spec.unwrap()).unwrap();
+    let spec = made.spec;
     assert_eq!((spec.domainname.as_str(), spec.hosts), ("corp.example", vec!["host-gateway up".to_owned()]));
     let made = definition(
         "--network app --network name=more,link-local-ip=169.254.9.9,driver-opt=a=1 --link db --link-local-ip fe80::9 img",
@@ -79,7 +79,7 @@ fn each_network_has_what_is_said_of_it() {
     let [app, more] = made.networks.as_slice() else { panic!("{:?}", made.networks) };
     assert_eq!(
         (app.links.as_slice(), app.link_local.as_slice()),
-        (&["db:db".to_owned()][..], &["fe80::9".to_owned()][..])
+        (&["db:db".parse().unwrap()][..], &["fe80::9".parse().unwrap()][..])
     );
     assert_eq!((more.link_local.len(), more.driver_opts.get("a").map(String::as_str)), (1, Some("1")));
     assert!(more.links.is_empty());

@@ -1,7 +1,7 @@
 //! Resource limits of a container.
 
 use clap::Args;
-use docker_api::container::config::{HostConfig, ThrottleDevice, WeightDevice};
+use docker_api::container::host_config::{HostConfig, ThrottleDevice, WeightDevice};
 use proto::model::Ulimit;
 
 use crate::parse::{

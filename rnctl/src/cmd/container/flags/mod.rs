@@ -6,7 +6,7 @@ mod privileges;
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
-use docker_api::container::config::RestartPolicy;
+use docker_api::container::host_config::RestartPolicy;
 use proto::model::{EndpointSettings, Link, Mac, Millis, Mount, Port, PortConfig};
 
 pub use self::{

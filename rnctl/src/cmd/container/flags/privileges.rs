@@ -1,7 +1,7 @@
 //! A container's access to the host.
 
 use clap::Args;
-use docker_api::container::config::{Device, DeviceRequest, HostConfig};
+use docker_api::container::host_config::{Device, DeviceRequest, HostConfig};
 use proto::model::DeviceRule;
 
 use crate::parse::container::{cgroupns_mode, device, gpus, ipc_mode, pid_mode, userns_mode, uts_mode};

@@ -75,7 +75,7 @@ impl Build {
             "HostConfig": self.request.host_config,
         });
         let wanted = create::read(body, "")?;
-        let id = self.api.local.create_container(wanted.definition)?;
+        let id = self.api.daemon.containers.create(wanted.definition, wanted.options)?.id;
         let done = self.run_to_its_end(&id, words).await;
         let layer = match done {
             Ok(()) => self.api.daemon.runtime.files.layer_of(&id).await.map_err(Failure::from),

@@ -7,7 +7,7 @@ use proto::model::{ContainerId, TaskId, Workload};
 use tokio::sync::mpsc;
 
 use super::{CniContainer, CniContainers, locked};
-use crate::containers::{SwarmServices, run::void};
+use crate::containers::{SwarmServices, run::released};
 
 impl CniContainers {
     /// The workloads whose sandboxes must be kept when a membership begins or when there is none.
@@ -46,7 +46,7 @@ impl CniContainers {
         for container in self.list().into_iter().filter(|c| c.task.is_some()) {
             self.clone().take_up(container.id.clone()).await;
             if let (Some(swarm), Some(task)) = (&left, &container.task) {
-                swarm.reports.report(task.clone(), void("the node has left the swarm"));
+                swarm.reports.report(task.clone(), released("the node has left the swarm"));
             }
         }
     }

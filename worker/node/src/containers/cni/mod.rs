@@ -35,7 +35,7 @@ use tokio::time::timeout;
 
 pub use container::{CniContainer, CniInterface, CniRequest};
 
-use super::{SwarmServices, attach::change_attachment, run::void};
+use super::{SwarmServices, attach::change_attachment, run::released};
 use crate::{
     dataplane::DataPlane,
     internal, locked,
@@ -322,7 +322,7 @@ impl CniContainers {
         }
         if let (Some(swarm), Some(task)) = (swarm, task) {
             if container.task.is_none() {
-                swarm.reports.report(task.clone(), void("its container has left the swarm's networks"));
+                swarm.reports.report(task.clone(), released("its container has left the swarm's networks"));
                 let _ = timeout(TELLING, swarm.reports.delivered(|t| *t == task)).await;
             } else if gone.iter().any(|i| i.addrs.is_none()) {
                 tokio::spawn(self.clone().update_attachment(container.id.clone()));

@@ -1,13 +1,15 @@
-//! Restart policies. Pure.
+//! Restart policies of containers started by hand.
 
 use std::{fmt, str::FromStr, time::Duration};
 
-/// Delay before the first restart; doubles up to [`LONGEST`] (moby `restartmanager`).
-pub const FIRST: Duration = Duration::from_millis(100);
+use crate::error::ApiError;
+
+/// Delay before the first restart; it doubles (moby `restartmanager`).
+const MIN_DELAY: Duration = Duration::from_millis(100);
 /// Longest delay before a restart.
-pub const LONGEST: Duration = Duration::from_secs(60);
+const MAX_DELAY: Duration = Duration::from_secs(60);
 /// A container that has run this long starts again with the first delay.
-pub const STEADY: Duration = Duration::from_secs(10);
+const RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// A restart policy as given with `--restart`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub enum RestartRule {
 
 impl RestartRule {
     /// Whether to restart a container that ended with `code`, after `restarts` restarts. `stopped`: a user has stopped it.
-    pub fn again(self, code: i32, restarts: u32, stopped: bool) -> bool {
+    pub fn after_exit(self, code: i32, restarts: u32, stopped: bool) -> bool {
         match self {
             _ if stopped => false,
             RestartRule::No => false,
@@ -35,26 +37,25 @@ impl RestartRule {
     }
 
     /// Whether to start a container when the daemon starts.
-    pub fn with_daemon(self, code: i32, restarts: u32, stopped: bool) -> bool {
-        self == RestartRule::Always || self.again(code, restarts, stopped)
+    pub fn at_daemon_start(self, code: i32, restarts: u32, stopped: bool) -> bool {
+        self == RestartRule::Always || self.after_exit(code, restarts, stopped)
     }
 }
 
 /// The next delay, for a container that has run for `ran`.
-pub fn pause(before: Duration, ran: Duration) -> Duration {
-    if ran >= STEADY { FIRST } else { (before * 2).clamp(FIRST, LONGEST) }
+pub fn restart_delay(before: Duration, ran: Duration) -> Duration {
+    if ran >= RESET_AFTER { MIN_DELAY } else { (before * 2).clamp(MIN_DELAY, MAX_DELAY) }
 }
 
-/// Text that is not a valid restart policy.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid restart policy {0:?}: no, on-failure[:times], always or unless-stopped")]
-pub struct InvalidRule(String);
-
 impl FromStr for RestartRule {
-    type Err = InvalidRule;
+    type Err = ApiError;
 
-    fn from_str(text: &str) -> Result<Self, InvalidRule> {
-        let invalid = || InvalidRule(text.to_owned());
+    fn from_str(text: &str) -> Result<Self, ApiError> {
+        let invalid = || {
+            ApiError::invalid(format!(
+                "invalid restart policy {text:?}: no, on-failure[:times], always or unless-stopped"
+            ))
+        };
         match text.split_once(':') {
             None if text.is_empty() || text == "no" => Ok(RestartRule::No),
             None if text == "on-failure" => Ok(RestartRule::OnFailure(None)),
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_rule_in_each_case() {
+    fn rules_decide_by_exit_code_count_and_stop() {
         let rule = |text: &str| text.parse::<RestartRule>().unwrap();
         let cases = [
             ("no", 1, 0, false, false),
@@ -103,22 +104,24 @@ mod tests {
         ];
         for (text, code, restarts, stopped, again) in cases {
             assert_eq!(
-                rule(text).again(code, restarts, stopped),
+                rule(text).after_exit(code, restarts, stopped),
                 again,
                 "{text} {code} {restarts} {stopped}"
             );
             assert_eq!(rule(text).to_string(), text);
         }
-        assert!(rule("always").with_daemon(0, 0, true) && !rule("unless-stopped").with_daemon(0, 0, true));
+        assert!(
+            rule("always").at_daemon_start(0, 0, true) && !rule("unless-stopped").at_daemon_start(0, 0, true)
+        );
         assert!("sometimes".parse::<RestartRule>().is_err() && "always:3".parse::<RestartRule>().is_err());
     }
 
     #[test]
-    fn pauses_grow_and_are_forgotten() {
+    fn delay_grows_and_is_reset() {
         let short = Duration::from_secs(1);
-        assert_eq!(pause(Duration::ZERO, short), FIRST);
-        assert_eq!(pause(FIRST, short), FIRST * 2);
-        assert_eq!(pause(LONGEST, short), LONGEST);
-        assert_eq!(pause(LONGEST, STEADY), FIRST);
+        assert_eq!(restart_delay(Duration::ZERO, short), MIN_DELAY);
+        assert_eq!(restart_delay(MIN_DELAY, short), MIN_DELAY * 2);
+        assert_eq!(restart_delay(MAX_DELAY, short), MAX_DELAY);
+        assert_eq!(restart_delay(MAX_DELAY, RESET_AFTER), MIN_DELAY);
     }
 }

@@ -1,0 +1,265 @@
+//! The definition of a container: all its options. Requests are read into it, and `inspect` is written from it.
+
+use std::collections::BTreeSet;
+
+use super::{
+    BRIDGE_NETWORK, ContainerId, ContainerSpec, EndpointSettings, HOST_NETWORK, Link, MountKind, NO_NETWORK,
+    NetworkId, PortConfig, Resources, RestartRule, Shares, SubnetAddr, TaskId, Timestamp,
+};
+use crate::{error::ApiError, rules};
+
+/// A container as specified by a user, and the state that has to survive a restart of the daemon.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Definition {
+    /// Its id.
+    pub id: ContainerId,
+    /// Its name, unique on the machine.
+    pub name: String,
+    /// Time of creation.
+    pub created_at: Timestamp,
+    /// What to run.
+    pub spec: ContainerSpec,
+    /// Upper limits.
+    pub limits: Resources,
+    /// Its networks, in order.
+    pub networks: Vec<EndpointSettings>,
+    /// Published ports.
+    pub ports: Vec<PortConfig>,
+    /// Exposed ports (`--expose`); informational.
+    pub exposed: Vec<PortConfig>,
+    /// Restart policy.
+    pub restart: RestartRule,
+    /// Remove it when it ends (`--rm`).
+    pub auto_remove: bool,
+    /// Stopped by a user, or never started.
+    pub stopped: bool,
+    /// Its interfaces while it runs or is about to.
+    pub interfaces: Vec<ContainerInterface>,
+    /// The task that holds its addresses on the swarm's networks, if any.
+    pub task: Option<TaskId>,
+    /// Number of automatic restarts.
+    pub restarts: u32,
+    /// Why the last start failed.
+    pub failure: Option<StartFailure>,
+    /// JSON: fields as the client wrote them, returned by `inspect`.
+    pub as_written: String,
+}
+
+/// A container's interface on one of its networks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerInterface {
+    /// 0 for `eth0`, and so on.
+    pub number: u32,
+    /// The network, as in [`EndpointSettings::network`].
+    pub network: String,
+    /// Id and addresses on a local network. None for a swarm's network, whose managers hold the addresses.
+    pub local: Option<(NetworkId, Vec<SubnetAddr>)>,
+}
+
+/// Changes to a definition; empty fields stay the same.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DefinitionUpdate {
+    /// CPUs in billionths of a CPU; 0 = unlimited.
+    pub nano_cpus: Option<u64>,
+    /// Memory in bytes; 0 = unlimited.
+    pub memory_bytes: Option<u64>,
+    /// Number of processes; 0 = unlimited.
+    pub pids: Option<u64>,
+    /// Further limits; unset ones stay the same.
+    pub shares: Shares,
+    /// Restart policy.
+    pub restart: Option<RestartRule>,
+}
+
+/// What a request for a new container has beside its definition. The engine resolves these when it creates it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CreateOptions {
+    /// The platform that the client insists on, such as `linux/arm64`; empty = any.
+    pub platform: String,
+    /// Publish every port that it or its image exposes, on free ports of the host (`-P`).
+    pub publish_all: bool,
+    /// Containers whose mounts it gets too, each with whether they become read-only.
+    pub volumes_from: Vec<(String, bool)>,
+    /// Rows and columns of its terminal at the first start.
+    pub console_size: Option<(u16, u16)>,
+}
+
+/// What is kept of a failed start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StartFailure {
+    /// The error, with its help.
+    pub message: String,
+    /// One of [`crate::exit_code`].
+    pub exit_code: i32,
+}
+
+/// Prefix of a network's name that refers to another container's network.
+pub const OF_CONTAINER: &str = "container:";
+
+/// The network mode of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkMode<'a> {
+    /// An interface on each of its networks.
+    Networks,
+    /// The host's network.
+    Host,
+    /// A loopback interface only.
+    None,
+    /// The network of another container.
+    Container(&'a str),
+}
+
+impl Definition {
+    /// A container without options that was never started.
+    pub fn new(id: ContainerId) -> Self {
+        Self {
+            id,
+            name: String::new(),
+            created_at: Timestamp::default(),
+            spec: ContainerSpec::default(),
+            limits: Resources::default(),
+            networks: Vec::new(),
+            ports: Vec::new(),
+            exposed: Vec::new(),
+            restart: RestartRule::No,
+            auto_remove: false,
+            stopped: true,
+            interfaces: Vec::new(),
+            task: None,
+            restarts: 0,
+            failure: None,
+            as_written: String::new(),
+        }
+    }
+
+    /// Its links on the default bridge, which belong to the container. Elsewhere they belong to the endpoint.
+    pub fn links(&self) -> &[Link] {
+        let bridge = self.networks.iter().find(|n| n.network == BRIDGE_NETWORK);
+        bridge.map(|endpoint| endpoint.links.as_slice()).unwrap_or_default()
+    }
+
+    /// Its network mode.
+    pub fn network_mode(&self) -> NetworkMode<'_> {
+        let is = |name: &str| self.networks.iter().any(|n| n.network == name);
+        match self.networks.iter().find_map(|n| n.network.strip_prefix(OF_CONTAINER)) {
+            Some(container) => NetworkMode::Container(container),
+            None if is(HOST_NETWORK) => NetworkMode::Host,
+            None if is(NO_NETWORK) => NetworkMode::None,
+            None => NetworkMode::Networks,
+        }
+    }
+
+    /// Whether it uses the host's network.
+    pub fn is_on_host_network(&self) -> bool {
+        self.network_mode() == NetworkMode::Host
+    }
+
+    /// Whether it has no network.
+    pub fn is_isolated(&self) -> bool {
+        self.network_mode() == NetworkMode::None
+    }
+
+    /// Whether it has a network namespace with interfaces of its own.
+    pub fn has_sandbox(&self) -> bool {
+        self.network_mode() == NetworkMode::Networks
+    }
+
+    /// The definition with one more network. If the container runs, it also gets an interface number; the lowest free one is
+    /// skipped if the gateway bridge's interface has it (`beside_gateway`).
+    ///
+    /// # Errors
+    /// It is connected already, or cannot be.
+    pub fn connected(&self, wanted: EndpointSettings, beside_gateway: bool) -> Result<Self, ApiError> {
+        if self.networks.iter().any(|n| n.network == wanted.network) {
+            let (name, network) = (&self.name, &wanted.network);
+            return Err(ApiError::denied(format!(
+                "endpoint with name {name} already exists in network {network}"
+            )));
+        }
+        if wanted.network == HOST_NETWORK {
+            return Err(between_host());
+        }
+        if matches!(self.network_mode(), NetworkMode::Host | NetworkMode::Container(_)) {
+            return Err(ApiError::invalid(
+                "container sharing network namespace with another container or host cannot be connected to any other network",
+            ));
+        }
+        if wanted.network == BRIDGE_NETWORK && !wanted.links.is_empty() {
+            return Err(ApiError::invalid("links are only supported for user-defined networks"));
+        }
+        let mut after = self.clone();
+        let is_free = |number: &u32| !self.interfaces.iter().any(|i| i.number == *number);
+        let number = (0..).filter(is_free).nth(usize::from(beside_gateway)).unwrap_or_default();
+        after.interfaces.push(ContainerInterface { number, network: wanted.network.clone(), local: None });
+        after.networks.push(wanted);
+        rules::definition::check(&after)?;
+        Ok(after)
+    }
+
+    /// The definition without the network with one of these names.
+    ///
+    /// # Errors
+    /// It is not connected.
+    pub fn disconnected(&self, names: &[String]) -> Result<Self, ApiError> {
+        if !self.networks.iter().any(|n| names.contains(&n.network)) {
+            let (name, network) = (&self.name, names.last().map_or("", String::as_str));
+            return Err(ApiError::precondition(format!(
+                "container {name} is not connected to the network {network}"
+            )));
+        }
+        if self.is_on_host_network() {
+            return Err(between_host());
+        }
+        let mut after = self.clone();
+        after.networks.retain(|n| !names.contains(&n.network));
+        after.interfaces.retain(|i| !names.contains(&i.network));
+        Ok(after)
+    }
+
+    /// The definition with other limits or another restart policy.
+    ///
+    /// # Errors
+    /// The result would not be valid.
+    pub fn updated(&self, update: &DefinitionUpdate) -> Result<Self, ApiError> {
+        let mut wanted = self.clone();
+        let limits = &mut wanted.limits;
+        limits.nano_cpus = update.nano_cpus.unwrap_or(limits.nano_cpus);
+        limits.memory_bytes = update.memory_bytes.unwrap_or(limits.memory_bytes);
+        limits.pids = update.pids.unwrap_or(limits.pids);
+        wanted.spec.machine.shares = wanted.spec.machine.shares.updated(&update.shares);
+        if let Some(restart) = update.restart {
+            if wanted.auto_remove {
+                return Err(ApiError::invalid(
+                    "Restart policy cannot be updated because AutoRemove is enabled for the container",
+                ));
+            }
+            wanted.restart = restart;
+        }
+        let object = format!("container {}", wanted.name);
+        rules::resources(&object, &wanted.limits, &Default::default())?;
+        let after = &wanted.spec.machine.shares;
+        let both = u64::try_from(after.memory_and_swap).unwrap_or_default();
+        if update.shares.memory_and_swap == 0 && both != 0 && both < wanted.limits.memory_bytes {
+            return Err(ApiError::conflict(
+                "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time",
+            ));
+        }
+        rules::shares(&object, after, &wanted.limits)?;
+        Ok(wanted)
+    }
+
+    /// The volumes that it mounts by name, which may be anonymous ones of other containers.
+    pub fn volumes(&self) -> BTreeSet<String> {
+        let named = self
+            .spec
+            .mounts
+            .iter()
+            .filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
+        named.map(|mount| mount.source.clone()).collect()
+    }
+}
+
+/// Docker's message.
+fn between_host() -> ApiError {
+    ApiError::invalid("container cannot be disconnected from host network or connected to host network")
+}

@@ -1,0 +1,116 @@
+//! Completes and checks the definition of a new container, by what this machine has.
+
+use image::Platform;
+use proto::{
+    error::ApiError,
+    model::{
+        BRIDGE_NETWORK, CreateOptions, Definition, LogDriver, Mount, MountKind, MountPoint, NetworkMode,
+        OF_CONTAINER, PortConfig, Routing, Timestamp,
+    },
+    rules,
+};
+
+use super::{Containers, add_exposed};
+use crate::networks::LocalNetworks;
+
+pub(super) fn complete(
+    containers: &Containers,
+    definition: &mut Definition,
+    options: &CreateOptions,
+) -> Result<(), ApiError> {
+    let (runtime, platform, own) = (&containers.0.runtime, &options.platform, Platform::own());
+    if !platform.is_empty() && Platform::parse(platform)? != own {
+        return Err(ApiError::unsupported(format!(
+            "platform {platform} is not this machine's, which is {own}"
+        )));
+    }
+    let image = runtime.images.store.resolve(&definition.spec.image);
+    if options.publish_all {
+        let of_image = image.iter().flat_map(|image| image.document.config.exposed_ports.keys());
+        // Invalid ports in an image are ignored.
+        let of_image = of_image.filter_map(|text| PortConfig::exposed(text).ok());
+        add_exposed(&mut definition.ports, definition.exposed.iter().cloned().chain(of_image));
+    }
+    for (key, read_only) in &options.volumes_from {
+        let other = containers.inspect(&containers.resolve(key)?)?;
+        inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
+    }
+    rules::definition::check(definition)?;
+    LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver()).check()?;
+    // Only now, because clients answer this error by pulling the image.
+    image?;
+    definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
+    definition.created_at = Timestamp::now();
+    resolve_references(containers, definition)
+}
+
+/// Adds another container's mounts, where their targets are free. A tmpfs belongs to its container.
+fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: bool) {
+    for point in others {
+        if point.kind != MountKind::Tmpfs && mounts.iter().all(|mount| mount.target != point.target) {
+            let path = point.source.display().to_string();
+            mounts.push(Mount {
+                source: if point.volume.is_empty() { path } else { point.volume },
+                kind: point.kind,
+                target: point.target,
+                read_only: point.read_only || read_only,
+                ..Mount::default()
+            });
+        }
+    }
+}
+
+/// Replaces other containers' names by their ids, so that renaming breaks nothing.
+///
+/// # Errors
+/// A container does not exist, or cannot be linked to.
+fn resolve_references(containers: &Containers, definition: &mut Definition) -> Result<(), ApiError> {
+    let missing = |key: &str, what: &str| ApiError::invalid(format!("{what}: No such container: {key}"));
+    if let NetworkMode::Container(key) = definition.network_mode() {
+        let id = containers.resolve(key);
+        let id = id.map_err(|_| missing(key, "joining network namespace of container"))?;
+        for endpoint in &mut definition.networks {
+            endpoint.network = format!("{OF_CONTAINER}{id}");
+        }
+    }
+    for (namespace, key) in &mut definition.spec.machine.joined {
+        let id = containers.resolve(key);
+        let id = id.map_err(|_| missing(key, &format!("joining {namespace} namespace of container")))?;
+        *key = id.to_string();
+    }
+    let bridge = definition.networks.iter_mut().find(|n| n.network == BRIDGE_NETWORK);
+    for link in bridge.into_iter().flat_map(|endpoint| &mut endpoint.links) {
+        let mut key = link.container.clone();
+        // A container that shares another's network is reached at that one's addresses.
+        link.container = loop {
+            let seen = containers.find(&key).and_then(|id| containers.watch(&id));
+            let seen = seen.ok_or_else(|| missing(&key, &format!("could not get container for {key}")))?;
+            let target = seen.borrow().definition.clone();
+            match target.network_mode() {
+                NetworkMode::Container(other) => key = other.to_owned(),
+                NetworkMode::Host => {
+                    return Err(ApiError::invalid(
+                        "conflicting options: host type networking can't be used with links. This would \
+                         result in undefined behavior",
+                    ));
+                }
+                NetworkMode::Networks | NetworkMode::None => break target.id.to_string(),
+            }
+        };
+    }
+    Ok(())
+}
+
+/// A warning if its published ports have no effect on its networks.
+pub(super) fn discarded_ports(definition: &Definition, networks: &LocalNetworks) -> Option<String> {
+    let on: Option<Vec<_>> = definition.networks.iter().map(|n| networks.find(&n.network)).collect();
+    let on = on.filter(|on| !on.is_empty() && !definition.ports.is_empty())?;
+    let names: Vec<&str> = on.iter().map(|n| n.spec.name.as_str()).collect();
+    on.iter().all(|n| n.spec.driver.routing() != Routing::Segment).then(|| {
+        format!(
+            "Published ports are discarded on network {}: the container is reached at its own address there, \
+             with all of its ports",
+            names.join(", ")
+        )
+    })
+}

@@ -1,0 +1,185 @@
+//! Joins what the controllers, the runtime, the assignments and the reconciler know into [`ContainerView`]s.
+
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+
+use network::{assigned::Assigned, reconciler::Status};
+use proto::model::{
+    BRIDGE_NETWORK, ContainerNetwork, ContainerRun, ContainerSpec, ContainerView, Definition, Endpoint,
+    EndpointSettings, HOST_NETWORK, LogDriver, PublishMode, RunState, Timestamp, Workload, WorkloadId,
+};
+use runtime::{Container, ContainerRecord, ContainerState, Runtime};
+
+use super::{ContainerStatus, Containers, add_exposed};
+use crate::tasks::expanded_spec;
+
+pub(super) struct Viewer<'a> {
+    containers: &'a Containers,
+    assigned: Arc<Assigned>,
+    network: Arc<Status>,
+}
+
+impl<'a> Viewer<'a> {
+    pub(super) fn new(containers: &'a Containers) -> Self {
+        let (assigned, network) = containers.0.network.snapshot();
+        Self { containers, assigned, network }
+    }
+
+    /// Newest first.
+    pub(super) fn all(&self) -> Vec<ContainerView> {
+        let (statuses, made) = (self.containers.statuses(), self.containers.0.runtime.list());
+        let mut made: BTreeMap<_, _> = made.into_iter().map(|c| (c.record.id.clone(), c)).collect();
+        let by_hand = statuses.iter().filter_map(|s| self.one(Some(s), made.remove(&s.definition.id)));
+        let mut all: Vec<_> = by_hand.collect();
+        all.extend(made.into_values().filter_map(|container| self.one(None, Some(container))));
+        all.sort_by_key(|view| Reverse(view.definition.created_at));
+        all
+    }
+
+    /// A task's container has no controller, and one that was never started is not `made` in the runtime.
+    pub(super) fn one(
+        &self,
+        by_hand: Option<&ContainerStatus>,
+        made: Option<Container>,
+    ) -> Option<ContainerView> {
+        let runtime = &self.containers.0.runtime;
+        let (mut definition, mut networks) = match by_hand {
+            Some(status) => self.of_user(status),
+            None => self.of_task(&made.as_ref()?.record),
+        };
+        let mut run = made.as_ref().map(|made| self.run(made, by_hand)).unwrap_or_default();
+        if let Some(failure) = definition.failure.as_ref().filter(|_| run.pid.is_none()) {
+            (run.exit_code, run.error) = (failure.exit_code, failure.message.clone());
+        }
+        run.error = by_hand.and_then(|status| status.unsaved.clone()).unwrap_or(run.error);
+        let spec = &mut definition.spec;
+        spec.log_driver = Some(LogDriver::effective(spec.log_driver.as_ref(), runtime.default_log_driver()));
+        let Some(Container { record, .. }) = made else {
+            let image_id = runtime.images.store.id_of(&spec.image).unwrap_or_default();
+            let mounts = runtime.files.mount_points(&definition.id, spec);
+            return Some(ContainerView {
+                definition,
+                task: None,
+                image_id,
+                run,
+                networks,
+                mounts,
+                size: None,
+            });
+        };
+        let ContainerRecord { task, image_id, mounts, logging, .. } = record;
+        (spec.image, spec.hostname, spec.labels) = (record.image, record.hostname, record.labels);
+        if !logging.driver.is_empty() {
+            spec.log_driver = Some(LogDriver { name: logging.driver, options: logging.options });
+        }
+        if record.netns.is_none() && networks.is_empty() {
+            networks.push(ContainerNetwork { name: HOST_NETWORK.into(), ..Default::default() });
+        }
+        let task = task.map(|of| of.task);
+        Some(ContainerView { definition, task, image_id, run, networks, mounts, size: None })
+    }
+
+    fn of_user(&self, status: &ContainerStatus) -> (Definition, Vec<ContainerNetwork>) {
+        let local = &self.containers.0.networks;
+        let mut definition = status.definition.clone();
+        let bridge = definition.networks.iter_mut().filter(|n| n.network == BRIDGE_NETWORK);
+        for link in bridge.flat_map(|endpoint| &mut endpoint.links) {
+            if let Some(other) = link.container.parse().ok().and_then(|id| self.containers.watch(&id)) {
+                link.container.clone_from(&other.borrow().definition.name);
+            }
+        }
+        let workload = status.workload.as_ref().map(|workload| local.with_addresses(workload));
+        let network = |settings: &EndpointSettings| {
+            let (key, mut of_swarm) = (&settings.network, self.assigned.networks.values());
+            let of_swarm = || of_swarm.find(|n| n.id.as_str() == key || n.spec.name == *key).cloned();
+            let network = local.find(key).or_else(of_swarm);
+            let mut endpoints = workload.iter().flat_map(|workload| &workload.endpoints);
+            let found = match network.as_ref().and_then(|n| endpoints.find(|e| e.network == n.id)) {
+                Some(endpoint) => self.connected(endpoint),
+                None => ContainerNetwork {
+                    name: network.map_or_else(|| key.clone(), |n| n.spec.name.clone()),
+                    mac: settings.mac,
+                    ..Default::default()
+                },
+            };
+            ContainerNetwork { settings: settings.clone(), ..found }
+        };
+        (definition, status.definition.networks.iter().map(network).collect())
+    }
+
+    /// A task stays among the assignments, which are stored, until its container is to be deleted. Without it, as
+    /// on a locked manager, the runtime's record has to do.
+    fn of_task(&self, record: &ContainerRecord) -> (Definition, Vec<ContainerNetwork>) {
+        let mut definition = Definition::new(record.id.clone());
+        (definition.name, definition.created_at) = (record.name.clone(), Timestamp(record.created_at));
+        let env = record.env.clone();
+        let Some(task) = record.task.as_ref().and_then(|of| self.assigned.tasks.get(&of.task)) else {
+            let (command, tty) = (record.command.clone(), record.tty);
+            definition.spec = ContainerSpec { command, env, tty, ..definition.spec };
+            return (definition, Vec::new());
+        };
+        let workload = self.containers.0.networks.with_addresses(&Arc::new(Workload::of_task(task)));
+        let spec = expanded_spec(&workload, &self.assigned).unwrap_or_else(|_| workload.spec.clone());
+        definition.spec = ContainerSpec { env, pull_auth: None, ..spec };
+        definition.limits = workload.limits;
+        definition.ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
+        (definition, workload.endpoints.iter().map(|endpoint| self.connected(endpoint)).collect())
+    }
+
+    fn connected(&self, endpoint: &Endpoint) -> ContainerNetwork {
+        let id = &endpoint.network;
+        // For networks that each node sets up by itself, this node knows more than the managers.
+        let network = self.containers.0.networks.get(id).or_else(|| self.assigned.networks.get(id).cloned());
+        let network = network.as_deref();
+        let has_own_mac = network.is_none_or(|network| network.spec.driver.has_own_macs());
+        ContainerNetwork {
+            name: network.map(|network| network.spec.name.clone()).unwrap_or_default(),
+            id: Some(id.clone()),
+            addrs: endpoint.addrs.clone(),
+            gateways: endpoint.addrs.iter().filter_map(|a| network?.gateway_of(a.addr)).collect(),
+            mac: if has_own_mac { endpoint.mac() } else { endpoint.mac },
+            settings: EndpointSettings::default(),
+        }
+    }
+
+    fn run(&self, container: &Container, by_hand: Option<&ContainerStatus>) -> ContainerRun {
+        let Container { record, state, paused } = container;
+        let run = ContainerRun {
+            command: record.command.clone(),
+            pid: state.pid(),
+            health: self.containers.0.runtime.health(&record.id),
+            netns: record.netns.clone(),
+            ..ContainerRun::default()
+        };
+        match state {
+            ContainerState::Created { .. } => run,
+            ContainerState::Running { started_at, .. } => {
+                let id = match (&record.task, by_hand.and_then(|status| status.workload.as_ref())) {
+                    (Some(of), _) => WorkloadId::from(&of.task),
+                    (None, Some(workload)) => workload.id.clone(),
+                    (None, None) => WorkloadId::from(&record.id),
+                };
+                let mut ports = self.network.host_ports.get(&id).cloned().unwrap_or_default();
+                if let Some(status) = by_hand.filter(|status| status.definition.has_sandbox()) {
+                    add_exposed(&mut ports, status.definition.exposed.iter().cloned());
+                }
+                let state = if *paused { RunState::Paused } else { RunState::Running };
+                ContainerRun { state, started_at: Timestamp(*started_at), ports, ..run }
+            }
+            ContainerState::Exited(end) => ContainerRun {
+                state: match by_hand {
+                    Some(status) if status.restarting => RunState::Restarting,
+                    Some(status) if status.definition.restarts > 0 => RunState::Exited,
+                    // Stopped before its program was started.
+                    _ if end.started_at == 0 && end.error.is_empty() => RunState::Created,
+                    _ => RunState::Exited,
+                },
+                started_at: Timestamp(end.started_at),
+                finished_at: Timestamp(end.finished_at),
+                exit_code: end.code,
+                error: end.error.clone(),
+                oom_killed: end.oom,
+                ..run
+            },
+        }
+    }
+}
