@@ -1,4 +1,5 @@
-//! The definition of a container: all its options. Requests are read into it, and `inspect` is written from it.
+//! The definition of a container: all its options. Requests are read into it, and `inspect` is written from
+//! it.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +72,8 @@ pub struct DefinitionUpdate {
     pub restart: Option<RestartRule>,
 }
 
-/// What a request for a new container has beside its definition. The engine resolves these when it creates it.
+/// What a request for a new container has beside its definition. The engine resolves these when it creates
+/// it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CreateOptions {
     /// The platform that the client insists on, such as `linux/arm64`; empty = any.
@@ -164,8 +166,8 @@ impl Definition {
         self.network_mode() == NetworkMode::Networks
     }
 
-    /// The definition with one more network. If the container runs, it also gets an interface number; the lowest free one is
-    /// skipped if the gateway bridge's interface has it (`beside_gateway`).
+    /// The definition with one more network. If the container runs, it also gets an interface number; the
+    /// lowest free one is skipped if the gateway bridge's interface has it (`beside_gateway`).
     ///
     /// # Errors
     /// It is connected already, or cannot be.

@@ -26,7 +26,8 @@ pub enum RestartRule {
 }
 
 impl RestartRule {
-    /// Whether to restart a container that ended with `code`, after `restarts` restarts. `stopped`: a user has stopped it.
+    /// Whether to restart a container that ended with `code`, after `restarts` restarts. `stopped`: a user
+    /// has stopped it.
     pub fn after_exit(self, code: i32, restarts: u32, stopped: bool) -> bool {
         match self {
             _ if stopped => false,

@@ -1,5 +1,5 @@
-//! Validation of containers started by hand, above all which options each network mode allows. The messages are
-//! Docker's (moby `daemon/internal/runconfig`, `daemon/container_operations.go`).
+//! Validation of containers started by hand, above all which options each network mode allows. The messages
+//! are Docker's (moby `daemon/internal/runconfig`, `daemon/container_operations.go`).
 
 use crate::{
     error::ApiError,

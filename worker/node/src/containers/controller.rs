@@ -1,5 +1,5 @@
-//! The life of one container, from its definition to its removal: carries out users' commands, restarts it by its policy,
-//! and reacts when the node joins or leaves a swarm.
+//! The life of one container, from its definition to its removal: carries out users' commands, restarts it by
+//! its policy, and reacts when the node joins or leaves a swarm.
 
 use std::{collections::BTreeSet, future::pending, net::IpAddr, sync::Arc, time::Duration};
 
@@ -29,12 +29,6 @@ use crate::{host_gateway, tasks::Network as _};
 
 /// Delay before a failed write is repeated.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
-
-/// The definition on disk is out of date.
-struct Unsaved {
-    error: ApiError,
-    retry: Instant,
-}
 
 /// How long the removal waits for the container to end.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,6 +68,12 @@ async fn at(time: Option<Instant>) {
         Some(time) => sleep_until(time).await,
         None => pending().await,
     }
+}
+
+/// The definition on disk is out of date.
+struct Unsaved {
+    error: ApiError,
+    retry: Instant,
 }
 
 pub(super) struct ContainerController {
@@ -638,7 +638,8 @@ impl ContainerController {
     /// Assigns an interface on each of its networks.
     ///
     /// # Errors
-    /// A local network has no address for it. Interfaces assigned before that remain until [`Self::leave_networks`].
+    /// A local network has no address for it. Interfaces assigned before that remain until
+    /// [`Self::leave_networks`].
     async fn join_networks(&mut self) -> Result<(), ApiError> {
         let networks = self.containers.0.networks.clone();
         self.leave_networks();
@@ -659,7 +660,8 @@ impl ContainerController {
         Ok(())
     }
 
-    /// The spec to run: completed with the addresses and variables of linked containers, and with the host's addresses.
+    /// The spec to run: completed with the addresses and variables of linked containers, and with the host's
+    /// addresses.
     ///
     /// # Errors
     /// A linked container, or one whose namespaces it joins, does not run.
@@ -695,7 +697,8 @@ impl ContainerController {
             return self.redefine(after);
         }
         let mut workload = Workload::clone(&self.changeable()?.workload);
-        // The swarm's networks come through `rejoin`, unless the container was started after that was decided.
+        // The swarm's networks come through `rejoin`, unless the container was started after that was
+        // decided.
         let network = networks.find(&wanted.network).ok_or_else(|| self.in_transition())?;
         let addrs = networks.join(&network.id, &after.id, &wanted).await?;
         if let Some(interface) = after.interfaces.last_mut() {
@@ -726,8 +729,8 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Follows a change of its attachment to the swarm's networks. If the task is a new one, the supervisor is replaced, as
-    /// after a restart of the daemon; the container does not notice.
+    /// Follows a change of its attachment to the swarm's networks. If the task is a new one, the supervisor
+    /// is replaced, as after a restart of the daemon; the container does not notice.
     ///
     /// # Errors
     /// It has changed meanwhile, is ending, or cannot be connected. It is unchanged then.
@@ -827,7 +830,8 @@ impl ContainerController {
             let _ = network.change(&before).await;
         }
         if !self.runtime_container().is_some_and(|c| is_alive(&c.state)) {
-            // If its supervisor has removed the sandbox in the meantime, this change has recreated it for nobody.
+            // If its supervisor has removed the sandbox in the meantime, this change has recreated it for
+            // nobody.
             network.down(&workload.id).await;
             return Err(self.in_transition());
         }
@@ -988,8 +992,8 @@ impl ContainerController {
         }
     }
 
-    /// Stores the definition after a change that cannot be refused. A failed write is shown in the container's status, and
-    /// repeated until it succeeds.
+    /// Stores the definition after a change that cannot be refused. A failed write is shown in the
+    /// container's status, and repeated until it succeeds.
     fn save(&mut self) {
         let error = self.definitions().save(&self.definition).err();
         if let (Some(error), None) = (&error, &self.unsaved) {
@@ -1003,7 +1007,8 @@ impl ContainerController {
         self.unsaved.as_ref().map_or(Ok(()), |unsaved| Err(unsaved.error.clone()))
     }
 
-    /// The answer to a user who has stopped it. It is stopped in any case, since it may be what fills the disk.
+    /// The answer to a user who has stopped it. It is stopped in any case, since it may be what fills the
+    /// disk.
     fn stop_saved(&self) -> Result<(), ApiError> {
         self.saved().map_err(|error| {
             ApiError::internal(format!(

@@ -1,27 +1,27 @@
-//! The containers of this machine. Those of tasks can be looked at; those started by hand can be controlled too.
+//! The containers of this machine. Those of tasks can be looked at; those started by hand can be controlled
+//! too.
 //!
-//! * [`Containers`]: the operations. `creation`: completes a new definition. `view`: what users see of a container.
+//! * [`Containers`]: the operations. `creation`: completes a new definition. `view`: what users see of a
+//!   container.
 //! * `store`: definitions on disk. `controller`: the life of one container. `run`: a single start of it.
 //! * `attach`: the swarm's networks. `shared_network`: that of another container. `links`: `--link`.
-//! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a task in the
-//!   managers' state, which is deleted once this node reports it as ended.
+//! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a
+//!   task in the managers' state, which is deleted once this node reports it as ended.
 //! * [`cni`]: containers of other runtimes, for which we only provide networks.
-//! * Joining and leaving a swarm ([`Containers::enter`], [`Containers::suspend`], [`Containers::unplug`]) does not stop
-//!   containers.
+//! * Joining and leaving a swarm ([`Containers::enter`], [`Containers::suspend`], [`Containers::unplug`])
+//!   does not stop containers.
 
 mod attach;
 pub mod cni;
 mod controller;
 mod creation;
 mod links;
-mod store;
-mod view;
-
 mod names;
 mod own_network;
-
 mod run;
 mod shared_network;
+mod store;
+mod view;
 
 use std::{
     collections::BTreeMap,
@@ -181,7 +181,8 @@ struct Handle {
     commands: mpsc::Sender<ContainerCommand>,
     /// Before a container with `--rm` is removed, all clones of this must have been dropped.
     seen: watch::Receiver<Arc<ContainerStatus>>,
-    /// Held while its networks are being changed, since the request to the managers depends on the existing ones.
+    /// Held while its networks are being changed, since the request to the managers depends on the existing
+    /// ones.
     changing: Arc<AsyncMutex<()>>,
     console_size: Option<(u16, u16)>,
 }
@@ -461,8 +462,8 @@ impl Containers {
         self.send(id, |reply| ContainerCommand::Stop(how, reply)).await?.map(|()| true)
     }
 
-    /// The machine goes down: stops all containers at once, and starts none any more. They do not count as stopped by their
-    /// users, so their restart policies apply after the boot.
+    /// The machine goes down: stops all containers at once, and starts none any more. They do not count as
+    /// stopped by their users, so their restart policies apply after the boot.
     pub(crate) async fn stop_all(&self) {
         self.0.closing.cancel();
         let ids: Vec<ContainerId> = self.table().keys().cloned().collect();
@@ -527,7 +528,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Removes the selected containers that do not run, except those of tasks. Returns them and the bytes freed.
+    /// Removes the selected containers that do not run, except those of tasks. Returns them and the bytes
+    /// freed.
     pub async fn prune(&self, select: impl Fn(&Definition) -> bool) -> (Vec<ContainerId>, u64) {
         let mut all = self.list(false).await;
         all.retain(|c| c.task.is_none() && !c.run.state.is_active() && select(&c.definition));
@@ -727,14 +729,15 @@ impl Containers {
         )))
     }
 
-    /// Waits for a container that is about to run, because the daemon has just started or by its restart policy.
+    /// Waits for a container that is about to run, because the daemon has just started or by its restart
+    /// policy.
     async fn await_start(&self, id: &ContainerId) {
         let Some(mut seen) = self.watch(id) else { return };
         let _ = timeout(CHANGE_TIMEOUT, seen.wait_for(|seen| seen.idle || self.is_running(id))).await;
     }
 
-    /// The workloads of running containers that are on local networks, or whose attachments are among `assigned`. Their
-    /// sandboxes are kept when a membership begins or when there is none.
+    /// The workloads of running containers that are on local networks, or whose attachments are among
+    /// `assigned`. Their sandboxes are kept when a membership begins or when there is none.
     pub fn returning(&self, assigned: &Assigned) -> Vec<Arc<Workload>> {
         let alive = self.0.runtime.list().into_iter().filter(|c| is_alive(&c.state));
         let known = alive.filter_map(|container| {
@@ -746,8 +749,8 @@ impl Containers {
         known.chain(self.0.cni.returning(assigned)).collect()
     }
 
-    /// A membership has begun: adopts the running containers. `settling` is held until their endpoints have been published
-    /// again.
+    /// A membership has begun: adopts the running containers. `settling` is held until their endpoints have
+    /// been published again.
     pub async fn enter(&self, swarm: SwarmServices, settling: mpsc::Sender<()>) {
         let sweeper = sweep(self.clone(), swarm.clone());
         let swarm = Arc::new(swarm);
@@ -763,7 +766,8 @@ impl Containers {
         locked(&self.0.settling)
     }
 
-    /// The membership is suspended because the daemon stops or its address changes. Containers and their networks continue.
+    /// The membership is suspended because the daemon stops or its address changes. Containers and their
+    /// networks continue.
     pub async fn suspend(&self) {
         self.0.cni.pause();
         let _held = self.0.runtime.hold_creation().await;
@@ -810,13 +814,15 @@ pub fn signal(name: &str) -> Result<i32, ApiError> {
     parse_signal(name).ok_or_else(|| ApiError::invalid(format!("Invalid signal: {name}")))
 }
 
-/// How long to wait for controllers to react to a change of the membership, or for containers to start or end.
+/// How long to wait for controllers to react to a change of the membership, or for containers to start or
+/// end.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the search for attachments without a container.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Releases attachments that no container uses, for instance because the daemon was killed before it stored the id.
+/// Releases attachments that no container uses, for instance because the daemon was killed before it stored
+/// the id.
 async fn sweep(containers: Containers, swarm: SwarmServices) {
     let mut access = containers.0.access.subscribe();
     let mut suspects: Vec<TaskId> = Vec::new();
@@ -876,7 +882,8 @@ fn ends(seen: &ContainerStatus) -> u32 {
     seen.definition.restarts + u32::from(seen.restarting)
 }
 
-/// Its exit code; `again` if it is being restarted. A container that was removed while running counts as killed.
+/// Its exit code; `again` if it is being restarted. A container that was removed while running counts as
+/// killed.
 fn code(seen: &ContainerStatus, again: bool) -> i32 {
     match &seen.status {
         Some(status) if again => status.exit_code.unwrap_or_default(),

@@ -106,8 +106,8 @@ impl<'a> Viewer<'a> {
         (definition, status.definition.networks.iter().map(network).collect())
     }
 
-    /// A task stays among the assignments, which are stored, until its container is to be deleted. Without it, as
-    /// on a locked manager, the runtime's record has to do.
+    /// A task stays among the assignments, which are stored, until its container is to be deleted. Without
+    /// it, as on a locked manager, the runtime's record has to do.
     fn of_task(&self, record: &ContainerRecord) -> (Definition, Vec<ContainerNetwork>) {
         let mut definition = Definition::new(record.id.clone());
         (definition.name, definition.created_at) = (record.name.clone(), Timestamp(record.created_at));

@@ -1,4 +1,5 @@
-//! The actor for one workload: repeatedly asks [`lifecycle::next`] what to do, does it, and reports the status.
+//! The actor for one workload: repeatedly asks [`lifecycle::next`] what to do, does it, and reports the
+//! status.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -34,9 +35,11 @@ use super::{
 };
 use crate::host_gateway;
 
-/// How long clients may take to connect that were answered: if they did not hear it, they ask again after a second.
+/// How long clients may take to connect that were answered: if they did not hear it, they ask again after a
+/// second.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first pause between two looks whether they have. It doubles, because each look walks through all connections of the machine.
+/// The first pause between two looks whether they have. It doubles, because each look walks through all
+/// connections of the machine.
 const HANDSHAKE_POLL: Duration = Duration::from_millis(10);
 
 /// Delay before a failed step is repeated.
@@ -136,7 +139,8 @@ impl Actor {
                     return self.workload.id.clone();
                 }
                 Action::Wait => {
-                    // A task with unknown health has not settled: other nodes must not forget it in the meantime.
+                    // A task with unknown health has not settled: other nodes must not forget it in the
+                    // meantime.
                     if observed.health != Health::Starting {
                         self.settling = None;
                     }
@@ -361,8 +365,8 @@ impl Actor {
         self.status.ports = network.host_ports.clone();
         self.network = Some(network);
         (self.found, self.adopted) = (false, true);
-        // A task that was reported as running was healthy, and stays so until a check fails. Others are checked at once,
-        // since the stored assignments may be older than their last report.
+        // A task that was reported as running was healthy, and stays so until a check fails. Others are
+        // checked at once, since the stored assignments may be older than their last report.
         let was_running = self.workload.task().is_some() && self.status.state == TaskState::Running;
         self.watch_health(was_running.then_some(Health::Healthy)).await;
         Ok(())
@@ -452,8 +456,8 @@ impl Actor {
         all
     }
 
-    /// Makes sure that the image is present and, for a task, as new as its tag. Pins it while the result is held. Aborts the
-    /// pull if the task is no longer wanted.
+    /// Makes sure that the image is present and, for a task, as new as its tag. Pins it while the result is
+    /// held. Aborts the pull if the task is no longer wanted.
     async fn image(&mut self) -> Result<Option<ImagePin>, Failure> {
         let (deps, image) = (self.deps.clone(), self.workload.spec.image.clone());
         let credentials = self.workload.spec.pull_auth.clone().filter(|auth| {
@@ -524,9 +528,9 @@ impl Actor {
         }
     }
 
-    /// Waits for a running container without a health check to listen. None = it is ready at once, because there is nothing
-    /// to wait for, this machine cannot tell, or a user started it by hand. `found`: it has survived a restart of the
-    /// daemon, and part of its time is over.
+    /// Waits for a running container without a health check to listen. None = it is ready at once, because
+    /// there is nothing to wait for, this machine cannot tell, or a user started it by hand. `found`: it has
+    /// survived a restart of the daemon, and part of its time is over.
     async fn listening(&self, found: bool) -> Option<Monitor> {
         let limit = self.deps.listen_timeout;
         // Jobs do not serve clients.
@@ -557,7 +561,8 @@ impl Actor {
         if !confirmed.all {
             tracing::warn!(workload = %self.workload.id, missing = ?confirmed.missing, "not all nodes have confirmed that the endpoint is draining");
         }
-        // Nothing takes over from a container started by hand. Clients are refused a moment later anyway, and its user waits.
+        // Nothing takes over from a container started by hand. Clients are refused a moment later anyway, and
+        // its user waits.
         if self.workload.task().is_some() {
             let _ = timeout(HANDSHAKE_TIMEOUT, self.finish_handshakes()).await;
         }
@@ -565,8 +570,8 @@ impl Actor {
         Ok(())
     }
 
-    /// Waits for clients that the task has answered, and that have yet to say that they heard it: once its program listens no more, they are
-    /// refused. In the node's own network they may be anybody's.
+    /// Waits for clients that the task has answered, and that have yet to say that they heard it: once its
+    /// program listens no more, they are refused. In the node's own network they may be anybody's.
     async fn finish_handshakes(&self) {
         let Some(netns) = self.network.as_ref().and_then(|network| network.netns.as_deref()) else { return };
         let mut waiting = self.deps.network.half_open(netns).await;

@@ -274,7 +274,7 @@ impl CniContainers {
             let status = TaskStatus {
                 state: TaskState::Running,
                 at: Timestamp::now(),
-                message: "started".into(),
+                message: TaskState::Running.message().into(),
                 container_id: container.id.to_string(),
                 ..TaskStatus::default()
             };
