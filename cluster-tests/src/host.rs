@@ -61,6 +61,8 @@ pub struct Host {
     pub port: Port,
     /// Additional flags for the daemon.
     pub flags: Vec<String>,
+    /// Additional variables for the daemon.
+    pub env: Vec<(&'static str, String)>,
     /// `cgroup.procs` of the control group in which the daemon is started.
     pub group: Option<PathBuf>,
     /// Seconds by which the host's clock is ahead of this machine's.
@@ -101,6 +103,7 @@ impl Host {
             flags: Vec::new(),
             group: None,
             clock: 0,
+            env: Vec::new(),
             release: None,
             dir,
             daemon: None,
@@ -207,6 +210,7 @@ impl Host {
             .arg(std::env::var("RN_TEST_LOG").unwrap_or_else(|_| "info".into()))
             .args(&self.flags)
             .args(way(&self.flags))
+            .envs(self.env.clone())
             .env_remove("RN_HOST")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

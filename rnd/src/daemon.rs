@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use node::{
-    containers::Containers,
     defaults::CurrentDefaults,
     engine::{Engine, EngineConfig},
     tasks::StartLimiter,
@@ -32,101 +31,69 @@ use crate::{
     virtual_addresses::TranslatorChoice,
 };
 
-/// The parts of the daemon.
-pub struct Daemon {
-    /// What is needed to create a [`Member`](crate::swarm::member::Member).
-    pub context: Arc<NodeContext>,
-    /// Runs containers and networks, in a swarm or not.
-    pub engine: Engine,
-    /// Stores images and runs containers.
-    pub runtime: Arc<ShimRuntime>,
-    /// Containers started by hand.
-    pub containers: Containers,
-    /// This node's membership in a swarm.
-    pub swarm: Swarm,
-}
-
 /// How long a stopping daemon waits for a change of its membership, which is as long as one may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl Daemon {
-    /// Starts everything except the API, and resumes the node's membership.
-    async fn start(
-        config: Config,
-        paths: Paths,
-        daemon_id: String,
-        live: watch::Receiver<Arc<Live>>,
-        defaults: CurrentDefaults,
-    ) -> Result<Self> {
-        let machine = tokio::task::spawn_blocking(Machine::detect).await?;
-        for missing in &machine.missing {
-            tracing::warn!("{missing}");
-        }
-        let (wanted, id, exec_root) = (config.virtual_addresses, daemon_id.clone(), paths.exec_root.clone());
-        let mut translation =
-            tokio::task::spawn_blocking(move || TranslatorChoice::choose(wanted, &id, &exec_root)).await??;
-        if let Some(why) = &translation.why {
-            tracing::warn!("virtual addresses are translated by nftables, not at sockets: {why}");
-        }
-        let wanted = config.mesh_fast_path;
-        let fast_path = tokio::task::spawn_blocking(move || FastPathChoice::choose(wanted)).await?;
-        let runtime = ShimRuntime::open(ShimConfig {
-            data_root: paths.data_root.clone(),
-            exec_root: paths.exec_root.clone(),
-            daemon_id: daemon_id.clone(),
-            shim: ShimConfig::find_shim(),
-            log: LogLimits::default(),
-            log_driver: config.log_driver.clone(),
-            registries: reload::registries(&config.live),
-            unpack_limit: config.unpack_limit,
-            needs_group: translation.needs_group(),
-        })
-        .await?;
-        let runtime = Arc::new(runtime);
-        if !runtime.is_busy() {
-            translation.clear(false);
-        }
-        let engine = Engine::start(EngineConfig {
-            data_root: paths.data_root.clone(),
-            exec_root: paths.exec_root.clone(),
-            daemon_id: daemon_id.clone(),
-            hostname: machine.hostname.clone(),
-            defaults,
-            default_bridge: config.default_bridge.clone(),
-            bridge_settings: config.bridge_settings.clone(),
-            shared_namespace: config.shared_namespace,
-            firewall_compat: config.firewall_compat,
-            vxlan_members_only: config.vxlan_members_only,
-            translator: translation.translator.clone(),
-            fast_path: fast_path.programs(),
-            flowtable: config.mesh_flowtable,
-            starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
-            listen_timeout: config.listen_timeout.into(),
-            runtime: runtime.clone(),
-        })?;
-        runtime.files.retain(|id| engine.containers().watch(id).is_some()).await;
-        for open in config.hosts.iter().filter(|l| l.is_open()) {
-            tracing::warn!("{}", host::warning(open));
-        }
-        let context = NodeContext {
-            config,
-            live,
-            paths,
-            machine,
-            daemon_id,
-            engine: engine.clone(),
-            translation,
-            fast_path,
-        };
-        let swarm = Swarm::start(context).await;
-        Ok(Self {
-            context: swarm.context.clone(),
-            containers: engine.containers().clone(),
-            engine,
-            runtime,
-            swarm,
-        })
+/// Starts everything except the API, and resumes the node's membership.
+async fn start(
+    config: Config,
+    paths: Paths,
+    daemon_id: String,
+    live: watch::Receiver<Arc<Live>>,
+    defaults: CurrentDefaults,
+) -> Result<(Swarm, Arc<ShimRuntime>)> {
+    let machine = tokio::task::spawn_blocking(Machine::detect).await?;
+    for missing in &machine.missing {
+        tracing::warn!("{missing}");
     }
+    let (wanted, id, exec_root) = (config.virtual_addresses, daemon_id.clone(), paths.exec_root.clone());
+    let mut translation =
+        tokio::task::spawn_blocking(move || TranslatorChoice::choose(wanted, &id, &exec_root)).await??;
+    if let Some(why) = &translation.why {
+        tracing::warn!("virtual addresses are translated by nftables, not at sockets: {why}");
+    }
+    let wanted = config.mesh_fast_path;
+    let fast_path = tokio::task::spawn_blocking(move || FastPathChoice::choose(wanted)).await?;
+    let runtime = ShimRuntime::open(ShimConfig {
+        data_root: paths.data_root.clone(),
+        exec_root: paths.exec_root.clone(),
+        daemon_id: daemon_id.clone(),
+        shim: ShimConfig::find_shim(),
+        log: LogLimits::default(),
+        log_driver: config.log_driver.clone(),
+        registries: reload::registries(&config.live),
+        unpack_limit: config.unpack_limit,
+        needs_group: translation.needs_group(),
+    })
+    .await?;
+    let runtime = Arc::new(runtime);
+    if !runtime.is_busy() {
+        translation.clear(false);
+    }
+    let engine = Engine::start(EngineConfig {
+        data_root: paths.data_root.clone(),
+        exec_root: paths.exec_root.clone(),
+        daemon_id: daemon_id.clone(),
+        hostname: machine.hostname.clone(),
+        defaults,
+        default_bridge: config.default_bridge.clone(),
+        bridge_settings: config.bridge_settings.clone(),
+        shared_namespace: config.shared_namespace,
+        firewall_compat: config.firewall_compat,
+        vxlan_members_only: config.vxlan_members_only,
+        translator: translation.translator.clone(),
+        fast_path: fast_path.programs(),
+        flowtable: config.mesh_flowtable,
+        starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
+        listen_timeout: config.listen_timeout.into(),
+        runtime: runtime.clone(),
+    })?;
+    runtime.files.retain(|id| engine.containers().watch(id).is_some()).await;
+    for open in config.hosts.iter().filter(|l| l.is_open()) {
+        tracing::warn!("{}", host::warning(open));
+    }
+    let context = NodeContext { config, live, paths, machine, daemon_id, engine, translation, fast_path };
+    Ok((Swarm::start(context).await, runtime))
 }
 
 /// Runs the daemon until SIGTERM or SIGINT, or SIGPWR, which says that the machine goes down.
@@ -155,12 +122,10 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
 
     let live = watch::Sender::new(Arc::new(config.live.clone()));
     let defaults = watch::Sender::new(reload::defaults(&config.live));
-    let started = Daemon::start(config, paths, daemon_id, live.subscribe(), defaults.subscribe());
-    let daemon = Arc::new(started.await?);
-    let swarm = &daemon.swarm;
+    let (swarm, runtime) = start(config, paths, daemon_id, live.subscribe(), defaults.subscribe()).await?;
     let config = &swarm.context.config;
-    mounted_sockets::renew(&config.hosts, &*daemon.runtime).await;
-    let serving = api::http::serve(&daemon, listeners);
+    mounted_sockets::renew(&config.hosts, &*runtime).await;
+    let serving = api::http::serve(swarm.clone(), listeners);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
     upkeep.spawn(swarm.clone().follow_addresses());
@@ -209,7 +174,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     if let Some(pidfile) = &config.pidfile {
         let _ = std::fs::remove_file(pidfile);
     }
-    if !daemon.runtime.is_busy() {
+    if !runtime.is_busy() {
         swarm.context.translation.clone().clear(true);
     }
     result

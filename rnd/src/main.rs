@@ -18,7 +18,6 @@ mod disk;
 mod fast_path;
 mod format;
 mod host;
-mod local;
 mod log_line;
 mod machine;
 mod managers;

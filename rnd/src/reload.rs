@@ -61,7 +61,7 @@ impl Reloader {
 
     async fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
         (self.log)(&live.log_level);
-        swarm.context.engine.configure_registries(registries(&live));
+        swarm.context.engine.images().configure(registries(&live));
         self.defaults.send_replace(defaults(&live));
         swarm.with_member(|member| member.worker.set_labels(&live.labels)).await;
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)

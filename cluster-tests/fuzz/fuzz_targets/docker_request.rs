@@ -3,4 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| docker_api::fuzzing::request(bytes));
+fuzz_target!(|bytes: &[u8]| {
+    docker_api::fuzzing::request(bytes);
+    node::builds::fuzz(bytes);
+});

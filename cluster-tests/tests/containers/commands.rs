@@ -104,6 +104,11 @@ fn containers_are_looked_at_and_changed_while_they_run() -> Result<()> {
     host.says(&["update", "web"], &["you must provide one or more flags"])?;
     let top = host.rnctl(&["top", "web", "-o", "pid,args"])?;
     ensure!(top.starts_with("PID ") && top.contains("sleep 600"), "{top}");
+    let guest =
+        host.rnctl(&["run", "-d", "--network", "none", "--pid", "container:web", IMAGE, "sleep", "601"])?;
+    let top = host.rnctl(&["top", &guest])?;
+    ensure!(top.contains("sleep 601") && !top.contains("sleep 600"), "{top}");
+    host.rnctl(&["rm", "-f", &guest])?;
     let stats = host.rnctl(&["stats", "--no-stream"])?;
     ensure!(stats.starts_with("CONTAINER ID   NAME ") && stats.contains("/ 128MiB"), "{stats}");
     let shown = host.rnctl(&["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}", "web"])?;

@@ -15,4 +15,5 @@ mod shared_host;
 mod shortages;
 mod shutdown;
 mod start_up;
+mod systemd;
 mod upgrade;

@@ -1,45 +1,26 @@
-//! The query of `POST /build`, and the credentials sent with it.
+//! `POST /build`, as for Docker's classic builder without BuildKit: options, credentials and progress.
 
 use std::collections::BTreeMap;
 
 use base64::Engine;
-use proto::error::ApiError;
+use proto::{
+    error::ApiError,
+    model::{BuildOptions, BuildProgress, RegistryAuth},
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    container::fields::{HOST_CONFIG, refuse_others},
-    image::auth::{AuthConfig, BASE64},
+    container::create,
+    image::{
+        self,
+        auth::{AuthConfig, BASE64},
+    },
     request::query::Query,
 };
 
 /// The header with the client's credentials for all registries.
 pub const REGISTRIES: &str = "X-Registry-Config";
-
-/// The options of a build.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BuildRequest {
-    /// Names for the image.
-    pub names: Vec<String>,
-    /// Path of the Dockerfile in the context; empty for `Dockerfile`.
-    pub dockerfile: String,
-    /// The last stage to build; empty for all.
-    pub target: String,
-    /// Values for `ARG`; `None` for the instruction's default.
-    pub args: BTreeMap<String, Option<String>>,
-    /// Labels for the image.
-    pub labels: BTreeMap<String, String>,
-    /// `HostConfig` of the containers that run the steps.
-    pub host_config: Value,
-    /// Do not use the build cache.
-    pub no_cache: bool,
-    /// Use only the cache of these images; empty for all that were built here.
-    pub cache_from: Vec<String>,
-    /// Always pull base images.
-    pub pull: bool,
-    /// Print only the image's id.
-    pub quiet: bool,
-}
 
 /// A parameter in JSON; the default if it is missing.
 fn in_json<T: DeserializeOwned + Default>(query: &Query, name: &str) -> Result<T, ApiError> {
@@ -60,7 +41,7 @@ fn non_empty<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<String> {
 /// `HostConfig` of the containers that run the steps.
 fn host_config(query: &Query) -> Result<Value, ApiError> {
     let number = |name: &str| Ok::<i64, ApiError>(query.number(name)?.unwrap_or_default());
-    let config = json!({
+    Ok(json!({
         "NetworkMode": query.text("networkmode"),
         "ExtraHosts": non_empty(query.texts("extrahosts").flat_map(|hosts| hosts.split(','))),
         "SecurityOpt": non_empty(query.texts("securityopt")),
@@ -74,47 +55,75 @@ fn host_config(query: &Query) -> Result<Value, ApiError> {
         "CpusetCpus": query.text("cpusetcpus"),
         "CpusetMems": query.text("cpusetmems"),
         "Ulimits": in_json::<Vec<Value>>(query, "ulimits")?,
-    });
-    refuse_others("HostConfig.", Some(&config), &HOST_CONFIG)?;
-    Ok(config)
+    }))
 }
 
-impl BuildRequest {
-    /// Reads the query.
-    ///
-    /// # Errors
-    /// Names the parameter that is not valid or not supported.
-    pub fn read(query: &Query) -> Result<Self, ApiError> {
-        if query.text("version") == "2" {
-            return Err(ApiError::unsupported("rn has no BuildKit").help(
-                "use DOCKER_BUILDKIT=0 docker build; or docker buildx create, and load the image that it \
+/// Reads the query and the header [`REGISTRIES`].
+///
+/// # Errors
+/// Names the parameter that is not valid or not supported.
+pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
+    if query.text("version") == "2" {
+        return Err(ApiError::unsupported("rn has no BuildKit").help(
+            "use DOCKER_BUILDKIT=0 docker build; or docker buildx create, and load the image that it \
                  builds",
-            ));
+        ));
+    }
+    for (name, instead) in [
+        ("remote", "send the files as the build context"),
+        ("squash", "leave it out"),
+        ("outputs", "to export the built image: docker save"),
+    ] {
+        if query.flag(name) {
+            return Err(ApiError::unsupported(format!("{name} is not supported by rn; {instead}")));
         }
-        for (name, instead) in [
-            ("remote", "send the files as the build context"),
-            ("squash", "leave it out"),
-            ("outputs", "to export the built image: docker save"),
-        ] {
-            if query.flag(name) {
-                return Err(ApiError::unsupported(format!("{name} is not supported by rn; {instead}")));
+    }
+    if !matches!(query.text("isolation"), "" | "default") {
+        return Err(ApiError::invalid("invalid isolation: linux only supports 'default'"));
+    }
+    let container = json!({
+        "Image": "scratch", "Entrypoint": [""], "Healthcheck": {"Test": ["NONE"]},
+        "HostConfig": host_config(query)?,
+    });
+    Ok(BuildOptions {
+        names: non_empty(query.texts("t")),
+        dockerfile: query.text("dockerfile").to_owned(),
+        target: query.text("target").to_owned(),
+        args: in_json(query, "buildargs")?,
+        labels: in_json(query, "labels")?,
+        container: create::read(container, "")?.definition,
+        no_cache: query.flag("nocache"),
+        cache_from: in_json(query, "cachefrom")?,
+        pull: query.flag("pull"),
+        platform: query.text("platform").to_owned(),
+        credentials: registries(header)?,
+    })
+}
+
+/// The lines for the client. A `quiet` one gets only the image's id, or the error.
+pub fn progress(progress: BuildProgress, quiet: bool) -> Vec<Value> {
+    let line = |text: String| json!({ "stream": text });
+    match progress {
+        BuildProgress::Failed(error, code) => {
+            // With its help: Docker's clients show nothing but the message.
+            let message = error.to_string();
+            let mut detail = json!({ "message": message });
+            if let Some(code) = code {
+                detail["code"] = code.into();
             }
+            vec![json!({"errorDetail": detail, "error": message})]
         }
-        if !matches!(query.text("isolation"), "" | "default") {
-            return Err(ApiError::invalid("invalid isolation: linux only supports 'default'"));
+        BuildProgress::Built(id, _) if quiet => vec![line(format!("{id}\n"))],
+        _ if quiet => Vec::new(),
+        BuildProgress::Built(id, names) => {
+            let built = line(format!("Successfully built {:.12}\n", id.trim_start_matches("sha256:")));
+            let tagged = names.iter().map(|name| line(format!("Successfully tagged {name}\n")));
+            [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()
         }
-        Ok(Self {
-            names: non_empty(query.texts("t")),
-            dockerfile: query.text("dockerfile").to_owned(),
-            target: query.text("target").to_owned(),
-            args: in_json(query, "buildargs")?,
-            labels: in_json(query, "labels")?,
-            host_config: host_config(query)?,
-            no_cache: query.flag("nocache"),
-            cache_from: in_json(query, "cachefrom")?,
-            pull: query.flag("pull"),
-            quiet: query.flag("q"),
-        })
+        BuildProgress::Output(text) => vec![line(text)],
+        // Red, as in Docker.
+        BuildProgress::Stderr(text) => vec![line(format!("\u{1b}[91m{text}\u{1b}[0m"))],
+        BuildProgress::Pull(progress) => image::progress(progress),
     }
 }
 
@@ -122,7 +131,7 @@ impl BuildRequest {
 ///
 /// # Errors
 /// The header is not valid.
-pub fn registries(text: &str) -> Result<BTreeMap<String, AuthConfig>, ApiError> {
+pub fn registries(text: &str) -> Result<BTreeMap<String, RegistryAuth>, ApiError> {
     if text.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -136,7 +145,7 @@ pub fn registries(text: &str) -> Result<BTreeMap<String, AuthConfig>, ApiError> 
             serveraddress: if auth.serveraddress.is_empty() { address } else { auth.serveraddress.clone() },
             ..auth
         };
-        (auth.registry().to_owned(), auth)
+        (auth.registry().to_owned(), auth.into())
     });
     Ok(named.collect())
 }
@@ -148,13 +157,13 @@ mod tests {
     use super::*;
     use base64::engine::general_purpose;
 
-    fn read(query: &[(&str, &str)]) -> Result<BuildRequest, ApiError> {
+    fn read(query: &[(&str, &str)]) -> Result<BuildOptions, ApiError> {
         let query = query.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        BuildRequest::read(&Query::new(query.collect()))
+        options(&Query::new(query.collect()), "")
     }
 
     #[test]
-    fn what_clients_ask_for_is_read() {
+    fn options_are_read_from_the_query() {
         let request = read(&[
             ("t", "app:1"),
             ("t", "app:2"),
@@ -169,10 +178,10 @@ mod tests {
         .unwrap();
         assert_eq!(request.names, ["app:1", "app:2"]);
         assert_eq!((request.args["A"].as_deref(), request.args["C"].as_deref()), (Some("b"), None));
-        assert!(request.no_cache && request.pull && !request.quiet);
-        let host = &request.host_config;
-        assert_eq!((&host["ExtraHosts"], &host["CpuShares"]), (&json!(["a:1.2.3.4"]), &json!(512)));
-        assert_eq!(host["Ulimits"][0]["Name"], "nofile");
+        assert!(request.no_cache && request.pull);
+        let spec = &request.container.spec;
+        assert!(spec.hosts[0].contains("1.2.3.4"));
+        assert_eq!((spec.machine.shares.cpu_shares, spec.ulimits[0].name.as_str()), (512, "nofile"));
         for bad in [
             ("version", "2"),
             ("remote", "https://x"),

@@ -18,14 +18,10 @@ use crate::{
     volume,
 };
 
-/// Parses the bytes as the version in a path, as query parameters, as each header, as a Dockerfile, and as the body of each
-/// request.
+/// Parses the bytes as the version in a path, as query parameters, as each header, and as the body of each request.
 pub fn request(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         parameters(text);
-        for instruction in build::dockerfile::parse(text).into_iter().flatten() {
-            let _ = build::expand::words(&instruction.rest, &|name: &str| Some(name.to_owned()));
-        }
     }
     let _ = json::read::<spec::ServiceSpec>(bytes).map(model::ServiceSpec::try_from);
     let _ = json::read::<node::DockerNodeSpec>(bytes).map(model::NodeSpec::try_from);
@@ -46,11 +42,11 @@ pub fn request(bytes: &[u8]) {
 
 fn parameters(text: &str) {
     let _ = version::split(text).0.map(|named| named.check_supported());
-    let _ = (auth::header(text), build::request::registries(text));
+    let _ = (auth::header(text), build::registries(text));
     let names = ["version", "since", "tail", "filters", "extrahosts", "ulimits", "buildargs"];
     let query = Query::new(names.iter().map(|name| ((*name).to_owned(), text.to_owned())).collect());
     let _ = (query.version(), query.time("since"), query.number::<i64>("tail"), query.flag("tail"));
-    let _ = build::request::BuildRequest::read(&query);
+    let _ = build::options(&query, "");
     for known in [&event::FILTERS[..], &node::FILTERS, &network::FILTERS, &file::FILTERS] {
         let _ = query.filters(known);
     }
@@ -76,7 +72,6 @@ mod tests {
             r#"{"Name":"n","Driver":"overlay","IPAM":{"Config":[{"Subnet":"10.1.0.0/16","Gateway":"10.1.0.1"}]},"Options":{"a":"b"},
                 "Data":"aGk=","ListenAddr":"0.0.0.0:2377","RemoteAddrs":["10.0.0.1:2377"],"JoinToken":"SWMTKN-1-a-b"}"#,
             r#"{"label":{"a=b":true},"name":["x"]}"#,
-            "# escape=`\nFROM a:1 AS b\nARG X=\"y z\"\nRUN echo ${X:-${Y+'w'}} `\n  $Z\nCOPY --from=b /x /y",
             "/v1.41/info",
             "1700000000.123456789",
             "eyJ1c2VybmFtZSI6ImEifQ==",

@@ -11,6 +11,7 @@
 pub mod build;
 pub mod container;
 pub mod error;
+pub mod exec;
 pub mod file;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

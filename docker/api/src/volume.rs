@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{Mount, MountKind, Timestamp},
+    model::{Mount, MountKind, Timestamp, Volume},
     rules::mount,
 };
 use serde::Deserialize;
@@ -60,48 +60,29 @@ impl VolumeCreate {
     }
 }
 
-/// The data of a volume for clients.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct VolumeInfo {
-    /// Its name.
-    pub name: String,
-    /// The directory with its files.
-    pub mountpoint: String,
-    /// When it was created, in ms since the epoch.
-    pub created_at: u64,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// Its driver options; empty for a plain directory.
-    pub options: BTreeMap<String, String>,
-    /// Whether a container uses it.
-    pub used: bool,
+/// A volume in the form that clients read.
+pub fn volume(volume: &Volume) -> Value {
+    let or_null = |map: &BTreeMap<String, String>| if map.is_empty() { Value::Null } else { json!(map) };
+    json!({
+        "CreatedAt": time::rfc3339(Timestamp(volume.created_at / 1000 * 1000)),
+        "Driver": "local",
+        "Labels": or_null(&volume.labels),
+        "Mountpoint": volume.path.display().to_string(),
+        "Name": volume.name,
+        "Options": or_null(&volume.options),
+        "Scope": "local",
+    })
 }
 
-impl VolumeInfo {
-    /// Its JSON.
-    pub fn json(&self) -> Value {
-        let or_null = |map: &BTreeMap<String, String>| if map.is_empty() { Value::Null } else { json!(map) };
-        json!({
-            "CreatedAt": time::rfc3339(Timestamp(self.created_at / 1000 * 1000)),
-            "Driver": "local",
-            "Labels": or_null(&self.labels),
-            "Mountpoint": self.mountpoint,
-            "Name": self.name,
-            "Options": or_null(&self.options),
-            "Scope": "local",
-        })
-    }
-
-    /// Whether it matches the filters.
-    ///
-    /// # Errors
-    /// `dangling` is not a boolean.
-    pub fn matches(&self, filters: &Filters) -> Result<bool, ApiError> {
-        Ok(filters.switch("dangling")?.is_none_or(|wanted| wanted != self.used)
-            && filters.exact("driver", "local")
-            && filters.labels("label", &self.labels)
-            && filters.finds("name", &self.name))
-    }
+/// Whether it matches the filters.
+///
+/// # Errors
+/// `dangling` is not a boolean.
+pub fn matches(volume: &Volume, filters: &Filters) -> Result<bool, ApiError> {
+    Ok(filters.switch("dangling")?.is_none_or(|wanted| wanted == volume.users.is_empty())
+        && filters.exact("driver", "local")
+        && filters.labels("label", &volume.labels)
+        && filters.finds("name", &volume.name))
 }
 
 #[cfg(test)]
@@ -128,14 +109,18 @@ mod tests {
 
     #[test]
     fn filters_choose() {
-        let volume = VolumeInfo { name: "data".into(), used: true, ..VolumeInfo::default() };
+        let volume = Volume {
+            name: "data".into(),
+            users: [proto::model::ContainerId::random()].into(),
+            ..Volume::default()
+        };
         for (filters, expected) in [
             (r#"{"dangling":["true"]}"#, false),
             (r#"{"dangling":["false"],"name":["at"],"driver":["local"]}"#, true),
             (r#"{"label":["a"]}"#, false),
             (r#"{"name":["^dat$"]}"#, false),
         ] {
-            assert_eq!(volume.matches(&Filters::parse(filters).unwrap()).unwrap(), expected, "{filters}");
+            assert_eq!(matches(&volume, &Filters::parse(filters).unwrap()).unwrap(), expected, "{filters}");
         }
     }
 }

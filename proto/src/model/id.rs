@@ -203,6 +203,8 @@ ids! {
     IdempotencyKey, "idempotency key", by_time(SWARM_ID_LEN);
     /// A container.
     ContainerId, "container", hex(CONTAINER_ID_LEN);
+    /// An additional process in a container.
+    ExecId, "exec", hex(CONTAINER_ID_LEN);
 }
 
 impl NetworkId {

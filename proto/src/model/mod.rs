@@ -13,11 +13,13 @@ mod digest;
 mod driver;
 mod endpoint;
 mod event;
+mod exec;
 mod file;
 mod generic;
 mod health;
 mod id;
 mod idempotency;
+mod image;
 mod level;
 mod link;
 mod log;
@@ -56,14 +58,16 @@ pub use driver::{
 };
 pub use endpoint::{EndpointSettings, InterfaceSysctl};
 pub use event::{Event, EventKind};
+pub use exec::{ExecSpec, ExecState, ExecView};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
 pub use health::{Check, Health, HealthReport};
 pub use id::{
-    CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, IdempotencyKey, InvalidId, NetworkId, NodeId,
+    CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, ExecId, IdempotencyKey, InvalidId, NetworkId, NodeId,
     SWARM_ID_LEN, SecretId, ServiceId, SessionId, TaskId,
 };
 pub use idempotency::IdempotencyRecord;
+pub use image::{BuildOptions, BuildProgress, ImageView, PullProgress, PushProgress};
 pub use level::{Level, engine_version};
 pub use link::Link;
 pub use log::{

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// Information about a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathStat {
     /// Its name.
     pub name: String,

@@ -8,7 +8,7 @@ use std::{
 use super::ContainerId;
 
 /// A volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {
     /// Its name, unique on this machine.
     pub name: String,

@@ -2,6 +2,7 @@
 //!
 //! * [`engine`]: owns everything else, from the daemon's start to its end.
 //! * [`tasks`]: a supervisor for each task. [`containers`]: containers started by hand.
+//! * [`execs`], [`stdio`], [`files`], [`top`]: what users do with both. [`images`], [`builds`], [`volumes`].
 //! * [`dataplane`]: sandboxes and resolvers for both. [`networks`]: local networks. [`plugins`]: network and IPAM plugins.
 //! * [`defaults`]: defaults from the daemon's settings. `host_gateway`: how containers reach their host by name.
 //! * [`managers`]: the interface to the managers of a swarm.
@@ -9,16 +10,24 @@
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod builds;
 pub mod containers;
 pub mod dataplane;
 pub mod defaults;
-pub mod disk_usage;
+mod disk_usage;
 pub mod engine;
+mod events;
+pub mod execs;
+pub mod files;
 mod host_gateway;
+pub mod images;
 pub mod managers;
 pub mod networks;
 pub mod plugins;
+pub mod stdio;
 pub mod tasks;
+pub mod top;
+pub mod volumes;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

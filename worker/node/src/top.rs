@@ -1,11 +1,11 @@
-//! `GET /containers/{id}/top`.
+//! The processes in a container.
 
-use proto::error::ApiError;
-use serde::Serialize;
+use proto::{error::ApiError, model::ContainerId};
+use runtime::{ContainerState, Runtime, ShimRuntime};
+use tokio::process::Command;
 
 /// The processes of a container, as listed by `ps`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Top {
     /// Column headings.
     pub titles: Vec<String>,
@@ -13,11 +13,26 @@ pub struct Top {
     pub processes: Vec<Vec<String>>,
 }
 
+/// Selects by cgroup, since a container may share its PID namespace.
+pub(crate) async fn top(runtime: &ShimRuntime, id: &ContainerId, arguments: &str) -> Result<Top, ApiError> {
+    if !runtime.watch(id).is_ok_and(|state| matches!(*state.borrow(), ContainerState::Running { .. })) {
+        return Err(ApiError::conflict(format!("container {id} is not running")));
+    }
+    let arguments = if arguments.is_empty() { "-ef" } else { arguments };
+    let output = Command::new("ps").args(arguments.split_whitespace()).output().await;
+    let output = output.map_err(|error| {
+        ApiError::internal(format!("error running ps: {error}"))
+            .help("install the package procps on this machine")
+    })?;
+    if !output.status.success() {
+        let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        return Err(ApiError::invalid(format!("error running ps: {why}")));
+    }
+    processes(&String::from_utf8_lossy(&output.stdout), &runtime.processes(id).await?)
+}
+
 /// Selects the rows for these processes from the output of `ps`. The last column may contain spaces.
-///
-/// # Errors
-/// There is no column `PID`.
-pub fn processes(ps: &str, pids: &[u32]) -> Result<Top, ApiError> {
+fn processes(ps: &str, pids: &[u32]) -> Result<Top, ApiError> {
     let mut lines = ps.lines();
     let titles: Vec<String> =
         lines.next().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
@@ -42,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_own_processes_are_shown() {
+    fn rows_are_selected_by_pid() {
         let ps = "UID   PID CMD\nroot    1 /sbin/init splash\nroot   77 sleep 600\n";
         let top = processes(ps, &[77]).unwrap();
         assert_eq!(top.titles, ["UID", "PID", "CMD"]);

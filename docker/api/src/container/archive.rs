@@ -1,6 +1,7 @@
 //! Files of containers: `/containers/{id}/archive` and `/changes`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use proto::model::{Change, ChangeKind, PathStat};
 use serde_json::{Value, json};
 
 use crate::time::rfc3339_nanos;
@@ -8,30 +9,13 @@ use crate::time::rfc3339_nanos;
 /// The header that describes the file at a path.
 pub const STAT_HEADER: &str = "X-Docker-Container-Path-Stat";
 
-/// The file at a path in a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PathStat {
-    /// Its name.
-    pub name: String,
-    /// Size in bytes.
-    pub size: u64,
-    /// Type and permissions, as in `stat(2)`.
-    pub mode: u32,
-    /// Time of the last modification, in ns since the epoch.
-    pub modified_nanos: u64,
-    /// Target, if it is a link.
-    pub link_target: String,
-}
-
-impl PathStat {
-    /// The header's value.
-    pub fn header(&self) -> String {
-        let stat = json!({
-            "name": self.name, "size": self.size, "mode": go_mode(self.mode),
-            "mtime": rfc3339_nanos(self.modified_nanos), "linkTarget": self.link_target,
-        });
-        STANDARD.encode(stat.to_string())
-    }
+/// The value of [`STAT_HEADER`].
+pub fn stat_header(stat: &PathStat) -> String {
+    let stat = json!({
+        "name": stat.name, "size": stat.size, "mode": go_mode(stat.mode),
+        "mtime": rfc3339_nanos(stat.modified_nanos), "linkTarget": stat.link_target,
+    });
+    STANDARD.encode(stat.to_string())
 }
 
 /// Converts a `st_mode` to Go's `os.FileMode`.
@@ -50,25 +34,15 @@ fn go_mode(mode: u32) -> u32 {
     kind | bit(0o4000, 1 << 23) | bit(0o2000, 1 << 22) | bit(0o1000, 1 << 20) | mode & 0o777
 }
 
-/// What happened to a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Changed {
-    /// It was changed.
-    Modified,
-    /// It was added.
-    Added,
-    /// It was deleted.
-    Deleted,
-}
-
 /// The answer to `GET /containers/{id}/changes`.
-pub fn changes(changes: impl Iterator<Item = (String, Changed)>) -> Value {
+pub fn changes(changes: &[Change]) -> Value {
     let number = |kind| match kind {
-        Changed::Modified => 0,
-        Changed::Added => 1,
-        Changed::Deleted => 2,
+        ChangeKind::Modified => 0,
+        ChangeKind::Added => 1,
+        ChangeKind::Deleted => 2,
     };
-    let all: Vec<Value> = changes.map(|(path, kind)| json!({"Path": path, "Kind": number(kind)})).collect();
+    let all: Vec<Value> =
+        changes.iter().map(|c| json!({"Path": c.path.to_string_lossy(), "Kind": number(c.kind)})).collect();
     if all.is_empty() { Value::Null } else { all.into() }
 }
 
@@ -90,13 +64,13 @@ mod tests {
     #[test]
     fn a_header_is_json_in_base64() {
         let stat = PathStat { name: "passwd".into(), size: 3, mode: 0o100_644, ..PathStat::default() };
-        let json: Value = serde_json::from_slice(&STANDARD.decode(stat.header()).unwrap()).unwrap();
+        let json: Value = serde_json::from_slice(&STANDARD.decode(stat_header(&stat)).unwrap()).unwrap();
         assert_eq!(
             (&json["name"], &json["mode"], &json["linkTarget"]),
             (&json!("passwd"), &json!(420), &json!(""))
         );
-        assert_eq!(changes(std::iter::empty()), Value::Null);
-        let one = changes([("/a".to_owned(), Changed::Deleted)].into_iter());
+        assert_eq!(changes(&[]), Value::Null);
+        let one = changes(&[Change { path: "/a".into(), kind: ChangeKind::Deleted }]);
         assert_eq!(one, json!([{"Path": "/a", "Kind": 2}]));
     }
 }

@@ -12,7 +12,6 @@ pub mod host_config;
 pub mod inspect;
 pub mod log_line;
 pub mod stats;
-pub mod top;
 pub mod update;
 
 use std::net::IpAddr;

@@ -6,7 +6,10 @@ pub mod push;
 
 use std::collections::BTreeMap;
 
-use proto::{error::ApiError, model::Timestamp};
+use proto::{
+    error::ApiError,
+    model::{ImageView, LayerStep, PullProgress, Timestamp},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -23,72 +26,7 @@ pub const PRUNE_FILTERS: [&str; 4] = ["dangling", "until", "label", "label!"];
 /// Before this version, an image without a name was listed as `<none>:<none>`.
 const NAMELESS: ApiVersion = ApiVersion::minor(43);
 
-/// An image.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Image {
-    /// `sha256:…`
-    pub id: String,
-    /// Its tags.
-    pub tags: Vec<String>,
-    /// Its names with digests, as in registries.
-    pub digests: Vec<String>,
-    /// When it was made, in ms since the epoch.
-    pub created_at: u64,
-    /// Total size of its layers in bytes.
-    pub size: u64,
-    /// Its OCI configuration.
-    pub config_json: String,
-}
-
-/// Progress of a pull.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PullProgress {
-    /// The registry has answered.
-    Started {
-        /// The tag or digest.
-        what: String,
-        /// The repository.
-        from: String,
-    },
-    /// Progress of a layer.
-    Layer {
-        /// The layer.
-        id: String,
-        /// Its state.
-        step: LayerStep,
-    },
-    /// The image is complete.
-    Done {
-        /// Its digest in the registry.
-        digest: String,
-        /// Whether it is new here.
-        newer: bool,
-        /// The requested name.
-        name: String,
-    },
-}
-
-/// The state of a layer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LayerStep {
-    /// Waiting for other layers.
-    Waiting,
-    /// It is already here.
-    Exists,
-    /// It is being downloaded.
-    Downloading {
-        /// Bytes received.
-        current: u64,
-        /// Total bytes.
-        total: u64,
-    },
-    /// It is downloaded.
-    Downloaded,
-    /// It is unpacked.
-    Complete,
-}
-
-fn document(image: &Image) -> Value {
+fn document(image: &ImageView) -> Value {
     serde_json::from_str(&image.config_json).unwrap_or_default()
 }
 
@@ -99,7 +37,7 @@ fn labels(document: &Value) -> BTreeMap<String, String> {
 }
 
 /// An entry of `GET /images/json`.
-pub fn summary(image: &Image, version: ApiVersion) -> Value {
+pub fn summary(image: &ImageView, version: ApiVersion) -> Value {
     let or_none = |list: &[String], none: &str| match list.is_empty() && version < NAMELESS {
         true => vec![none.to_owned()],
         false => list.to_vec(),
@@ -123,7 +61,7 @@ pub fn summary(image: &Image, version: ApiVersion) -> Value {
 /// # Errors
 /// `dangling` is not a boolean, or `until` not a time.
 pub fn matches(
-    image: &Image,
+    image: &ImageView,
     filters: &Filters,
     bounds: (Option<u64>, Option<u64>),
 ) -> Result<bool, ApiError> {
@@ -165,7 +103,7 @@ fn fits(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// `GET /images/{name}/json`.
-pub fn inspect(image: &Image) -> Value {
+pub fn inspect(image: &ImageView) -> Value {
     let document = document(image);
     let text = |key: &str| document[key].as_str().unwrap_or_default();
     let mut config = json!({
@@ -202,7 +140,7 @@ pub fn inspect(image: &Image) -> Value {
 }
 
 /// `GET /images/{name}/history`, newest step first; `sizes` are those of the layers, topmost first.
-pub fn history(image: &Image, sizes: &[u64]) -> Vec<Value> {
+pub fn history(image: &ImageView, sizes: &[u64]) -> Vec<Value> {
     let document = document(image);
     let mut sizes = sizes.iter().copied();
     let steps = document["history"].as_array().cloned().unwrap_or_default();
@@ -280,8 +218,8 @@ mod tests {
 
     use super::*;
 
-    fn image() -> Image {
-        Image {
+    fn image() -> ImageView {
+        ImageView {
             id: "sha256:abc".into(),
             tags: vec!["reg/app:1".into()],
             created_at: 5000,
@@ -324,7 +262,7 @@ mod tests {
 
     #[test]
     fn names_without_a_tag_are_as_the_version_has_them() {
-        let bare = Image { tags: Vec::new(), ..image() };
+        let bare = ImageView { tags: Vec::new(), ..image() };
         assert_eq!(summary(&bare, ApiVersion::minor(41))["RepoTags"], json!(["<none>:<none>"]));
         assert_eq!(summary(&bare, ApiVersion::minor(47))["RepoTags"], json!([]));
         assert_eq!(

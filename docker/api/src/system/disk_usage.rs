@@ -4,16 +4,11 @@ use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{ContainerView, Timestamp},
+    model::{ContainerView, ImageView, Timestamp, Volume},
 };
 use serde_json::{Map, Value, json};
 
-use crate::{
-    container,
-    image::{self, Image},
-    request::version::ApiVersion,
-    volume::VolumeInfo,
-};
+use crate::{container, image, request::version::ApiVersion, volume};
 
 /// Since this version, clients can choose what to list.
 const CHOICE: ApiVersion = ApiVersion::minor(42);
@@ -62,11 +57,11 @@ pub struct DiskUsage {
     /// Containers, with their sizes.
     pub containers: Option<Vec<ContainerView>>,
     /// Images, with the digests and sizes of their layers.
-    pub images: Option<Vec<(Image, Vec<(String, u64)>)>>,
+    pub images: Option<Vec<(ImageView, Vec<(String, u64)>)>>,
     /// Number of containers per image id.
     pub users: BTreeMap<String, usize>,
-    /// Volumes, with their sizes and the number of containers that use them.
-    pub volumes: Option<Vec<(VolumeInfo, u64, usize)>>,
+    /// Volumes, with their sizes.
+    pub volumes: Option<Vec<(Volume, u64)>>,
     /// Whether the build cache was asked for.
     pub builds: bool,
 }
@@ -99,10 +94,10 @@ pub fn usage(usage: &DiskUsage, version: ApiVersion, now: Timestamp) -> Value {
         fields.insert("Containers".into(), containers.iter().map(|c| container::summary(c, now)).collect());
     }
     if let Some(volumes) = &usage.volumes {
-        let shown = volumes.iter().map(|(volume, size, users)| {
-            let mut shown = volume.json();
+        let shown = volumes.iter().map(|(volume, size)| {
+            let mut shown = volume::volume(volume);
             if let Some(fields) = shown.as_object_mut() {
-                fields.insert("UsageData".into(), json!({"Size": size, "RefCount": users}));
+                fields.insert("UsageData".into(), json!({"Size": size, "RefCount": volume.users.len()}));
             }
             shown
         });
@@ -130,7 +125,7 @@ mod tests {
 
     #[test]
     fn what_images_share_is_counted_once() {
-        let image = |id: &str| Image { id: id.into(), size: 30, ..Default::default() };
+        let image = |id: &str| ImageView { id: id.into(), size: 30, ..Default::default() };
         let layer = |name: &str, size| (name.to_owned(), size);
         let all = DiskUsage {
             images: Some(vec![

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::model::EventKind;
+use proto::model::{Event, EventKind};
 use serde::{Deserialize, Serialize};
 
 use crate::request::filters::Filters;
@@ -24,23 +24,6 @@ pub const FILTERS: [&str; 14] = [
     "secret",
     "config",
 ];
-
-/// An event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
-    /// Time in ns since the Unix epoch.
-    pub at_nanos: u64,
-    /// What it is about.
-    pub kind: EventKind,
-    /// What happened: `create`, `die`, …
-    pub action: String,
-    /// The object's id.
-    pub id: String,
-    /// Further details, including the object's name.
-    pub attributes: BTreeMap<String, String>,
-    /// `local` or `swarm`.
-    pub scope: String,
-}
 
 /// An event in the form that clients read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +78,7 @@ impl From<Event> for EventMessage {
             actor: EventActor { id: event.id, attributes: event.attributes },
             kind: event.kind.as_str().into(),
             action: event.action,
-            scope: event.scope,
+            scope: if event.swarm { "swarm" } else { "local" }.into(),
             time: nano / 1_000_000_000,
             time_nano: nano,
         }
@@ -158,7 +141,7 @@ mod tests {
             action: action.into(),
             id: id.into(),
             attributes: attributes.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
-            scope: "local".into(),
+            swarm: false,
         })
     }
 

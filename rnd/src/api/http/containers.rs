@@ -37,7 +37,10 @@ pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
     let bounds = Bounds {
         before: filters.values("before").next().map(created_at).transpose()?,
         since: filters.values("since").next().map(created_at).transpose()?,
-        ancestors: filters.values("ancestor").filter_map(|key| engine.image_store().id_of(key)).collect(),
+        ancestors: filters
+            .values("ancestor")
+            .filter_map(|key| Some(engine.images().get(key).ok()?.id))
+            .collect(),
     };
     let now = Timestamp::now();
     let shown: Vec<Value> = listed
@@ -66,7 +69,7 @@ pub async fn inspect(State(engine): State<Engine>, Key(key): Key, query: Params)
     if query.flag("size") {
         container.size = Some(containers.size(&container).await);
     }
-    let image = engine.image_store().config_json(&container.image_id);
+    let image = engine.images().config_json(&container.image_id);
     answer(&inspect::inspect(&container, &containers.paths(&id), image.as_deref()))
 }
 

@@ -1,97 +1,98 @@
-//! Images.
+//! Images: local ones, archives, registries, commits and builds.
 
-use std::sync::Arc;
-
-use ::image::{Chunks, ImageError, ImportOptions, Loaded, Platform, PruneFilter};
-use axum::{
-    body::Body,
-    extract::State,
-    response::{IntoResponse, Response},
-};
+use ::image::{ImportOptions, Loaded, PruneFilter, Resolved};
+use axum::{body::Body, extract::State, response::IntoResponse};
 use docker_api::{
+    build,
     error::PAGE_NOT_FOUND,
-    image::{self, auth, failure},
-    request::filters::Filters,
+    image::{
+        self,
+        distribution::{self, Descriptor, DistributionInspect},
+        push,
+    },
 };
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderMap, StatusCode};
-use proto::{
-    error::ApiError,
-    model::RegistryAuth,
-    parse::{InvalidReference, Reference},
+use node::{
+    engine::Engine,
+    images::{CommitOptions, platform},
 };
+use proto::error::ApiError;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
 
 use super::{
-    Answer, Api, push,
-    request::{Key, Params, Version},
-    respond::{Refusal, json as answer, json_lines},
+    Answer, instead,
+    request::{Key, Params, Version, credentials, whole, with_archive},
+    respond::{self, Refusal, TAR, json, json_lines, json_with},
 };
 
-/// Chunks of an archive buffered for the disk.
-const AHEAD: usize = 8;
-/// Maximum number of bytes read from a refused body.
-const DRAINED: usize = 4 << 20;
-
-/// Creation time of the image in a filter's value.
-fn made_at(api: &Api, filters: &Filters, name: &str) -> Result<Option<u64>, ApiError> {
-    let key = filters.values(name).next();
-    key.map(|key| Ok(api.local.image(key)?.created_at)).transpose()
+/// Sends progress as lines of JSON. Clients expect errors among them.
+fn progress<T: 'static>(
+    steps: impl Stream<Item = Result<T, ApiError>> + Send + 'static,
+    render: impl Fn(T) -> Vec<Value> + Send + 'static,
+) -> Answer {
+    let lines = steps.map(move |step| step.map_or_else(|error| vec![image::failure(&error)], &render));
+    json_lines(lines.flat_map(stream::iter).map(Ok))
 }
 
 /// `GET /images/json`.
-pub async fn list(State(api): State<Api>, Version(version): Version, query: Params) -> Answer {
+pub async fn list(State(engine): State<Engine>, Version(version): Version, query: Params) -> Answer {
     let filters = query.filters(&image::FILTERS)?;
-    let bounds = (made_at(&api, &filters, "before")?, made_at(&api, &filters, "since")?);
+    let created =
+        |name| filters.values(name).next().map(|key| engine.images().get(key).map(|i| i.created_at));
+    let bounds = (created("before").transpose()?, created("since").transpose()?);
     let mut shown = Vec::new();
-    for one in &api.local.images() {
+    for one in &engine.images().list() {
         if image::matches(one, &filters, bounds)? {
             shown.push(image::summary(one, version));
         }
     }
-    answer(&shown)
+    json(&shown)
 }
 
 /// `GET /images/{name}/json`, `/history` and `/get`; the name may contain slashes.
-pub async fn of_one(State(api): State<Api>, Key(rest): Key) -> Answer {
+pub async fn of_one(State(engine): State<Engine>, Key(rest): Key) -> Answer {
     match rest.rsplit_once('/') {
-        Some((name, "json")) => answer(&image::inspect(&api.local.image(name)?)),
-        Some((name, "get")) => push::archive_of(&api, &[name.to_owned()]).await,
+        Some((name, "json")) => json(&image::inspect(&engine.images().get(name)?)),
+        Some((name, "get")) => respond::archive(TAR, engine.images().save(&[name.to_owned()]).await?),
         Some((name, "history")) => {
-            let shown = api.local.image(name)?;
-            let (images, id) = (Arc::clone(&api.daemon.runtime.images.store), shown.id.clone());
-            let measure = move || {
-                // A layer that occurs twice belongs to two steps.
-                images.layer_sizes(&id).into_iter().rev().map(|(_, size)| size).collect::<Vec<_>>()
-            };
-            let sizes = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
-            answer(&image::history(&shown, &sizes))
+            let shown = engine.images().get(name)?;
+            let layers = engine.images().layer_sizes(&shown.id);
+            let sizes: Vec<_> = layers.into_iter().rev().map(|(_, size)| size).collect();
+            json(&image::history(&shown, &sizes))
         }
         _ => Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
     }
 }
 
 /// `POST /images/{name}/tag` and `/push`.
-pub async fn to_one(State(api): State<Api>, Key(rest): Key, query: Params, headers: HeaderMap) -> Answer {
-    let source = match rest.rsplit_once('/') {
-        Some((source, "tag")) => source,
-        Some((name, "push")) => return push::push(api, name, query.text("tag"), &headers).await,
-        _ => return Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
-    };
-    let target = image::name(query.text("repo"), query.text("tag"));
-    api.local.tag_image(source, &target)?;
-    Ok(StatusCode::CREATED.into_response())
+pub async fn to_one(
+    State(engine): State<Engine>,
+    Key(rest): Key,
+    query: Params,
+    headers: HeaderMap,
+) -> Answer {
+    let tagged = |name| image::name(name, query.text("tag"));
+    match rest.rsplit_once('/') {
+        Some((key, "tag")) => {
+            engine.images().tag(key, &tagged(query.text("repo")))?;
+            Ok(StatusCode::CREATED.into_response())
+        }
+        Some((name, "push")) => {
+            progress(engine.images().push(&tagged(name), credentials(&headers)?)?, push::progress)
+        }
+        _ => Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
+    }
 }
 
 /// `DELETE /images/{name}`.
-pub async fn remove(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let removed = api.local.remove_image(key, query.flag("force")).await?;
-    answer(&image::removed(&removed.untagged, &removed.deleted))
+pub async fn remove(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
+    let removed = engine.images().remove(key, query.flag("force")).await?;
+    json(&image::removed(&removed.untagged, &removed.deleted))
 }
 
 /// `POST /images/prune`.
-pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
+pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&image::PRUNE_FILTERS)?;
     let until = filters.values("until").map(|text| docker_api::time::timestamp("until", text));
     let until = until.collect::<Result<Vec<_>, _>>()?.into_iter().min();
@@ -108,134 +109,122 @@ pub async fn prune(State(api): State<Api>, query: Params) -> Answer {
         labels: labels("label"),
         not_labels: labels("label!"),
     };
-    let removed = api.local.prune_images(filter).await?;
+    let removed = engine.images().prune(filter).await?;
     let deleted = image::removed(&removed.untagged, &removed.deleted);
     let deleted = if deleted.is_empty() { Value::Null } else { deleted.into() };
-    answer(&json!({"ImagesDeleted": deleted, "SpaceReclaimed": removed.reclaimed}))
+    json(&json!({"ImagesDeleted": deleted, "SpaceReclaimed": removed.reclaimed}))
 }
 
 /// `POST /images/create`: pulls or imports an image.
-pub async fn create(State(api): State<Api>, query: Params, headers: HeaderMap, body: Body) -> Answer {
+pub async fn create(State(engine): State<Engine>, query: Params, headers: HeaderMap, body: Body) -> Answer {
     match (query.text("fromImage"), query.text("fromSrc")) {
         ("", "") => Err(ApiError::invalid("fromImage or fromSrc is required").into()),
-        ("", "-") => import(api, &query, body).await,
+        ("", "-") => import(&engine, &query, body).await,
         ("", source) => Err(ApiError::unsupported(format!(
             "rn cannot import from {source:?}; download it yourself and import the file (fromSrc=-)"
         ))
         .into()),
         (from, _) => {
             let name = image::name(from, query.text("tag"));
-            let header = headers.get(auth::HEADER).and_then(|v| v.to_str().ok()).unwrap_or_default();
-            pull(&api, name, header, query.text("platform")).await
+            let mut pulling =
+                engine.images().pull(&name, credentials(&headers)?, query.text("platform")).await?;
+            // An error before the first message becomes the HTTP status; a later one is the last line.
+            let first = pulling.next().await.transpose()?;
+            progress(stream::iter(first.map(Ok)).chain(pulling), image::progress)
         }
     }
 }
 
-/// Pulls an image or, without tag and digest, all of the repository.
-async fn pull(api: &Api, name: String, header: &str, platform: &str) -> Answer {
-    let reference: Reference =
-        name.parse().map_err(|e: InvalidReference| ApiError::from(ImageError::from(e)))?;
-    let auth = auth::header(header)?.map(RegistryAuth::from);
-    let images = match reference.is_name_only() {
-        true => api.local.tags(&reference, auth.clone()).await?,
-        false => vec![reference],
-    };
-    let mut pulling = api.local.pull_images(images, auth, platform)?.boxed();
-    // An error before the first message becomes the HTTP status; a later one is the last line.
-    let first = match pulling.next().await {
-        Some(Err(error)) => return Err(error.into()),
-        first => first,
-    };
-    let lines = stream::iter(first).chain(pulling).flat_map(|progress| {
-        stream::iter(match progress {
-            Ok(progress) => image::progress(progress),
-            Err(error) => vec![failure(&error)],
-        })
-    });
-    json_lines(lines.map(Ok::<_, ApiError>))
-}
-
-/// A body as a reader for another thread.
-pub(super) fn archive(body: Body) -> (Chunks, impl Future<Output = ()> + Send) {
-    let (chunks, archive) = mpsc::channel(AHEAD);
-    let feed = async move {
-        let mut body = body.into_data_stream();
-        while let Some(piece) = body.next().await {
-            // A truncated body must not count as the complete archive.
-            let piece = piece.map_err(std::io::Error::other);
-            let last = piece.is_err();
-            if chunks.send(piece).await.is_err() {
-                break;
-            }
-            if last {
-                return;
-            }
-        }
-        // Nobody needs the rest, but a client that is still sending would not read the answer.
-        let mut left = DRAINED;
-        while let Some(Ok(piece)) = body.next().await {
-            match left.checked_sub(piece.len()) {
-                Some(rest) => left = rest,
-                None => return,
-            }
-        }
-    };
-    (archive.into(), feed)
-}
-
-/// A single line, or an error with its HTTP status.
-fn lines(list: Vec<Value>) -> Result<Response, Refusal> {
-    let list: std::pin::Pin<Box<dyn Stream<Item = Result<Value, ApiError>> + Send>> =
-        Box::pin(stream::iter(list.into_iter().map(Ok)));
-    json_lines(list)
-}
-
-async fn import(api: Api, query: &Params, body: Body) -> Answer {
-    let reference = image::name(query.text("repo"), query.text("tag"));
+async fn import(engine: &Engine, query: &Params, body: Body) -> Answer {
     let options = ImportOptions {
-        reference: reference.clone(),
+        reference: image::name(query.text("repo"), query.text("tag")),
         message: query.text("message").to_owned(),
         changes: query.texts("changes").map(str::to_owned).collect(),
     };
-    let platform = query.text("platform");
-    if !platform.is_empty() && Platform::parse(platform).map_err(ApiError::from)? != Platform::own() {
-        return Err(ApiError::unsupported(format!(
-            "an import for {platform} is not supported by rn; leave it out"
-        ))
-        .into());
-    }
-    let (archive, feed) = archive(body);
-    let (id, ()) = tokio::join!(api.daemon.runtime.images.import(archive, options), feed);
-    let id = id.map_err(ApiError::from)?;
-    api.local.image_event("import", &id, &reference);
-    lines(vec![json!({ "status": id })])
+    let id = with_archive(body, |tar| engine.images().import(tar, options, query.text("platform"))).await?;
+    json_lines(stream::iter([Ok(json!({ "status": id }))]))
 }
 
 /// `POST /images/load`.
-pub async fn load(State(api): State<Api>, query: Params, body: Body) -> Answer {
-    let platform = match query.text("platform") {
-        "" => Platform::own(),
-        text => Platform::parse(text).map_err(ApiError::from)?,
-    };
-    let (archive, feed) = archive(body);
-    let (loaded, ()) = tokio::join!(api.daemon.runtime.images.load(archive, platform), feed);
-    let mut said = Vec::new();
-    let loaded = match loaded.map_err(ApiError::from) {
-        Ok(loaded) => loaded,
-        // Clients expect the error among the lines.
-        Err(error) => return lines(vec![failure(&error)]),
-    };
+pub async fn load(State(engine): State<Engine>, query: Params, body: Body) -> Answer {
+    let platform = platform(query.text("platform"))?;
+    let loaded = with_archive(body, |tar| engine.images().load(tar, platform)).await;
+    progress(stream::iter([loaded]), load_report)
+}
+
+fn load_report(loaded: Vec<Loaded>) -> Vec<Value> {
+    let mut lines = Vec::new();
     for Loaded { id, tags, renamed } in loaded {
-        api.local.image_event("load", &id, tags.first().unwrap_or(&id));
         for (tag, before) in renamed {
-            said.push(json!({"stream": format!(
+            lines.push(json!({"stream": format!(
                 "The image {tag} already exists, renaming the old one with ID {before} to empty string\n"
             )}));
         }
         if tags.is_empty() {
-            said.push(json!({"stream": format!("Loaded image ID: {id}\n")}));
+            lines.push(json!({"stream": format!("Loaded image ID: {id}\n")}));
         }
-        said.extend(tags.iter().map(|tag| json!({"stream": format!("Loaded image: {tag}\n")})));
+        lines.extend(tags.iter().map(|tag| json!({"stream": format!("Loaded image: {tag}\n")})));
     }
-    lines(said)
+    lines
+}
+
+/// `GET /images/get`: several images in one archive.
+pub async fn save(State(engine): State<Engine>, query: Params) -> Answer {
+    let names: Vec<String> = query
+        .texts("names")
+        .flat_map(|names| names.split(','))
+        .map(str::to_owned)
+        .filter(|n| !n.is_empty())
+        .collect();
+    if names.is_empty() {
+        return Err(ApiError::invalid("the names of the images to save are missing (names)").into());
+    }
+    respond::archive(TAR, engine.images().save(&names).await?)
+}
+
+/// `GET /images/search`.
+pub async fn no_search() -> Refusal {
+    instead(
+        "rn cannot search for images",
+        "see https://hub.docker.com, or list the content of your registry: GET /v2/_catalog",
+    )
+    .into()
+}
+
+/// `GET /distribution/{name}/json`; the name may contain slashes.
+pub async fn in_registry(State(engine): State<Engine>, Key(rest): Key, headers: HeaderMap) -> Answer {
+    let Some(name) = rest.strip_suffix("/json") else {
+        return Err(ApiError::not_found(PAGE_NOT_FOUND).into());
+    };
+    let Resolved { media_type, digest, size, platforms, .. } =
+        engine.images().resolve(name, credentials(&headers)?).await?;
+    let platforms = platforms.iter().map(|p| distribution::platform(&p.to_string())).collect();
+    json(&DistributionInspect { descriptor: Descriptor { media_type, digest, size }, platforms })
+}
+
+/// `POST /commit`.
+pub async fn commit(State(engine): State<Engine>, query: Params, body: Body) -> Answer {
+    let id = engine.containers().resolve(query.text("container"))?;
+    let name = Some(query.text("repo")).filter(|r| !r.is_empty()).map(|r| image::name(r, query.text("tag")));
+    let config = match whole(body).await?.trim_ascii() {
+        b"" | b"null" => Default::default(),
+        config => docker_api::json::read(config)?,
+    };
+    let options = CommitOptions {
+        config,
+        changes: query.texts("changes").map(str::to_owned).collect(),
+        comment: query.text("comment").to_owned(),
+        author: query.text("author").to_owned(),
+        pause: query.flag_or("pause", true),
+    };
+    let image = engine.images().commit(id, name.as_deref(), options).await?;
+    json_with(StatusCode::CREATED, &json!({ "Id": image }))
+}
+
+/// `POST /build`.
+pub async fn build(State(engine): State<Engine>, query: Params, headers: HeaderMap, body: Body) -> Answer {
+    let header = headers.get(build::REGISTRIES).and_then(|v| v.to_str().ok()).unwrap_or_default();
+    let (options, quiet) = (build::options(&query, header)?, query.flag("q"));
+    let steps = with_archive(body, |context| engine.builds().start(context, options)).await?;
+    progress(steps.map(Ok), move |step| build::progress(step, quiet))
 }

@@ -18,11 +18,9 @@ use super::{
     Answer,
     request::{Key, Params, Version},
     respond,
+    streams::{log_selection, media_type},
 };
 use crate::managers::Managers;
-
-/// Since this API version, framed output has its own media type.
-const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
 
 /// `GET /services/{id}/logs`.
 pub async fn of_service(
@@ -31,7 +29,7 @@ pub async fn of_service(
     Version(version): Version,
     query: Params,
 ) -> Answer {
-    let shown = shown(&query)?;
+    let shown = log_selection(&query)?;
     let service = managers.service(key).await?;
     let request = pb::LogsRequest {
         service: service.id.to_string(),
@@ -48,7 +46,7 @@ pub async fn of_task(
     Version(version): Version,
     query: Params,
 ) -> Answer {
-    let shown = shown(&query)?;
+    let shown = log_selection(&query)?;
     let task = managers.task(key).await?;
     let request = pb::LogsRequest {
         service: String::new(),
@@ -56,14 +54,6 @@ pub async fn of_task(
         options: Some(options(&query)?),
     };
     answer(&managers, request, &query, shown, task.spec.container.tty, version).await
-}
-
-fn shown(query: &Params) -> Result<LogSelection, ApiError> {
-    let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
-    if !stdout && !stderr {
-        return Err(ApiError::invalid("Bad parameters: you must choose at least one stream"));
-    }
-    Ok(LogSelection { stdout, stderr, timestamps: query.flag("timestamps"), details: query.flag("details") })
 }
 
 /// Time range and number of lines.
@@ -125,8 +115,7 @@ async fn answer(
     });
     let pieces =
         pieces.flat_map(|pieces| stream::iter(pieces.into_iter().map(Ok::<_, std::convert::Infallible>)));
-    let media_type = if raw || version < OWN_MEDIA_TYPE { frames::RAW } else { frames::MULTIPLEXED };
-    respond::stream(media_type, pieces)
+    respond::stream(media_type(raw, version), pieces)
 }
 
 impl Log {

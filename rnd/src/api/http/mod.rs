@@ -9,14 +9,10 @@
 //! network. It forwards them to the leader if necessary.
 
 mod archive;
-mod build;
 mod cni;
-mod commit;
 mod connection;
 mod containers;
 mod converged;
-mod disk_usage;
-mod distribution;
 mod exec;
 mod files;
 mod images;
@@ -25,7 +21,6 @@ mod listener;
 mod logs;
 mod networks;
 mod nodes;
-mod push;
 mod request;
 mod respond;
 mod routes;
@@ -34,19 +29,16 @@ mod streams;
 mod swarm;
 mod system;
 mod tasks;
-mod top;
 mod volumes;
 
-use std::{os::fd::AsFd, sync::Arc};
+use std::os::fd::AsFd;
 
 use axum::extract::FromRef;
 use futures::FutureExt;
+use node::engine::Engine;
 use proto::error::ApiError;
 
-use crate::{
-    daemon::Daemon, host::Listen, local::Local, managers::Managers, networks::Networks, swarm::Swarm,
-    systemd::KeptSockets,
-};
+use crate::{host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets};
 
 /// The API's open sockets. Clients that connect wait until they are served.
 pub struct Listeners(Vec<listener::Listener>);
@@ -69,49 +61,28 @@ pub fn listen(hosts: &[Listen], kept: &mut KeptSockets) -> anyhow::Result<Listen
 }
 
 /// Serves the sockets until one fails.
-pub fn serve(daemon: &Arc<Daemon>, Listeners(listeners): Listeners) -> impl Future<Output = ()> + use<> {
-    let router = routes::router(Api::new(daemon.clone()));
+pub fn serve(swarm: Swarm, Listeners(listeners): Listeners) -> impl Future<Output = ()> {
+    let router = routes::router(swarm);
     let all = listeners.into_iter().map(move |listener| connection::serve(listener, router.clone()));
     futures::future::join_all(all).map(drop)
 }
 
-/// Context of the handlers. Cheap to clone.
-#[derive(Clone)]
-pub struct Api {
-    daemon: Arc<Daemon>,
-    local: Local,
-    /// Processes started by `exec`.
-    execs: exec::Execs,
-}
-
-impl FromRef<Api> for node::engine::Engine {
-    fn from_ref(api: &Api) -> Self {
-        api.daemon.engine.clone()
+// A handler takes as its `State` only the part that it calls.
+impl FromRef<Swarm> for Engine {
+    fn from_ref(swarm: &Swarm) -> Self {
+        swarm.context.engine.clone()
     }
 }
 
-impl FromRef<Api> for Swarm {
-    fn from_ref(api: &Api) -> Self {
-        api.daemon.swarm.clone()
+impl FromRef<Swarm> for Managers {
+    fn from_ref(swarm: &Swarm) -> Self {
+        Self(swarm.clone())
     }
 }
 
-impl FromRef<Api> for Managers {
-    fn from_ref(api: &Api) -> Self {
-        Self(api.daemon.swarm.clone())
-    }
-}
-
-impl FromRef<Api> for Networks {
-    fn from_ref(api: &Api) -> Self {
-        Self::new(&api.daemon.swarm)
-    }
-}
-
-impl Api {
-    /// The context for this daemon.
-    pub fn new(daemon: Arc<Daemon>) -> Self {
-        Self { local: Local::new(daemon.clone()), daemon, execs: exec::Execs::default() }
+impl FromRef<Swarm> for Networks {
+    fn from_ref(swarm: &Swarm) -> Self {
+        Self::new(swarm)
     }
 }
 

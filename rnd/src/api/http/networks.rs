@@ -9,6 +9,7 @@ use docker_api::{
     rn::NetworkUpdate,
 };
 use http::StatusCode;
+use node::engine::Engine;
 use proto::{
     error::ApiError,
     model::{IpamConfig, Network, NetworkScope, Timestamp},
@@ -71,32 +72,32 @@ pub async fn update(
 /// `POST /networks/{id}/connect`.
 pub async fn connect(
     State(networks): State<Networks>,
-    State(api): State<super::Api>,
+    State(engine): State<Engine>,
     Key(key): Key,
     Json(body): Json<Value>,
 ) -> Answer {
     let connect = Connect::read(body)?;
     let target = networks.find(key).await?;
-    let id = api.daemon.containers.by_hand(&connect.container)?;
+    let id = engine.containers().by_hand(&connect.container)?;
     if let Some(network) = &target.network {
         rules::network::attachable(network)?;
     }
     let endpoint = connect.endpoint_config.on(target.name)?;
-    api.daemon.containers.connect(&id, endpoint).await?;
+    engine.containers().connect(&id, endpoint).await?;
     Ok(Response::default())
 }
 
 /// `POST /networks/{id}/disconnect`.
 pub async fn disconnect(
     State(networks): State<Networks>,
-    State(api): State<super::Api>,
+    State(engine): State<Engine>,
     Key(key): Key,
     Json(body): Json<Disconnect>,
 ) -> Answer {
     body.check()?;
     let target = networks.find(key).await?;
-    let id = api.daemon.containers.by_hand(&body.container)?;
-    api.daemon.containers.disconnect(&id, target.names).await?;
+    let id = engine.containers().by_hand(&body.container)?;
+    engine.containers().disconnect(&id, target.names).await?;
     Ok(Response::default())
 }
 

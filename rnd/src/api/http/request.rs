@@ -7,13 +7,19 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Path, Request},
 };
 use docker_api::{
+    image::auth,
     json,
     request::{query::Query, version::ApiVersion},
 };
-use http::{header, request::Parts};
-use proto::error::{ApiError, Kind};
+use futures::StreamExt;
+use http::{HeaderMap, header, request::Parts};
+use image::Chunks;
+use proto::{
+    error::{ApiError, Kind},
+    model::RegistryAuth,
+};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 
 use super::respond::Refusal;
 
@@ -22,6 +28,11 @@ const BODY_LIMIT: usize = 4 << 20;
 
 /// Time within which a JSON body has to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Chunks of an archive buffered for the disk.
+const ARCHIVE_BUFFER: usize = 8;
+/// Maximum number of bytes read from a refused body.
+const DRAIN_LIMIT: usize = 4 << 20;
 
 /// Query parameters.
 pub struct Params(pub Query);
@@ -93,6 +104,41 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
         }
         Ok(Self(json::read(&body)?))
     }
+}
+
+/// The credentials for a registry that a request has.
+pub fn credentials(headers: &HeaderMap) -> Result<Option<RegistryAuth>, ApiError> {
+    let Some(value) = headers.get(auth::HEADER) else { return Ok(None) };
+    let text = value.to_str().map_err(|_| ApiError::invalid(format!("invalid {} header", auth::HEADER)))?;
+    Ok(auth::header(text)?.map(RegistryAuth::from))
+}
+
+/// Streams a body to `work`, which reads it on another thread.
+pub async fn with_archive<F: Future>(body: Body, work: impl FnOnce(Chunks) -> F) -> F::Output {
+    let (chunks, archive) = mpsc::channel(ARCHIVE_BUFFER);
+    let feed = async move {
+        let mut body = body.into_data_stream();
+        while let Some(piece) = body.next().await {
+            // A truncated body must not count as the complete archive.
+            let piece = piece.map_err(std::io::Error::other);
+            let last = piece.is_err();
+            if chunks.send(piece).await.is_err() {
+                break;
+            }
+            if last {
+                return;
+            }
+        }
+        // Nobody needs the rest, but a client that is still sending would not read the answer.
+        let mut left = DRAIN_LIMIT;
+        while let Some(Ok(piece)) = body.next().await {
+            match left.checked_sub(piece.len()) {
+                Some(rest) => left = rest,
+                None => return,
+            }
+        }
+    };
+    tokio::join!(work(archive.into()), feed).0
 }
 
 /// Reads a complete body.

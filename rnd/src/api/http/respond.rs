@@ -7,13 +7,17 @@ use axum::{
 use docker_api::error;
 use futures::{Stream, StreamExt};
 use http::{StatusCode, header};
+use image::Pieces;
 use proto::error::ApiError;
 use serde::Serialize;
+use tokio_stream::wrappers::ReceiverStream;
 
 use super::Answer;
 
 /// Docker's media type for JSON.
 const JSON: &str = "application/json";
+
+pub const TAR: &str = "application/x-tar";
 
 /// An error response.
 #[derive(Debug)]
@@ -79,6 +83,11 @@ pub fn json_lines<T: Serialize>(lines: impl Stream<Item = Result<T, ApiError>> +
         Ok::<_, serde_json::Error>(text)
     });
     stream(JSON, lines)
+}
+
+/// Sends an archive while it is written.
+pub fn archive(media_type: &'static str, pieces: Pieces) -> Answer {
+    stream(media_type, ReceiverStream::new(pieces).map(|piece| piece.map(Vec::from)))
 }
 
 /// Sends bytes as they arrive. The response head is sent at once.

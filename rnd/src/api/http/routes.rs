@@ -17,26 +17,25 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    Api, archive, build, cni, commit, containers, converged, disk_usage, distribution, exec, files, images,
-    info, logs, networks, nodes, push, respond::Refusal, services, streams, swarm, system, tasks, top,
-    volumes,
+    archive, cni, containers, converged, exec, files, images, info, logs, networks, nodes, respond::Refusal,
+    services, streams, swarm, system, tasks, volumes,
 };
-use crate::managers::stale;
+use crate::{managers::stale, swarm::Swarm};
 
 /// All paths.
-pub fn router(api: Api) -> Router {
+pub fn router(state: Swarm) -> Router {
     Router::new()
         .route("/_ping", get(system::ping))
         .route("/version", get(info::version))
         .route("/info", get(info::info))
-        .route("/system/df", get(disk_usage::usage))
+        .route("/system/df", get(system::disk_usage))
         .route("/events", get(system::events))
         .route("/auth", post(system::auth))
         .route("/plugins", get(system::plugins))
         .route("/plugins/{*rest}", axum::routing::any(system::no_plugins))
-        .route("/build", post(build::build))
+        .route("/build", post(images::build))
         .route("/build/prune", post(system::prune_builds))
-        .route("/commit", post(commit::commit))
+        .route("/commit", post(images::commit))
         .route("/session", post(system::no_session))
         .route("/grpc", post(system::no_session))
         .route("/swarm", get(swarm::inspect))
@@ -71,14 +70,14 @@ pub fn router(api: Api) -> Router {
         .route("/networks/{id}/connect", post(networks::connect))
         .route("/networks/{id}/disconnect", post(networks::disconnect))
         .route("/networks/{id}", get(networks::inspect).delete(networks::remove))
-        .route("/distribution/{*rest}", get(distribution::inspect))
+        .route("/distribution/{*rest}", get(images::in_registry))
         .route("/containers/json", get(containers::list))
         .route("/containers/create", post(containers::create))
         .route("/containers/prune", post(containers::prune))
         .route("/containers/{id}", delete(containers::remove))
         .route("/containers/{id}/{alias}", delete(containers::unlink))
         .route("/containers/{id}/json", get(containers::inspect))
-        .route("/containers/{id}/top", get(top::top))
+        .route("/containers/{id}/top", get(exec::top))
         .route("/containers/{id}/start", post(containers::start))
         .route("/containers/{id}/stop", post(containers::stop))
         .route("/containers/{id}/restart", post(containers::restart))
@@ -104,8 +103,8 @@ pub fn router(api: Api) -> Router {
         .route("/images/create", post(images::create))
         .route("/images/load", post(images::load))
         .route("/images/prune", post(images::prune))
-        .route("/images/get", get(push::save))
-        .route("/images/search", get(push::no_search))
+        .route("/images/get", get(images::save))
+        .route("/images/search", get(images::no_search))
         .route("/images/{*rest}", get(images::of_one).post(images::to_one).delete(images::remove))
         .route("/volumes", get(volumes::list))
         .route("/volumes/create", post(volumes::create))
@@ -121,7 +120,7 @@ pub fn router(api: Api) -> Router {
         .route("/rn/cni/status", get(cni::status))
         .fallback(not_found)
         .method_not_allowed_fallback(not_found)
-        .with_state(api)
+        .with_state(state)
 }
 
 async fn not_found() -> Refusal {

@@ -1,23 +1,16 @@
 //! Services.
 
 use axum::{extract::State, response::Response};
-use docker_api::{
-    image::auth,
-    service::{
-        self, ServiceCreateResponse, ServiceUpdateResponse,
-        spec::{self, ServiceSpec},
-    },
+use docker_api::service::{
+    self, ServiceCreateResponse, ServiceUpdateResponse,
+    spec::{self, ServiceSpec},
 };
 use http::{HeaderMap, StatusCode};
-use proto::{
-    error::ApiError,
-    model::{self, RegistryAuth},
-    pb,
-};
+use proto::{error::ApiError, model, pb};
 
 use super::{
     Answer,
-    request::{Json, Key, Params},
+    request::{Json, Key, Params, credentials},
     respond::{json, json_with},
 };
 use crate::managers::Managers;
@@ -42,13 +35,6 @@ pub async fn inspect(State(managers): State<Managers>, Key(key): Key, query: Par
     let vips = found.allocation.as_ref().map(|a| a.vips.as_slice()).unwrap_or_default();
     let networks = managers.networks_named(vips.iter().map(|vip| vip.network.clone()).collect()).await?;
     json(&service::service(&found, &networks, query.flag("insertDefaults")))
-}
-
-/// Registry credentials in the request, for the nodes that pull the image.
-fn credentials(headers: &HeaderMap) -> Result<Option<RegistryAuth>, ApiError> {
-    let Some(value) = headers.get(auth::HEADER) else { return Ok(None) };
-    let text = value.to_str().map_err(|_| ApiError::invalid(format!("invalid {} header", auth::HEADER)))?;
-    Ok(auth::header(text)?.map(RegistryAuth::from))
 }
 
 /// `POST /services/create`.

@@ -1,7 +1,5 @@
 //! Container logs and attaching to containers.
 
-use std::sync::Arc;
-
 use axum::{body::Body, extract::State};
 use docker_api::{
     container::{
@@ -14,19 +12,18 @@ use docker_api::{
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use node::containers::ContainerStatus;
-use proto::{
-    error::ApiError,
-    model::{ContainerId, NO_LOG},
+use node::{
+    engine::Engine,
+    stdio::{Attached, AttachedInput, LogOptions, Output},
 };
-use runtime::{AttachOptions, Attached, AttachedInput, LogOptions, Output, Runtime};
+use proto::{error::ApiError, model::ContainerId};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::{oneshot, watch},
+    sync::oneshot,
 };
 
 use super::{
-    Answer, Api,
+    Answer,
     connection::ClientSocket,
     request::{Key, Params, Version},
     respond,
@@ -38,37 +35,39 @@ const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
 /// Bytes per read.
 const CHUNK: usize = 32 << 10;
 
-impl Api {
-    /// Whether a container has a terminal.
-    fn has_terminal(&self, id: &ContainerId) -> bool {
-        match self.daemon.containers.watch(id) {
-            Some(seen) => seen.borrow().definition.spec.tty,
-            None => self.daemon.runtime.list().into_iter().any(|c| c.record.id == *id && c.record.tty),
-        }
-    }
-}
-
-impl Api {
-    fn keeps_no_log(&self, id: &ContainerId) -> bool {
-        match (self.daemon.runtime.inspect(id), self.daemon.containers.watch(id)) {
-            (Ok(detail), _) => detail.container.record.logging.driver == NO_LOG,
-            (Err(_), Some(seen)) => {
-                let driver = &seen.borrow().definition.spec.log_driver;
-                driver.as_ref().is_some_and(|driver| driver.name == NO_LOG)
-            }
-            (Err(_), None) => false,
-        }
-    }
-}
-
 /// The media type of a stream.
 pub(super) fn media_type(tty: bool, version: ApiVersion) -> &'static str {
     if tty || version < OWN_MEDIA_TYPE { frames::RAW } else { frames::MULTIPLEXED }
 }
 
 /// A chunk of output in the client's format.
-pub(super) fn piece(tty: bool, to: To, data: Vec<u8>) -> Vec<u8> {
-    if tty { data } else { frames::frame(to, &data) }
+pub(super) fn encode(raw: bool, output: Output) -> Vec<u8> {
+    match output {
+        Output::Stdout(data) | Output::Stderr(data) if raw => data,
+        Output::Stdout(data) => frames::frame(To::Stdout, &data),
+        Output::Stderr(data) => frames::frame(To::Stderr, &data),
+    }
+}
+
+/// The client's next input, and whether the detach sequence has followed it. None at its end.
+pub(super) async fn read_input(
+    reader: &mut Reader,
+    keys: &mut Option<DetachKeys>,
+) -> Option<(Vec<u8>, bool)> {
+    let mut data = Vec::with_capacity(CHUNK);
+    reader.read_buf(&mut data).await.ok().filter(|n| *n > 0)?;
+    Some(match keys {
+        Some(keys) => keys.pass(&data),
+        None => (data, false),
+    })
+}
+
+pub(super) fn log_selection(query: &Params) -> Result<LogSelection, ApiError> {
+    let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
+    if !stdout && !stderr {
+        return Err(ApiError::invalid("Bad parameters: you must choose at least one stream"));
+    }
+    Ok(LogSelection { stdout, stderr, timestamps: query.flag("timestamps"), details: query.flag("details") })
 }
 
 /// Parses rows and columns: `h` and `w`.
@@ -95,21 +94,20 @@ fn log_options(query: &Params) -> Result<LogOptions, ApiError> {
 
 /// Sends the lines of a container's log.
 async fn lines(
-    api: &Api,
+    engine: &Engine,
     id: &ContainerId,
     options: LogOptions,
     shown: LogSelection,
     tty: bool,
 ) -> Result<impl Stream<Item = Result<Vec<u8>, ApiError>> + Send + 'static, ApiError> {
-    let lines = api.local.logs(id, options).await?;
+    let lines = engine.stdio().logs(id, options).await?;
     let origin = Origin { service: "", task: "", node: "" };
     // Whether the last chunk of each output was an incomplete line. Its continuation gets no time stamp.
     let mut open = [false; 2];
     Ok(lines.map(move |lines| {
         let mut pieces = Vec::new();
         for line in &lines? {
-            let (to, open) =
-                if line.stderr { (To::Stderr, &mut open[1]) } else { (To::Stdout, &mut open[0]) };
+            let open = &mut open[usize::from(line.stderr)];
             let shown = LogSelection {
                 timestamps: shown.timestamps && !*open,
                 details: shown.details && !*open,
@@ -117,7 +115,8 @@ async fn lines(
             };
             *open = line.partial;
             if let Some(text) = log_line::text(line, &origin, shown) {
-                pieces.extend(piece(tty, to, text));
+                let output = if line.stderr { Output::Stderr(text) } else { Output::Stdout(text) };
+                pieces.extend(encode(tty, output));
             }
         }
         Ok(pieces)
@@ -125,29 +124,24 @@ async fn lines(
 }
 
 /// `GET /containers/{id}/logs`.
-pub async fn logs(State(api): State<Api>, Key(key): Key, Version(version): Version, query: Params) -> Answer {
-    let id = api.daemon.containers.resolve(&key)?;
-    let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
-    if !stdout && !stderr {
-        return Err(ApiError::invalid("Bad parameters: you must choose at least one stream").into());
-    }
-    if api.keeps_no_log(&id) {
-        return Err(ApiError::unsupported("configured logging driver does not support reading")
-            .help("use rnctl attach, or create the container with another --log-driver")
-            .into());
-    }
-    let shown =
-        LogSelection { stdout, stderr, timestamps: query.flag("timestamps"), details: query.flag("details") };
-    let tty = api.has_terminal(&id);
-    let pieces = lines(&api, &id, log_options(&query)?, shown, tty).await?;
+pub async fn logs(
+    State(engine): State<Engine>,
+    Key(key): Key,
+    Version(version): Version,
+    query: Params,
+) -> Answer {
+    let id = engine.containers().resolve(&key)?;
+    let shown = log_selection(&query)?;
+    engine.stdio().check_has_log(&id)?;
+    let tty = engine.stdio().has_terminal(&id);
+    let pieces = lines(&engine, &id, log_options(&query)?, shown, tty).await?;
     respond::stream(media_type(tty, version), pieces)
 }
 
 /// `POST /containers/{id}/resize`.
-pub async fn resize(State(api): State<Api>, Key(key): Key, query: Params) -> Answer {
-    let id = api.daemon.containers.resolve(&key)?;
-    let (rows, cols) = size(&query)?;
-    api.daemon.runtime.resize(&id, rows, cols).await.map_err(ApiError::from)?;
+pub async fn resize(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
+    let id = engine.containers().resolve(&key)?;
+    engine.stdio().resize(&id, size(&query)?).await?;
     Ok(axum::response::Response::default())
 }
 
@@ -157,47 +151,36 @@ struct AttachedStreams {
     stdin: bool,
     stdout: bool,
     stderr: bool,
-    stream: bool,
     tty: bool,
 }
 
 /// `POST /containers/{id}/attach`.
 pub async fn attach(
-    State(api): State<Api>,
+    State(engine): State<Engine>,
     Key(key): Key,
     Version(version): Version,
     query: Params,
     mut request: Request<Body>,
 ) -> Answer {
-    let id = api.daemon.containers.resolve(&key)?;
+    let id = engine.containers().resolve(&key)?;
     let keys = DetachKeys::parse(query.text("detachKeys"))?;
-    if api.daemon.runtime.is_paused(&id) {
-        let why = format!("Container {id} is paused, unpause the container before attach");
-        return Err(ApiError::conflict(why).into());
-    }
-    let tty = api.has_terminal(&id);
+    let tty = engine.stdio().has_terminal(&id);
     let wanted = AttachedStreams {
         stdin: query.flag("stdin"),
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
-        stream: query.flag("stream"),
         tty,
     };
     let past = if query.flag("logs") {
         let shown =
             LogSelection { stdout: wanted.stdout, stderr: wanted.stderr, timestamps: false, details: false };
-        lines(&api, &id, LogOptions::default(), shown, tty).await?.boxed()
+        lines(&engine, &id, LogOptions::default(), shown, tty).await?.boxed()
     } else {
         stream::empty().boxed()
     };
     // The attachment must be established before the response is sent, because clients then start the container.
-    let options = AttachOptions {
-        stdin: wanted.stdin && wanted.stream,
-        size: api.daemon.containers.console_size(&id).filter(|_| tty),
-    };
-    let seen = api.daemon.containers.watch(&id);
-    let attached = match wanted.stream {
-        true => Some(api.daemon.runtime.attach(&id, options).await),
+    let attached = match query.flag("stream") {
+        true => Some(engine.stdio().attach(&id, wanted.stdin).await?),
         false => None,
     };
     let keys = (tty && wanted.stdin).then_some(keys);
@@ -213,32 +196,19 @@ pub async fn attach(
             Some(attached) => tokio::select! {
                 biased;
                 attached = attached => attached,
-                () = not_started(seen) => return,
                 // Input that it has sent is still for the program.
                 () = &mut gone, if !wanted.stdin => return,
             },
             None => return,
         };
-        if let Ok(Ok(attached)) = attached {
-            carry(attached, wanted, keys, reader, writer, gone).await;
+        if let Some(attached) = attached {
+            relay(attached, wanted, keys, reader, writer, gone).await;
         }
     })
 }
 
-/// Returns when a start of the container has failed, or the container is gone.
-async fn not_started(seen: Option<watch::Receiver<Arc<ContainerStatus>>>) {
-    let Some(mut seen) = seen else { return std::future::pending().await };
-    let first = seen.borrow_and_update().clone();
-    while seen.changed().await.is_ok() {
-        let now = seen.borrow_and_update();
-        if now.idle && now.status.is_some() && now.status != first.status {
-            return;
-        }
-    }
-}
-
 /// Transfers data in both directions until the program has ended, the user has detached, or the client has disconnected.
-async fn carry(
+async fn relay(
     attached: Attached,
     wanted: AttachedStreams,
     keys: Option<DetachKeys>,
@@ -249,11 +219,8 @@ async fn carry(
     let Attached { mut output, input, state: _state } = attached;
     let out = async {
         while let Ok(Some(output)) = output.next().await {
-            let (to, data, asked) = match output {
-                Output::Stdout(data) => (To::Stdout, data, wanted.stdout),
-                Output::Stderr(data) => (To::Stderr, data, wanted.stderr),
-            };
-            if asked && writer.write_all(&piece(wanted.tty, to, data)).await.is_err() {
+            let asked = if matches!(output, Output::Stdout(_)) { wanted.stdout } else { wanted.stderr };
+            if asked && writer.write_all(&encode(wanted.tty, output)).await.is_err() {
                 return;
             }
         }
@@ -273,17 +240,11 @@ async fn feed(
     mut keys: Option<DetachKeys>,
     gone: Gone,
 ) {
-    let mut buffer = vec![0; CHUNK];
-    while let Ok(n @ 1..) = reader.read(&mut buffer).await {
-        let data = buffer.get(..n).unwrap_or_default();
+    while let Some((data, detach)) = read_input(&mut reader, &mut keys).await {
         if !wanted {
             continue;
         }
-        let (passed, detach) = match &mut keys {
-            Some(keys) => keys.pass(data),
-            None => (data.to_vec(), false),
-        };
-        let written = input.write(&passed).await;
+        let written = input.write(&data).await;
         if detach {
             return;
         }

@@ -5,16 +5,21 @@ use docker_api::{
     image::auth::{AuthConfig, AuthStatus},
     system::{
         self,
+        disk_usage::{self, DiskUsage, ObjectTypes},
         event::{self, EventMessage},
     },
 };
 use futures::StreamExt;
 use http::{HeaderValue, StatusCode, header};
-use proto::error::{ApiError, Kind};
+use node::engine::Engine;
+use proto::{
+    error::{ApiError, Kind},
+    model::Timestamp,
+};
 
 use super::{
-    Answer, Api, info, instead,
-    request::{Json, Params},
+    Answer, info, instead,
+    request::{Json, Params, Version},
     respond::{self, Refusal, json, json_lines},
 };
 use crate::swarm::Swarm;
@@ -41,8 +46,27 @@ pub async fn ping(State(swarm): State<Swarm>) -> Response {
     response
 }
 
+/// `GET /system/df`.
+pub async fn disk_usage(State(engine): State<Engine>, Version(version): Version, query: Params) -> Answer {
+    let wanted = ObjectTypes::of(query.texts("type"), version)?;
+    let mut usage = DiskUsage { builds: wanted.builds, ..DiskUsage::default() };
+    if wanted.containers {
+        usage.containers = Some(engine.containers().list(true).await);
+    }
+    if wanted.images {
+        let images = engine.images().list();
+        let layers: Vec<_> = images.iter().map(|image| engine.images().layer_sizes(&image.id)).collect();
+        usage.images = Some(images.into_iter().zip(layers).collect());
+        usage.users = engine.images().users();
+    }
+    if wanted.volumes {
+        usage.volumes = Some(engine.volumes().sizes(|_| true).await?);
+    }
+    json(&disk_usage::usage(&usage, version, Timestamp::now()))
+}
+
 /// `GET /events`.
-pub async fn events(State(api): State<Api>, query: Params) -> Answer {
+pub async fn events(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&event::FILTERS)?;
     filters.check_values("scope", &["local", "swarm"])?;
     let (since, until) = (query.time("since")?, query.time("until")?);
@@ -52,15 +76,15 @@ pub async fn events(State(api): State<Api>, query: Params) -> Answer {
         return Err(ApiError::invalid("`since` time cannot be after `until` time").into());
     }
     // Without `since`, only future events are sent. `until` alone does not ask for past ones.
-    let events = api.local.events(since, until).map(EventMessage::from);
+    let events = engine.events_between(since, until).map(EventMessage::from);
     json_lines(
         events.filter_map(move |event| std::future::ready(event.matches(&filters).then_some(Ok(event)))),
     )
 }
 
 /// `POST /auth`: checks credentials with a registry.
-pub async fn auth(State(api): State<Api>, Json(auth): Json<AuthConfig>) -> Answer {
-    match api.local.login(auth.check()?.into()).await {
+pub async fn auth(State(engine): State<Engine>, Json(auth): Json<AuthConfig>) -> Answer {
+    match engine.images().login(auth.check()?.into()).await {
         Ok(()) => json(&AuthStatus { status: "Login Succeeded".into(), identity_token: String::new() }),
         Err(error) if error.kind == Kind::Denied => {
             respond::json_with(StatusCode::UNAUTHORIZED, &docker_api::error::body(&error))

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use docker_api::build::{dockerfile::Instruction, expand};
 use image::{BuildStep, ImageDocument, ImagePin, apply_change, digest_of};
 
-use super::Result;
+use super::{dockerfile::Instruction, expand, failure::Result};
 
 /// The state between a `FROM` and the next one.
 pub(super) struct Stage {
@@ -26,7 +25,7 @@ pub(super) struct Stage {
     /// The steps so far.
     pub(super) steps: Vec<BuildStep>,
     /// An earlier build has had the same steps.
-    pub(super) is_known: bool,
+    pub(super) is_cached: bool,
     /// `CMD` was set in this stage, not in the base image.
     pub(super) has_command: bool,
 }

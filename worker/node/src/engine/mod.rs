@@ -8,6 +8,7 @@ mod endpoints;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use dns::{DnsCounts, DnsServer, Forwarder, Hold, UpstreamConfig};
+use futures::stream::BoxStream;
 use gossip::Gossip;
 use kernel::LinuxKernel;
 use network::{
@@ -20,7 +21,7 @@ use network::{
 use plugin::{Directories, Plugins};
 use proto::{
     error::ApiError,
-    model::{Port, Timestamp},
+    model::{ContainerId, Event, Port, Timestamp},
 };
 use runtime::{ContainerRecord, ContainerState, Events, Runtime, ShimRuntime};
 use tokio::{
@@ -31,14 +32,22 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use self::endpoints::Endpoints;
 use crate::{
+    builds::Builds,
     containers::{ContainerNetworks, Containers, NoNetwork, SwarmServices, cni::CniContainers},
     dataplane::DataPlane,
     defaults::CurrentDefaults,
+    events,
+    execs::Execs,
+    files::Files,
+    images::Images,
     internal,
     managers::{AgentStatus, Attachments, Reports},
     networks::{DefaultBridge, LocalNetworks, Stored},
     plugins::PluginNetworks,
+    stdio::Stdio,
     tasks::{NodeName, RuntimeLogs, StartLimiter, Supervisor, SupervisorConfig},
+    top::{self, Top},
+    volumes::Volumes,
 };
 
 /// How long [`Engine::leave`] waits for tasks beyond their longest grace period, and for the networks to be removed.
@@ -131,6 +140,12 @@ struct Inner {
     marks: Marks,
     runtime: Arc<ShimRuntime>,
     containers: Containers,
+    execs: Execs,
+    stdio: Stdio,
+    files: Files,
+    images: Images,
+    builds: Builds,
+    volumes: Volumes,
     reconciler: Reconciler,
     networks: LocalNetworks,
     plugins: PluginNetworks,
@@ -231,7 +246,14 @@ impl Engine {
             networks_of_containers,
         )
         .map_err(|e| internal(format!("cannot read the containers' definitions: {e}")))?;
+        let images = Images { runtime: runtime.clone(), containers: containers.clone() };
         Ok(Self(Arc::new(Inner {
+            execs: Execs::new(runtime.clone()),
+            stdio: Stdio { runtime: runtime.clone(), containers: containers.clone() },
+            files: Files { runtime: runtime.clone(), containers: containers.clone() },
+            builds: Builds { images: images.clone() },
+            images,
+            volumes: Volumes { runtime: runtime.clone() },
             daemon_id: config.daemon_id,
             started_at: Timestamp::now(),
             gateway_bridge,
@@ -258,9 +280,39 @@ impl Engine {
         &self.0.containers
     }
 
-    /// The images of this machine.
-    pub fn image_store(&self) -> &image::ImageStore {
-        &self.0.runtime.images.store
+    /// Additional processes in containers.
+    pub fn execs(&self) -> &Execs {
+        &self.0.execs
+    }
+
+    /// Logs, attachments and terminals of containers.
+    pub fn stdio(&self) -> &Stdio {
+        &self.0.stdio
+    }
+
+    /// The files of containers.
+    pub fn files(&self) -> &Files {
+        &self.0.files
+    }
+
+    /// Images and registries.
+    pub fn images(&self) -> &Images {
+        &self.0.images
+    }
+
+    /// The image builder.
+    pub fn builds(&self) -> &Builds {
+        &self.0.builds
+    }
+
+    /// Volumes.
+    pub fn volumes(&self) -> &Volumes {
+        &self.0.volumes
+    }
+
+    /// What `ps` with these arguments says about a container's processes.
+    pub async fn top(&self, id: &ContainerId, arguments: &str) -> Result<Top, ApiError> {
+        top::top(&self.0.runtime, id, arguments).await
     }
 
     /// The machine's local networks.
@@ -298,9 +350,10 @@ impl Engine {
         self.0.runtime.events()
     }
 
-    /// Applies new settings to later pulls and pushes.
-    pub fn configure_registries(&self, config: image::RegistryConfig) {
-        self.0.runtime.images.registries.configure(config);
+    /// Events in a time range, in ns since the epoch. Without `since`, only future ones; without `until`, the
+    /// stream does not end.
+    pub fn events_between(&self, since: Option<u64>, until: Option<u64>) -> BoxStream<'static, Event> {
+        events::between(self.events(), since, until)
     }
 
     /// When the daemon started.

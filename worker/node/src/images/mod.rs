@@ -1,199 +1,314 @@
-//! Image operations.
+//! Images: on this machine, in archives and in registries. Every change publishes its event.
 
-use std::sync::Arc;
+mod commit;
 
-use ::image::{Credentials, Image, Platform, Progress, PruneFilter, Removed};
-use docker_api::image::{self, PullProgress};
-use futures::Stream;
+use std::{collections::BTreeMap, sync::Arc};
+
+use concurrency::blocking;
+use image::{
+    Chunks, Credentials, Image, ImageError, ImportOptions, Loaded, Pieces, Platform, Progress, PruneFilter,
+    Pushed, RegistryConfig, Removed, Resolved, is_repository,
+};
 use proto::{
     error::ApiError,
-    model::{Event, EventKind, LayerStep, RegistryAuth},
+    model::{ContainerId, Event, EventKind, ImageView, PullProgress, PushProgress, RegistryAuth},
     parse::Reference,
 };
-use runtime::RuntimeError;
+use runtime::{Runtime, ShimRuntime};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Local, to_its_end};
+pub use self::commit::CommitOptions;
+use crate::{containers::Containers, internal};
 
-fn shown(image: Image) -> image::Image {
-    image::Image {
-        id: image.id,
-        tags: image.tags,
-        created_at: image.created_at,
-        size: image.size,
-        config_json: image.config_json,
-        digests: image.digests,
-    }
+/// Messages of progress buffered for a client. A slower one misses some about layers, but no result.
+const PROGRESS_BUFFER: usize = 64;
+
+/// The progress of a pull or a push, which stops when this is dropped.
+pub type Transfer<T> = ReceiverStream<Result<T, ApiError>>;
+
+/// The images of this machine. Cheap to clone. A `key` is a name, an id or the start of one; a `platform` is
+/// `os/arch[/variant]`, or empty for this machine's.
+#[derive(Clone)]
+pub struct Images {
+    pub(crate) runtime: Arc<ShimRuntime>,
+    pub(crate) containers: Containers,
 }
 
-/// Parses `os/arch[/variant]`; empty = this machine's.
-fn platform(text: &str) -> Result<Platform, ApiError> {
-    if text.is_empty() { Ok(Platform::own()) } else { Ok(Platform::parse(text)?) }
-}
-
-impl Local {
-    /// All images.
-    pub fn images(&self) -> Vec<image::Image> {
-        self.daemon.runtime.images.store.list().into_iter().map(shown).collect()
+impl Images {
+    /// Newest first.
+    pub fn list(&self) -> Vec<ImageView> {
+        self.runtime.images.store.list().into_iter().map(view).collect()
     }
 
     /// A single image.
-    ///
-    /// # Errors
-    /// It does not exist.
-    pub fn image(&self, key: &str) -> Result<image::Image, ApiError> {
-        Ok(shown(self.daemon.runtime.images.store.resolve(key)?))
+    pub fn get(&self, key: &str) -> Result<ImageView, ApiError> {
+        Ok(view(self.runtime.images.store.resolve(key)?))
+    }
+
+    /// Its OCI configuration; none if the image was removed by force.
+    pub fn config_json(&self, id: &str) -> Option<String> {
+        self.runtime.images.store.config_json(id)
+    }
+
+    /// Digest and size of each layer of an image, the lowest first.
+    pub fn layer_sizes(&self, id: &str) -> Vec<(String, u64)> {
+        blocking(|| self.runtime.images.store.layer_sizes(id))
+    }
+
+    /// The number of containers by image id.
+    pub fn users(&self) -> BTreeMap<String, usize> {
+        let mut users = BTreeMap::new();
+        for container in self.runtime.list() {
+            *users.entry(container.record.image_id).or_default() += 1;
+        }
+        users
     }
 
     /// Adds a name to an image.
-    ///
-    /// # Errors
-    /// The image does not exist, or the name is invalid.
-    pub fn tag_image(&self, source: &str, target: &str) -> Result<(), ApiError> {
-        let images = &self.daemon.runtime.images.store;
-        images.tag(source, target)?;
-        if let Ok(image) = images.resolve(target) {
-            self.image_event("tag", &image.id, target);
-        }
+    pub fn tag(&self, key: &str, name: &str) -> Result<(), ApiError> {
+        blocking(|| self.runtime.images.store.tag(key, name))?;
+        self.publish_named("tag", name);
         Ok(())
     }
 
-    /// Removes an image, or one of its names.
-    ///
-    /// # Errors
-    /// It does not exist, or is in use and `force` is not set.
-    pub async fn remove_image(&self, key: String, force: bool) -> Result<Removed, ApiError> {
-        let local = self.clone();
-        to_its_end(async move {
-            let removed = local.daemon.runtime.images.remove(&key, force).await?;
-            local.removal_events(&removed);
-            Ok::<_, RuntimeError>(removed)
-        })
-        .await
+    /// Removes an image, or one of its names. Completes even if the caller stops waiting.
+    pub async fn remove(&self, key: String, force: bool) -> Result<Removed, ApiError> {
+        let this = self.clone();
+        let removal = tokio::spawn(async move {
+            Ok(this.runtime.images.remove(&key, force).await.inspect(|r| this.publish_removed(r))?)
+        });
+        removal.await.map_err(internal)?
     }
 
-    /// Removes unused images.
-    ///
-    /// # Errors
-    /// An image could not be deleted.
-    pub async fn prune_images(&self, filter: PruneFilter) -> Result<Removed, ApiError> {
-        let local = self.clone();
-        to_its_end(async move {
-            let removed = local.daemon.runtime.images.prune(filter).await?;
-            local.removal_events(&removed);
+    /// Removes unused images. Completes even if the caller stops waiting.
+    pub async fn prune(&self, filter: PruneFilter) -> Result<Removed, ApiError> {
+        let this = self.clone();
+        let removal = tokio::spawn(async move {
+            let removed = this.runtime.images.prune(filter).await?;
+            this.publish_removed(&removed);
             let event = Event::local(EventKind::Image, "prune", "").with("reclaimed", removed.reclaimed);
-            local.daemon.runtime.events().publish(event);
-            Ok::<_, RuntimeError>(removed)
-        })
-        .await
+            this.runtime.events().publish(event);
+            Ok(removed)
+        });
+        removal.await.map_err(internal)?
     }
 
-    /// All images of a repository, by their tags.
-    ///
-    /// # Errors
-    /// The registry does not have it, or does not answer.
-    pub async fn tags(
+    /// Makes an image of a container and returns its id. Completes even if the caller stops waiting, or the
+    /// container would stay paused.
+    pub async fn commit(
         &self,
-        repository: &Reference,
-        auth: Option<RegistryAuth>,
-    ) -> Result<Vec<Reference>, ApiError> {
-        let credentials = credentials(auth, repository);
-        Ok(self.daemon.runtime.images.registries.tags(repository, credentials.as_ref()).await?)
+        id: ContainerId,
+        name: Option<&str>,
+        options: CommitOptions,
+    ) -> Result<String, ApiError> {
+        let (runtime, name) = (self.runtime.clone(), name.map(reference).transpose()?);
+        let definition = self.containers.watch(&id).map(|status| status.borrow().definition.clone());
+        let commit = async move { commit::commit(&runtime, &id, definition.as_ref(), name, options).await };
+        tokio::spawn(commit).await.map_err(internal)?
     }
 
-    /// Pulls images one after another and streams the progress. Stops when the stream is dropped; complete layers are kept
-    /// for the next attempt.
-    ///
-    /// # Errors
-    /// The platform is invalid. A later error is the stream's last message.
-    pub fn pull_images(
+    /// Makes an image of a root file system and returns its id.
+    pub async fn import(
         &self,
-        images: Vec<Reference>,
+        archive: Chunks,
+        options: ImportOptions,
+        platform: &str,
+    ) -> Result<String, ApiError> {
+        check_own_platform("an import", platform)?;
+        let name = options.reference.clone();
+        let id = self.runtime.images.import(archive, options).await?;
+        self.publish("import", &id, &name);
+        Ok(id)
+    }
+
+    /// Loads what [`Images::save`] or `docker save` has written.
+    pub async fn load(&self, archive: Chunks, platform: Platform) -> Result<Vec<Loaded>, ApiError> {
+        let loaded = self.runtime.images.load(archive, platform).await?;
+        for Loaded { id, tags, .. } in &loaded {
+            self.publish("load", id, tags.first().unwrap_or(id));
+        }
+        Ok(loaded)
+    }
+
+    /// An archive with these images.
+    pub async fn save(&self, keys: &[String]) -> Result<Pieces, ApiError> {
+        let pieces = self.runtime.images.save(keys).await?;
+        keys.iter().for_each(|key| self.publish_named("save", key));
+        Ok(pieces)
+    }
+
+    /// Pulls an image or, without tag and digest, all of the repository. An error is the last message; complete
+    /// layers are kept for the next attempt.
+    pub async fn pull(
+        &self,
+        name: &str,
         auth: Option<RegistryAuth>,
         platform: &str,
-    ) -> Result<impl Stream<Item = Result<PullProgress, ApiError>> + Send + use<>, ApiError> {
-        let platform = self::platform(platform)?;
-        let (sender, receiver) = mpsc::channel(64);
-        let daemon = Arc::clone(&self.daemon);
-        tokio::spawn(async move {
-            let hear = |progress| {
-                if let Some(message) = told_of(progress) {
-                    // Progress of downloads may be dropped for slow clients, but not the few other messages.
-                    let _ = sender.try_send(Ok(message));
+    ) -> Result<Transfer<PullProgress>, ApiError> {
+        let name = reference(name)?;
+        let credentials = credentials_for(&name, auth);
+        let names = match name.is_name_only() {
+            true => self.runtime.images.registries.tags(&name, credentials.as_ref()).await?,
+            false => vec![name],
+        };
+        Ok(self.pull_each(names, credentials, self::platform(platform)?))
+    }
+
+    pub(crate) fn pull_each(
+        &self,
+        names: Vec<Reference>,
+        credentials: Option<Credentials>,
+        platform: Platform,
+    ) -> Transfer<PullProgress> {
+        let this = self.clone();
+        transfer(async move |out| {
+            let report = |progress| match progress {
+                Progress::Started { what, from } => {
+                    _ = out.try_send(Ok(PullProgress::Started { what, from }))
                 }
+                Progress::Layer { id, step } => _ = out.try_send(Ok(PullProgress::Layer { id, step })),
+                // Part of the result.
+                Progress::Digest(_) => {}
             };
-            for image in images {
-                let credentials = credentials(auth.clone(), &image);
+            for image in names {
                 let pulling =
-                    daemon.runtime.images.registries.pull(&image, credentials.as_ref(), &platform, &hear);
-                let result = tokio::select! {
-                    result = pulling => result,
-                    () = sender.closed() => return,
-                };
-                let pulled = match result {
-                    Ok(pulled) => pulled,
-                    Err(error) => {
-                        let _ = sender.send(Err(error.into())).await;
-                        return;
-                    }
-                };
-                let name = image.to_string();
-                let event = Event::local(EventKind::Image, "pull", &name).with("name", image.name());
-                daemon.runtime.events().publish(event);
-                let done = PullProgress::Done { digest: pulled.digest, newer: pulled.newer, name };
-                if sender.send(Ok(done)).await.is_err() {
-                    return;
-                }
+                    this.runtime.images.registries.pull(&image, credentials.as_ref(), &platform, &report);
+                let (pulled, name) = (pulling.await?, image.to_string());
+                this.publish("pull", &name, image.name());
+                let _ = out
+                    .send(Ok(PullProgress::Done { digest: pulled.digest, newer: pulled.newer, name }))
+                    .await;
             }
-        });
-        Ok(ReceiverStream::new(receiver))
+            Ok(())
+        })
     }
 
-    /// Checks credentials with a registry.
-    ///
-    /// # Errors
-    /// They are refused, or the registry does not answer.
+    /// Pushes an image or, without a tag, all of the repository. After an error it goes on with the next tag.
+    pub fn push(&self, name: &str, auth: Option<RegistryAuth>) -> Result<Transfer<PushProgress>, ApiError> {
+        let (whole, store) = (reference(name)?, &self.runtime.images.store);
+        if whole.digest().is_some() {
+            return Err(ApiError::invalid("cannot push a digest reference"));
+        }
+        let repository = whole.name().to_owned();
+        let names: Vec<Reference> = match is_repository(name) {
+            false => vec![whole],
+            true => {
+                let prefix = format!("{repository}:");
+                let tags = store.list().into_iter().flat_map(|image| image.tags);
+                tags.filter(|t| t.strip_prefix(&prefix).is_some_and(|tag| !tag.contains('/')))
+                    .map(|tag| reference(&tag))
+                    .collect::<Result<_, _>>()?
+            }
+        };
+        if names.is_empty() || names.iter().any(|name| store.id_of(&name.tagged()).is_none()) {
+            return Err(ApiError::not_found(format!(
+                "An image does not exist locally with the tag: {repository}"
+            )));
+        }
+        let (this, credentials) = (self.clone(), auth.map(credentials));
+        Ok(transfer(async move |out| {
+            let _ = out.send(Ok(PushProgress::Started { repository })).await;
+            let report = |id, step| _ = out.try_send(Ok(PushProgress::Layer { id, step }));
+            for name in names {
+                let pushed = this.runtime.images.registries.push(&name, credentials.as_ref(), &report).await;
+                let done = pushed.map(|Pushed { digest, size }| {
+                    this.publish("push", &name.to_string(), name.name());
+                    PushProgress::Done { tag: name.tag().unwrap_or("latest").to_owned(), digest, size }
+                });
+                let _ = out.send(done.map_err(Into::into)).await;
+            }
+            Ok(())
+        }))
+    }
+
+    /// What a name stands for in its registry.
+    pub async fn resolve(&self, name: &str, auth: Option<RegistryAuth>) -> Result<Resolved, ApiError> {
+        let reference = reference(name)?;
+        // An image without a registry's name that was loaded or imported is only known here.
+        let here = self.runtime.images.store.resolve(name).ok();
+        if here.is_some_and(|image| image.digests.is_empty()) && !reference.names_registry() {
+            return Err(ApiError::not_found(format!(
+                "image {name} was loaded on this node and is not from a registry"
+            )));
+        }
+        let credentials = credentials_for(&reference, auth);
+        Ok(self.runtime.images.registries.resolve(&reference, credentials.as_ref()).await?)
+    }
+
+    /// Checks credentials with their registry.
     pub async fn login(&self, auth: RegistryAuth) -> Result<(), ApiError> {
-        let credentials = Credentials { username: auth.username, password: auth.password };
-        Ok(self.daemon.runtime.images.registries.login(&auth.server, &credentials).await?)
+        let server = auth.server.clone();
+        Ok(self.runtime.images.registries.login(&server, &credentials(auth)).await?)
     }
 
-    pub(crate) fn image_event(&self, action: &str, id: &str, name: &str) {
+    /// Applies new settings to later pulls and pushes.
+    pub fn configure(&self, config: RegistryConfig) {
+        self.runtime.images.registries.configure(config);
+    }
+
+    fn publish_named(&self, action: &str, key: &str) {
+        if let Some(id) = self.runtime.images.store.id_of(key) {
+            self.publish(action, &id, key);
+        }
+    }
+
+    pub(crate) fn publish(&self, action: &str, id: &str, name: &str) {
         let event = Event::local(EventKind::Image, action, id);
-        self.daemon.runtime.events().publish(if name.is_empty() { event } else { event.with("name", name) });
+        self.runtime.events().publish(if name.is_empty() { event } else { event.with("name", name) });
     }
 
-    fn removal_events(&self, removed: &Removed) {
+    fn publish_removed(&self, removed: &Removed) {
         for name in &removed.untagged {
-            self.image_event("untag", name, name);
+            self.publish("untag", name, name);
         }
         for id in &removed.images {
-            self.image_event("delete", id, id);
+            self.publish("delete", id, id);
         }
     }
+}
+
+/// Runs `work` for as long as somebody reads what it sends.
+fn transfer<T: Send + 'static, F>(work: impl FnOnce(mpsc::Sender<Result<T, ApiError>>) -> F) -> Transfer<T>
+where
+    F: Future<Output = Result<(), ApiError>> + Send + 'static,
+{
+    let (sender, receiver) = mpsc::channel(PROGRESS_BUFFER);
+    let work = work(sender.clone());
+    tokio::spawn(async move {
+        tokio::select! {
+            result = work => if let Err(error) = result { _ = sender.send(Err(error)).await },
+            () = sender.closed() => {}
+        }
+    });
+    receiver.into()
+}
+
+fn view(Image { id, tags, digests, created_at, size, config_json, .. }: Image) -> ImageView {
+    ImageView { id, tags, digests, created_at, size, config_json }
+}
+
+pub(crate) fn reference(name: &str) -> Result<Reference, ApiError> {
+    Ok(name.parse::<Reference>().map_err(ImageError::from)?)
+}
+
+/// Parses `os/arch[/variant]`; empty = this machine's.
+pub fn platform(text: &str) -> Result<Platform, ApiError> {
+    if text.is_empty() { Ok(Platform::own()) } else { Ok(Platform::parse(text)?) }
+}
+
+pub(crate) fn check_own_platform(operation: &str, text: &str) -> Result<(), ApiError> {
+    if platform(text)? == Platform::own() {
+        return Ok(());
+    }
+    Err(ApiError::unsupported(format!("{operation} for {text} is not supported by rn; leave it out")))
+}
+
+fn credentials(auth: RegistryAuth) -> Credentials {
+    Credentials { username: auth.username, password: auth.password }
 }
 
 /// The credentials, if they are for the image's registry.
-fn credentials(auth: Option<RegistryAuth>, reference: &Reference) -> Option<Credentials> {
-    let auth = auth.filter(|a| !a.username.is_empty() && a.server == reference.registry())?;
-    Some(Credentials { username: auth.username, password: auth.password })
-}
-
-fn told_of(progress: Progress) -> Option<PullProgress> {
-    Some(match progress {
-        Progress::Started { what, from } => PullProgress::Started { what, from },
-        Progress::Layer { id, step } => {
-            let step = match step {
-                LayerStep::Waiting => image::LayerStep::Waiting,
-                LayerStep::Exists => image::LayerStep::Exists,
-                LayerStep::Downloading { current, total } => image::LayerStep::Downloading { current, total },
-                LayerStep::Downloaded => image::LayerStep::Downloaded,
-                LayerStep::Complete => image::LayerStep::Complete,
-            };
-            PullProgress::Layer { id, step }
-        }
-        // Part of the result.
-        Progress::Digest(_) => return None,
-    })
+pub(crate) fn credentials_for(image: &Reference, auth: Option<RegistryAuth>) -> Option<Credentials> {
+    auth.filter(|auth| !auth.username.is_empty() && auth.server == image.registry()).map(credentials)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{Network, NetworkSpec},
 };
 
@@ -34,6 +34,7 @@ pub(super) fn unused(network: &Network, networks: &Networks) -> Result<(), ApiEr
     let refers = |n: &&Arc<Network>| n.spec.config_from.as_ref() == Some(name);
     match networks.values().find(refers).filter(|_| network.spec.is_configuration()) {
         Some(user) => Err(ApiError::denied(format!("configuration network {name:?} is in use"))
+            .because(Reason::InUse)
             .help(format!("first remove network {}, or the containers on it", user.spec.name))),
         None => Ok(()),
     }

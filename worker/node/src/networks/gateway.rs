@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use ipnet::IpNet;
 use network::error::NetworkError;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{GATEWAY_NETWORK, Network, NetworkDriver, NetworkSpec, Subnet},
 };
 
@@ -81,6 +81,7 @@ fn refusal(error: &NetworkError) -> ApiError {
         NetworkError::GatewayInUse(holder) => ApiError::denied(format!(
             "network {GATEWAY_NETWORK} has active endpoints: {holder} is using it"
         ))
+        .because(Reason::InUse)
         .help(
             "change it before `rnctl swarm init` or `rnctl swarm join`, while no container is on an overlay",
         ),

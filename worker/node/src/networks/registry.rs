@@ -8,7 +8,7 @@ use std::{
 
 use ipam::NetworkSpace;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{Network, NetworkId, NetworkSpec, Routing, Subnet, SubnetAddr, WorkloadId},
 };
 
@@ -71,7 +71,7 @@ impl Registry {
             let error = format!(
                 "error while removing network: network {name} has active endpoints (container {short})"
             );
-            return Err(ApiError::denied(error).help(format!(
+            return Err(ApiError::denied(error).because(Reason::InUse).help(format!(
                 "disconnect or stop the container first: rnctl network disconnect {name} {short}"
             )));
         }

@@ -1,0 +1,256 @@
+//! Additional processes in running containers. They are known for as long as the daemon lives.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use proto::{
+    error::ApiError,
+    exit_code,
+    model::{ContainerId, ExecId, ExecSpec, ExecState, ExecView},
+};
+use runtime::{ContainerState, ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, ShimRuntime};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+
+use crate::locked;
+
+/// How long the exit code of an ended process can be queried (as in dockerd).
+const RETENTION: Duration = Duration::from_secs(300);
+
+/// Bytes per read.
+const CHUNK: usize = 32 << 10;
+
+/// How long to wait for output after a process has ended, since others that it left running may hold the streams open (as in
+/// dockerd).
+const OUTPUT_GRACE: Duration = Duration::from_secs(2);
+
+/// The largest pipe that a program can have without privileges: what it wrote before its end is no more than this.
+const MAX_PIPE: usize = 1 << 20;
+
+/// Default terminal size.
+const DEFAULT_SIZE: (u16, u16) = (24, 80);
+
+struct Exec {
+    view: ExecView,
+    ended_at: Option<Instant>,
+    resizer: Option<Resizer>,
+    /// PID of the process that supervises it.
+    parent_pid: Option<u32>,
+}
+
+/// The streams of a started exec. The process goes on if they are dropped.
+pub struct ExecStreams {
+    /// If it was asked for. Unless it is a terminal, dropping it ends the input.
+    pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
+    /// Ends only when [`Execs::inspect`] has the exit code, which clients ask for next.
+    pub output: mpsc::Receiver<Output>,
+}
+
+/// A process' exit code, and when it came.
+type Exit = Shared<BoxFuture<'static, (i32, Instant)>>;
+
+/// All execs of this machine. Cheap to clone.
+#[derive(Clone)]
+pub struct Execs {
+    runtime: Arc<ShimRuntime>,
+    table: Arc<Mutex<BTreeMap<ExecId, Exec>>>,
+}
+
+impl Execs {
+    pub(crate) fn new(runtime: Arc<ShimRuntime>) -> Self {
+        Self { runtime, table: Arc::default() }
+    }
+
+    /// Prepares a process in a container that runs.
+    pub fn create(&self, container: ContainerId, spec: ExecSpec) -> Result<ExecId, ApiError> {
+        if spec.command.is_empty() {
+            return Err(ApiError::invalid("No exec command specified"));
+        }
+        self.check_running(&container)?;
+        let id = ExecId::random();
+        let view = ExecView { id: id.clone(), container, spec, state: ExecState::Created, pid: None };
+        self.publish("exec_create", &view);
+        let mut table = locked(&self.table);
+        table.retain(|_, exec| match exec.view.state {
+            ExecState::Created => self.is_running(&exec.view.container),
+            _ => exec.ended_at.is_none_or(|at| at.elapsed() < RETENTION),
+        });
+        table.insert(id.clone(), Exec { view, ended_at: None, resizer: None, parent_pid: None });
+        Ok(id)
+    }
+
+    /// Starts it, once. `size` replaces that of its spec.
+    pub async fn start(&self, id: &str, size: Option<(u16, u16)>) -> Result<ExecStreams, ApiError> {
+        let view = self.with(id, |exec| {
+            let why = match exec.view.state {
+                ExecState::Created => {
+                    exec.view.state = ExecState::Running;
+                    return Ok(exec.view.clone());
+                }
+                ExecState::Running => "is already running",
+                ExecState::Exited(_) => "has already run",
+            };
+            Err(ApiError::conflict(format!("Error: Exec command {id} {why}")))
+        })?;
+        self.publish("exec_start", &view);
+        let session =
+            self.spawn(&view, size).await.inspect_err(|_| self.ended(&view, exit_code::CANNOT_RUN))?;
+        if let Some(exec) = locked(&self.table).get_mut(id) {
+            exec.parent_pid = session.parent_pid;
+            if let ExecIo::Terminal(terminal) = &session.io {
+                exec.resizer = terminal.resizer().ok();
+            }
+        }
+        // Closed without a result: the supervising process is gone, and so is the container.
+        let exit = session.exit.map(|code| (code.unwrap_or(137), Instant::now())).boxed().shared();
+        let (sender, output) = mpsc::channel(4);
+        let [out, err] = [view.spec.stdout, view.spec.stderr].map(|wanted| wanted.then(|| sender.clone()));
+        let input = match session.io {
+            ExecIo::Pipes { stdin, stdout, stderr } => {
+                tokio::spawn(forward(stdout, Output::Stdout, out, exit.clone()));
+                tokio::spawn(forward(stderr, Output::Stderr, err, exit.clone()));
+                stdin.map(|stdin| Box::new(stdin) as _)
+            }
+            ExecIo::Terminal(terminal) => {
+                let (from, to) = tokio::io::split(terminal);
+                tokio::spawn(forward(from, Output::Stdout, out, exit.clone()));
+                view.spec.stdin.then(|| Box::new(to) as _)
+            }
+        };
+        let execs = self.clone();
+        tokio::spawn(async move {
+            execs.ended(&view, exit.await.0);
+            drop(sender);
+        });
+        Ok(ExecStreams { input, output })
+    }
+
+    async fn spawn(&self, view: &ExecView, size: Option<(u16, u16)>) -> Result<ExecSession, ApiError> {
+        self.check_running(&view.container)?;
+        let tty = view.spec.tty.then_some(size.or(view.spec.size).unwrap_or(DEFAULT_SIZE));
+        let ExecSpec { command: args, env, user, dir, privileged, stdin, .. } = view.spec.clone();
+        let config = ExecConfig { args, env, user, dir, privileged, tty, stdin, kill_on_drop: false };
+        Ok(self.runtime.exec(&view.container, config).await?)
+    }
+
+    /// Resizes its terminal.
+    pub fn resize(&self, id: &str, (rows, cols): (u16, u16)) -> Result<(), ApiError> {
+        self.with(id, |exec| match &exec.resizer {
+            Some(resizer) => {
+                resizer.resize(rows, cols).map_err(|e| ApiError::internal(format!("resize: {e}")))
+            }
+            None => Err(ApiError::conflict(format!("exec {id} has no terminal or is not running"))),
+        })
+    }
+
+    /// Its spec and state.
+    pub fn inspect(&self, id: &str) -> Result<ExecView, ApiError> {
+        self.with(id, |exec| Ok(ExecView { pid: exec.parent_pid.and_then(child_of), ..exec.view.clone() }))
+    }
+
+    fn with<T>(&self, id: &str, work: impl FnOnce(&mut Exec) -> Result<T, ApiError>) -> Result<T, ApiError> {
+        let missing = || ApiError::not_found(format!("No such exec instance: {id}"));
+        work(locked(&self.table).get_mut(id).ok_or_else(missing)?)
+    }
+
+    fn ended(&self, view: &ExecView, code: i32) {
+        if let Some(exec) = locked(&self.table).get_mut(&view.id) {
+            exec.view.state = ExecState::Exited(code);
+            (exec.ended_at, exec.resizer, exec.parent_pid) = (Some(Instant::now()), None, None);
+        }
+        let details = [("execID", view.id.as_str()), ("exitCode", &code.to_string())];
+        self.runtime.container_event(&view.container, "exec_die", &details);
+    }
+
+    fn publish(&self, action: &str, view: &ExecView) {
+        let action = format!("{action}: {}", view.spec.command.join(" "));
+        self.runtime.container_event(&view.container, &action, &[("execID", view.id.as_str())]);
+    }
+
+    fn is_running(&self, id: &ContainerId) -> bool {
+        let state = self.runtime.watch(id);
+        state.is_ok_and(|state| matches!(&*state.borrow(), ContainerState::Running { .. }))
+    }
+
+    fn check_running(&self, id: &ContainerId) -> Result<(), ApiError> {
+        match self.is_running(id) {
+            true if self.runtime.is_paused(id) => Err(ApiError::conflict(format!(
+                "Container {id} is paused, unpause the container before exec"
+            ))),
+            true => Ok(()),
+            false => Err(ApiError::conflict(format!("Container {id} is not running"))),
+        }
+    }
+}
+
+fn child_of(pid: u32) -> Option<u32> {
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
+    children.split_whitespace().last()?.parse().ok()
+}
+
+/// Forwards output until its end, or until [`OUTPUT_GRACE`] after the process has ended. What nobody wants is
+/// read too: its writer would block on a full pipe, or be killed by a closed one.
+async fn forward(
+    mut from: impl AsyncRead + Unpin,
+    wrap: fn(Vec<u8>) -> Output,
+    to: Option<mpsc::Sender<Output>>,
+    exit: Exit,
+) {
+    let mut buffer = vec![0; CHUNK];
+    let mut late = 0;
+    while late < MAX_PIPE {
+        let read = tokio::select! {
+            // A slow client may need longer than that for what is already in the pipe.
+            biased;
+            read = from.read(&mut buffer) => read,
+            () = async { sleep_until(exit.clone().await.1 + OUTPUT_GRACE).await } => break,
+        };
+        let Ok(n @ 1..) = read else { break };
+        if exit.clone().now_or_never().is_some_and(|(_, at)| at.elapsed() > OUTPUT_GRACE) {
+            late += n;
+        }
+        if let Some(to) = &to {
+            let _ = to.send(wrap(buffer.get(..n).unwrap_or_default().to_vec())).await;
+        }
+    }
+    drop(to);
+    let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn output_ends_soon_after_its_process() {
+        let exit = std::future::ready((0, Instant::now())).boxed().shared();
+        // A process that was left running holds the stream open.
+        let (mut process, stdout) = tokio::io::duplex(100);
+        process.write_all(b"the last words").await.unwrap();
+        let (to, mut output) = mpsc::channel(1);
+        tokio::spawn(forward(stdout, Output::Stdout, Some(to), exit.clone()));
+        assert!(matches!(output.recv().await, Some(Output::Stdout(data)) if data == b"the last words"));
+        assert!(output.recv().await.is_none());
+        process.write_all(&[0; 1000]).await.unwrap();
+
+        // Another one never stops writing.
+        tokio::time::advance(OUTPUT_GRACE).await;
+        let (to, mut output) = mpsc::channel(1);
+        tokio::spawn(forward(tokio::io::repeat(b'y'), Output::Stdout, Some(to), exit));
+        while output.recv().await.is_some() {}
+    }
+}

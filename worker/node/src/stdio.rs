@@ -1,0 +1,125 @@
+//! The standard streams of containers: logs, attachments and terminals.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream::BoxStream};
+use proto::{
+    error::ApiError,
+    model::{ContainerId, NO_LOG},
+    pb,
+};
+use runtime::{AttachOptions, LogLine, Runtime, ShimRuntime, Stream};
+pub use runtime::{Attached, AttachedInput, LogOptions, Output};
+use tokio::sync::watch;
+
+use crate::containers::{ContainerStatus, Containers};
+
+/// Maximum number of lines sent together; each has at most 16 KiB.
+const LINES_AT_ONCE: usize = 128;
+
+/// For tasks and for containers started by hand, also before their first start.
+pub struct Stdio {
+    pub(crate) runtime: Arc<ShimRuntime>,
+    pub(crate) containers: Containers,
+}
+
+impl Stdio {
+    /// Whether a container has a terminal.
+    pub fn has_terminal(&self, id: &ContainerId) -> bool {
+        match self.containers.watch(id) {
+            Some(status) => status.borrow().definition.spec.tty,
+            None => self.runtime.list().into_iter().any(|c| c.record.id == *id && c.record.tty),
+        }
+    }
+
+    /// Refuses a container whose log driver keeps nothing.
+    pub fn check_has_log(&self, id: &ContainerId) -> Result<(), ApiError> {
+        let has_none = match (self.runtime.inspect(id), self.containers.watch(id)) {
+            (Ok(detail), _) => detail.container.record.logging.driver == NO_LOG,
+            (Err(_), Some(status)) => {
+                let driver = &status.borrow().definition.spec.log_driver;
+                driver.as_ref().is_some_and(|driver| driver.name == NO_LOG)
+            }
+            (Err(_), None) => false,
+        };
+        if has_none {
+            return Err(ApiError::unsupported("configured logging driver does not support reading")
+                .help("use rnctl attach, or create the container with another --log-driver"));
+        }
+        Ok(())
+    }
+
+    /// Streams a container's log, several lines at a time.
+    pub async fn logs(
+        &self,
+        id: &ContainerId,
+        options: LogOptions,
+    ) -> Result<BoxStream<'static, Result<Vec<pb::LogLine>, ApiError>>, ApiError> {
+        let runtime = self.runtime.clone();
+        let lines = match self.containers.watch(id) {
+            // With `follow`, may begin before the container starts. One with `--rm` stays until it was read.
+            Some(mut status) if options.follow => {
+                let id = id.clone();
+                futures::stream::once(async move {
+                    let exists = |_: &Arc<ContainerStatus>| runtime.watch(&id).is_ok();
+                    let _ = status.wait_for(|s| exists(s) || (s.idle && s.status.is_some())).await;
+                    match runtime.logs(&id, options).await {
+                        Ok(lines) => lines.inspect(move |_| _ = &status).boxed(),
+                        // The error is reported by the start itself.
+                        Err(_) => futures::stream::empty().boxed(),
+                    }
+                })
+                .flatten()
+                .boxed()
+            }
+            Some(_) if runtime.watch(id).is_err() => futures::stream::empty().boxed(),
+            _ => runtime.logs(id, options).await?,
+        };
+        let line = |line: runtime::Result<LogLine>| {
+            let LogLine { at: at_nanos, stream, data, partial, unended, details } = line?;
+            let (stderr, details) = (stream == Stream::Stderr, (*details).to_owned());
+            Ok(pb::LogLine { at_nanos, stderr, data, partial, unended, details })
+        };
+        Ok(lines.ready_chunks(LINES_AT_ONCE).map(move |lines| lines.into_iter().map(line).collect()).boxed())
+    }
+
+    /// Attaches to the current run, or else to the next one, of which no output is then lost. The result waits
+    /// for that run, and is `None` if it does not start.
+    pub async fn attach(
+        &self,
+        id: &ContainerId,
+        stdin: bool,
+    ) -> Result<impl Future<Output = Option<Attached>> + use<>, ApiError> {
+        if self.runtime.is_paused(id) {
+            let why = format!("Container {id} is paused, unpause the container before attach");
+            return Err(ApiError::conflict(why));
+        }
+        let size = self.containers.console_size(id).filter(|_| self.has_terminal(id));
+        let status = self.containers.watch(id);
+        let attached = self.runtime.attach(id, AttachOptions { stdin, size }).await;
+        Ok(async move {
+            tokio::select! {
+                biased;
+                attached = attached => attached.ok()?.ok(),
+                () = not_started(status) => None,
+            }
+        })
+    }
+
+    /// Resizes the terminal of a running container.
+    pub async fn resize(&self, id: &ContainerId, (rows, cols): (u16, u16)) -> Result<(), ApiError> {
+        Ok(self.runtime.resize(id, rows, cols).await?)
+    }
+}
+
+/// Returns when a start of the container has failed, or the container is gone.
+async fn not_started(status: Option<watch::Receiver<Arc<ContainerStatus>>>) {
+    let Some(mut status) = status else { return std::future::pending().await };
+    let first = status.borrow_and_update().clone();
+    while status.changed().await.is_ok() {
+        let now = status.borrow_and_update();
+        if now.idle && now.status.is_some() && now.status != first.status {
+            return;
+        }
+    }
+}
