@@ -118,14 +118,14 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR))?;
 
     // Before any container starts: one that mounts a socket would find none, and `-v` would create a directory in its place.
-    let listeners = api::http::listen(&config.hosts, &mut kept)?;
+    let listeners = api::listen(&config.hosts, &mut kept)?;
 
     let live = watch::Sender::new(Arc::new(config.live.clone()));
     let defaults = watch::Sender::new(reload::defaults(&config.live));
     let (swarm, runtime) = start(config, paths, daemon_id, live.subscribe(), defaults.subscribe()).await?;
     let config = &swarm.context.config;
     mounted_sockets::renew(&config.hosts, &*runtime).await;
-    let serving = api::http::serve(swarm.clone(), listeners);
+    let serving = api::serve(swarm.clone(), listeners);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
     upkeep.spawn(swarm.clone().follow_addresses());

@@ -1,3 +1,95 @@
-//! The daemon's API.
+//! The HTTP server for Docker's Engine API.
+//!
+//! * [`listener`]: sockets and TLS. [`connection`]: connections and their limits.
+//! * [`routes`]: the table of paths. [`request`]: parses requests. [`respond`]: creates responses; an `ApiError` becomes
+//!   Docker's HTTP status and JSON by [`respond::Refusal`].
+//! * One file per group of paths: [`system`], [`swarm`], …. The crate `docker-api` translates the JSON.
+//!
+//! Requests about the swarm go to this node's manager within the process, through the same code as requests from the
+//! network. It forwards them to the leader if necessary.
 
-pub mod http;
+mod archive;
+mod cni;
+mod connection;
+mod containers;
+mod converged;
+mod exec;
+mod files;
+mod images;
+mod info;
+mod listener;
+mod logs;
+mod networks;
+mod nodes;
+mod request;
+mod respond;
+mod routes;
+mod services;
+mod streams;
+mod swarm;
+mod system;
+mod tasks;
+mod volumes;
+
+use std::os::fd::AsFd;
+
+use axum::extract::FromRef;
+use futures::FutureExt;
+use node::engine::Engine;
+use proto::error::ApiError;
+
+use crate::{host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets};
+
+/// The API's open sockets. Clients that connect wait until they are served.
+pub struct Listeners(Vec<listener::Listener>);
+
+/// Opens all sockets.
+///
+/// # Errors
+/// One of the sockets cannot be had.
+pub fn listen(hosts: &[Listen], kept: &mut KeptSockets) -> anyhow::Result<Listeners> {
+    let open = |listen| listener::open(listen, kept);
+    let listeners: Vec<_> = hosts.iter().map(open).collect::<anyhow::Result<_>>()?;
+    let in_files = listeners.iter().filter_map(|listener| match listener {
+        listener::Listener::Unix(socket) => Some(socket.as_fd()),
+        listener::Listener::Tcp(..) => None,
+    });
+    if let Err(error) = kept.keep(&in_files.collect::<Vec<_>>()) {
+        tracing::warn!(%error, "cannot keep the API's socket open: clients are refused while the daemon restarts");
+    }
+    Ok(Listeners(listeners))
+}
+
+/// Serves the sockets until one fails.
+pub fn serve(swarm: Swarm, Listeners(listeners): Listeners) -> impl Future<Output = ()> {
+    let router = routes::router(swarm);
+    let all = listeners.into_iter().map(move |listener| connection::serve(listener, router.clone()));
+    futures::future::join_all(all).map(drop)
+}
+
+// A handler takes as its `State` only the part that it calls.
+impl FromRef<Swarm> for Engine {
+    fn from_ref(swarm: &Swarm) -> Self {
+        swarm.context.engine.clone()
+    }
+}
+
+impl FromRef<Swarm> for Managers {
+    fn from_ref(swarm: &Swarm) -> Self {
+        Self(swarm.clone())
+    }
+}
+
+impl FromRef<Swarm> for Networks {
+    fn from_ref(swarm: &Swarm) -> Self {
+        Self::new(swarm)
+    }
+}
+
+/// A response, or an error.
+type Answer = Result<axum::response::Response, respond::Refusal>;
+
+/// The error for a valid request for something that rn does not support.
+fn instead(what: &str, way_out: &str) -> ApiError {
+    ApiError::unsupported(format!("{what}; {way_out}"))
+}
