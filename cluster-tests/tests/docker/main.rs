@@ -4,6 +4,7 @@
 
 mod connect;
 mod containers;
+mod failed_starts;
 mod files;
 mod hostile;
 mod http;
@@ -15,5 +16,6 @@ mod secrets;
 mod stack;
 mod stack_import;
 mod swarm;
+mod task_containers;
 mod tls;
 mod tools;
