@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_refused() {
+    fn unsupported_drivers_and_options_are_refused() {
         let read = |body: &str| crate::json::read::<VolumeCreate>(body.as_bytes()).unwrap().check();
         assert!(read(r#"{"Driver":"local","Name":"v","DriverOpts":{},"Labels":null}"#).is_ok());
         let nfs = r#"{"Name":"v","DriverOpts":{"type":"nfs","o":"addr=10.0.0.1,rw","device":":/srv"}}"#;

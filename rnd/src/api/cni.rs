@@ -8,7 +8,10 @@ use docker_api::network::cni::{
     CniAdd, CniCollect, CniDns, CniInterface, CniInterfaceKey, CniIp, CniResult, CniRoute,
 };
 use kernel::IpFamily;
-use node::containers::cni::{CniAttached, CniRequest};
+use node::{
+    containers::cni::{CniAttached, CniRequest},
+    engine::Engine,
+};
 use proto::{
     error::ApiError,
     model::{GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, PortConfig},
@@ -20,15 +23,12 @@ use super::{
     request::{Json, Params},
     respond::{done, json},
 };
-use crate::{
-    networks::{Networks, TargetNetwork},
-    swarm::Swarm,
-};
+use crate::networks::{Networks, TargetNetwork};
 
 /// CNI version of the results.
 const VERSION: &str = "1.1.0";
 
-fn result(swarm: &Swarm, attached: &CniAttached) -> CniResult {
+fn result(engine: &Engine, attached: &CniAttached) -> CniResult {
     let sandbox = attached.container.netns.display().to_string();
     let interface = |i: &Interface| CniInterface {
         name: i.ifname.clone(),
@@ -51,14 +51,15 @@ fn result(swarm: &Swarm, attached: &CniAttached) -> CniResult {
         let default = |via: &IpAddr| CniRoute { dst: IpFamily::of(*via).all(), gw: Some(*via) };
         on_link.chain(behind).chain(i.default_via.iter().map(default))
     });
+    let (nameserver, search) = engine.resolver();
     CniResult {
         cni_version: VERSION.into(),
         interfaces: attached.interfaces.iter().map(interface).collect(),
         ips: ips.collect(),
         routes: routes.collect(),
         dns: CniDns {
-            nameservers: vec![runtime::RESOLVER.into()],
-            search: runtime::search_domains(&swarm.context.live.borrow().defaults.dns),
+            nameservers: vec![nameserver.into()],
+            search,
             // So that service names, which have no dot, are resolved with the search domains.
             options: vec!["ndots:0".into()],
         },
@@ -79,7 +80,7 @@ fn joinable(target: &TargetNetwork) -> Result<(), ApiError> {
 
 /// `POST /rn/cni/add`.
 pub async fn add(
-    State(swarm): State<Swarm>,
+    State(engine): State<Engine>,
     State(networks): State<Networks>,
     Json(add): Json<CniAdd>,
 ) -> Answer {
@@ -99,26 +100,26 @@ pub async fn add(
         name: add.name,
         ports: ports?,
     };
-    let attached = swarm.context.engine.containers().cni().add(request).await?;
-    json(&result(&swarm, &attached))
+    let attached = engine.containers().cni().add(request).await?;
+    json(&result(&engine, &attached))
 }
 
 /// `POST /rn/cni/check`: the interface, or an error if it is not as it should be.
-pub async fn check(State(swarm): State<Swarm>, Json(key): Json<CniInterfaceKey>) -> Answer {
-    let attached = swarm.context.engine.containers().cni().check(&key.container_id, &key.if_name).await?;
-    json(&result(&swarm, &attached))
+pub async fn check(State(engine): State<Engine>, Json(key): Json<CniInterfaceKey>) -> Answer {
+    let attached = engine.containers().cni().check(&key.container_id, &key.if_name).await?;
+    json(&result(&engine, &attached))
 }
 
 /// `POST /rn/cni/del`.
-pub async fn delete(State(swarm): State<Swarm>, Json(key): Json<CniInterfaceKey>) -> Answer {
-    swarm.context.engine.containers().cni().delete(&key.container_id, &key.if_name).await?;
+pub async fn delete(State(engine): State<Engine>, Json(key): Json<CniInterfaceKey>) -> Answer {
+    engine.containers().cni().delete(&key.container_id, &key.if_name).await?;
     done()
 }
 
 /// `POST /rn/cni/gc`.
-pub async fn collect(State(swarm): State<Swarm>, Json(collect): Json<CniCollect>) -> Answer {
+pub async fn collect(State(engine): State<Engine>, Json(collect): Json<CniCollect>) -> Answer {
     let valid = collect.valid.into_iter().map(|key| (key.container_id, key.if_name)).collect();
-    swarm.context.engine.containers().cni().collect(&collect.config, &valid).await?;
+    engine.containers().cni().collect(&collect.config, &valid).await?;
     done()
 }
 

@@ -33,8 +33,8 @@ pub async fn watch(State(managers): State<Managers>, query: Params) -> Answer {
     // The first check determines the HTTP status. Only changes made before the request count, not later ones.
     let (revision, first) = look(&managers, 0).await?;
     json_lines(stream::unfold(Some((managers, first, None)), move |state| async move {
-        let (managers, mut now, said) = state?;
-        while said.as_ref() == Some(&now) {
+        let (managers, mut now, sent) = state?;
+        while sent.as_ref() == Some(&now) {
             if end.is_some_and(|end| Instant::now() >= end) {
                 return None;
             }

@@ -107,8 +107,8 @@ async fn answer(
         Some(match chunks.next().await {
             Some(Ok(chunk)) => (log.take(chunk), Some((chunks, log))),
             Some(Err(status)) => {
-                let said = log.send_error(ApiError::from(status).message);
-                (said, Some((stream::empty().boxed(), log)))
+                let failure = log.send_error(ApiError::from(status).message);
+                (failure, Some((stream::empty().boxed(), log)))
             }
             None => (log.end(), None),
         })
@@ -153,8 +153,8 @@ impl Log {
         let open = std::mem::take(&mut self.lines).rest();
         let mut pieces: Vec<_> = open.filter_map(|(source, line)| self.piece(&source, &line)).collect();
         if !self.errors.is_empty() && !self.raw {
-            let said = format!("Error grabbing logs: {}\n", self.errors.join("; "));
-            pieces.push(frames::frame(Output::Failure, said.as_bytes()));
+            let failure = format!("Error grabbing logs: {}\n", self.errors.join("; "));
+            pieces.push(frames::frame(Output::Failure, failure.as_bytes()));
         }
         pieces
     }

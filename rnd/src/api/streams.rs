@@ -164,6 +164,7 @@ pub async fn attach(
 ) -> Answer {
     let id = engine.containers().resolve(&key)?;
     let keys = DetachKeys::parse(query.text("detachKeys"))?;
+    engine.stdio().check_attachable(&id)?;
     let tty = engine.stdio().has_terminal(&id);
     let wanted = AttachedStreams {
         stdin: query.flag("stdin"),
@@ -180,7 +181,7 @@ pub async fn attach(
     };
     // The attachment must be established before the response is sent, because clients then start the container.
     let attached = match query.flag("stream") {
-        true => Some(engine.stdio().attach(&id, wanted.stdin).await?),
+        true => Some(engine.stdio().attach(&id, wanted.stdin).await),
         false => None,
     };
     let keys = (tty && wanted.stdin).then_some(keys);

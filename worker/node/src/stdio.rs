@@ -83,27 +83,32 @@ impl Stdio {
         Ok(lines.ready_chunks(LINES_AT_ONCE).map(move |lines| lines.into_iter().map(line).collect()).boxed())
     }
 
+    /// Refuses a paused container, as Docker does even if only its past output is wanted.
+    pub fn check_attachable(&self, id: &ContainerId) -> Result<(), ApiError> {
+        if self.runtime.is_paused(id) {
+            let why = format!("Container {id} is paused, unpause the container before attach");
+            return Err(ApiError::conflict(why));
+        }
+        Ok(())
+    }
+
     /// Attaches to the current run, or else to the next one, of which no output is then lost. The result waits
     /// for that run, and is `None` if it does not start.
     pub async fn attach(
         &self,
         id: &ContainerId,
         stdin: bool,
-    ) -> Result<impl Future<Output = Option<Attached>> + use<>, ApiError> {
-        if self.runtime.is_paused(id) {
-            let why = format!("Container {id} is paused, unpause the container before attach");
-            return Err(ApiError::conflict(why));
-        }
+    ) -> impl Future<Output = Option<Attached>> + use<> {
         let size = self.containers.console_size(id).filter(|_| self.has_terminal(id));
         let status = self.containers.watch(id);
         let attached = self.runtime.attach(id, AttachOptions { stdin, size }).await;
-        Ok(async move {
+        async move {
             tokio::select! {
-                biased;
-                attached = attached => attached.ok()?.ok(),
-                () = not_started(status) => None,
+                            biased;
+                            attached = attached => attached.ok()?.ok(),
+                            () = not_started(status) => None,
             }
-        })
+        }
     }
 
     /// Resizes the terminal of a running container.

@@ -161,9 +161,9 @@ mod tests {
         let text = "# syntax=docker/dockerfile:1\n# a comment\nFROM busybox as one\n\nRUN echo a && \\\n  # why\n  echo b\n\
                     copy --from=one --chown=1:2 a b /c/\nCMD [\"x\", \"y\"]";
         let all = parse(text).unwrap();
-        let said: Vec<_> = all.iter().map(|i| (i.word.as_str(), i.rest.as_str())).collect();
+        let parsed: Vec<_> = all.iter().map(|i| (i.word.as_str(), i.rest.as_str())).collect();
         assert_eq!(
-            said,
+            parsed,
             [
                 ("FROM", "busybox as one"),
                 ("RUN", "echo a &&   echo b"),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_name_their_line() {
         for (text, words) in [
             ("", "cannot be empty"),
             ("FROM x\nFOO y", "line 2: unknown instruction: FOO"),

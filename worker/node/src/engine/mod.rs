@@ -340,6 +340,12 @@ impl Engine {
         self.0.reconciler.status().borrow().clone()
     }
 
+    /// The resolver's address in a sandbox and the search domains, for runtimes that write `resolv.conf` themselves.
+    pub fn resolver(&self) -> (&'static str, Vec<String>) {
+        let defaults = self.0.defaults.borrow().clone();
+        (runtime::RESOLVER, concurrency::blocking(|| runtime::search_domains(&defaults.dns)))
+    }
+
     /// The resolver's counters.
     pub fn dns_counts(&self) -> &DnsCounts {
         &self.0.dns_counts

@@ -288,7 +288,7 @@ impl LocalNetworks {
         let is_new = !stored.networks.contains_key(&id);
         // Written before the device is created, so that the next daemon always recognises the device.
         if is_new {
-            durable::create(&path, &bytes, durable::PRIVATE).map_err(disk)?;
+            concurrency::blocking(|| durable::create(&path, &bytes, durable::PRIVATE)).map_err(disk)?;
         } else {
             stored.save(&network).map_err(disk)?;
         }
