@@ -1,50 +1,82 @@
-//! How long a swarm of three managers with default settings accepts no writes after its leader was killed (kill -9), as
-//! seen by a user of another manager. Prints each round, the median and the worst.
+//! How long a swarm of three managers with default settings accepts no writes after its leader was killed
+//! (kill -9), as seen by a user of another manager. Compared with a swarm of Debian's `dockerd`.
 //!
-//! `cargo bench --workspace --bench failover -- 20`
+//! `make bench BENCHES=failover`
 
-use std::time::{Duration, Instant};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, ensure};
-use cluster_tests::Cluster;
-use nix::sys::signal::Signal;
+use anyhow::{Result, ensure};
+use cluster_tests::{
+    Cluster, Lan, Namespace,
+    bench::{
+        self,
+        dockerd::Dockerd,
+        table::{Aim, Samples, Table, Unit},
+    },
+    host::timed,
+    wait,
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
-const ROUNDS: usize = 20;
-/// An attempt that takes longer has failed.
-const LIMIT: Duration = Duration::from_secs(30);
+const ROUNDS: usize = 15;
+/// Docker's rounds take much longer, so it has one for this many of ours.
+const BASELINE_EVERY: usize = 5;
 
-fn main() -> Result<()> {
-    let rounds = std::env::args().skip(1).find_map(|a| a.parse().ok()).unwrap_or(ROUNDS);
+fn main() -> ExitCode {
+    bench::run("Failover", run)
+}
+
+fn run() -> Result<()> {
     let mut cluster = Cluster::managed(3, 3)?;
-    let mut took = Vec::new();
-    for round in 0..rounds {
+    let (mut ours, mut dockers) = (Samples::new(Unit::Time), Samples::new(Unit::Time));
+    for round in 0..ROUNDS {
         let leader = cluster.leader()?;
-        let other = (leader + 1 + round % 2) % 3;
-        cluster.ask(other);
+        cluster.ask((leader + 1 + round % 2) % 3);
         cluster.hosts[leader].stop(Signal::SIGKILL)?;
-        let start = Instant::now();
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let name = format!("r{round}a{attempts}");
-            let output = cluster.manager().try_rnctl(&["network", "create", "-d", "overlay", &name])?;
-            if output.status.success() {
-                break;
-            }
-            ensure!(start.elapsed() < LIMIT, "no write within {LIMIT:?}");
-        }
-        let elapsed = start.elapsed();
-        println!("round {:>2}: {:>5} ms, {attempts} attempts", round + 1, elapsed.as_millis());
-        took.push(elapsed);
+        ours.push_time(next_write(round, |args| cluster.manager().rnctl(args))?);
         cluster.hosts[leader].start()?;
         cluster.wait_managers(3)?;
+        if round % BASELINE_EVERY == 0 {
+            dockers.push_time(docker_failover()?);
+        }
     }
-    took.sort();
-    let worst = took.last().context("no round")?;
-    println!(
-        "leader lost -> next write, {rounds} times: median {} ms, worst {} ms",
-        took[took.len() / 2].as_millis(),
-        worst.as_millis()
-    );
+    let mut table = Table::new();
+    table.beside("leader killed -> next write", &ours, "dockerd", &dockers, Aim::None);
+    table.end();
     Ok(())
+}
+
+/// The time until a client's write is accepted. Each attempt has its own name: a failed one may yet be applied.
+fn next_write(round: usize, client: impl Fn(&[&str]) -> Result<String>) -> Result<Duration> {
+    let mut attempt = 0;
+    let write = || {
+        attempt += 1;
+        client(&["network", "create", "-d", "overlay", &format!("r{round}a{attempt}")])
+    };
+    Ok(timed(|| wait::until("a write is accepted", wait::LONG, write))?.0)
+}
+
+fn docker_failover() -> Result<Duration> {
+    let lan = Lan::new()?;
+    let start = || -> Result<(String, Dockerd)> {
+        let ns = Arc::new(Namespace::new("dockerd")?);
+        Ok((lan.plug(&ns)?.v4.to_string(), Dockerd::within(ns, &[])?))
+    };
+    let ((at, leader), followers) = (start()?, [start()?, start()?]);
+    leader.docker(&["swarm", "init", "--advertise-addr", &at])?;
+    let token = leader.docker(&["swarm", "join-token", "-q", "manager"])?;
+    for (own, follower) in &followers {
+        follower.docker(&["swarm", "join", "--token", &token, "--advertise-addr", own, &at])?;
+    }
+    let client = |args: &[&str]| followers[0].1.docker(args);
+    wait::until("both follow", wait::LONG, || {
+        let nodes = client(&["node", "ls"])?;
+        ensure!(nodes.matches("Reachable").count() == 2, "{nodes}");
+        Ok(())
+    })?;
+    kill(Pid::from_raw(leader.pid()?), Signal::SIGKILL)?;
+    next_write(0, client)
 }

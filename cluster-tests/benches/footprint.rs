@@ -12,6 +12,7 @@ use cluster_tests::{
     Cluster, Host,
     bench::{
         self,
+        dockerd::Dockerd,
         memory::{self, Memory},
         table::{Aim, Samples, Table, Unit},
     },
@@ -30,12 +31,19 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     cluster.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
+    let docker = Dockerd::start()?;
+    docker.docker(&["swarm", "init", "--advertise-addr", "127.0.0.1"])?;
+    docker.docker(&["network", "create", "-d", "overlay", "app"])?;
     let mut table = Table::new();
     // The aims are for a busy daemon. An idle one needs less.
     let aim = Aim::Below(60e6);
     let nodes = [("rnd, manager and worker", 0, aim), ("rnd, worker", 1, aim)];
     for (what, host, aim) in nodes {
         daemon(&mut table, &format!("{what}, idle"), &cluster.hosts[host], aim)?;
+    }
+    rows(&mut table, "dockerd, manager and worker, idle", &[memory::of(docker.pid()?)?], Aim::None);
+    for pid in memory::processes("containerd", docker.dir())? {
+        rows(&mut table, "its containerd", &[memory::of(pid)?], Aim::None);
     }
 
     let all = (2 * TASKS).to_string();
