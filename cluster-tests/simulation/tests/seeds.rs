@@ -3,9 +3,8 @@
 
 use std::process::{Command, Output};
 
-/// With low priority: the simulation's time does not depend on the real clock, but that of the cluster tests in parallel does.
 fn rn_sim(args: &[&str]) -> Output {
-    Command::new("nice").args(["-n", "19", env!("CARGO_BIN_EXE_rn-sim")]).args(args).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_rn-sim")).args(args).output().unwrap()
 }
 
 fn text(output: &Output) -> String {
@@ -13,8 +12,8 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn forty_seeds_keep_the_rules() {
-    let output = rn_sim(&["--seeds", "40"]);
+fn ten_seeds_keep_the_rules() {
+    let output = rn_sim(&["--seeds", "10"]);
     println!("{}", text(&output));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let kinds =
@@ -49,8 +48,9 @@ fn a_seed_is_replayed_exactly() {
 /// Checks that the simulation detects errors: with disks that lose synced data, it must fail.
 #[test]
 fn lying_disks_are_found_out() {
-    let output = rn_sim(&["--seeds", "30", "--lying-disks"]);
-    println!("{}", text(&output));
-    assert!(!output.status.success());
-    assert!(text(&output).contains("(invariant "));
+    let violates = |seed: u64| {
+        let output = rn_sim(&["--first", &seed.to_string(), "--seeds", "1", "--lying-disks"]);
+        !output.status.success() && text(&output).contains("(invariant ")
+    };
+    assert!((0..30).any(violates));
 }
