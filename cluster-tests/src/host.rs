@@ -424,10 +424,10 @@ pub fn sweep(dir: &Path) {
         let command = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).replace('\0', " ");
         if command.contains(&dir) && command.contains("rn-shim") {
-            for child in children(pid) {
-                let _ = kill(Pid::from_raw(child), Signal::SIGKILL);
+            // The shim first: it would record its container's exit, which no power failure leaves time for.
+            for pid in [pid].into_iter().chain(children(pid)) {
+                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }
     cgroup::remove_left(Path::new(&dir));

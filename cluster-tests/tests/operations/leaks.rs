@@ -57,8 +57,11 @@ fn swarm_leave_leaves_nothing_of_a_container_that_is_being_created() -> Result<(
         let catching = scope.spawn(|| {
             let start = Instant::now();
             while start.elapsed() < wait::LONG {
-                if let Some(shim) = memory::processes("rn-shim", worker.dir())?.into_iter().min() {
-                    return Ok(kill(Pid::from_raw(shim), Signal::SIGSTOP).map(|()| Pid::from_raw(shim))?);
+                // The one that was found may have ended meanwhile.
+                if let Some(shim) = memory::processes("rn-shim", worker.dir())?.into_iter().min()
+                    && kill(Pid::from_raw(shim), Signal::SIGSTOP).is_ok()
+                {
+                    return Ok(Pid::from_raw(shim));
                 }
             }
             bail!("no shim was started")

@@ -141,7 +141,7 @@ fn a_published_port_that_a_host_process_uses_is_a_reported_conflict() -> Result<
         let info = host.try_rnctl(&["info"])?;
         let warnings = String::from_utf8_lossy(&info.stderr).into_owned();
         ensure!(
-            warnings.contains("8080") && warnings.contains("refusals"),
+            warnings.contains("8080") && warnings.contains(env!("CARGO_CRATE_NAME")),
             "it names the port and who holds it: {warnings}"
         );
         Ok(())
