@@ -109,7 +109,12 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
     let pace = &network.pace;
     let period = pace.heartbeat().div_f32(2.0).max(Duration::from_millis(5));
     let (mut isolation, mut patience) = (Isolation::default(), ElectionBackoff::new(pace.election()));
+    let mut leader = contact.leader();
     while stop.run_until_cancelled(pace.wait(period)).await.is_some() {
+        // Otherwise a manager that has drawn a long timeout keeps it, and loses every election.
+        if std::mem::replace(&mut leader, contact.leader()) != leader {
+            patience.share = ElectionBackoff::random_share();
+        }
         let (membership, state) = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow();
@@ -162,8 +167,12 @@ struct ElectionBackoff {
 
 impl ElectionBackoff {
     fn new(time: Duration) -> Self {
-        let share = rand::random_range(1.0..1.25);
+        let share = Self::random_share();
         Self { until: Instant::now() + time.mul_f32(share), share }
+    }
+
+    fn random_share() -> f32 {
+        rand::random_range(1.0..1.25)
     }
 
     fn is_over(&self) -> bool {
