@@ -65,8 +65,8 @@ fn missing_nft_is_the_machines_fault() -> Result<()> {
     host.start()?;
 
     let (code, text) = host.rnctl_fails(&["run", "--name", "web", IMAGE, "true"])?;
-    ensure!(code == 125 && text.contains("nftables"), "{code} {text}");
-    host.docker_says(&["run", IMAGE, "true"], 125, &["the program nft"])?;
+    ensure!(code == 125 && text.matches("install the package nftables").count() == 1, "{code} {text}");
+    host.docker_says(&["run", IMAGE, "true"], 125, &["the program nft", "install the package nftables"])?;
     let error = start_fails(host, "web", 500, "start-failed", "128")?;
     ensure!(error["help"] == "install the package nftables", "{error}");
     Ok(())

@@ -57,8 +57,10 @@ pub fn removal(error: ApiError, id: &str, version: ApiVersion) -> ApiError {
 
 /// The body of an error. Commands in its message are changed to `docker …`.
 pub fn body(error: &ApiError) -> ErrorResponse {
+    // Docker's clients print only the message, and the user of a failed start needs the way out.
+    let message = if error.is(Reason::StartFailed) { error.to_string() } else { error.message.clone() };
     ErrorResponse {
-        message: error.message.replace("\"rnctl ", "\"docker "),
+        message: message.replace("\"rnctl ", "\"docker "),
         help: error.help.clone(),
         reason: error.reason,
     }
@@ -87,7 +89,9 @@ pub fn read(status: u16, body: &[u8]) -> ApiError {
         _ if sent.message.contains("update out of sequence") => Kind::OutOfSequence,
         _ => Kind::Internal,
     };
-    ApiError { kind, message: sent.message.replace("\"docker ", "\"rnctl "), help: sent.help, reason }
+    let message = sent.message.replace("\"docker ", "\"rnctl ");
+    let without_help = sent.help.as_ref().and_then(|help| message.strip_suffix(help)?.strip_suffix('\n'));
+    ApiError { kind, message: without_help.unwrap_or(&message).into(), help: sent.help, reason }
 }
 
 /// dockerd and older releases of rnd send no reason, so it is read from Docker's wording, as Docker's client
