@@ -102,6 +102,15 @@ mod tests {
     use crate::model::ContainerId;
 
     #[test]
+    fn frozen_failure_has_its_own_exit_code() {
+        let mut stored = pb::ContainerDefinition::from(Definition::new(ContainerId::random()));
+        prost::Message::merge(&mut stored, &b"\x6a\x11permission denied\x80\x01\x80\x01"[..]).unwrap();
+        let read = Definition::try_from(stored.clone()).unwrap();
+        assert_eq!(read.failure, Some(StartFailure { message: "permission denied".into(), exit_code: 128 }));
+        assert_eq!(pb::ContainerDefinition::from(read), stored);
+    }
+
+    #[test]
     fn failure_stored_without_exit_code_keeps_the_one_it_had() {
         for (error, code) in [
             ("exec: \"x\": executable file not found in $PATH", Some(127)),
