@@ -54,7 +54,7 @@ fn command_reference_is_current() -> Result<(), Box<dyn Error>> {
     // Tests run in their crate's directory.
     let path = Path::new("../docs/reference/commands.md");
     if env::var_os("RN_REGENERATE").is_some() {
-        fs::write(path, page())?;
+        durable::save_unsynced(path, page().as_bytes(), durable::PUBLIC)?;
     }
     assert!(fs::read_to_string(path)? == page(), "the command reference is out of date: run `{REGENERATE}`");
     Ok(())

@@ -21,7 +21,7 @@ fn run(state: &mut State, commands: Vec<Command>) -> Applied {
 }
 
 #[track_caller]
-fn accepted(state: &mut State, command: Command) -> Vec<Change> {
+fn accepted(state: &mut State, command: Command) -> Vec<super::Change> {
     let applied = run(state, vec![command.clone()]);
     assert_eq!(applied.outcomes, [Ok(())], "{command:?}");
     applied.changes
