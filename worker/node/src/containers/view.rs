@@ -66,6 +66,7 @@ impl<'a> Viewer<'a> {
                 size: None,
             });
         };
+        definition.created_at = Timestamp(record.created_at);
         let ContainerRecord { task, image_id, mounts, logging, .. } = record;
         (spec.image, spec.hostname, spec.labels) = (record.image, record.hostname, record.labels);
         if !logging.driver.is_empty() {
@@ -110,7 +111,7 @@ impl<'a> Viewer<'a> {
     /// it, as on a locked manager, the runtime's record has to do.
     fn of_task(&self, record: &ContainerRecord) -> (Definition, Vec<ContainerNetwork>) {
         let mut definition = Definition::new(record.id.clone());
-        (definition.name, definition.created_at) = (record.name.clone(), Timestamp(record.created_at));
+        definition.name = record.name.clone();
         let env = record.env.clone();
         let Some(task) = record.task.as_ref().and_then(|of| self.assigned.tasks.get(&of.task)) else {
             let (command, tty) = (record.command.clone(), record.tty);
