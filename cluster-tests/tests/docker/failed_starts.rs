@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Host, docker::CLIENT, host::binary, image::IMAGE, wait};
+use cluster_tests::{Cluster, Host, docker::CLIENT, host::binary, image::IMAGE};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ fn start_fails(host: &Host, name: &str, status: u16, reason: &str, code: &str) -
     let answer = host.http("POST", &format!("/containers/{name}/start"))?;
     let body: Value = serde_json::from_str(&answer.body)?;
     ensure!(answer.status == status && body["reason"] == reason, "{name}: {answer:?}");
-    wait::until("the exit code is shown", wait::LONG, || has_exit_code(host, name, code))?;
+    has_exit_code(host, name, code)?;
     Ok(body)
 }
 

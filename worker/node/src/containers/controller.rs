@@ -514,14 +514,19 @@ impl ContainerController {
         let (state, err) = (TaskState::Rejected, error.message.clone());
         self.last = Some(TaskStatus { state, err, exit_code: Some(code), ..TaskStatus::default() });
         let ordered = !self.starters.is_empty();
-        // Without a reason, clients would guess one from the message.
-        self.answer_starters(&Err(ApiError { reason: error.reason.or(Some(Reason::StartFailed)), ..error }));
         let Definition { restart, restarts, stopped, .. } = self.definition;
         if !ordered && restart.after_exit(code, restarts, stopped) {
             self.delay = restart_delay(self.delay, Duration::ZERO);
             self.restart_at = Some(Instant::now() + self.delay);
         }
         self.save();
+        // Whoever gets the answer may inspect or list it next.
+        self.publish_status();
+        if ordered && self.is_idle() && self.definition.auto_remove {
+            self.containers.table().remove(&self.definition.id);
+        }
+        // Without a reason, clients would guess one from the message.
+        self.answer_starters(&Err(ApiError { reason: error.reason.or(Some(Reason::StartFailed)), ..error }));
     }
 
     /// Stops it until a user starts it; false if it is not supervised.
