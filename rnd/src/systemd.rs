@@ -4,17 +4,25 @@ use std::{
     convert::Infallible,
     env,
     fs::{self, File, Metadata},
-    io,
+    io::{self, IoSlice},
     os::{
         fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
-        unix::{fs::MetadataExt, net::UnixListener},
+        unix::{
+            ffi::OsStrExt,
+            fs::MetadataExt,
+            net::{UnixDatagram, UnixListener},
+        },
     },
     path::Path,
     process::Stdio,
     time::Duration,
 };
 
-use nix::{errno::Errno, libc};
+use nix::{
+    errno::Errno,
+    libc,
+    sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg},
+};
 use sd_notify::NotifyState;
 use tokio::{process::Command, time::timeout};
 
@@ -27,9 +35,23 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 const EXTEND_MICROS: u32 = 90_000_000;
 
+/// Sends one message. `sd_notify` takes every address for a path, so abstract ones (`@name`) are served here.
+fn notify(states: &[NotifyState<'_>], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let address = env::var_os(NOTIFY_SOCKET).unwrap_or_default();
+    let Some(name) = address.as_bytes().strip_prefix(b"@") else {
+        return sd_notify::notify_with_fds(states, fds);
+    };
+    let text: String = states.iter().map(|state| format!("{state}\n")).collect();
+    let fds: Vec<_> = fds.iter().map(AsRawFd::as_raw_fd).collect();
+    let (socket, to) = (UnixDatagram::unbound()?, UnixAddr::new_abstract(name)?);
+    let (text, rights) = ([IoSlice::new(text.as_bytes())], [ControlMessage::ScmRights(&fds)]);
+    sendmsg(socket.as_raw_fd(), &text, &rights, MsgFlags::MSG_NOSIGNAL, Some(&to))?;
+    Ok(())
+}
+
 /// Lets `systemctl start` return, and the units after this one begin.
 pub fn notify_ready() {
-    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+    if let Err(error) = notify(&[NotifyState::Ready], &[]) {
         tracing::warn!(%error, "cannot tell systemd that the daemon is ready");
     }
 }
@@ -54,7 +76,7 @@ pub async fn is_shutting_down() -> bool {
 /// Grace periods may be longer than the time that systemd gives a service to stop.
 pub async fn extend_stop_timeout() -> Infallible {
     loop {
-        if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(EXTEND_MICROS)]) {
+        if let Err(error) = notify(&[NotifyState::ExtendTimeoutUsec(EXTEND_MICROS)], &[]) {
             tracing::warn!(%error, "cannot ask systemd for more time");
         }
         tokio::time::sleep(EXTEND_INTERVAL).await;
@@ -100,8 +122,8 @@ impl KeptSockets {
     pub fn keep(&mut self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
         self.left.clear();
         let name = NotifyState::FdName("api");
-        sd_notify::notify(&[NotifyState::FdStoreRemove, name.clone()])?;
-        sd_notify::notify_with_fds(&[NotifyState::FdStore, name], sockets)
+        notify(&[NotifyState::FdStoreRemove, name.clone()], &[])?;
+        notify(&[NotifyState::FdStore, name], sockets)
     }
 }
 
@@ -121,16 +143,17 @@ mod tests {
         io::IoSliceMut,
         os::{
             fd::{AsFd, RawFd},
+            linux::net::SocketAddrExt,
             unix::{
                 fs::symlink,
-                net::{UnixDatagram, UnixStream},
+                net::{SocketAddr, UnixStream},
             },
         },
     };
 
     use nix::{
         cmsg_space,
-        sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
+        sys::socket::{ControlMessageOwned, recvmsg},
     };
 
     use super::*;
@@ -167,10 +190,11 @@ mod tests {
             return kept.keep(&[socket.as_fd()]).unwrap();
         }
         let dir = tempfile::tempdir().unwrap();
-        let (path, notify) = (dir.path().join("api.sock"), dir.path().join("notify"));
-        let manager = UnixDatagram::bind(&notify).unwrap();
+        // The cluster test of readiness has a path.
+        let (path, name) = (dir.path().join("api.sock"), dir.path().display().to_string());
+        let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         let mut first = std::process::Command::new(env::current_exe().unwrap());
-        first.arg("kept_socket_serves_the_next_daemon").env(NOTIFY_SOCKET, notify);
+        first.arg("kept_socket_serves_the_next_daemon").env(NOTIFY_SOCKET, format!("@{name}"));
         assert!(first.env("RN_TEST_SOCKET", &path).output().unwrap().status.success());
 
         assert_eq!(receive(&manager).0, "FDSTOREREMOVE=1\nFDNAME=api\n");
