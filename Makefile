@@ -102,11 +102,12 @@ chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n
 	cargo build --workspace $(STARTED) --bin rn-chaos
 	$(BIN)/rn-chaos $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0)) --rounds $(or $(ROUNDS),3) $(if $(KEEP),--keep)
 
-# Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own.
+# Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
+# it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.
 fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the targets
 	@cargo fuzz --version >/dev/null 2>&1 || { echo "install it first: cargo install cargo-fuzz" >&2; exit 1; }
 	@cd cluster-tests/fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
-	  mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
+	  cp ../../Cargo.lock . && mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
 	  cargo fuzz run --sanitizer none $(TARGET) corpus/$(TARGET) seeds/$(TARGET) -- \
 	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
