@@ -50,7 +50,7 @@ make_archive() {
     mkdir -p "$tree"/{bin,scripts}
     cp "${programs[@]/#/$bin/}" "$tree/bin"
     ln -s ../deploy/scripts/install.sh "$tree/scripts"
-    cp -r LICENSE README.md docs deploy "$tree"
+    cp -r LICENSE ./*.md docs deploy "$tree"
     # These only work in a clone of the repository.
     rm -rf "$tree"/deploy/{debian,vagrant}
     find "$tree/deploy/scripts" -type f ! -name install.sh -delete
@@ -65,7 +65,7 @@ rn $version for Linux on $(uname -m)
 
 Needed: Linux 5.16, glibc $glibc, each or newer; libseccomp.so.2; the programs nft, ps and cp, and tini for --init; certificates of authorities in /etc/ssl/certs.
 
-  bin       the programs        docs      README.md says which answers what
+  bin       the programs        docs      the manual; README.md lists its pages
   deploy    systemd, a first try in containers, Prometheus and Grafana
 INSTALL
     tar -C "$dir" --owner=0 --group=0 --sort=name -czf "$tree.tar.gz" "$name"
