@@ -329,8 +329,8 @@ mod tests {
         },
     };
     use proto::model::{
-        Availability, EndpointSpec, Meta, NodeStatus, Revision, Role, Service, ServiceId, ServiceMode,
-        ServiceSpec, TaskSpec, TaskStatus, Timestamp,
+        Availability, EndpointSpec, NodeStatus, Revision, Role, Service, ServiceId, ServiceMode, ServiceSpec,
+        TaskSpec, Timestamp,
     };
 
     use super::*;
@@ -365,10 +365,9 @@ mod tests {
 
     #[test]
     fn a_task_that_goes_back_is_seen() {
-        let service = Service {
-            id: ServiceId::random(),
-            meta: Meta::default(),
-            spec: ServiceSpec {
+        let service = Service::new(
+            ServiceId::random(),
+            ServiceSpec {
                 name: "web".into(),
                 labels: BTreeMap::new(),
                 task: TaskSpec::default(),
@@ -378,33 +377,11 @@ mod tests {
                 endpoint: EndpointSpec::default(),
                 as_written: String::new(),
             },
-            previous_spec: None,
-            spec_version: Revision(0),
-            allocation: None,
-            conditions: Vec::new(),
-            update_status: None,
-            executed_at: Default::default(),
-        };
+        );
         let task = Task {
-            id: TaskId::random(),
-            meta: Meta::default(),
-            service_id: service.id.clone(),
-            service_name: "web".into(),
             slot: 1,
-            spec: TaskSpec::default(),
-            spec_version: Revision(0),
-            allocation: None,
-            node_id: None,
             desired: TaskState::Ready,
-            status: TaskStatus::default(),
-            conditions: Vec::new(),
-            start_after: Timestamp(0),
-            running_at: Timestamp(0),
-            ended_at: Timestamp(0),
-            attached_container: None,
-            job: false,
-            generic_resources: Default::default(),
-            log_driver: None,
+            ..Task::new(TaskId::random(), service.id.clone(), "web".into())
         };
         let begun = Bootstrap::new(InitOptions::default()).unwrap().commands();
         let with = |more: Vec<Command>| begun.clone().into_iter().chain(more).collect::<Vec<_>>();

@@ -195,15 +195,9 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         arch: "x86_64".into(),
         nano_cpus: 4_000_000_000,
         memory_bytes: 8 << 30,
-        engine_version: String::new(),
-        engine_labels: Default::default(),
         advertise_addr: Some(net::addr(host).ip()),
-        data_path_addr: None,
         underlay_mtu: 1500,
-        missing_features: Vec::new(),
-        gossip_port: None,
-        generic_resources: Default::default(),
-        own_subnets: Vec::new(),
+        ..NodeDescription::default()
     };
     let (node, cluster) = (identity.node_id().clone(), identity.cluster_id().clone());
     let dir = WorkerDir::open(&dir)?;

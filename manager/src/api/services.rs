@@ -2,7 +2,7 @@
 
 use proto::{
     error::ApiError,
-    model::{Meta, Revision, Service, ServiceId, ServiceMode, ServiceSpec, TaskState, Timestamp},
+    model::{Revision, Service, ServiceId, ServiceMode, ServiceSpec, TaskState},
     pb,
 };
 
@@ -22,17 +22,7 @@ impl Api {
     ) -> Result<Service, ApiError> {
         let created = self.once(attempt, async {
             let spec = self.judged(|state| validate::service::create(state, spec.clone())).await?;
-            let service = Service {
-                id: ServiceId::random(),
-                meta: Meta::default(),
-                spec,
-                previous_spec: None,
-                spec_version: Revision::default(),
-                allocation: None,
-                conditions: Vec::new(),
-                update_status: None,
-                executed_at: Timestamp::default(),
-            };
+            let service = Service::new(ServiceId::random(), spec);
             Ok((service.id.to_string(), Command::CreateService(Box::new(service))))
         });
         let id = created.await?;

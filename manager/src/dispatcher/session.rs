@@ -79,17 +79,9 @@ mod tests {
             hostname: format!("h{host}"),
             os: "linux".into(),
             arch: "x86_64".into(),
-            nano_cpus: 0,
-            memory_bytes: 0,
-            engine_version: String::new(),
-            engine_labels: Default::default(),
             advertise_addr: Some([192, 0, 2, host].into()),
-            data_path_addr: None,
             underlay_mtu: 1500,
-            missing_features: Vec::new(),
-            gossip_port: None,
-            generic_resources: Default::default(),
-            own_subnets: Vec::new(),
+            ..NodeDescription::default()
         });
         node
     }

@@ -79,32 +79,17 @@ pub fn node_label(state: &State, node: &NodeId) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use proto::model::{Meta, Revision, TaskSpec, TaskState, TaskStatus, Timestamp};
+    use proto::model::Revision;
 
     use super::*;
     use crate::api::validate::service::tests::service;
 
     fn task(service: &ServiceId, node: Option<&NodeId>) -> Task {
         Task {
-            id: TaskId::random(),
-            meta: Meta::default(),
-            service_id: service.clone(),
-            service_name: "web".into(),
             slot: 1,
-            spec: TaskSpec::default(),
             spec_version: Revision(1),
-            allocation: None,
             node_id: node.cloned(),
-            desired: TaskState::Running,
-            status: TaskStatus::default(),
-            conditions: Vec::new(),
-            start_after: Timestamp::default(),
-            running_at: Timestamp::default(),
-            ended_at: Timestamp::default(),
-            attached_container: None,
-            job: false,
-            generic_resources: Default::default(),
-            log_driver: None,
+            ..Task::new(TaskId::random(), service.clone(), "web".into())
         }
     }
 

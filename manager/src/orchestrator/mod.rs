@@ -16,9 +16,7 @@ mod slot;
 
 use std::sync::Arc;
 
-use proto::model::{
-    GenericResources, Meta, Millis, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
-};
+use proto::model::{Meta, Millis, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use crate::{
     control_loop::Plan,
@@ -106,14 +104,10 @@ impl Pass<'_> {
         let service = self.service;
         let usual = self.state.cluster.as_ref().and_then(|cluster| cluster.spec.log_driver.clone());
         let task = Task {
-            id: (self.new_id)(),
             meta: Meta { created_at: self.now, updated_at: self.now, ..Meta::default() },
-            service_id: service.id.clone(),
-            service_name: service.spec.name.clone(),
             slot,
             spec: service.spec.task.clone(),
             spec_version: service.spec_version,
-            allocation: None,
             node_id,
             desired,
             status: TaskStatus {
@@ -122,14 +116,10 @@ impl Pass<'_> {
                 message: "created".into(),
                 ..TaskStatus::default()
             },
-            conditions: Vec::new(),
             start_after,
-            running_at: Timestamp::default(),
-            ended_at: Timestamp::default(),
-            attached_container: None,
             job: service.spec.mode.is_job(),
-            generic_resources: GenericResources::default(),
             log_driver: usual.filter(|_| service.spec.task.container.log_driver.is_none()),
+            ..Task::new((self.new_id)(), service.id.clone(), service.spec.name.clone())
         };
         self.plan.push(Command::CreateTask(Box::new(task)));
     }

@@ -101,41 +101,11 @@ pub(crate) fn service(n: usize, networks: &[usize], ports: Vec<PortConfig>) -> S
         endpoint: EndpointSpec { ports, ..EndpointSpec::default() },
         as_written: String::new(),
     };
-    Service {
-        id: id("service", n),
-        meta: Meta::default(),
-        spec,
-        previous_spec: None,
-        spec_version: Revision(0),
-        allocation: None,
-        conditions: Vec::new(),
-        update_status: None,
-        executed_at: Timestamp::default(),
-    }
+    Service::new(id("service", n), spec)
 }
 
 pub(crate) fn task(n: usize, service: usize) -> Task {
-    Task {
-        id: id("task", n),
-        meta: Meta::default(),
-        service_id: id("service", service),
-        service_name: format!("svc{service}"),
-        slot: 1,
-        spec: TaskSpec::default(),
-        spec_version: Revision(0),
-        allocation: None,
-        node_id: None,
-        desired: TaskState::Running,
-        status: TaskStatus::default(),
-        conditions: Vec::new(),
-        start_after: Timestamp(0),
-        running_at: Timestamp(0),
-        ended_at: Timestamp(0),
-        attached_container: None,
-        job: false,
-        generic_resources: GenericResources::default(),
-        log_driver: None,
-    }
+    Task { slot: 1, ..Task::new(id("task", n), id("service", service), format!("svc{service}")) }
 }
 
 /// Service `n`, whose tasks use secret 1 and config 1.
@@ -228,9 +198,7 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Command)> {
         data_path_addr: Some("2001:db8::1".parse().unwrap()),
         underlay_mtu: 1500,
         missing_features: vec!["xfrm".into()],
-        gossip_port: None,
-        generic_resources: GenericResources::default(),
-        own_subnets: Vec::new(),
+        ..NodeDescription::default()
     };
     let seen = NodeStatus {
         state: NodeState::Ready,

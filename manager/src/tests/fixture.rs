@@ -66,14 +66,8 @@ pub(crate) fn node(name: &str) -> Node {
             nano_cpus: 4_000_000_000,
             memory_bytes: 8 << 30,
             engine_version: "0".into(),
-            engine_labels: Default::default(),
-            advertise_addr: None,
-            data_path_addr: None,
             underlay_mtu: 1500,
-            missing_features: Vec::new(),
-            gossip_port: None,
-            generic_resources: Default::default(),
-            own_subnets: Vec::new(),
+            ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         manager_status: None,
@@ -154,17 +148,7 @@ pub(crate) fn service(
         endpoint: EndpointSpec { ports: ports.to_vec(), ..EndpointSpec::default() },
         as_written: String::new(),
     };
-    Service {
-        id: ServiceId::random(),
-        meta: Meta::default(),
-        spec,
-        previous_spec: None,
-        spec_version: Revision(0),
-        allocation: None,
-        conditions: Vec::new(),
-        update_status: None,
-        executed_at: Default::default(),
-    }
+    Service::new(ServiceId::random(), spec)
 }
 
 pub(crate) fn add_service(state: &mut State, service: Service, at: Timestamp) -> ServiceId {

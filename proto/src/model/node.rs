@@ -90,7 +90,7 @@ pub struct NodeSpec {
 }
 
 /// What a node reports about itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeDescription {
     /// Host name.
     pub hostname: String,

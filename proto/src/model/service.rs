@@ -311,6 +311,23 @@ pub struct Service {
     pub executed_at: Timestamp,
 }
 
+impl Service {
+    /// A service that is neither stored nor allocated yet.
+    pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            spec,
+            previous_spec: None,
+            spec_version: Revision::default(),
+            allocation: None,
+            conditions: Vec::new(),
+            update_status: None,
+            executed_at: Timestamp::default(),
+        }
+    }
+}
+
 /// What nodes know of a service: how it is reached. What its tasks run may contain passwords, so a node only gets that with its
 /// own tasks.
 #[derive(Debug, Clone, PartialEq)]

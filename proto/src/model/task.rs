@@ -323,6 +323,31 @@ pub struct Task {
 }
 
 impl Task {
+    /// A task that is wanted running, and has no slot, spec, addresses or node yet.
+    pub fn new(id: TaskId, service_id: ServiceId, service_name: String) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            service_id,
+            service_name,
+            slot: 0,
+            spec: TaskSpec::default(),
+            spec_version: Revision::default(),
+            allocation: None,
+            node_id: None,
+            desired: TaskState::Running,
+            status: TaskStatus::default(),
+            conditions: Vec::new(),
+            start_after: Timestamp::default(),
+            running_at: Timestamp::default(),
+            ended_at: Timestamp::default(),
+            attached_container: None,
+            job: false,
+            generic_resources: GenericResources::default(),
+            log_driver: None,
+        }
+    }
+
     /// The task that holds the addresses of a container started by hand: assigned and wanted running from the beginning.
     pub fn attached(
         container: ContainerId,
@@ -331,25 +356,11 @@ impl Task {
         allocation: TaskAllocation,
     ) -> Self {
         Self {
-            id: TaskId::random(),
-            meta: Meta::default(),
-            service_id: ServiceId::random(),
-            service_name: name,
-            slot: 0,
             spec,
-            spec_version: Revision::default(),
             allocation: Some(allocation),
-            node_id: None,
-            desired: TaskState::Running,
             status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
-            conditions: Vec::new(),
-            start_after: Timestamp::default(),
-            running_at: Timestamp::default(),
-            ended_at: Timestamp::default(),
             attached_container: Some(container),
-            job: false,
-            generic_resources: GenericResources::default(),
-            log_driver: None,
+            ..Self::new(TaskId::random(), ServiceId::random(), name)
         }
     }
 

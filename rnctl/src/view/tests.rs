@@ -31,14 +31,8 @@ fn node() -> Node {
             nano_cpus: 2_000_000_000,
             memory_bytes: 1 << 30,
             engine_version: "0.1.0".into(),
-            engine_labels: BTreeMap::new(),
-            advertise_addr: None,
-            data_path_addr: None,
             underlay_mtu: 1500,
-            missing_features: vec![],
-            gossip_port: None,
-            generic_resources: Default::default(),
-            own_subnets: Vec::new(),
+            ..NodeDescription::default()
         }),
         status: NodeStatus {
             state: NodeState::Ready,

@@ -102,7 +102,7 @@ pub async fn inspect(State(managers): State<Managers>, Key(key): Key) -> Answer 
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use proto::model::{Meta, Revision, ServiceSpec, Timestamp};
+    use proto::model::{Revision, ServiceSpec};
 
     use super::*;
 
@@ -112,15 +112,8 @@ mod tests {
         });
         let spec: docker_api::service::spec::ServiceSpec = serde_json::from_value(json).unwrap();
         Service {
-            id: id.parse().unwrap(),
-            meta: Meta::default(),
-            spec: ServiceSpec::try_from(spec).unwrap(),
-            previous_spec: None,
             spec_version: Revision(1),
-            allocation: None,
-            conditions: Vec::new(),
-            update_status: None,
-            executed_at: Timestamp::default(),
+            ..Service::new(id.parse().unwrap(), ServiceSpec::try_from(spec).unwrap())
         }
     }
 

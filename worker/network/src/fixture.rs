@@ -338,12 +338,7 @@ impl World {
         if self.member.me == id(node) {
             let prefixed = |addr: IpAddr| SubnetAddr { addr, prefix: if addr.is_ipv4() { 24 } else { 64 } };
             let made = Task {
-                id: task.clone(),
-                meta: Meta::default(),
-                service_id: id(service),
-                service_name: service.into(),
                 slot,
-                spec: TaskSpec::default(),
                 spec_version: Revision(1),
                 allocation: Some(TaskAllocation {
                     attachments: vec![Attachment {
@@ -355,16 +350,7 @@ impl World {
                     ports: vec![],
                 }),
                 node_id: Some(id(node)),
-                desired: TaskState::Running,
-                status: TaskStatus::default(),
-                conditions: vec![],
-                start_after: Timestamp(0),
-                running_at: Timestamp(0),
-                ended_at: Timestamp(0),
-                attached_container: None,
-                job: false,
-                generic_resources: Default::default(),
-                log_driver: None,
+                ..Task::new(task.clone(), id(service), service.into())
             };
             let app: &str = "app";
             self.local.sandboxes.insert(

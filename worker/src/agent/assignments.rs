@@ -200,7 +200,7 @@ pub fn from_message(message: pb::AssignmentsMessage) -> Result<Assigned, FoldErr
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use proptest::prelude::*;
-    use proto::model::{Meta, TaskSpec, TaskState, TaskStatus, Timestamp};
+    use proto::model::TaskState;
 
     use std::collections::BTreeMap;
 
@@ -208,25 +208,10 @@ mod tests {
 
     fn task(n: u8, desired: TaskState) -> Task {
         Task {
-            id: format!("t{n}").parse().unwrap(),
-            meta: Meta::default(),
-            service_id: "s1".parse().unwrap(),
-            service_name: "web".into(),
             slot: u64::from(n) + 1,
-            spec: TaskSpec::default(),
-            spec_version: Default::default(),
-            allocation: None,
             node_id: Some("a".parse().unwrap()),
             desired,
-            status: TaskStatus::default(),
-            conditions: Vec::new(),
-            start_after: Timestamp(0),
-            running_at: Timestamp(0),
-            ended_at: Timestamp(0),
-            attached_container: None,
-            job: false,
-            generic_resources: Default::default(),
-            log_driver: None,
+            ..Task::new(format!("t{n}").parse().unwrap(), "s1".parse().unwrap(), "web".into())
         }
     }
 

@@ -251,17 +251,8 @@ impl Bed {
             hostname: "a".into(),
             os: "linux".into(),
             arch: "x86_64".into(),
-            nano_cpus: 0,
-            memory_bytes: 0,
-            engine_version: String::new(),
-            engine_labels: Default::default(),
-            advertise_addr: None,
-            data_path_addr: None,
             underlay_mtu: 1500,
-            missing_features: Vec::new(),
-            gossip_port: None,
-            generic_resources: Default::default(),
-            own_subnets: Vec::new(),
+            ..NodeDescription::default()
         };
         let agent = Agent::open(AgentConfig {
             dir: WorkerDir::open(self.data.path()).unwrap(),

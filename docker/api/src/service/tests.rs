@@ -48,20 +48,18 @@ fn web() -> model::Service {
     let mut task = TaskSpec { networks: vec![network], ..TaskSpec::default() };
     task.container.image = "hello:1".into();
     task.container.stop_grace_period = Some(Millis::secs(3));
+    let spec = model::ServiceSpec {
+        name: "web".into(),
+        labels: BTreeMap::new(),
+        task,
+        mode: ServiceMode::Replicated(3),
+        update: None,
+        rollback: None,
+        endpoint: model::EndpointSpec { ports: vec![port.clone()], ..model::EndpointSpec::default() },
+        as_written: String::new(),
+    };
     model::Service {
-        id: id("svc"),
         meta: meta(9),
-        spec: model::ServiceSpec {
-            name: "web".into(),
-            labels: BTreeMap::new(),
-            task,
-            mode: ServiceMode::Replicated(3),
-            update: None,
-            rollback: None,
-            endpoint: model::EndpointSpec { ports: vec![port.clone()], ..model::EndpointSpec::default() },
-            as_written: String::new(),
-        },
-        previous_spec: None,
         spec_version: Revision(8),
         allocation: Some(ServiceAllocation {
             ports: vec![port],
@@ -71,9 +69,7 @@ fn web() -> model::Service {
             }],
             of_version: Revision(9),
         }),
-        conditions: vec![],
-        update_status: None,
-        executed_at: Timestamp(0),
+        ..model::Service::new(id("svc"), spec)
     }
 }
 
@@ -111,10 +107,7 @@ fn a_job_tells_its_runs_apart() {
 
 fn task_of_web(since: Timestamp) -> model::Task {
     model::Task {
-        id: id("task"),
         meta: meta(12),
-        service_id: id("svc"),
-        service_name: "web".into(),
         slot: 1,
         spec: web().spec.task,
         spec_version: Revision(8),
@@ -127,17 +120,9 @@ fn task_of_web(since: Timestamp) -> model::Task {
             ingress_addrs: vec![],
             ports: vec![],
         }),
-        node_id: None,
-        desired: TaskState::Running,
         status: model::TaskStatus { state: TaskState::Pending, at: since, ..model::TaskStatus::default() },
         conditions: vec![Condition { kind: "placement".into(), message: "no suitable node".into(), since }],
-        start_after: Timestamp(0),
-        running_at: Timestamp(0),
-        ended_at: Timestamp(0),
-        attached_container: None,
-        job: false,
-        generic_resources: Default::default(),
-        log_driver: None,
+        ..model::Task::new(id("task"), id("svc"), "web".into())
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use proto::model::{
     Attachment, Availability, EndpointMode, Meta, NetworkAttachmentConfig, NetworkSpec, PortConfig,
-    RegistryAuth, Role, TaskAllocation, TaskState, TaskStatus, Timestamp, Vni, endpoint_digest,
+    RegistryAuth, Role, TaskAllocation, TaskState, TaskStatus, Vni, endpoint_digest,
 };
 
 use proto::model::TaskSpec;
@@ -68,10 +68,6 @@ impl World {
 
     fn task(&mut self, service: &Service, network: &NetworkId, node: usize, state: TaskState) -> Task {
         let task = Task {
-            id: TaskId::random(),
-            meta: Meta::default(),
-            service_id: service.id.clone(),
-            service_name: service.spec.name.clone(),
             slot: 1,
             spec: service.spec.task.clone(),
             spec_version: Revision(1),
@@ -84,16 +80,8 @@ impl World {
                 ..TaskAllocation::default()
             }),
             node_id: Some(self.nodes[node].clone()),
-            desired: TaskState::Running,
             status: TaskStatus { state, ..TaskStatus::default() },
-            conditions: Vec::new(),
-            start_after: Timestamp::default(),
-            running_at: Timestamp::default(),
-            ended_at: Timestamp::default(),
-            attached_container: None,
-            job: false,
-            generic_resources: Default::default(),
-            log_driver: None,
+            ..Task::new(TaskId::random(), service.id.clone(), service.spec.name.clone())
         };
         self.state.put(task.clone());
         task

@@ -31,17 +31,7 @@ pub(crate) fn spec(name: &str) -> ServiceSpec {
 
 /// A stored service with this spec.
 pub(crate) fn service(name: &str) -> Service {
-    Service {
-        id: ServiceId::random(),
-        meta: Meta::default(),
-        spec: spec(name),
-        previous_spec: None,
-        spec_version: Revision(1),
-        allocation: None,
-        conditions: Vec::new(),
-        update_status: None,
-        executed_at: Default::default(),
-    }
+    Service { spec_version: Revision(1), ..Service::new(ServiceId::random(), spec(name)) }
 }
 
 fn network(name: &str) -> Network {

@@ -148,13 +148,8 @@ pub(super) fn task(name: &str, image: &str) -> Task {
     let mut spec = TaskSpec::default();
     spec.container.image = image.into();
     Task {
-        id: id(name),
-        meta: Default::default(),
-        service_id: id("s1"),
-        service_name: "web".into(),
         slot: 1,
         spec,
-        spec_version: Default::default(),
         allocation: Some(TaskAllocation {
             attachments: vec![Attachment {
                 network: id("app"),
@@ -165,16 +160,8 @@ pub(super) fn task(name: &str, image: &str) -> Task {
             ports: Vec::new(),
         }),
         node_id: Some(id("a")),
-        desired: TaskState::Running,
         status: proto::model::TaskStatus { state: TaskState::Assigned, ..Default::default() },
-        conditions: Vec::new(),
-        start_after: Default::default(),
-        running_at: Default::default(),
-        ended_at: Default::default(),
-        attached_container: None,
-        job: false,
-        generic_resources: Default::default(),
-        log_driver: None,
+        ..Task::new(id(name), id("s1"), "web".into())
     }
 }
 
