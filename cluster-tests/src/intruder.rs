@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http::Request;
+use percent_encoding::percent_decode_str;
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -152,20 +153,7 @@ pub(crate) async fn ask(
     driver.abort();
     let text = |name: &str| status.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let Ok(code) = text("grpc-status").parse() else { bail!("no grpc-status: {status:?}") };
-    Ok(Reply { code, message: decoded(text("grpc-message")) })
-}
-
-/// Decodes percent-encoding.
-fn decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let escaped = (*first == b'%').then(|| tail.get(..2)).flatten();
-        let byte = escaped.and_then(|hex| u8::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok());
-        bytes.push(byte.unwrap_or(*first));
-        rest = if byte.is_some() { &tail[2..] } else { tail };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    Ok(Reply { code, message: percent_decode_str(text("grpc-message")).decode_utf8_lossy().into() })
 }
 
 /// Encodes a protobuf field of type string or bytes.

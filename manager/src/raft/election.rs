@@ -108,12 +108,12 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
     let ElectionContext { raft, network, contact, .. } = &booth;
     let pace = &network.pace;
     let period = pace.heartbeat().div_f32(2.0).max(Duration::from_millis(5));
-    let (mut isolation, mut patience) = (Isolation::default(), ElectionBackoff::new(pace.election()));
+    let (mut isolation, mut backoff) = (Isolation::default(), ElectionBackoff::new(pace.election()));
     let mut leader = contact.leader();
     while stop.run_until_cancelled(pace.wait(period)).await.is_some() {
         // Otherwise a manager that has drawn a long timeout keeps it, and loses every election.
         if std::mem::replace(&mut leader, contact.leader()) != leader {
-            patience.share = ElectionBackoff::random_share();
+            backoff.share = ElectionBackoff::random_share();
         }
         let (membership, state) = {
             let metrics = raft.server_metrics();
@@ -129,7 +129,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
         // The last leader stands earlier than the others, so that it leads again before they notice.
         let led = contact.leader() == Some(network.own_id);
         let borne = if led { pace.lease() } else { pace.election() };
-        if !patience.is_over() || (!alone && contact.silence() <= borne.mul_f32(patience.share)) {
+        if !backoff.is_over() || (!alone && contact.silence() <= borne.mul_f32(backoff.share)) {
             continue;
         }
         let verdict = if alone {
@@ -142,7 +142,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
         };
         match verdict {
             PreVoteResult::Wait => {}
-            PreVoteResult::Rejoined => patience = ElectionBackoff::new(pace.election()),
+            PreVoteResult::Rejoined => backoff = ElectionBackoff::new(pace.election()),
             // A leader was heard during the poll.
             PreVoteResult::Stand if !alone && contact.silence() <= borne => {}
             PreVoteResult::Stand => {
@@ -152,7 +152,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
                 }
                 // Leave time for the voters' disks, which sync each vote. The random share keeps two candidates from
                 // standing at the same time again.
-                patience = ElectionBackoff::new(pace.election().div_f32(2.0));
+                backoff = ElectionBackoff::new(pace.election().div_f32(2.0));
             }
         }
     }
@@ -185,14 +185,14 @@ async fn poll(booth: &ElectionContext, membership: &Membership, unanswered: u32)
     let mut poll = PreVotePoll::default();
     let Ok(vote) = raft.with_raft_state(|s| *s.vote_ref()).await else { return poll };
     let Ok(last_log_id) = log.last_log_id() else { return poll };
-    let (own, patience) = (network.own_id, network.pace.asking(unanswered));
+    let (own, time_limit) = (network.own_id, network.pace.asking(unanswered));
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let others = membership.nodes().filter(|(id, _)| **id != own && voters.contains(id));
     let asked =
         others.map(|(id, member)| {
             let (id, member) = (*id, member.clone());
             async move {
-                ask(network, id, &member, vote, last_log_id, patience).await.map(|opinion| (id, opinion))
+                ask(network, id, &member, vote, last_log_id, time_limit).await.map(|opinion| (id, opinion))
             }
         });
     for (id, Opinion { response, knows }) in join_all(asked).await.into_iter().flatten() {
@@ -220,12 +220,12 @@ async fn ask(
     member: &Member,
     vote: Vote,
     last_log_id: Option<LogId>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Option<Opinion> {
     let next = Vote::new(vote.leader_id.term + 1, network.own_id);
     let ballot = Ballot { request: VoteRequest { vote: next, last_log_id }, pre_vote: true };
     let asked = network.ask::<_, Opinion>(id, member, PeerCall::Vote, &ballot);
-    timeout(patience, asked).await.ok()?.ok()
+    timeout(time_limit, asked).await.ok()?.ok()
 }
 
 #[cfg(test)]

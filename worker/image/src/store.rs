@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    pub(crate) fn interrupted_writes_leave_nothing() {
+    fn interrupted_writes_leave_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let open = || ImageStore::open(dir.path().to_owned(), UnpackLimit::default()).unwrap();
         drop(open());

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_goes_before_the_image_and_both_before_the_defaults() {
+    fn spec_overrides_image_and_image_overrides_defaults() {
         let image: ImageHealthcheck = serde_json::from_str(
             r#"{"Test":["CMD-SHELL","wget -q localhost"],"Interval":2000000000,"Retries":7}"#,
         )

@@ -182,7 +182,7 @@ impl Volumes {
         let root = &self.root;
         let (dir, away) = (root.join(name), root.join(format!("{REMOVED}{}", ContainerId::random())));
         // Deleting the files may take long, so others may go on. A full disk may have no room even for the new name.
-        let (doomed, _exclusive) = match blocking(|| durable::rename(&dir, &away)) {
+        let (moved, _exclusive) = match blocking(|| durable::rename(&dir, &away)) {
             Ok(()) => {
                 drop(exclusive);
                 (away, None)
@@ -191,7 +191,7 @@ impl Volumes {
             Err(error) => return Err(RuntimeError::io("remove", &dir)(error)),
         };
         let removed =
-            spawn_blocking(move || fs::remove_dir_all(&doomed).map_err(RuntimeError::io("remove", &doomed)));
+            spawn_blocking(move || fs::remove_dir_all(&moved).map_err(RuntimeError::io("remove", &moved)));
         removed.await??;
         self.events.publish(Event::local(EventKind::Volume, "destroy", name).with("driver", "local"));
         Ok(())

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_logged_before_an_error_explains_it() {
+    fn earlier_lines_explain_an_error() {
         let mut causes = ErrorLog::keep().expect("a memfd");
         tracing::error!(err = ?Errno::EPERM, path = ?"/x", "failed to mount");
         tracing::error!(err = ?"Mount(EPERM)", "failed to prepare rootfs");

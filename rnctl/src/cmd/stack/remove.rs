@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How long to retry removing what stopping tasks still use, and the pause in between. Tasks have 10 s to stop by default.
-const PATIENCE: Duration = Duration::from_secs(15);
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The error for an object that could not be removed.
@@ -66,7 +66,7 @@ async fn one(rn: &Client, stack: &Namespace, detach: bool) -> Result<(), Failure
             wait::until_gone(rn, stack, &removed_services).await?;
         }
         objects.sort_by(|a, b| a.1.cmp(&b.1));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + IN_USE_TIMEOUT;
         // rnd itself waits for the tasks before it refuses to remove a network, so remove all networks at the same time.
         let at_once = if kind == "network" { objects.len().max(1) } else { 1 };
         for some in objects.chunks(at_once) {

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn messages_round_trip() {
         let mut m = Message::new(16, 5, &[1, 2, 3, 4, 5]);
         m.text(3, "eth0").nest(18, |m| {
             m.u32(1, 7).bytes(2, &[0, 80]);

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 /// How long a container waits for the managers (dockerd: `networkAllocationTimeout`, 20 s); long enough to elect a new leader.
-const PATIENCE: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Requests buffered while there is no session.
 const WAITING: usize = 64;
 
@@ -68,7 +68,7 @@ impl Attachments {
             ApiError::timeout(format!(
                 "attaching to network {} failed: no manager answered in {} s",
                 networks.join(", "),
-                PATIENCE.as_secs()
+                ANSWER_TIMEOUT.as_secs()
             ))
             .help("to see the connection to the managers: rnctl info")
         };
@@ -83,7 +83,7 @@ impl Attachments {
                 }
             }
         };
-        timeout(PATIENCE, asked).await.unwrap_or_else(|_| Err(unheard()))
+        timeout(ANSWER_TIMEOUT, asked).await.unwrap_or_else(|_| Err(unheard()))
     }
 }
 

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_disk_is_named() {
+    fn device_that_is_no_disk_is_named() {
         for path in ["/dev/null", "/dev/nosuch"] {
             assert!(number(path).unwrap_err().to_string().starts_with(path), "{path}");
         }

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_has_written_stays() {
+    fn user_lines_are_kept() {
         let [four, six] = addrs();
         let text =
             "# mine\n10.0.1.5\tweb\n10.0.1.5  web\n172.17.0.2\tdb store\nfd00::2\tdb store\n10.9.9.9\tdba";

@@ -216,7 +216,7 @@ async fn images_of_an_archive_share_their_layers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_in_use_stays() {
+async fn image_in_use_is_kept() {
     if skip() {
         return;
     }

@@ -192,7 +192,7 @@ async fn imported(lab: &Lab, program: &str, args: &[&str], dir: &Path) -> std::p
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_usual_programs_write_is_unpacked_byte_by_byte() {
+async fn archives_of_common_writers_unpack_exactly() {
     if skip() {
         return;
     }

@@ -77,7 +77,7 @@ async fn images_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_container_runs_on_stays_though_its_image_is_damaged() {
+async fn damaged_image_keeps_layers_in_use() {
     if skip() {
         return;
     }

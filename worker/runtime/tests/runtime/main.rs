@@ -222,7 +222,7 @@ async fn the_machines_devices_can_be_mounted_all_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_run_says_so_and_leaves_nothing() {
+async fn failed_start_says_why_and_leaves_nothing() {
     if skip() {
         return;
     }
@@ -431,23 +431,15 @@ async fn logs_rotate_and_are_followed_to_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_it_costs() {
+async fn shims_use_little_memory() {
     if skip() {
         return;
     }
     let lab = Lab::new().await;
-    let mut times = Vec::new();
     let mut ids = Vec::new();
     for _ in 0..10 {
-        let config = lab.sh("exec sleep 1000");
-        let (id, begin) = (config.id.clone(), Instant::now());
-        lab.runtime.create(config).await.unwrap();
-        let created = begin.elapsed();
-        lab.runtime.start(&id).await.unwrap();
-        times.push((begin.elapsed(), created));
-        ids.push(id);
+        ids.push(lab.run(lab.sh("exec sleep 1000")).await);
     }
-    times.sort();
     for id in &ids {
         let pid = lab.runtime.watch(id).unwrap().borrow().pid().unwrap();
         // Until it calls exec, it is a copy of its parent process.
@@ -461,18 +453,13 @@ async fn what_it_costs() {
         let command = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
         if command.starts_with("rn-shim\0run") && command.contains(root) {
             let text = fs::read_to_string(process.path().join("status")).unwrap();
-            let field = |name: &str| -> u64 {
-                let line = text.lines().find(|line| line.starts_with(name)).unwrap();
-                line.split_whitespace().nth(1).unwrap().parse().unwrap()
-            };
-            memory.push((field("VmRSS"), field("RssAnon")));
+            let line = text.lines().find(|line| line.starts_with("RssAnon")).unwrap();
+            memory.push(line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap());
         }
     }
-    println!("create+start: min {:?} median {:?} (create alone {:?})", times[0].0, times[5].0, times[5].1);
-    println!("shims: {} of them, resident (all, own) KiB: {:?}", memory.len(), memory.iter().max().unwrap());
     assert_eq!(memory.len(), 10);
     // The rest is the program's file, which all shims share.
-    assert!(memory.iter().all(|(_, own)| *own < 1024), "{memory:?}");
+    assert!(memory.iter().all(|kib| *kib < 1024), "{memory:?}");
     for id in ids {
         lab.runtime.delete(&id, true).await.unwrap();
     }

@@ -88,7 +88,7 @@ fn each_network_has_what_is_said_of_it() {
 }
 
 #[test]
-fn what_is_attached_to() {
+fn attach_flags_select_streams() {
     let streams = |line: &str| {
         let Attached { stdin, stdout, stderr } = args(line).attached();
         (stdin, stdout, stderr)
@@ -101,7 +101,7 @@ fn what_is_attached_to() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused() {
+fn conflicting_flags_are_refused() {
     for line in [
         "--network name=a,ip=10.0.0.1 --ip 10.0.0.2 img",
         "--network name=a,alias=b --network-alias c img",
@@ -116,7 +116,7 @@ fn what_does_not_go_together_is_refused() {
 }
 
 #[test]
-fn what_the_machine_is_asked_for_is_sent_as_it_is() {
+fn host_options_are_sent_unchanged() {
     let config =
         args("--privileged --device /dev/a --pid host --gpus all --memory-swap=-1 --cpuset-cpus 0-3 --volumes-from db:ro \
               --blkio-weight 300 --device-write-bps /dev/a:1mb --device-read-iops /dev/a:5 \

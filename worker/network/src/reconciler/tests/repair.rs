@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn what_is_in_place_is_left_alone_and_what_is_broken_is_repaired() {
-    ways::each(what_is_broken_is_repaired);
+fn only_broken_objects_are_repaired() {
+    ways::each(check_repair);
 }
 
-fn what_is_broken_is_repaired(way: Way) {
+fn check_repair(way: Way) {
     let (mut a, mut b, lan) = cluster_with("repair", way);
     let client = lan.ns("client");
     let nothing_to_do = |host: &mut Host| {
