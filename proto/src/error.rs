@@ -46,6 +46,8 @@ pub enum Reason {
     NotLocked,
     /// Another object still uses this one.
     InUse,
+    /// The object changed since it was read. HTTP has no status for that kind.
+    OutOfSequence,
     /// The image is not on this node.
     NoSuchImage,
     /// The container cannot be removed while it runs.

@@ -39,7 +39,24 @@ pub struct TargetNetwork {
     /// All names by which it may be given.
     pub names: Vec<String>,
     /// Its data, if known.
-    pub network: Option<Network>,
+    network: Option<Network>,
+}
+
+impl TargetNetwork {
+    /// Refuses a network of the swarm that is for services only.
+    pub fn check_attachable(&self) -> Result<(), ApiError> {
+        self.network.as_ref().map_or(Ok(()), rules::network::attachable)
+    }
+
+    /// Also refuses predefined networks that are of no use to another runtime.
+    pub fn check_for_cni(&self) -> Result<(), ApiError> {
+        let name = self.name.as_str();
+        if self.network.is_none() && [HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK].contains(&name) {
+            let why = format!("network {name}: containers of other runtimes cannot use it");
+            return Err(ApiError::invalid(why).help("create another network: rnctl network create"));
+        }
+        self.check_attachable()
+    }
 }
 
 pub struct Networks {
@@ -204,10 +221,10 @@ impl Networks {
                 let is_here = |name: &String| own.find(name).is_some_and(|n| n.spec.is_configuration());
                 if let Some(from) = spec.config_from.as_ref().filter(|name| !is_here(name)) {
                     warnings.push(format!(
-                    "this node has no configuration network {from:?}: create it before containers can use {} \
-                     here",
-                    spec.name
-                ));
+                        "this node has no configuration network {from:?}: create it before containers can \
+                         use {} here",
+                        spec.name
+                    ));
                 }
                 let request = pb::CreateNetworkRequest { spec: Some((&spec).into()) };
                 let id = self.managers.control().create_network(request).await?.into_inner().id;

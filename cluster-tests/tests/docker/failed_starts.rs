@@ -49,6 +49,19 @@ fn status_and_exit_code_follow_the_cause() -> Result<()> {
 }
 
 #[test]
+fn exec_in_a_missing_directory_exits_126() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["run", "-d", "--name", "web", IMAGE, "/bin/rn-testd"])?;
+    for terminal in [&[][..], &["-t"]] {
+        let (code, text) =
+            host.rnctl_fails(&[&["exec", "-w", "/nothing"], terminal, &["web", "true"]].concat())?;
+        ensure!(code == 126 && text.contains("/nothing"), "{terminal:?}: {code} {text}");
+    }
+    Ok(())
+}
+
+#[test]
 fn missing_nft_is_the_machines_fault() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());

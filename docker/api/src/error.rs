@@ -62,7 +62,7 @@ pub fn body(error: &ApiError) -> ErrorResponse {
     ErrorResponse {
         message: message.replace("\"rnctl ", "\"docker "),
         help: error.help.clone(),
-        reason: error.reason,
+        reason: error.reason.or((error.kind == Kind::OutOfSequence).then_some(Reason::OutOfSequence)),
     }
 }
 
@@ -85,8 +85,7 @@ pub fn read(status: u16, body: &[u8]) -> ApiError {
         503 => Kind::Unavailable,
         504 => Kind::Timeout,
         400..=499 => Kind::Invalid,
-        // Docker has no status of its own for this.
-        _ if sent.message.contains("update out of sequence") => Kind::OutOfSequence,
+        _ if reason == Some(Reason::OutOfSequence) => Kind::OutOfSequence,
         _ => Kind::Internal,
     };
     let message = sent.message.replace("\"docker ", "\"rnctl ");
@@ -106,7 +105,8 @@ fn reason_in_text(message: &str) -> Option<Reason> {
         ("swarm is not locked", Reason::NotLocked),
         ("no such image", Reason::NoSuchImage),
     ];
-    const PARTS: [(&str, Reason); 6] = [
+    const PARTS: [(&str, Reason); 7] = [
+        ("update out of sequence", Reason::OutOfSequence),
         ("executable file not found", Reason::ProgramNotFound),
         ("no such file or directory", Reason::ProgramNotFound),
         ("permission denied", Reason::ProgramCannotRun),
@@ -152,7 +152,7 @@ mod tests {
             ApiError::denied("x"),
             ApiError::precondition("This node is not a swarm manager. Use \"rnctl swarm init\" to")
                 .because(Reason::Membership),
-            ApiError::out_of_sequence("rpc error: update out of sequence"),
+            ApiError::out_of_sequence("x").because(Reason::OutOfSequence),
             ApiError::unavailable("no leader"),
             ApiError::internal("x"),
         ] {
@@ -180,6 +180,7 @@ mod tests {
             ("exec: x: executable file not found in $PATH", None, Some(Reason::ProgramNotFound)),
             ("exec: /etc: is a directory", None, Some(Reason::ProgramCannotRun)),
             ("This node is not a swarm manager.", None, Some(Reason::Membership)),
+            ("rpc error: update out of sequence", None, Some(Reason::OutOfSequence)),
             ("No such image: web", None, Some(Reason::NoSuchImage)),
             ("network app is in use by task 1", None, Some(Reason::InUse)),
             ("failed to chdir /x: Not a directory", None, None),

@@ -2,6 +2,10 @@
 
 use clap::Args;
 use docker_api::container::detach_keys::DetachKeys;
+use proto::{
+    error::{Kind, Reason},
+    exit_code,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -99,7 +103,12 @@ pub async fn run(rn: &Client, args: ExecArgs) -> Result<(), Failure> {
 
 /// The exit codes of Docker's client for a command that cannot be executed.
 fn not_started(failure: Failure) -> Failure {
-    let Some(code) = failure.program_code() else { return failure };
+    // The code that the daemon records, as for a working directory that does not exist.
+    let broke =
+        matches!(&failure, Failure::Daemon(e) if e.is(Reason::StartFailed) && e.kind == Kind::Internal);
+    let Some(code) = failure.program_code().or(broke.then_some(exit_code::CANNOT_RUN)) else {
+        return failure;
+    };
     output::error_line(&failure.to_string());
     Failure::Code(code)
 }

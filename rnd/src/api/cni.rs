@@ -12,18 +12,14 @@ use node::{
     containers::cni::{CniAttached, CniRequest},
     engine::Engine,
 };
-use proto::{
-    error::ApiError,
-    model::{GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, PortConfig},
-    rules,
-};
+use proto::{error::ApiError, model::PortConfig};
 
 use super::{
     Answer,
     request::{Json, Params},
     respond::{done, json},
 };
-use crate::networks::{Networks, TargetNetwork};
+use crate::networks::Networks;
 
 /// CNI version of the results.
 const VERSION: &str = "1.1.0";
@@ -66,18 +62,6 @@ fn result(engine: &Engine, attached: &CniAttached) -> CniResult {
     }
 }
 
-/// Refuses networks that containers cannot be connected to.
-fn joinable(target: &TargetNetwork) -> Result<(), ApiError> {
-    match &target.network {
-        Some(network) => rules::network::attachable(network),
-        None if [HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK].contains(&target.name.as_str()) => Err(
-            ApiError::invalid(format!("network {}: containers of other runtimes cannot use it", target.name))
-                .help("create another network: rnctl network create"),
-        ),
-        None => Ok(()),
-    }
-}
-
 /// `POST /rn/cni/add`.
 pub async fn add(
     State(engine): State<Engine>,
@@ -89,7 +73,7 @@ pub async fn add(
         return Err(ApiError::invalid("ContainerID, IfName, Netns and Network are needed").into());
     }
     let target = networks.find(add.network.clone()).await?;
-    joinable(&target)?;
+    target.check_for_cni()?;
     let ports: Result<Vec<PortConfig>, ApiError> = add.ports.iter().cloned().map(TryInto::try_into).collect();
     let request = CniRequest {
         endpoint: add.endpoint(target.name),
@@ -125,6 +109,6 @@ pub async fn collect(State(engine): State<Engine>, Json(collect): Json<CniCollec
 
 /// `GET /rn/cni/status`: whether containers can be connected to a network.
 pub async fn status(State(networks): State<Networks>, query: Params) -> Answer {
-    joinable(&networks.find(query.text("network").to_owned()).await?)?;
+    networks.find(query.text("network").to_owned()).await?.check_for_cni()?;
     done()
 }

@@ -212,12 +212,10 @@ pub async fn unlink(
 /// `POST /containers/prune`.
 pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&["until", "label", "label!"])?;
-    let until = filters.values("until").map(|text| docker_api::time::timestamp("until", text));
-    let until = until.collect::<Result<Vec<_>, _>>()?.into_iter().min();
+    let until = filters.until()?;
     let select = |Definition { created_at, spec, .. }: &Definition| {
         until.is_none_or(|until| created_at.0.saturating_mul(1_000_000) < until)
-            && filters.labels("label", &spec.labels)
-            && !(filters.has("label!") && filters.labels("label!", &spec.labels))
+            && filters.prunes(&spec.labels)
     };
     let (removed, freed) = engine.containers().prune(select).await;
     answer(&json!({"ContainersDeleted": (!removed.is_empty()).then_some(removed), "SpaceReclaimed": freed}))

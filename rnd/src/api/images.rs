@@ -94,8 +94,6 @@ pub async fn remove(State(engine): State<Engine>, Key(key): Key, query: Params) 
 /// `POST /images/prune`.
 pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&image::PRUNE_FILTERS)?;
-    let until = filters.values("until").map(|text| docker_api::time::timestamp("until", text));
-    let until = until.collect::<Result<Vec<_>, _>>()?.into_iter().min();
     let labels = |key: &str| {
         let label = |text: &str| match text.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
@@ -105,7 +103,7 @@ pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
     };
     let filter = PruneFilter {
         all: !filters.switch("dangling")?.unwrap_or(true),
-        until: until.map(|nanos| nanos / 1_000_000),
+        until: filters.until()?.map(|nanos| nanos / 1_000_000),
         labels: labels("label"),
         not_labels: labels("label!"),
     };

@@ -13,7 +13,6 @@ use node::engine::Engine;
 use proto::{
     error::ApiError,
     model::{IpamConfig, Network, NetworkScope, Timestamp},
-    rules,
 };
 use serde_json::Value;
 
@@ -79,9 +78,7 @@ pub async fn connect(
     let connect = Connect::read(body)?;
     let target = networks.find(key).await?;
     let id = engine.containers().by_hand(&connect.container)?;
-    if let Some(network) = &target.network {
-        rules::network::attachable(network)?;
-    }
+    target.check_attachable()?;
     let endpoint = connect.endpoint_config.on(target.name)?;
     engine.containers().connect(&id, endpoint).await?;
     Ok(Response::default())
@@ -106,10 +103,8 @@ pub async fn prune(State(networks): State<Networks>, query: Params) -> Answer {
     let filters = query.filters(&["until", "label", "label!"])?;
     let until = network::pruned_until(&filters, Timestamp::now())?;
     let selected = |n: &Network| {
-        let excluded = filters.has("label!") && filters.labels("label!", &n.spec.labels);
-        filters.labels("label", &n.spec.labels)
-            && !excluded
-            && until.is_none_or(|until| n.meta.created_at.0 * 1_000_000 < until)
+        filters.prunes(&n.spec.labels)
+            && until.is_none_or(|until| n.meta.created_at.0.saturating_mul(1_000_000) < until)
     };
     let deleted = networks.prune(selected).await?;
     json(&NetworkPruneResponse { networks_deleted: Some(deleted).filter(|d| !d.is_empty()) })

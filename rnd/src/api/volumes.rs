@@ -47,11 +47,7 @@ pub async fn remove(State(engine): State<Engine>, Key(name): Key, query: Params)
 pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&volume::PRUNE_FILTERS)?;
     let all = filters.switch("all")?.unwrap_or(false);
-    let selected = |volume: &Volume| {
-        (all || volume.is_anonymous())
-            && filters.labels("label", &volume.labels)
-            && !(filters.has("label!") && filters.labels("label!", &volume.labels))
-    };
+    let selected = |volume: &Volume| (all || volume.is_anonymous()) && filters.prunes(&volume.labels);
     let (removed, reclaimed) = engine.volumes().prune(selected).await?;
     let removed = if removed.is_empty() { Value::Null } else { removed.into() };
     json(&json!({"VolumesDeleted": removed, "SpaceReclaimed": reclaimed}))

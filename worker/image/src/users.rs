@@ -29,9 +29,8 @@ pub fn look_up(
     groups: &[String],
     read: impl Fn(&str) -> io::Result<Option<String>>,
 ) -> Result<User> {
-    let read = |path| {
-        read(path).map(Option::unwrap_or_default).map_err(ImageError::io("read the image's", Path::new(path)))
-    };
+    let read =
+        |path| read(path).map(Option::unwrap_or_default).map_err(ImageError::io("read", Path::new(path)));
     resolve(who, groups, &read("/etc/passwd")?, &read("/etc/group")?)
 }
 

@@ -15,14 +15,14 @@ use proto::{
     exit_code,
     model::{ContainerId, ExecId, ExecSpec, ExecState, ExecView},
 };
-use runtime::{ContainerState, ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, ShimRuntime};
+use runtime::{ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, ShimRuntime};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     sync::mpsc,
     time::{Instant, sleep_until},
 };
 
-use crate::locked;
+use crate::{failed_start, locked};
 
 /// How long the exit code of an ended process can be queried (as in dockerd).
 const RETENTION: Duration = Duration::from_secs(300);
@@ -82,7 +82,7 @@ impl Execs {
         self.publish("exec_create", &view);
         let mut table = locked(&self.table);
         table.retain(|_, exec| match exec.view.state {
-            ExecState::Created => self.is_running(&exec.view.container),
+            ExecState::Created => self.runtime.is_running(&exec.view.container),
             _ => exec.ended_at.is_none_or(|at| at.elapsed() < RETENTION),
         });
         table.insert(id.clone(), Exec { view, ended_at: None, resizer: None, parent_pid: None });
@@ -140,7 +140,7 @@ impl Execs {
         let tty = view.spec.tty.then_some(size.or(view.spec.size).unwrap_or(DEFAULT_SIZE));
         let ExecSpec { command: args, env, user, dir, privileged, stdin, .. } = view.spec.clone();
         let config = ExecConfig { args, env, user, dir, privileged, tty, stdin, kill_on_drop: false };
-        Ok(self.runtime.exec(&view.container, config).await?)
+        self.runtime.exec(&view.container, config).await.map_err(|error| failed_start(error.into()))
     }
 
     /// Resizes its terminal.
@@ -177,13 +177,8 @@ impl Execs {
         self.runtime.container_event(&view.container, &action, &[("execID", view.id.as_str())]);
     }
 
-    fn is_running(&self, id: &ContainerId) -> bool {
-        let state = self.runtime.watch(id);
-        state.is_ok_and(|state| matches!(&*state.borrow(), ContainerState::Running { .. }))
-    }
-
     fn check_running(&self, id: &ContainerId) -> Result<(), ApiError> {
-        match self.is_running(id) {
+        match self.runtime.is_running(id) {
             true if self.runtime.is_paused(id) => Err(ApiError::conflict(format!(
                 "Container {id} is paused, unpause the container before exec"
             ))),

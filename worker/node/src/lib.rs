@@ -31,7 +31,7 @@ pub mod volumes;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use proto::error::ApiError;
+use proto::error::{ApiError, Reason};
 
 /// 64 hexadecimal digits derived from a text.
 fn digits_of(text: &str) -> String {
@@ -41,6 +41,15 @@ fn digits_of(text: &str) -> String {
 /// The error for a bug or a broken machine.
 fn internal(error: impl std::fmt::Display) -> ApiError {
     ApiError::internal(error.to_string())
+}
+
+/// The error of a failed start as clients get it. Without a reason they would guess one from the message, and
+/// a missing image is no longer one that they could pull.
+fn failed_start(error: ApiError) -> ApiError {
+    match error.reason {
+        None | Some(Reason::NoSuchImage) => error.because(Reason::StartFailed),
+        Some(_) => error,
+    }
 }
 
 /// Locks a mutex, even if a thread has panicked while holding it.

@@ -8,7 +8,7 @@ use proto::{
     model::{ContainerId, NO_LOG},
     pb,
 };
-use runtime::{AttachOptions, LogLine, Runtime, ShimRuntime, Stream};
+use runtime::{AttachOptions, Runtime, ShimRuntime};
 pub use runtime::{Attached, AttachedInput, LogOptions, Output};
 use tokio::sync::watch;
 
@@ -75,12 +75,8 @@ impl Stdio {
             Some(_) if runtime.watch(id).is_err() => futures::stream::empty().boxed(),
             _ => runtime.logs(id, options).await?,
         };
-        let line = |line: runtime::Result<LogLine>| {
-            let LogLine { at: at_nanos, stream, data, partial, unended, details } = line?;
-            let (stderr, details) = (stream == Stream::Stderr, (*details).to_owned());
-            Ok(pb::LogLine { at_nanos, stderr, data, partial, unended, details })
-        };
-        Ok(lines.ready_chunks(LINES_AT_ONCE).map(move |lines| lines.into_iter().map(line).collect()).boxed())
+        let lines = lines.map(|line| Ok(line?.into()));
+        Ok(lines.ready_chunks(LINES_AT_ONCE).map(Result::from_iter).boxed())
     }
 
     /// Refuses a paused container, as Docker does even if only its past output is wanted.
@@ -104,9 +100,9 @@ impl Stdio {
         let attached = self.runtime.attach(id, AttachOptions { stdin, size }).await;
         async move {
             tokio::select! {
-                            biased;
-                            attached = attached => attached.ok()?.ok(),
-                            () = not_started(status) => None,
+                biased;
+                attached = attached => attached.ok()?.ok(),
+                () = not_started(status) => None,
             }
         }
     }

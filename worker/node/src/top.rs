@@ -1,7 +1,7 @@
 //! The processes in a container.
 
 use proto::{error::ApiError, model::ContainerId};
-use runtime::{ContainerState, Runtime, ShimRuntime};
+use runtime::{Runtime, ShimRuntime};
 use tokio::process::Command;
 
 /// The processes of a container, as listed by `ps`.
@@ -15,7 +15,7 @@ pub struct Top {
 
 /// Selects by cgroup, since a container may share its PID namespace.
 pub(crate) async fn top(runtime: &ShimRuntime, id: &ContainerId, arguments: &str) -> Result<Top, ApiError> {
-    if !runtime.watch(id).is_ok_and(|state| matches!(*state.borrow(), ContainerState::Running { .. })) {
+    if !runtime.is_running(id) {
         return Err(ApiError::conflict(format!("container {id} is not running")));
     }
     let arguments = if arguments.is_empty() { "-ef" } else { arguments };

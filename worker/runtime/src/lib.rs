@@ -40,7 +40,6 @@ pub use health::{HealthCheck, Tracker};
 pub use images::{Freshness, Images};
 pub use logging::Logging;
 pub use logs::{LogLine, LogOptions};
-pub use proto::parse::signal::number as parse_signal;
 pub use resolution::{NameServers, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains};
 pub use runtime::Runtime;
 pub use shim::{

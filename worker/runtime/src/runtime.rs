@@ -123,6 +123,11 @@ pub trait Runtime: Send + Sync + 'static {
         false
     }
 
+    /// Whether its program has started and not ended. It may be paused.
+    fn is_running(&self, id: &ContainerId) -> bool {
+        self.watch(id).is_ok_and(|state| matches!(*state.borrow(), ContainerState::Running { .. }))
+    }
+
     /// Stores the result of its health checks, for `inspect`.
     fn note_health(&self, _id: &ContainerId, _report: HealthReport) {}
 

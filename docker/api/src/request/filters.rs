@@ -98,6 +98,20 @@ impl Filters {
         })
     }
 
+    /// Whether a prune takes an object with these labels: they fit `label`, and do not fit `label!`.
+    pub fn prunes(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.labels("label", labels) && !(self.has("label!") && self.labels("label!", labels))
+    }
+
+    /// The earliest time among the values of `until`, in nanoseconds.
+    ///
+    /// # Errors
+    /// One is not a time.
+    pub fn until(&self) -> Result<Option<u64>, ApiError> {
+        let times = self.values("until").map(|text| crate::time::timestamp("until", text));
+        Ok(times.collect::<Result<Vec<_>, _>>()?.into_iter().min())
+    }
+
     /// The value of a boolean filter.
     ///
     /// # Errors

@@ -337,10 +337,8 @@ impl Build {
             Ok(()) => self.runtime.files.layer_of(&id).await.map_err(Failure::from),
             Err(failure) => Err(failure),
         };
-        if let Err(error) = self.containers.remove(&id, true).await {
+        if let Err(error) = self.containers.remove_with_volumes(&id, true).await {
             tracing::warn!(%error, container = %id, "cannot remove a container of a build");
-        } else {
-            self.runtime.volumes.remove_anonymous(&id).await;
         }
         layer
     }

@@ -25,7 +25,7 @@ use super::{
     run::{Run, ended, released, running, with_settings, workload},
     store::Definitions,
 };
-use crate::{host_gateway, tasks::Network as _};
+use crate::{failed_start, host_gateway, tasks::Network as _};
 
 /// Delay before a failed write is repeated.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
@@ -525,8 +525,7 @@ impl ContainerController {
         if ordered && self.is_idle() && self.definition.auto_remove {
             self.containers.table().remove(&self.definition.id);
         }
-        // Without a reason, clients would guess one from the message.
-        self.answer_starters(&Err(ApiError { reason: error.reason.or(Some(Reason::StartFailed)), ..error }));
+        self.answer_starters(&Err(failed_start(error)));
     }
 
     /// Stops it until a user starts it; false if it is not supervised.

@@ -43,7 +43,7 @@ use proto::{
     },
     rules::definition::check_name,
 };
-use runtime::{Container, ContainerState, Runtime, RuntimeError, ShimRuntime, parse_signal};
+use runtime::{Container, ContainerState, Runtime, RuntimeError, ShimRuntime};
 use tokio::{
     sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot, watch},
     time::{Instant, sleep_until, timeout},
@@ -370,10 +370,6 @@ impl Containers {
         Some(self.0.runtime.inspect(id).ok()?.container)
     }
 
-    fn is_running(&self, id: &ContainerId) -> bool {
-        self.0.runtime.watch(id).is_ok_and(|state| matches!(*state.borrow(), ContainerState::Running { .. }))
-    }
-
     /// The states of all containers started by hand.
     pub(crate) fn statuses(&self) -> Vec<Arc<ContainerStatus>> {
         self.table().values().map(|h| h.seen.borrow().clone()).collect()
@@ -430,7 +426,7 @@ impl Containers {
     /// # Errors
     /// Why it does not run.
     pub async fn start(&self, id: &ContainerId) -> Result<bool, ApiError> {
-        if self.is_running(id) && !self.0.runtime.is_paused(id) {
+        if self.0.runtime.is_running(id) && !self.0.runtime.is_paused(id) {
             return Ok(false);
         }
         self.start_by(id, ContainerCommand::Start).await.map(|()| true)
@@ -456,7 +452,7 @@ impl Containers {
     /// # Errors
     /// There is no such container; or it has ended, but that could not be stored.
     pub async fn stop(&self, id: &ContainerId, how: StopOptions) -> Result<bool, ApiError> {
-        if self.status(id).ok().is_none_or(|status| status.idle) && !self.is_running(id) {
+        if self.status(id).ok().is_none_or(|status| status.idle) && !self.0.runtime.is_running(id) {
             return Ok(false);
         }
         self.send(id, |reply| ContainerCommand::Stop(how, reply)).await?.map(|()| true)
@@ -733,7 +729,8 @@ impl Containers {
     /// policy.
     async fn await_start(&self, id: &ContainerId) {
         let Some(mut seen) = self.watch(id) else { return };
-        let _ = timeout(CHANGE_TIMEOUT, seen.wait_for(|seen| seen.idle || self.is_running(id))).await;
+        let _ =
+            timeout(CHANGE_TIMEOUT, seen.wait_for(|seen| seen.idle || self.0.runtime.is_running(id))).await;
     }
 
     /// The workloads of running containers that are on local networks, or whose attachments are among
@@ -811,7 +808,7 @@ pub fn signal(name: &str) -> Result<i32, ApiError> {
     if name.is_empty() {
         return Ok(libc::SIGKILL);
     }
-    parse_signal(name).ok_or_else(|| ApiError::invalid(format!("Invalid signal: {name}")))
+    proto::parse::signal::number(name).ok_or_else(|| ApiError::invalid(format!("Invalid signal: {name}")))
 }
 
 /// How long to wait for controllers to react to a change of the membership, or for containers to start or

@@ -14,7 +14,7 @@ use proto::{
 };
 use runtime::{
     Container, ContainerFile, ContainerRecord, ContainerState, ExitStatus, Freshness, NewContainer,
-    RuntimeError, TaskRef, parse_signal,
+    RuntimeError, TaskRef,
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, watch},
@@ -593,7 +593,7 @@ impl Actor {
         // The user may have changed signal and grace period since the container was created.
         let spec = &self.workload.spec;
         let grace = spec.stop_grace_period.map_or(container.stop_grace_ms, |grace| grace.0);
-        let signal = parse_signal(&spec.stop_signal).unwrap_or(container.stop_signal);
+        let signal = proto::parse::signal::number(&spec.stop_signal).unwrap_or(container.stop_signal);
         let (id, grace) = (container.id.clone(), Duration::from_millis(grace));
         let by_hand = self.workload.task().is_none();
         let stopped = tokio::select! {

@@ -9,7 +9,7 @@ use proto::{
     model::{ContainerId, TaskId, TaskState},
     pb,
 };
-use runtime::{LogLine, LogOptions, Result as RuntimeResult, Runtime, Stream};
+use runtime::{LogLine, LogOptions, Result as RuntimeResult, Runtime};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{managers::TaskLogOptions, managers::TaskLogs};
@@ -53,9 +53,7 @@ async fn awaited(
 }
 
 fn wire(line: RuntimeResult<LogLine>) -> Result<pb::LogLine, String> {
-    let LogLine { at, stream, data, partial, unended, details } = line.map_err(|e| e.to_string())?;
-    let details = (*details).to_owned();
-    Ok(pb::LogLine { at_nanos: at, stderr: stream == Stream::Stderr, data, partial, unended, details })
+    line.map(Into::into).map_err(|e| e.to_string())
 }
 
 #[async_trait]

@@ -57,6 +57,13 @@ pub struct LogLine {
     pub details: Arc<str>,
 }
 
+impl From<LogLine> for proto::pb::LogLine {
+    fn from(LogLine { at, stream, data, partial, unended, details }: LogLine) -> Self {
+        let details = (*details).to_owned();
+        Self { at_nanos: at, stderr: stream == Stream::Stderr, data, partial, unended, details }
+    }
+}
+
 /// A position in a log: after this many records with this time. The default is the beginning of the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {

@@ -176,10 +176,7 @@ impl ContainerConfig {
             auto_remove: host.auto_remove,
             ..Definition::new(ContainerId::random())
         };
-        let console_size = match host.console_size.as_slice() {
-            [rows, cols] if *rows > 0 && *cols > 0 => Some((*rows, *cols)),
-            _ => None,
-        };
+        let console_size = crate::exec::console_size(&host.console_size);
         let discarded = host.network_mode == HOST_NETWORK && !definition.ports.is_empty();
         let warnings =
             discarded.then(|| "Published ports are discarded when using host network mode".to_owned());
