@@ -5,8 +5,8 @@
 //! that nobody asked for are left out. **Whatever is added to a command or a replicated object needs a line here.**
 
 use proto::model::{
-    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP, PortConfig,
-    Revision, ServiceSpec, TaskSpec,
+    ClusterSpec, Confinement, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP,
+    PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -75,6 +75,9 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
     let of_level_1 = match command {
         Command::Once(_, change) => return feature(change),
         Command::AddNodeKey { .. } => return Some(("recorded keys of nodes", Level::NODE_KEYS)),
+        _ if task_spec(command).is_some_and(has_profiles) => {
+            return Some(("seccomp and AppArmor profiles", Level::NODE_KEYS));
+        }
         Command::CreateSecret(_) | Command::SetSecretLabels { .. } | Command::RemoveSecret(_) => {
             Some("secrets")
         }
@@ -123,6 +126,20 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetCondition { .. } => None,
     };
     Some((of_level_1?, Level::SECRETS))
+}
+
+/// The spec for tasks that a command brings.
+fn task_spec(command: &Command) -> Option<&TaskSpec> {
+    match command {
+        Command::CreateService(service) => Some(&service.spec.task),
+        Command::SetServiceSpec { spec, .. } => Some(&spec.task),
+        _ => None,
+    }
+}
+
+fn has_profiles(spec: &TaskSpec) -> bool {
+    let Confinement { seccomp, apparmor, .. } = &spec.container.machine.confinement;
+    apparmor.is_some() || !matches!(seccomp, None | Some(SeccompProfile::Unconfined))
 }
 
 fn first_used<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {

@@ -5,6 +5,12 @@ use crate::{model, pb};
 
 impl From<model::MachineAccess> for pb::MachineAccess {
     fn from(m: model::MachineAccess) -> Self {
+        let confinement = m.confinement;
+        let (unconfined, seccomp) = match confinement.seccomp {
+            None => (false, String::new()),
+            Some(model::SeccompProfile::Unconfined) => (true, String::new()),
+            Some(profile) => (false, profile.as_str().to_owned()),
+        };
         Self {
             privileged: m.privileged,
             namespaces: texts(&m.namespaces),
@@ -12,8 +18,14 @@ impl From<model::MachineAccess> for pb::MachineAccess {
             device_rules: texts(&m.device_rules),
             shm_bytes: m.shm_bytes,
             oom_score_adj: m.oom_score_adj,
-            unconfined: m.unconfined,
-            no_new_privileges: m.no_new_privileges,
+            unconfined,
+            seccomp,
+            apparmor: confinement.apparmor,
+            no_new_privileges: confinement.no_new_privileges,
+            masked_paths: confinement.masked_paths.map(|paths| pb::Paths { paths }),
+            read_only_paths: confinement.read_only_paths.map(|paths| pb::Paths { paths }),
+            writable_cgroups: confinement.writable_cgroups,
+            private_cgroups: confinement.private_cgroups,
             shares: Some(m.shares.into()),
             joined: m.joined.into_iter().map(|(namespace, of)| (namespace.to_string(), of)).collect(),
         }
@@ -31,8 +43,15 @@ impl TryFrom<pb::MachineAccess> for model::MachineAccess {
             device_rules: parse_all("device_rules", &p.device_rules)?,
             shm_bytes: p.shm_bytes,
             oom_score_adj: p.oom_score_adj,
-            unconfined: p.unconfined,
-            no_new_privileges: p.no_new_privileges,
+            confinement: model::Confinement {
+                seccomp: model::SeccompProfile::of(if p.unconfined { model::UNCONFINED } else { &p.seccomp }),
+                apparmor: p.apparmor,
+                no_new_privileges: p.no_new_privileges,
+                masked_paths: p.masked_paths.map(|list| list.paths),
+                read_only_paths: p.read_only_paths.map(|list| list.paths),
+                writable_cgroups: p.writable_cgroups,
+                private_cgroups: p.private_cgroups,
+            },
             shares: p.shares.map(Into::into).unwrap_or_default(),
             joined: p
                 .joined

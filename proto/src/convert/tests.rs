@@ -101,6 +101,15 @@ fn task_spec() -> TaskSpec {
                 namespaces: [MachineNamespace::Pid].into(),
                 joined: [(MachineNamespace::Ipc, "db".into())].into(),
                 device_rules: vec!["c 7:128 rwm".parse().unwrap()],
+                confinement: crate::model::Confinement {
+                    seccomp: crate::model::SeccompProfile::of("{}"),
+                    apparmor: Some("mine".into()),
+                    no_new_privileges: Some(false),
+                    masked_paths: Some(Vec::new()),
+                    read_only_paths: Some(vec!["/proc/sys".into()]),
+                    writable_cgroups: Some(false),
+                    private_cgroups: true,
+                },
                 shares: Shares {
                     memory_and_swap: -1,
                     swappiness: Some(0),

@@ -1,11 +1,13 @@
 //! Access that a container has to its host: devices, shared namespaces, privileges, further limits. Tasks of services
-//! support only `oom_score_adj`, `unconfined`, `no_new_privileges` and swap limits.
+//! support only `oom_score_adj`, swap limits and a part of the confinement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     str::FromStr,
 };
+
+use super::Confinement;
 
 /// A container's access to its host. The default is that of an ordinary container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,10 +26,8 @@ pub struct MachineAccess {
     pub shm_bytes: u64,
     /// OOM score adjustment, -1000 to 1000.
     pub oom_score_adj: i32,
-    /// No seccomp filter: any system call is allowed.
-    pub unconfined: bool,
-    /// Sets `no_new_privs`: programs gain no privileges, for instance by a set-user-id bit.
-    pub no_new_privileges: bool,
+    /// Profiles, hidden paths and the like.
+    pub confinement: Confinement,
     /// Further resource limits.
     pub shares: Shares,
 }

@@ -7,6 +7,7 @@
 mod addr;
 mod cluster;
 mod condition;
+mod confinement;
 mod container;
 mod definition;
 mod digest;
@@ -46,6 +47,7 @@ pub use cluster::{
     RootRotation, UnlockKey,
 };
 pub use condition::{Condition, ConditionCode, ConditionKind, ObjectKind, Severity};
+pub use confinement::{Confinement, MASKED_PATHS, READ_ONLY_PATHS, SeccompProfile, UNCONFINED};
 pub use container::{ContainerSpec, DnsConfig, Healthcheck, RegistryAuth, Ulimit};
 pub use definition::{
     ContainerInterface, CreateOptions, Definition, DefinitionUpdate, NetworkMode, OF_CONTAINER, StartFailure,

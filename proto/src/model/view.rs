@@ -33,6 +33,8 @@ pub struct ContainerRun {
     pub state: RunState,
     /// Program and arguments.
     pub command: Vec<String>,
+    /// The AppArmor profile that confines it; empty on a machine without AppArmor.
+    pub apparmor_profile: String,
     /// Its first process, while there is one.
     pub pid: Option<i32>,
     /// 0 if never.

@@ -2,7 +2,7 @@
 
 use crate::{
     error::ApiError,
-    model::{ContainerSpec, DeviceRule, MachineNamespace, Resources, Shares},
+    model::{ContainerSpec, DeviceRule, MachineNamespace, Resources, SeccompProfile, Shares},
 };
 
 /// Checks a container's access to its host.
@@ -20,6 +20,19 @@ pub(super) fn machine(object: &str, spec: &ContainerSpec) -> Result<(), ApiError
             return Err(ApiError::invalid(format!("{object}: {path:?} is not an absolute path"))
                 .help("write the path of a device: /dev/…"));
         }
+    }
+    let confinement = &access.confinement;
+    let mut hidden = confinement.masked_paths.iter().chain(&confinement.read_only_paths).flatten();
+    if let Some(path) = hidden.find(|path| !path.starts_with('/')) {
+        return Err(ApiError::invalid(format!(
+            "{object}: the masked or read-only path {path:?} is not an absolute path"
+        )));
+    }
+    if let Some(SeccompProfile::Custom(json)) = &confinement.seccomp
+        && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(json)
+    {
+        return Err(ApiError::invalid(format!("{object}: Decoding seccomp profile failed: {error}"))
+            .help("send the content of the profile's file, builtin or unconfined"));
     }
     if !(-1000..=1000).contains(&access.oom_score_adj) {
         return Err(ApiError::invalid(format!(

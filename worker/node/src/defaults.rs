@@ -25,7 +25,7 @@ pub struct Defaults {
     pub shm_bytes: u64,
     /// Run an init process in containers (`init`).
     pub init: bool,
-    /// Set `no_new_privs` (`no-new-privileges`). Containers cannot disable it.
+    /// Set `no_new_privs` (`no-new-privileges`).
     pub no_new_privileges: bool,
 }
 
@@ -42,7 +42,8 @@ impl Defaults {
             spec.machine.shm_bytes = self.shm_bytes;
         }
         spec.init = spec.init.or(self.init.then_some(true));
-        spec.machine.no_new_privileges |= self.no_new_privileges;
+        let own = &mut spec.machine.confinement;
+        own.no_new_privileges = own.no_new_privileges.or(self.no_new_privileges.then_some(true));
     }
 }
 
@@ -63,7 +64,7 @@ mod tests {
         let mut silent = ContainerSpec::default();
         defaults.complete(&mut silent);
         assert_eq!((silent.ulimits.as_slice(), silent.init), (defaults.ulimits.as_slice(), Some(true)));
-        assert!(silent.machine.shm_bytes == 7 && silent.machine.no_new_privileges);
+        assert!(silent.machine.shm_bytes == 7 && silent.machine.confinement.no_new_privileges == Some(true));
         let mut own = ContainerSpec {
             ulimits: vec![limit("nofile", 1)],
             init: Some(false),

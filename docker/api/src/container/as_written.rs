@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 use crate::json::means_something;
 
 /// Fields of `HostConfig`.
-const HOST_CONFIG: [&str; 15] = [
+const HOST_CONFIG: [&str; 16] = [
+    "SecurityOpt",
     "Binds",
     "Mounts",
     "Tmpfs",

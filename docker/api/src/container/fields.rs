@@ -73,12 +73,7 @@ pub(crate) const ENDPOINT: [&str; 15] = [
 ];
 
 /// Unsupported fields and the values that are accepted because they change nothing.
-const AS_IT_IS: [(&str, &[&str]); 4] = [
-    ("Runtime", &["\"runc\"", "\"rn-shim\""]),
-    ("OnBuild", &["[]"]),
-    ("MaskedPaths", &["[]"]),
-    ("ReadonlyPaths", &["[]"]),
-];
+const AS_IT_IS: [(&str, &[&str]); 2] = [("Runtime", &["\"runc\"", "\"rn-shim\""]), ("OnBuild", &["[]"])];
 
 /// What users can do instead.
 const INSTEAD: [(&str, &str); 6] = [

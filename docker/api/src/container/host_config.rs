@@ -15,7 +15,7 @@ use proto::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{as_written::AsWritten, network_mode, null_or_list, or_empty, port_key};
+use super::{as_written::AsWritten, network_mode, null_or_list, or_empty, port_key, security};
 use crate::{
     json::{empty, fields_of},
     service::{container_spec::Ulimit, mount::Mount},
@@ -124,12 +124,18 @@ pub struct HostConfig {
     /// User namespace: `host`, or empty for the daemon's default.
     #[serde(skip_serializing_if = "empty")]
     pub userns_mode: String,
-    /// Cgroup namespace: `private` or `host`; empty for private.
+    /// Cgroup namespace: `private` or `host`; empty for the daemon's default.
     #[serde(skip_serializing_if = "empty")]
     pub cgroupns_mode: String,
     /// Options for AppArmor, seccomp and SELinux.
     #[serde(skip_serializing_if = "empty")]
     pub security_opt: Vec<String>,
+    /// Paths that it cannot read, in place of the usual ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masked_paths: Option<Vec<String>>,
+    /// Paths that it cannot write, in place of the usual ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub readonly_paths: Option<Vec<String>>,
     /// Devices that it may use if it has device nodes for them: `c 7:128 rwm`.
     #[serde(skip_serializing_if = "empty")]
     pub device_cgroup_rules: Vec<String>,
@@ -314,7 +320,7 @@ pub(super) fn amount(name: &str, value: i64) -> Result<u64, ApiError> {
 /// Names the field that is not valid or not supported.
 pub(crate) fn read(host: &HostConfig) -> Result<MachineAccess, ApiError> {
     let (namespaces, joined) = namespaces(host)?;
-    let mut access = MachineAccess {
+    Ok(MachineAccess {
         privileged: host.privileged,
         namespaces,
         joined,
@@ -328,28 +334,9 @@ pub(crate) fn read(host: &HostConfig) -> Result<MachineAccess, ApiError> {
         oom_score_adj: i32::try_from(host.oom_score_adj).map_err(|_| {
             ApiError::invalid(format!("invalid HostConfig.OomScoreAdj: {}", host.oom_score_adj))
         })?,
-        unconfined: false,
-        no_new_privileges: false,
+        confinement: security::read(host)?,
         shares: shares(host)?,
-    };
-    for option in &host.security_opt {
-        match option.replacen(':', "=", 1).as_str() {
-            "no-new-privileges" | "no-new-privileges=true" => access.no_new_privileges = true,
-            "seccomp=unconfined" => access.unconfined = true,
-            // Accepted: we do not use such profiles anyway.
-            "no-new-privileges=false" | "apparmor=unconfined" | "label=disable" | "seccomp=builtin" => {}
-            _ => {
-                return Err(ApiError::unsupported(format!(
-                    "HostConfig.SecurityOpt {option:?} is not supported by rn"
-                ))
-                .help(
-                    "the options are no-new-privileges, seccomp=unconfined, apparmor=unconfined and \
-                     label=disable",
-                ));
-            }
-        }
-    }
-    Ok(access)
+    })
 }
 
 /// Reads only the limits.
@@ -512,6 +499,7 @@ pub(super) fn show(container: &ContainerView, written: &AsWritten) -> Value {
     });
     host_config.extend(fields_of(set));
     host_config.extend(show_access(&own.machine, limits.memory_bytes));
+    host_config.extend(security::show(&own.machine));
     written.host_config(&mut host_config);
     host_config.into()
 }
@@ -540,9 +528,6 @@ fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
         path_in_container: device.inside.clone(),
         cgroup_permissions: device.access.clone(),
     });
-    let options =
-        [(access.no_new_privileges, "no-new-privileges"), (access.unconfined, "seccomp=unconfined")];
-    let options: Vec<&str> = options.into_iter().filter(|(set, _)| *set).map(|(_, option)| option).collect();
     let rules: Vec<String> = access.device_rules.iter().map(ToString::to_string).collect();
     let or_null = |is_empty: bool, list: Value| if is_empty { Value::Null } else { list };
     fields_of(json!({
@@ -553,7 +538,6 @@ fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
         "CgroupnsMode": mode(MachineNamespace::Cgroup, "private"),
         "Devices": devices.collect::<Vec<_>>(),
         "DeviceCgroupRules": or_null(rules.is_empty(), json!(rules)),
-        "SecurityOpt": or_null(options.is_empty(), json!(options)),
         "ShmSize": if access.shm_bytes == 0 { SHM_BYTES } else { access.shm_bytes },
         "OomScoreAdj": access.oom_score_adj,
         "CpuShares": shares.cpu_shares,
@@ -581,7 +565,7 @@ mod tests {
         let asked = json!({
             "Privileged": true, "PidMode": "host", "IpcMode": "host", "UTSMode": "host", "CgroupnsMode": "private",
             "Devices": [{"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "rw"}],
-            "DeviceCgroupRules": ["c 7:128 rwm"], "SecurityOpt": ["no-new-privileges"], "ShmSize": 134_217_728,
+            "DeviceCgroupRules": ["c 7:128 rwm"], "ShmSize": 134_217_728,
             "OomScoreAdj": 5, "CpuShares": 512, "CpusetCpus": "0,1", "CpusetMems": "0", "MemoryReservation": 4096,
             "MemorySwap": -1, "MemorySwappiness": 40, "BlkioWeight": 300,
         });
@@ -652,7 +636,7 @@ mod tests {
             (json!({"UTSMode": "container:x"}), "UTSMode"),
             (json!({"CpuShares": -1}), "CpuShares"),
             (json!({"DeviceCgroupRules": ["x"]}), "device cgroup rule"),
-            (json!({"SecurityOpt": ["apparmor=mine"]}), "SecurityOpt"),
+            (json!({"SecurityOpt": ["armor=mine"]}), "--security-opt"),
         ] {
             let error = read(&host(fields)).unwrap_err();
             assert!(error.message.contains(words), "{error}");

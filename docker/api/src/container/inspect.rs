@@ -42,7 +42,7 @@ pub fn inspect(container: &ContainerView, paths: &ContainerPaths, image: Option<
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
-        "AppArmorProfile": "",
+        "AppArmorProfile": run.apparmor_profile,
         "ExecIDs": null,
         "HostConfig": null,
         "GraphDriver": {"Name": "overlayfs", "Data": {"UpperDir": paths.upper.to_string_lossy()}},

@@ -11,6 +11,7 @@ pub mod frames;
 pub mod host_config;
 pub mod inspect;
 pub mod log_line;
+pub(crate) mod security;
 pub mod stats;
 pub mod update;
 

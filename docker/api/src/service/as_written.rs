@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use proto::{error::ApiError, model::MachineAccess};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -103,45 +102,6 @@ impl Written {
     }
 }
 
-/// Reads `Privileges`: no-new-privileges, and whether system calls are filtered.
-///
-/// # Errors
-/// It asks for a profile or a label, which rn does not support.
-pub(crate) fn privileges(value: &Value) -> Result<MachineAccess, ApiError> {
-    let mut access = MachineAccess::default();
-    if !value.is_object() && !value.is_null() {
-        return Err(ApiError::invalid(format!("ContainerSpec.Privileges: {value} is not an object")));
-    }
-    for (name, asked) in value.as_object().into_iter().flatten().filter(|(_, asked)| means_something(asked)) {
-        match (name.as_str(), asked["Mode"].as_str()) {
-            ("NoNewPrivileges", _) if asked == true => access.no_new_privileges = true,
-            ("NoNewPrivileges", _) => {
-                return Err(ApiError::invalid(format!(
-                    "ContainerSpec.Privileges.NoNewPrivileges: {asked} is neither true nor false"
-                )));
-            }
-            ("Seccomp", Some("unconfined")) => access.unconfined = true,
-            // Accepted: this is how tasks run anyway.
-            ("AppArmor", Some("disabled")) | ("Seccomp" | "AppArmor", Some("default")) => {}
-            ("SELinuxContext", _) if asked["Disable"] == true => {}
-            ("CredentialSpec", _) => {
-                return Err(ApiError::unsupported(
-                    "ContainerSpec.Privileges.CredentialSpec: credential specs exist only on Windows, whose \
-                     containers rn does not run",
-                )
-                .help("leave it out; pass credentials to tasks as a secret"));
-            }
-            _ => {
-                return Err(ApiError::unsupported(format!(
-                    "ContainerSpec.Privileges.{name} is not supported by rn"
-                ))
-                .help("supported are NoNewPrivileges, and Seccomp with the mode unconfined"));
-            }
-        }
-    }
-    Ok(access)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -180,18 +140,5 @@ mod tests {
         let mut changed = kept;
         changed.update.get_or_insert_default().delay = model::Millis(7);
         assert_eq!(ServiceSpec::from(&changed).update_config.unwrap().delay, 7_000_000);
-    }
-
-    #[test]
-    fn profiles_are_refused_by_name() {
-        for (value, fine) in [
-            (json!({"SELinuxContext": {"User": "x"}}), false),
-            (json!({"Seccomp": {"Mode": "custom"}}), false),
-            (json!({"CredentialSpec": {"File": "x"}}), false),
-            (json!({"NoNewPrivileges": true, "AppArmor": {"Mode": "disabled"}}), true),
-            (Value::Null, true),
-        ] {
-            assert_eq!(privileges(&value).is_ok(), fine, "{value}");
-        }
     }
 }

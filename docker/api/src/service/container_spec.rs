@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
+    container::security::privileges,
     json::empty,
     service::{
-        as_written::privileges,
         file_reference::{ConfigReference, SecretReference},
         mount::Mount,
     },

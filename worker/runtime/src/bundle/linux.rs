@@ -6,27 +6,10 @@ use oci_spec::runtime::{
     Capabilities, Linux, LinuxBuilder, LinuxCpuBuilder, LinuxMemoryBuilder, LinuxNamespace,
     LinuxNamespaceType, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
 };
-use proto::model::MachineNamespace;
+use proto::model::{MASKED_PATHS, MachineNamespace, READ_ONLY_PATHS, SeccompProfile};
 
 use super::{Inputs, devices, seccomp};
 use crate::Result;
-
-// Docker's list: parts of /proc and /sys that have no namespace and that containers must not read.
-const MASKED: [&str; 12] = [
-    "/proc/asound",
-    "/proc/acpi",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-    "/sys/devices/virtual/powercap",
-];
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
     let access = &inputs.config.spec.machine;
@@ -37,10 +20,16 @@ pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
         .sysctl(sysctls(inputs))
         .build()?;
     let confined = !access.privileged;
+    let own = &access.confinement;
+    let usual = |paths: &[&str]| confined.then(|| paths.iter().map(|path| (*path).to_owned()).collect());
     linux
-        .set_masked_paths(confined.then(|| MASKED.map(str::to_owned).into()))
-        .set_readonly_paths(confined.then(|| READ_ONLY.map(str::to_owned).into()))
-        .set_seccomp((confined && !access.unconfined).then(|| seccomp::profile(caps)).transpose()?)
+        .set_masked_paths(own.masked_paths.clone().or_else(|| usual(&MASKED_PATHS)))
+        .set_readonly_paths(own.read_only_paths.clone().or_else(|| usual(&READ_ONLY_PATHS)))
+        .set_seccomp(
+            (confined && own.seccomp != Some(SeccompProfile::Unconfined))
+                .then(|| seccomp::profile(caps))
+                .transpose()?,
+        )
         .set_devices((!inputs.devices.is_empty()).then(|| inputs.devices.iter().map(Into::into).collect()));
     Ok(linux)
 }

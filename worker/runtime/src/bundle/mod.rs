@@ -162,7 +162,7 @@ fn process(
         .rlimits(spec.ulimits.iter().map(rlimit).collect::<Result<Vec<_>>>()?)
         .oom_score_adj(spec.machine.oom_score_adj)
         .build()?;
-    process.set_no_new_privileges(spec.machine.no_new_privileges.then_some(true));
+    process.set_no_new_privileges(spec.machine.confinement.no_new_privileges.filter(|set| *set));
     Ok(process)
 }
 

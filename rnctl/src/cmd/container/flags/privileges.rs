@@ -38,8 +38,25 @@ pub struct PrivilegeFlags {
     #[arg(long, value_name = "MODE", value_parser = cgroupns_mode)]
     cgroupns: Option<String>,
     /// Security option for AppArmor, seccomp or SELinux; may be repeated
-    #[arg(long, value_name = "OPTION")]
+    #[arg(long, value_name = "OPTION", value_parser = security_option)]
     security_opt: Vec<String>,
+}
+
+/// The option that daemons know as empty lists of masked and read-only paths.
+const SYSTEM_PATHS: &str = "systempaths=unconfined";
+
+/// Replaces the file name of a seccomp profile by its content, which is what daemons take.
+fn security_option(text: &str) -> Result<String, String> {
+    let pair = text.split_once('=').or_else(|| text.split_once(':'));
+    let Some(("seccomp", file)) = pair.filter(|(_, value)| !matches!(*value, "builtin" | "unconfined"))
+    else {
+        return Ok(text.to_owned());
+    };
+    let failed = |why: String| format!("opening seccomp profile ({file}) failed: {why}");
+    let content = std::fs::read(file).map_err(|error| failed(error.to_string()))?;
+    let profile: serde_json::Value =
+        serde_json::from_slice(&content).map_err(|error| failed(error.to_string()))?;
+    Ok(format!("seccomp={profile}"))
 }
 
 impl PrivilegeFlags {
@@ -55,5 +72,9 @@ impl PrivilegeFlags {
         host.userns_mode = self.userns.unwrap_or_default();
         host.cgroupns_mode = self.cgroupns.unwrap_or_default();
         host.security_opt = self.security_opt;
+        if host.security_opt.iter().any(|option| option == SYSTEM_PATHS) {
+            host.security_opt.retain(|option| option != SYSTEM_PATHS);
+            (host.masked_paths, host.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
+        }
     }
 }
