@@ -14,6 +14,8 @@ packages=(
     systemd-sysv udev dbus sudo kmod procps iproute2 iputils-ping
     # needed by rn
     nftables libseccomp2 libstdc++6 ca-certificates tini
+    # Debian installs it with its kernel
+    apparmor
     # needed to build the test image
     busybox-static
     # other firewalls, which some tests enable

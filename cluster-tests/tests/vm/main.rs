@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod alone;
+mod confinement;
 mod encrypted;
 mod firewalls;
 mod packages;

@@ -105,6 +105,9 @@ pub struct ContainerRecord {
     pub stop_signal: i32,
     /// How long to wait between that signal and SIGKILL, in ms.
     pub stop_grace_ms: u64,
+    /// Its AppArmor profile; empty on a machine without AppArmor.
+    #[serde(default)]
+    pub apparmor_profile: String,
     /// Whether it has a terminal.
     pub tty: bool,
     /// Its health check, if any.

@@ -8,6 +8,7 @@
 // Tests may write and damage files.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod apparmor;
 mod bundle;
 mod cgroup;
 mod config;

@@ -17,8 +17,8 @@ use serde::Serialize;
 use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, VolumeMount, cgroup};
 
 use crate::{
-    ContainerFile, ContainerRecord, Logging, NewContainer, Result, RuntimeError, ShimConfig, bundle, devices,
-    health,
+    ContainerFile, ContainerRecord, Logging, NewContainer, Result, RuntimeError, ShimConfig, apparmor,
+    bundle, devices, health,
     logging::Subject,
     resolution::{self, Machine},
     volumes,
@@ -126,6 +126,12 @@ pub fn prepare(
         shares_with: config.shared.as_ref().map(|shared| shared.container.clone()),
         stop_signal: bundle.stop_signal,
         stop_grace_ms: config.spec.stop_grace_period.map_or(DEFAULT_GRACE, |grace| grace.0),
+        apparmor_profile: bundle
+            .config
+            .process()
+            .as_ref()
+            .and_then(|p| p.apparmor_profile().clone())
+            .unwrap_or_default(),
         tty: config.spec.tty,
         health: health::effective(
             config.spec.healthcheck.as_ref(),
@@ -175,6 +181,9 @@ fn compose(
         devices: &devices,
         joined,
         capabilities: bounding_set(),
+        kernel: kernel_version(),
+        apparmor: apparmor::profile_for(&config.spec.machine)?.as_deref(),
+        throttle_counters: &throttle_counters(),
     })
 }
 
@@ -186,7 +195,7 @@ fn make_bind_sources(binds: &[(PathBuf, bool)]) -> Result<()> {
             // What programs are given that ask Docker: most swarms have one.
             let help = match source.to_str() {
                 Some("/var/run/docker.sock" | "/run/docker.sock") => {
-                    " (rnd listens there with \"hosts\": [\"unix:///run/docker.sock\"] in its daemon.json)"
+                    " (with \"docker-paths\": true in rnd's daemon.json, this mount leads to rnd)"
                 }
                 _ => "",
             };
@@ -300,6 +309,18 @@ fn like_image(images: &ImageStore, image: &Image, upper: &Path) -> Result<()> {
         times.map_err(RuntimeError::io("set the times of", &own))?;
     }
     Ok(())
+}
+
+fn kernel_version() -> bundle::KernelVersion {
+    let names = nix::sys::utsname::uname().ok();
+    names.and_then(|names| bundle::kernel_version(names.release().to_str()?)).unwrap_or_default()
+}
+
+/// The directories in which processors count how often they were too hot.
+fn throttle_counters() -> Vec<String> {
+    let cpus = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+    let counters = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+    counters.map(|path| path.display().to_string()).collect()
 }
 
 /// Whether the host has cgroup v2 only.

@@ -6,16 +6,26 @@ use anyhow::{Context, Result};
 use nix::unistd::Pid;
 use shim_wire::cgroup::hierarchies;
 
-/// Moves a process into the group, in all hierarchies.
-pub fn join(cgroup: &str, pid: Pid) -> Result<()> {
+/// Moves this process into the group of a container whose first process is `first`, in all hierarchies.
+pub fn join(cgroup: &str, first: Pid) -> Result<()> {
     for hierarchy in hierarchies() {
         let group = hierarchy.group(cgroup);
         // If a hierarchy was mounted after the container was created, the group does not exist there.
         if group.exists() {
-            enter(&group, pid)?;
+            // In v2, a group that gives controllers to groups below it takes no processes. systemd and dockerd in a container do that.
+            enter(&group, Pid::this()).or_else(|error| {
+                let below =
+                    unified_group_of(first).filter(|path| hierarchy.unified && path.starts_with(cgroup));
+                enter(&hierarchy.group(&below.ok_or(error)?), Pid::this())
+            })?;
         }
     }
     Ok(())
+}
+
+fn unified_group_of(pid: Pid) -> Option<String> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    groups.lines().find_map(|line| line.strip_prefix("0::")).map(str::to_owned)
 }
 
 /// Moves a process into the group in the hierarchies that libcontainer leaves out: named ones, and on hybrid hosts the

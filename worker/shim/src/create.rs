@@ -11,6 +11,7 @@ use std::{
         unix::ffi::OsStrExt,
     },
     path::{Component, Path, PathBuf},
+    rc::Rc,
 };
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -25,6 +26,7 @@ use shim_wire::{
 };
 
 use crate::{
+    bundle,
     error_log::{self, ErrorLog},
     files, mounts,
     program::Program,
@@ -43,7 +45,7 @@ pub fn create(
     contents: &[Vec<u8>],
     stdin: Option<OwnedFd>,
     [stdout, stderr]: [OwnedFd; 2],
-    program: Program,
+    answer: &Rc<fs::File>,
     filling: impl Fn() -> io::Result<()>,
 ) -> Result<i32> {
     unshare(CloneFlags::CLONE_NEWNS).context("unshare the mount namespace")?;
@@ -74,6 +76,8 @@ pub fn create(
     std::env::set_current_dir("/").context("chdir /")?;
     let state = spec.run_dir.join(STATE_DIR);
     fs::create_dir_all(&state).with_context(|| format!("create {}", state.display()))?;
+    let (bundle, restrictions) = bundle::split(spec)?;
+    let program = Program { answer: Rc::clone(answer), restrictions: Rc::new(restrictions) };
     let causes = ErrorLog::keep();
     let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::default())
         .with_executor(program)
@@ -89,12 +93,13 @@ pub fn create(
         builder = builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr);
     }
     let container = builder
-        .as_init(&spec.bundle)
+        .as_init(&bundle)
         .with_systemd(false)
         .with_detach(true)
         .as_sibling(true)
         .build()
         .map_err(|error| anyhow!(error_log::readable(&error, causes)))?;
+    let _ = fs::remove_dir_all(bundle);
     let pid = container.pid().ok_or_else(|| anyhow!("the container has no process"))?.as_raw();
     if spec.has_dev || spec.shm_of.is_some() || !originals.is_empty() {
         finish_mounts(spec, pid, &originals)?;

@@ -20,7 +20,7 @@ use nix::{
 };
 use shim_wire::{ProgramError, ShimSpec, socket};
 
-use crate::{create, monitor, pidfd, program::Program};
+use crate::{create, monitor, pidfd};
 
 /// Time limit for creating a container, in ms, without the time to fill its new volumes. Normally it takes 20.
 const CREATE_LIMIT: u16 = 60_000;
@@ -70,9 +70,9 @@ pub fn make(
             // SAFETY: this process ends below, without using or dropping the listener.
             unsafe { libc::close(listener.as_raw_fd()) };
             let answer_in = Rc::new(fs::File::from(answer_in));
-            let program = Program { answer: Rc::clone(&answer_in) };
             let filling = || (&*answer_in).write_all(b"\n");
-            let result = create::create(spec, contents, stdin_out, [stdout_in, stderr_in], program, filling);
+            let result =
+                create::create(spec, contents, stdin_out, [stdout_in, stderr_in], &answer_in, filling);
             let text = match result {
                 Ok(pid) => format!("{pid}\n"),
                 Err(error) => format!("{}\n", format!("{error:#}").replace('\n', " ")),

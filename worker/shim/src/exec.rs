@@ -15,9 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
-use libcontainer::{
-    capabilities, oci_spec::runtime::Spec, seccomp::initialize_seccomp, syscall::syscall::create_syscall,
-};
+use libcontainer::{apparmor, capabilities, oci_spec::runtime::Spec, syscall::syscall::create_syscall};
 use nix::{
     errno::Errno,
     fcntl::OFlag,
@@ -35,7 +33,7 @@ use nix::{
 };
 use shim_wire::{ExecSpec, ProgramFault, socket};
 
-use crate::{cgroup, pidfd, program};
+use crate::{bundle, cgroup, pidfd, program, restrictions::Restrictions};
 
 /// Magic number of the file system for pseudo-terminals (`linux/magic.h`).
 const DEVPTS_MAGIC: i64 = 0x1cd1;
@@ -45,8 +43,11 @@ pub fn exec(request: &Path) -> Result<u8> {
     let text = fs::read(request).with_context(|| format!("read {}", request.display()))?;
     let _ = fs::remove_file(request);
     let exec: ExecSpec = serde_json::from_slice(&text).context("exec: not a valid request")?;
-    let bundle = exec.bundle.join("config.json");
-    let spec = Spec::load(&bundle).with_context(|| format!("read {}", bundle.display()))?;
+    let spec = bundle::load(&exec.bundle)?;
+    let restrictions = match exec.privileged {
+        true => Restrictions::privileged(&spec),
+        false => Restrictions::of(&spec, exec.uid)?,
+    };
     let console = exec.console.as_deref().map(connect).transpose()?;
 
     // Otherwise the program would inherit the daemon's score, and the container's own program would be killed in its place when
@@ -68,7 +69,7 @@ pub fn exec(request: &Path) -> Result<u8> {
                 Ok(Role::Helper) => 0,
                 Ok(Role::Program) => match confine(&exec, &spec, console.as_ref()) {
                     Ok(()) => {
-                        let error = program::become_program(&exec.args, &exec.env);
+                        let error = program::become_program(&exec.args, &exec.env, &restrictions);
                         eprintln!("{error}");
                         error.fault as i32
                     }
@@ -120,7 +121,7 @@ enum Role {
 
 /// Enters the container's namespaces and forks: returns once in each process.
 fn enter(exec: &ExecSpec, target: &OwnedFd, pid_in: OwnedFd) -> Result<Role> {
-    cgroup::join(&exec.cgroup, Pid::this())?;
+    cgroup::join(&exec.cgroup, Pid::from_raw(exec.pid))?;
     // The cgroup namespace must be joined after the cgroups, and together with the others.
     let all = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWPID
@@ -140,11 +141,14 @@ fn enter(exec: &ExecSpec, target: &OwnedFd, pid_in: OwnedFd) -> Result<Role> {
     }
 }
 
-/// Applies all restrictions to this process before it runs the user's program. The order matters: each step takes away
-/// rights that earlier ones needed.
+/// Prepares this process for the user's program, up to its [`Restrictions`]. The order matters: each step takes away rights
+/// that earlier ones needed.
 fn confine(exec: &ExecSpec, spec: &Spec, console: Option<&UnixStream>) -> Result<()> {
     let process = spec.process().as_ref().ok_or_else(|| anyhow!("the container has no process"))?;
     let syscall = create_syscall();
+    if let Some(profile) = process.apparmor_profile().as_deref().filter(|_| !exec.privileged) {
+        apparmor::apply_profile(profile).with_context(|| format!("apply the AppArmor profile {profile}"))?;
+    }
     setsid().context("setsid")?;
     for limit in process.rlimits().iter().flatten() {
         syscall.set_rlimit(limit).context("set resource limits")?;
@@ -164,25 +168,6 @@ fn confine(exec: &ExecSpec, spec: &Spec, console: Option<&UnixStream>) -> Result
     let _ = prctl::set_keepcaps(false);
     // SAFETY: marks descriptors, touches no memory.
     unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_int::MAX, libc::CLOSE_RANGE_CLOEXEC) };
-
-    let filter = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
-    let no_new_privileges = process.no_new_privileges() == Some(true);
-    if no_new_privileges {
-        prctl::set_no_new_privs().context("set no_new_privs")?;
-    }
-    if let Some(filter) = filter.filter(|_| !exec.privileged) {
-        initialize_seccomp(filter).context("install the system call filter")?;
-    }
-    if !exec.privileged
-        && let Some(mut caps) = process.capabilities().clone()
-    {
-        // Depends on the user of this program, not of the container's first one: root gets the bounding set, others nothing.
-        let held = if uid.is_root() { caps.bounding().clone() } else { None };
-        let held = held.unwrap_or_default();
-        caps.set_effective(Some(held.clone())).set_permitted(Some(held));
-        caps.set_inheritable(None).set_ambient(None);
-        capabilities::drop_privileges(&caps, syscall.as_ref()).context("drop capabilities")?;
-    }
     // If our parent is killed, for example after a timeout, kill this program too. Set here because changing the user resets
     // it.
     prctl::set_pdeathsig(Signal::SIGKILL).context("set the signal at the parent's death")

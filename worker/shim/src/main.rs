@@ -11,6 +11,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod attach;
+mod bundle;
 mod cgroup;
 mod control;
 mod create;
@@ -24,7 +25,9 @@ mod monitor;
 mod mounts;
 mod pidfd;
 mod program;
+mod restrictions;
 mod run;
+mod seccomp;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 

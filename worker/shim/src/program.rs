@@ -24,12 +24,16 @@ use shim_wire::{
     ProgramFault::{CannotRun, NotFound},
 };
 
+use crate::restrictions::Restrictions;
+
 /// Executes the program for libcontainer. Its default implementation lets the program inherit our ignored signals, requires
 /// more than execute permission, and changes the order of the environment.
 #[derive(Clone)]
 pub struct Program {
     /// The pipe on which the shim waits for the result of the creation.
     pub answer: Rc<fs::File>,
+    /// Those that libcontainer was not told of.
+    pub restrictions: Rc<Restrictions>,
 }
 
 impl Executor for Program {
@@ -49,7 +53,7 @@ impl Executor for Program {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let (args, env) = process(spec);
-        let error = become_program(args, env);
+        let error = become_program(args, env, &self.restrictions);
         // Too late to report it to the daemon; the container's log is where users will look.
         eprintln!("{error}");
         // SAFETY: ends this process without running what belongs to its parent (buffers, destructors).
@@ -65,7 +69,11 @@ fn process(spec: &Spec) -> (&[String], &[String]) {
 }
 
 /// Executes a program in place of this process; returns only on an error.
-pub fn become_program(args: &[String], env: &[String]) -> ProgramError {
+pub fn become_program(args: &[String], env: &[String], restrictions: &Restrictions) -> ProgramError {
+    reset_signals();
+    if let Err(error) = restrictions.apply() {
+        return ProgramError { fault: CannotRun, message: format!("exec: {error:#}") };
+    }
     let path = match locate(args, env) {
         Ok(path) => path,
         Err(error) => return error,
@@ -77,7 +85,14 @@ pub fn become_program(args: &[String], env: &[String]) -> ProgramError {
     else {
         return failed(args, &io::Error::from(Errno::EINVAL));
     };
-    // The program would inherit ignored signals and the signal mask.
+    match execve(&path, &argv, &envp) {
+        Ok(never) => match never {},
+        Err(error) => failed(args, &error.into()),
+    }
+}
+
+/// The program would inherit ignored signals and the signal mask.
+fn reset_signals() {
     for number in 1..32 {
         if let Ok(number) = Signal::try_from(number)
             && !matches!(number, Signal::SIGKILL | Signal::SIGSTOP)
@@ -87,10 +102,6 @@ pub fn become_program(args: &[String], env: &[String]) -> ProgramError {
         }
     }
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
-    match execve(&path, &argv, &envp) {
-        Ok(never) => match never {},
-        Err(error) => failed(args, &error.into()),
-    }
 }
 
 /// Finds the program as `execvp` does.

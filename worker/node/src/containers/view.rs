@@ -146,6 +146,7 @@ impl<'a> Viewer<'a> {
         let Container { record, state, paused } = container;
         let run = ContainerRun {
             command: record.command.clone(),
+            apparmor_profile: record.apparmor_profile.clone(),
             pid: state.pid(),
             health: self.containers.0.runtime.health(&record.id),
             netns: record.netns.clone(),

@@ -8,7 +8,7 @@ use oci_spec::runtime::{
 };
 use proto::model::{MASKED_PATHS, MachineNamespace, READ_ONLY_PATHS, SeccompProfile};
 
-use super::{Inputs, devices, seccomp};
+use super::{Inputs, custom_seccomp, devices, seccomp};
 use crate::Result;
 
 pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
@@ -19,17 +19,21 @@ pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
         .resources(resources(inputs)?)
         .sysctl(sysctls(inputs))
         .build()?;
-    let confined = !access.privileged;
     let own = &access.confinement;
-    let usual = |paths: &[&str]| confined.then(|| paths.iter().map(|path| (*path).to_owned()).collect());
+    let usual = |paths: &[&str], more: &[String]| {
+        let all = paths.iter().map(|path| (*path).to_owned()).chain(more.iter().cloned());
+        (!access.privileged).then(|| all.collect())
+    };
+    let filter = match &own.seccomp {
+        None if access.privileged => None,
+        None | Some(SeccompProfile::Builtin) => Some(seccomp::profile(caps)?),
+        Some(SeccompProfile::Custom(json)) => custom_seccomp::profile(json, caps, inputs.kernel)?,
+        Some(SeccompProfile::Unconfined) => None,
+    };
     linux
-        .set_masked_paths(own.masked_paths.clone().or_else(|| usual(&MASKED_PATHS)))
-        .set_readonly_paths(own.read_only_paths.clone().or_else(|| usual(&READ_ONLY_PATHS)))
-        .set_seccomp(
-            (confined && own.seccomp != Some(SeccompProfile::Unconfined))
-                .then(|| seccomp::profile(caps))
-                .transpose()?,
-        )
+        .set_masked_paths(own.masked_paths.clone().or_else(|| usual(&MASKED_PATHS, inputs.throttle_counters)))
+        .set_readonly_paths(own.read_only_paths.clone().or_else(|| usual(&READ_ONLY_PATHS, &[])))
+        .set_seccomp(filter)
         .set_devices((!inputs.devices.is_empty()).then(|| inputs.devices.iter().map(Into::into).collect()));
     Ok(linux)
 }
@@ -51,8 +55,9 @@ fn namespaces(inputs: &Inputs<'_>) -> Vec<LinuxNamespace> {
         unless_hosts(LinuxNamespaceType::Uts, MachineNamespace::Uts),
         unless_hosts(LinuxNamespaceType::Ipc, MachineNamespace::Ipc),
         inputs.config.netns.clone().map(|netns| entry(LinuxNamespaceType::Network, Some(netns))),
-        // As in Docker: a private cgroup namespace on v2, the host's on v1.
-        unless_hosts(LinuxNamespaceType::Cgroup, MachineNamespace::Cgroup).filter(|_| inputs.unified_cgroups),
+        // As in Docker, the default is a private cgroup namespace on v2, and the host's on v1.
+        unless_hosts(LinuxNamespaceType::Cgroup, MachineNamespace::Cgroup)
+            .filter(|_| inputs.unified_cgroups || inputs.config.spec.machine.confinement.private_cgroups),
     ];
     all.into_iter().flatten().collect()
 }

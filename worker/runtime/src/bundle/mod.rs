@@ -26,11 +26,13 @@ use super::{
 };
 
 mod capabilities;
+mod custom_seccomp;
 mod devices;
 mod linux;
 mod mounts;
 mod seccomp;
 
+pub use custom_seccomp::{KernelVersion, kernel_version};
 pub use devices::DeviceNode;
 pub use mounts::{bind_source, points as mount_points};
 
@@ -64,6 +66,11 @@ pub struct Inputs<'a> {
     pub joined: &'a BTreeMap<MachineNamespace, i32>,
     /// The capabilities that the daemon itself has, as a bit mask.
     pub capabilities: u64,
+    pub kernel: KernelVersion,
+    /// The container's AppArmor profile.
+    pub apparmor: Option<&'a str>,
+    /// Paths that tell how hot the processors are, and so something about what others compute.
+    pub throttle_counters: &'a [String],
 }
 
 /// A container, ready to be created.
@@ -163,6 +170,7 @@ fn process(
         .oom_score_adj(spec.machine.oom_score_adj)
         .build()?;
     process.set_no_new_privileges(spec.machine.confinement.no_new_privileges.filter(|set| *set));
+    process.set_apparmor_profile(inputs.apparmor.map(str::to_owned));
     Ok(process)
 }
 

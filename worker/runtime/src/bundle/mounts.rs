@@ -155,10 +155,8 @@ fn system(inputs: &Inputs<'_>) -> Vec<oci::Mount> {
             &["nosuid", "noexec", "nodev", if machine.privileged { "rw" } else { "ro" }],
         ),
     ];
-    // With cgroup v1 the container would see all groups of the host, not only its own.
-    if inputs.unified_cgroups {
-        list.push(fs("cgroup", "cgroup", "/sys/fs/cgroup", &["ro", "nosuid", "noexec", "nodev"]));
-    }
+    let access = if machine.confinement.writable_cgroups.unwrap_or(machine.privileged) { "rw" } else { "ro" };
+    list.push(fs("cgroup", "cgroup", "/sys/fs/cgroup", &[access, "nosuid", "noexec", "nodev"]));
     list.push(fs("mqueue", "mqueue", "/dev/mqueue", &["nosuid", "noexec", "nodev"]));
     let size = match machine.shm_bytes {
         0 => "size=65536k".to_owned(),

@@ -1,13 +1,13 @@
 //! The seccomp filter of a container. Pure.
 //!
-//! An allow list with the same effect as Docker's: a system call that is not listed fails with `EPERM`. Some are allowed
-//! only with a capability. New user namespaces, exotic socket families and unusual personalities are not allowed.
+//! An allow list with the same effect as Docker's: a system call that is not listed fails with `EPERM`, or with `ENOSYS`
+//! if it is newer than all that are. Some are allowed only with a capability. New user namespaces, exotic socket families and unusual personalities are not allowed.
 
 use oci_spec::runtime::{
     Arch, Capabilities, Capability, LinuxSeccomp,
     LinuxSeccompAction::{ScmpActAllow, ScmpActErrno},
     LinuxSeccompArgBuilder, LinuxSeccompBuilder,
-    LinuxSeccompOperator::{ScmpCmpEq, ScmpCmpMaskedEq, ScmpCmpNe},
+    LinuxSeccompOperator::{ScmpCmpEq, ScmpCmpLt, ScmpCmpMaskedEq},
     LinuxSyscallBuilder,
 };
 
@@ -33,7 +33,7 @@ const ALWAYS: &str = "
     pidfd_open pidfd_send_signal pipe pipe2 pkey_alloc pkey_free pkey_mprotect poll ppoll ppoll_time64 prctl pread64 preadv
     preadv2 prlimit64 process_mrelease process_vm_readv process_vm_writev pselect6 pselect6_time64 ptrace pwrite64 pwritev pwritev2 read readahead readlink
     readlinkat readv recv recvfrom recvmmsg recvmmsg_time64 recvmsg remap_file_pages removexattr removexattrat rename renameat
-    renameat2 restart_syscall rmdir rseq rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_sigreturn
+    renameat2 restart_syscall riscv_flush_icache riscv_hwprobe rmdir rseq rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_sigreturn
     rt_sigsuspend rt_sigtimedwait rt_sigtimedwait_time64 rt_tgsigqueueinfo sched_getaffinity sched_getattr sched_getparam
     sched_get_priority_max sched_get_priority_min sched_getscheduler sched_rr_get_interval sched_rr_get_interval_time64
     sched_setaffinity sched_setattr sched_setparam sched_setscheduler sched_yield seccomp select semctl semget semop
@@ -52,8 +52,9 @@ const WITH_CAPABILITY: [(Capability, &str); 14] = [
     (Capability::DacReadSearch, "open_by_handle_at"),
     (
         Capability::SysAdmin,
-        "bpf clone clone3 fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie mount mount_setattr move_mount open_tree \
-         perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog umount umount2 unshare",
+        "bpf clone clone3 fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie lsm_get_self_attr lsm_list_modules \
+         lsm_set_self_attr mount mount_setattr move_mount open_tree perf_event_open quotactl quotactl_fd setdomainname \
+         sethostname setns syslog umount umount2 unshare",
     ),
     (Capability::SysBoot, "reboot"),
     (Capability::SysChroot, "chroot"),
@@ -71,8 +72,12 @@ const WITH_CAPABILITY: [(Capability, &str); 14] = [
 
 /// The flags of `clone(2)` that create namespaces.
 const NEW_NAMESPACES: u64 = 0x7e02_0000;
-/// Socket families that had security holes and that containers do not need; `AF_VSOCK` reaches the hypervisor.
+/// The kernel's ciphers, which have had holes that lead out of containers.
+const AF_ALG: u64 = 38;
+/// It reaches the hypervisor.
 const AF_VSOCK: u64 = 40;
+/// Above all socket families. The kernel reads only 32 of the argument's bits, so "greater than" would allow any family.
+const AF_END: u64 = 48;
 /// Allowed personalities: Linux, with flags that old programs need, and the query for the current one.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
@@ -92,7 +97,10 @@ pub fn profile(capabilities: &Capabilities) -> oci_spec::Result<LinuxSeccomp> {
         }
     }
     let mut rules = vec![LinuxSyscallBuilder::default().names(allowed).action(ScmpActAllow).build()?];
-    rules.push(allow_if("socket", first_arg(ScmpCmpNe, AF_VSOCK))?);
+    rules.push(allow_if("socket", first_arg(ScmpCmpLt, AF_ALG))?);
+    for family in (AF_ALG + 1..AF_END).filter(|family| *family != AF_VSOCK) {
+        rules.push(allow_if("socket", first_arg(ScmpCmpEq, family))?);
+    }
     for personality in PERSONALITIES {
         rules.push(allow_if("personality", first_arg(ScmpCmpEq, personality))?);
     }

@@ -59,6 +59,9 @@ fn compose_beside(
         devices,
         joined,
         capabilities: u64::MAX,
+        kernel: (6, 1),
+        apparmor: Some("rn-default"),
+        throttle_counters: &["/sys/devices/system/cpu/cpu0/thermal_throttle".to_owned()],
         machine: &Machine {
             hostname: "node1".to_owned(),
             hosts: "127.0.0.1\tlocalhost\n10.0.0.1\tnode1\n".to_owned(),
@@ -348,6 +351,8 @@ fn machine_access_grants_only_what_was_asked() {
     assert_eq!(linux["resources"]["devices"].as_array().unwrap().last(), Some(&rule));
     assert_eq!(linux["devices"][0]["path"], "/dev/fuse");
     assert_eq!(made.devices.rules[0].access, 6);
+    assert!(linux["maskedPaths"].to_string().contains("cpu0/thermal_throttle"));
+    assert_eq!(made.json()["process"]["apparmorProfile"], "rn-default");
 
     let mut spec = ContainerSpec::default();
     spec.machine.privileged = true;

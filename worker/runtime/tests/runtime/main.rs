@@ -5,6 +5,7 @@ mod adoption;
 mod archives;
 mod block_io;
 mod closed;
+mod confinement;
 mod hostile;
 mod images;
 mod lab;

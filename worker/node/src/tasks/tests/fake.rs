@@ -69,6 +69,7 @@ impl FakeRuntime {
             shares_with: None,
             stop_signal: 15,
             stop_grace_ms: 100,
+            apparmor_profile: String::new(),
             tty: false,
             health: config.spec.healthcheck.as_ref().map(|h| HealthCheck {
                 args: h.test.clone(),
