@@ -16,6 +16,8 @@ programs=(rnd rnctl rn-shim rn-cni)
 # finds only the static one in its directory.
 ln -sf "$(g++ -print-file-name=libstdc++.a)" "$dir/static/libstdc++.a"
 export CARGO_TARGET_DIR=$dir/build CARGO_ENCODED_RUSTFLAGS=-Lnative=$dir/static CARGO_PROFILE_RELEASE_STRIP=symbols
+# jemalloc works with pages up to the size that it was built for, by default this machine's. arm64 kernels have up to 64 KiB.
+[ "$(uname -m)" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=16
 cd "$source"
 deploy/scripts/rocksdb.sh "$rocksdb"
 if [ -e "$rocksdb/librocksdb.a" ]; then
