@@ -88,7 +88,7 @@ test-upgrade: deps ## take swarms from each released version to this build and b
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --no-fail-fast --test operations -- --ignored --nocapture --test-threads=1
 
-test-clients: deps ## run the test suites of docker-py and bollard against rnd (needs root, PyPI, crates.io)
+test-clients: deps ## let docker-py, bollard, Traefik, compose, Ansible and dockerd judge rnd (needs root, PyPI, crates.io, conda-forge)
 	cargo build --workspace $(PROGRAMS)
 	@deploy/scripts/test-clients.sh $(BIN)
 
@@ -134,8 +134,9 @@ bench-release: deps ## compare the throughput of virtual IPs with that of the la
 
 check: deps ## check formatting, lints, dependencies and licences without changing anything
 	cargo fmt --all --check
-	@deploy/scripts/deps.sh shellcheck
-	shellcheck deploy/scripts/{releases,unused-deps}.sh
+	@deploy/scripts/deps.sh shellcheck flake8
+	shellcheck deploy/scripts/{releases,unused-deps}.sh cluster-tests/clients/tools/*.sh
+	flake8 --max-line-length 150 cluster-tests/clients
 	@$(call cargo-tool,machete,0.9.1)
 	deploy/scripts/unused-deps.sh
 	cargo clippy --workspace --all-targets -- -D warnings

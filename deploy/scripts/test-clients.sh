@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Runs the integration tests of two Docker clients against rnd: docker-py (Python) and bollard (Rust). Each suite has its own daemon in a
-# network namespace with only a loopback interface. Images come from local registries, one of which replaces Docker Hub. Known failures are
-# listed in cluster-tests/clients/SUITE.txt with their reasons. The run fails if another test fails, or if one of these passes.
+# Lets others' programs judge rnd. The suites: the integration tests of docker-py and of bollard; `tools`, which are Traefik, docker compose
+# and Ansible; `differential`, which compares rnd's answers with dockerd's. Each suite has its own daemon in a network namespace without a
+# way out. Images come from local registries, one of which replaces Docker Hub. Known failures are listed in cluster-tests/clients/SUITE.txt
+# with their reasons. The run fails if another test fails, or if one of these passes.
 #
-#   deploy/scripts/test-clients.sh BIN_DIR [SUITE [ARGUMENT...]]     arguments: pytest's, or names of bollard's test files
-#   AT=dockerd deploy/scripts/test-clients.sh …                      the same against Debian's dockerd, to see what passes there
+#   deploy/scripts/test-clients.sh BIN_DIR [SUITE [ARGUMENT...]]     arguments: pytest's, names of bollard's test files or of the tools'
+#                                                                    tests; for `differential` a pattern of cases, and --seed N
+#   AT=dockerd deploy/scripts/test-clients.sh …                      the same against Debian 13's dockerd, to see what passes there
 set -euo pipefail
 bin=$(realpath "$1"); shift
 root=$(realpath "$(dirname "$0")/../..")
-suites=(docker-py bollard)
+suites=(docker-py bollard tools differential)
 if [ $# -gt 0 ]; then suites=("$1"); shift; fi
 cache=$(dirname "$bin")/clients
 at=${AT:-rnd}
@@ -65,6 +67,34 @@ for line in sys.stdin:
     built = json.loads(line)
     if built.get("executable") and "test" in built["target"]["kind"]:
         print(built["target"]["name"], built["executable"])' >"$dir/programs"
+}
+
+prepare_tools() {
+    "$root/cluster-tests/clients/tools/prepare.sh" "$cache/tools"
+}
+
+# Debian 13's runc needs a newer C library than Debian 12 has, so that is the machine's own.
+prepare_dockerd() {
+    SUITE=trixie "$root/deploy/scripts/unpack.sh" "$cache/trixie" docker.io containerd
+}
+
+prepare_differential() {
+    prepare_dockerd
+}
+
+run_tools() {
+    "$root/cluster-tests/clients/tools/run.sh" "$cache/tools" "$@" 2>"$cache/tools.log"
+}
+
+# dockerd gets a host like rnd's.
+run_differential() {
+    local other=unix://$work/dockerd/docker.sock pid host outcome=FAILED
+    unshare --net --mount bash -ec 'own_network; start_dockerd "$@"' - "$work/dockerd" "$other" >"$cache/dockerd.log" 2>&1 &
+    pid=$!
+    until docker -H "$other" version >/dev/null 2>&1; do kill -0 $pid; done
+    for host in "$other" "$DOCKER_HOST"; do docker -H "$host" import -c 'CMD ["sh"]' "$image" busybox >/dev/null; done
+    python3 -B "$root/cluster-tests/clients/differential" "${other#unix://}" "${DOCKER_HOST#unix://}" "$@" >&2 && outcome=PASSED
+    echo "$outcome answers_agree"
 }
 
 # Runs in the suite's namespace; prints PASSED or FAILED and the name of each test.
@@ -151,16 +181,26 @@ run_bollard() {
     done < <(sort -k1,1 "$cache/bollard/programs" | awk '$1 == "swarm_test" { print; next } { rest = rest $0 "\n" } END { printf "%s", rest }')
 }
 
-# Runs in a network and mount namespace: starts a daemon with the image, then the suite.
-inside() {
-    local suite=$1; shift
-    work=$(mktemp -d)
-    mkdir -p "$work"/{data,exec,home,run,etc,scratch}
+own_network() {
     ip link set lo up
     ip link add eth0 type veth peer name peer0
     ip addr add 192.0.2.1/24 dev eth0
     ip link set eth0 up
     ip link set peer0 up
+}
+
+# Arguments: its directory, its socket.
+start_dockerd() {
+    mkdir -p "$1"
+    PATH=$cache/trixie/usr/sbin:$cache/trixie/usr/bin:$PATH exec dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/pid" -H "$2"
+}
+
+# Runs in a network and mount namespace: starts a daemon with the image, then the suite.
+inside() {
+    local suite=$1; shift
+    work=$(mktemp -d)
+    mkdir -p "$work"/{data,exec,home,run,etc,scratch}
+    own_network
     # Changes of /etc only affect this suite. Some tests expect Docker's default socket, so /run is replaced too.
     mount -t overlay overlay -o "lowerdir=/etc,upperdir=$work/etc,workdir=$work/scratch" /etc
     own_etc
@@ -168,15 +208,12 @@ inside() {
     export DOCKER_HOST=unix:///run/docker.sock HOME=$work/home
     case $at in
         rnd) "$bin/rnd" --data-root "$work/data" --exec-root "$work/exec" -H unix:///run/docker.sock >"$cache/rnd-$suite.log" 2>&1 & ;;
-        dockerd)
-            PATH=$cache/dockerd/usr/sbin:$cache/dockerd/usr/bin:$PATH dockerd --data-root "$work/data" --exec-root "$work/exec" \
-                --pidfile "$work/pid" >"$cache/dockerd-$suite.log" 2>&1 &
-            ;;
+        dockerd) start_dockerd "$work" "$DOCKER_HOST" >"$cache/dockerd-$suite.log" 2>&1 & ;;
     esac
     daemon=$!
     trap clean_up EXIT
     until docker version >/dev/null 2>&1; do kill -0 "$daemon"; done
-    serve_images
+    [ "$suite" = differential ] || serve_images
     "run_${suite//-/_}" "$@" >"$cache/$suite.results"
 }
 
@@ -192,13 +229,14 @@ clean_up() {
 # Differences from the list of known failures.
 compare() {
     python3 - "$cache/$1.results" "$root/cluster-tests/clients/$1.txt" <<'COMPARE'
-import sys
+import os, sys
 outcome = {}
 for line in open(sys.argv[1]):
     how, name = line.split()
     if outcome.get(name) in (None, "PASSED"):
         outcome[name] = how
-listed = [line.split(maxsplit=1) for line in open(sys.argv[2]) if line.strip() and not line.startswith("#")]
+lines = open(sys.argv[2]) if os.path.exists(sys.argv[2]) else []
+listed = [line.split(maxsplit=1) for line in lines if line.strip() and not line.startswith("#")]
 known = {name for name, _ in listed}
 sometimes = {name for name, why in listed if why.startswith("sometimes: ")}
 failed = {name for name, how in outcome.items() if how != "PASSED"}
@@ -212,9 +250,9 @@ sys.exit(bool(new or mended or not outcome))
 COMPARE
 }
 
-[ "$at" = rnd ] || "$root/deploy/scripts/unpack.sh" "$cache/dockerd" docker.io containerd runc
-export bin cache image at
-export -f inside clean_up own_etc serve_images run_docker_py run_bollard
+[ "$at" = rnd ] || prepare_dockerd
+export root bin cache image at
+export -f inside clean_up own_etc own_network start_dockerd serve_images run_docker_py run_bollard run_tools run_differential
 code=0
 for suite in "${suites[@]}"; do
     "prepare_${suite//-/_}"

@@ -1,0 +1,90 @@
+#!/usr/bin/env bash
+# Uses the daemon at /run/docker.sock with the tools that Docker's users have, as they come. Prints PASSED or FAILED and the name of
+# each test, and the rest to standard error. Started by deploy/scripts/test-clients.sh, in namespaces of its own.
+#
+#   cluster-tests/clients/tools/run.sh DIR [TEST...]     DIR: as filled by prepare.sh
+set -uo pipefail
+dir=$1; shift
+cd "$(dirname "$0")" || exit
+export PATH=$dir/conda/bin:$dir/venv/bin:$PATH
+
+# Repeats a command until it succeeds, for two minutes at most.
+await() {
+    local end=$((SECONDS + 120))
+    until "$@"; do
+        [ $SECONDS -lt $end ] || return 1
+        sleep 0.2
+    done
+}
+
+page_has() {
+    [[ $(curl -sS --noproxy '*' -m 5 -H 'Host: shop.example' "http://192.0.2.1:$1/") == *"$2"* ]]
+}
+
+# From a container of its own, by the service's name.
+sql() {
+    docker run --rm --network shop_back -e PGPASSWORD=sesame debian psql -h db -U postgres -Atc "$1"
+}
+
+tasks() {
+    docker stack ps -q --no-trunc --filter desired-state=running shop | sort
+}
+
+stack_serves_traefik_nginx_and_postgresql() {
+    PASSWORD=sesame docker stack deploy --resolve-image never -c stack.yml shop
+    await page_has 8080 'nginx at the shop'
+    await sql "create table if not exists stock as select 'apples' as item"
+
+    local before
+    before=$(tasks)
+    PASSWORD=sesame docker stack deploy --resolve-image never -c stack.yml shop
+    [ "$(tasks)" = "$before" ]
+
+    docker service update -q --force shop_db
+    [ "$(await sql 'select item from stock')" = apples ]
+    # People end a task by its container.
+    docker ps -q --filter name=shop_web | xargs docker rm -f
+    await page_has 8080 'nginx at the shop'
+    docker stack rm --detach=false shop
+}
+
+compose_runs_a_project_and_keeps_it() {
+    docker-compose up --wait
+    page_has 8081 'built for the shop'
+    [[ $(docker-compose exec -T client wget -qO- http://shopfront/) == *'built for the shop'* ]]
+
+    local before
+    before=$(docker-compose ps -q)
+    docker-compose up --wait
+    [ "$(docker-compose ps -q)" = "$before" ]
+
+    docker-compose up --wait --scale client=2
+    [ "$(docker-compose run --rm -T client sh -c 'echo once')" = once ]
+    docker-compose restart -t 0 web
+    await page_has 8081 'built for the shop'
+    [[ $(docker-compose logs web) == *serving* ]]
+    docker-compose down -t 0 --volumes --rmi local
+    [ -z "$(docker ps -aq --filter label=com.docker.compose.project)" ]
+}
+
+ansible_finds_nothing_to_change_the_second_time() {
+    local play=(ansible-playbook -i 'localhost,' -c local -e "ansible_python_interpreter=$dir/venv/bin/python" --diff playbook.yml)
+    "${play[@]}"
+    local second
+    second=$("${play[@]}")
+    echo "$second"
+    [[ $second == *' changed=0 '* ]]
+}
+
+docker import -c 'ENV PATH=/usr/lib/postgresql/current/bin:/usr/sbin:/usr/bin:/bin' "$dir/debian.tar" debian >&2
+docker swarm init --advertise-addr 192.0.2.1 >&2
+[ $# -gt 0 ] || set -- stack_serves_traefik_nginx_and_postgresql compose_runs_a_project_and_keeps_it \
+    ansible_finds_nothing_to_change_the_second_time
+for test in "$@"; do
+    # Not as the condition of an `if`, where `set -e` has no effect.
+    (set -ex; "$test") >&2 </dev/null
+    status=$?
+    if [ $status = 0 ]; then echo "PASSED $test"; else echo "FAILED $test"; fi
+    [ $status = 0 ] || docker node ps --no-trunc >&2
+done
+docker swarm leave --force >&2

@@ -1,0 +1,2 @@
+FROM busybox
+RUN echo built for the shop >/www/index.html
