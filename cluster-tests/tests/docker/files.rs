@@ -49,13 +49,15 @@ fn copies(host: &Host, container: &str, runs: bool) -> Result<()> {
         ("/srv-here/.", "c"),
         (two.as_str(), "d"),
         (link.as_str(), "e"),
+        ("/", "root"),
     ] {
         if to == "c" {
             fs::create_dir_all(dir.join("c"))?;
         }
         host.docker(&["cp", &inside(path), &local(to)])?;
     }
-    for path in ["a", "b", "c"] {
+    ensure!(fs::read_dir(dir.join("root/proc"))?.next().is_none(), "the kernel's files are left out");
+    for path in ["a", "b", "c", "root/tmp/in"] {
         ensure!(fs::read_to_string(dir.join(path).join("sub/two"))? == "two", "{path}");
         ensure!(fs::read_link(dir.join(path).join("link"))?.to_str() == Some("one"), "{path}");
     }

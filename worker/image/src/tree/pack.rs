@@ -23,6 +23,9 @@ use crate::{rootdir::is_opaque, xattr};
 const NAME: usize = 100;
 const BLOCK: usize = tar_reader::BLOCK;
 
+/// What is mounted here while a container runs is the kernel's, and much of it cannot be read as a file.
+const KERNEL_MOUNTS: [&str; 3] = ["/dev", "/proc", "/sys"];
+
 /// Writes a tar.
 pub struct Writer<W> {
     out: W,
@@ -196,9 +199,11 @@ impl<'a, W: Write> Packer<'a, W> {
 
     fn directory(&mut self, path: &Path, name: &[u8], there: &Metadata) -> io::Result<()> {
         self.single_dir(path, name, there)?;
+        let is_kernels =
+            |below: &Path| below != path && KERNEL_MOUNTS.iter().any(|at| below == Path::new(at));
         let mut left: Vec<(PathBuf, Vec<u8>)> = vec![(path.to_owned(), name.to_owned())];
         while let Some((path, name)) = left.pop() {
-            if self.one_file_system && self.tree.is_mounted(&path) {
+            if (self.one_file_system || is_kernels(&path)) && self.tree.is_mounted(&path) {
                 continue;
             }
             let Ok(dir) = self.tree.open(&path, LIST) else { continue };
