@@ -217,7 +217,7 @@ async fn relay(
     mut writer: Writer,
     gone: Gone,
 ) {
-    let Attached { mut output, input, state: _state } = attached;
+    let Attached { mut output, input, mut state } = attached;
     let out = async {
         while let Ok(Some(output)) = output.next().await {
             let asked = if matches!(output, Output::Stdout(_)) { wanted.stdout } else { wanted.stderr };
@@ -225,6 +225,8 @@ async fn relay(
                 return;
             }
         }
+        // Clients ask for the exit code next.
+        node::stdio::exit_noted(&mut state).await;
     };
     tokio::select! {
         () = out => {}

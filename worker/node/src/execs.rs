@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -10,12 +11,13 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
+use image::User;
 use proto::{
     error::ApiError,
     exit_code,
     model::{ContainerId, ExecId, ExecSpec, ExecState, ExecView},
 };
-use runtime::{ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, ShimRuntime};
+use runtime::{ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, RuntimeError, ShimRuntime};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     sync::mpsc,
@@ -77,6 +79,7 @@ impl Execs {
             return Err(ApiError::invalid("No exec command specified"));
         }
         self.check_running(&container)?;
+        self.check_user(&container, &spec.user)?;
         let id = ExecId::random();
         let view = ExecView { id: id.clone(), container, spec, state: ExecState::Created, pid: None };
         self.publish("exec_create", &view);
@@ -158,6 +161,13 @@ impl Execs {
         self.with(id, |exec| Ok(ExecView { pid: exec.parent_pid.and_then(child_of), ..exec.view.clone() }))
     }
 
+    /// Those of a container that have not ended.
+    pub fn of(&self, container: &ContainerId) -> Vec<ExecId> {
+        let table = locked(&self.table);
+        let open = table.values().filter(|exec| exec.view.container == *container && exec.ended_at.is_none());
+        open.map(|exec| exec.view.id.clone()).collect()
+    }
+
     fn with<T>(&self, id: &str, work: impl FnOnce(&mut Exec) -> Result<T, ApiError>) -> Result<T, ApiError> {
         let missing = || ApiError::not_found(format!("No such exec instance: {id}"));
         work(locked(&self.table).get_mut(id).ok_or_else(missing)?)
@@ -175,6 +185,16 @@ impl Execs {
     fn publish(&self, action: &str, view: &ExecView) {
         let action = format!("{action}: {}", view.spec.command.join(" "));
         self.runtime.container_event(&view.container, &action, &[("execID", view.id.as_str())]);
+    }
+
+    /// A client that has begun to read the output would not show a later error.
+    fn check_user(&self, id: &ContainerId, user: &str) -> Result<(), ApiError> {
+        let pid = self.runtime.watch(id)?.borrow().pid();
+        if let Some(pid) = pid.filter(|_| !user.is_empty()) {
+            let root = PathBuf::from(format!("/proc/{pid}/root"));
+            concurrency::blocking(|| User::in_root(&root, user)).map_err(RuntimeError::from)?;
+        }
+        Ok(())
     }
 
     fn check_running(&self, id: &ContainerId) -> Result<(), ApiError> {

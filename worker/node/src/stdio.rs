@@ -1,6 +1,6 @@
 //! The standard streams of containers: logs, attachments and terminals.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::BoxStream};
 use proto::{
@@ -8,7 +8,7 @@ use proto::{
     model::{ContainerId, NO_LOG},
     pb,
 };
-use runtime::{AttachOptions, Runtime, ShimRuntime};
+use runtime::{AttachOptions, ContainerState, Runtime, ShimRuntime};
 pub use runtime::{Attached, AttachedInput, LogOptions, Output};
 use tokio::sync::watch;
 
@@ -16,6 +16,9 @@ use crate::containers::{ContainerStatus, Containers};
 
 /// Maximum number of lines sent together; each has at most 16 KiB.
 const LINES_AT_ONCE: usize = 128;
+
+/// A shim reports its container's end right after the last output, unless the connection has broken instead.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// For tasks and for containers started by hand, also before their first start.
 pub struct Stdio {
@@ -111,6 +114,12 @@ impl Stdio {
     pub async fn resize(&self, id: &ContainerId, (rows, cols): (u16, u16)) -> Result<(), ApiError> {
         Ok(self.runtime.resize(id, rows, cols).await?)
     }
+}
+
+/// After the end of an attachment's output: waits until `inspect` shows that this run has ended.
+pub async fn exit_noted(state: &mut watch::Receiver<ContainerState>) {
+    let exited = state.wait_for(|state| matches!(state, ContainerState::Exited(_)));
+    drop(tokio::time::timeout(EXIT_REPORT_TIMEOUT, exited).await);
 }
 
 /// Returns when a start of the container has failed, or the container is gone.
