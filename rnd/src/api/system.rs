@@ -19,7 +19,7 @@ use proto::{
 
 use super::{
     Answer, info, instead,
-    request::{Json, Params, Version},
+    request::{Json, Key, Params, Version},
     respond::{self, Refusal, json, json_lines},
 };
 use crate::swarm::Swarm;
@@ -62,7 +62,7 @@ pub async fn disk_usage(State(engine): State<Engine>, Version(version): Version,
     if wanted.volumes {
         usage.volumes = Some(engine.volumes().sizes(|_| true).await?);
     }
-    json(&disk_usage::usage(&usage, version, Timestamp::now()))
+    json(&disk_usage::usage(&usage, version, query.flag("verbose"), Timestamp::now()))
 }
 
 /// `GET /events`.
@@ -98,14 +98,19 @@ pub async fn plugins() -> Answer {
     json(&[(); 0])
 }
 
-/// Other requests about managed plugins.
-pub async fn no_plugins() -> Refusal {
-    instead(
+/// Other requests about managed plugins. `docker inspect` asks for a plugin too, and only goes on if there is none.
+pub async fn no_plugins(Key(path): Key) -> Refusal {
+    let refusal = instead(
         "plugins cannot be installed in rn",
-        "start network and IPAM drivers yourself: rn finds their sockets in /run/docker/plugins. Volume and \
-         log drivers are built in",
-    )
-    .into()
+        "start the driver yourself: rn finds its socket in /run/docker/plugins",
+    );
+    let verbs = ["json", "enable", "disable", "set", "push", "upgrade"];
+    let name = match path.rsplit_once('/') {
+        None if matches!(path.as_str(), "pull" | "privileges" | "create") => return refusal.into(),
+        Some((name, verb)) if verbs.contains(&verb) => name,
+        _ => &path,
+    };
+    ApiError::not_found(format!("plugin {name:?} not found: {}", refusal.message)).into()
 }
 
 /// `POST /build/prune`, which `docker system prune` also calls: there is no build cache.

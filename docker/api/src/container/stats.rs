@@ -15,6 +15,7 @@ pub fn stats(id: &str, name: &str, now: Option<&ContainerUsage>, before: Option<
         "name": format!("/{name}"),
         "read": time(now),
         "preread": time(before.filter(|_| now.is_some())),
+        "os_type": "linux",
         "num_procs": 0,
         "pids_stats": now.map_or_else(|| json!({}), pids),
         "cpu_stats": cpu(now.map(|u| &u.cpu)),

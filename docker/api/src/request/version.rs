@@ -15,7 +15,7 @@ impl ApiVersion {
     /// The oldest supported version: that of Docker 1.12, the first with swarm mode.
     pub const OLDEST: ApiVersion = ApiVersion { major: 1, minor: 24 };
     /// The newest supported version; used for paths without a version.
-    pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 47 };
+    pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 52 };
 
     /// Version 1.`minor`.
     pub const fn minor(minor: u32) -> Self {

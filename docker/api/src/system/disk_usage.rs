@@ -13,6 +13,9 @@ use crate::{container, image, request::version::ApiVersion, volume};
 /// Since this version, clients can choose what to list.
 const CHOICE: ApiVersion = ApiVersion::minor(42);
 
+/// Since this version, the daemon does the sums.
+const SUMS: ApiVersion = ApiVersion::minor(52);
+
 /// What the client wants to have listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectTypes {
@@ -66,50 +69,92 @@ pub struct DiskUsage {
     pub builds: bool,
 }
 
-/// The answer in JSON, without what was not asked for.
-pub fn usage(usage: &DiskUsage, version: ApiVersion, now: Timestamp) -> Value {
-    let mut fields = Map::new();
-    if let Some(images) = &usage.images {
-        let mut layers = BTreeMap::<&str, (u64, usize)>::new();
-        for (digest, size) in images.iter().flat_map(|(_, layers)| distinct(layers)) {
-            layers.entry(digest).or_insert((size, 0)).1 += 1;
-        }
-        let shared = |own: &[(String, u64)]| -> u64 {
-            let others = |digest: &str| layers.get(digest).is_some_and(|(_, images)| *images > 1);
-            distinct(own).into_iter().filter(|(digest, _)| others(digest)).map(|(_, size)| size).sum()
+/// The objects of one kind, and their sums.
+#[derive(Default)]
+struct Section {
+    items: Vec<Value>,
+    active: usize,
+    size: u64,
+    reclaimable: u64,
+}
+
+impl Section {
+    /// Adds an object. `size` is what its removal would free.
+    fn with(mut self, (item, size, in_use): (Value, u64, bool)) -> Self {
+        self.items.push(item);
+        self.active += usize::from(in_use);
+        self.size += size;
+        self.reclaimable += if in_use { 0 } else { size };
+        self
+    }
+}
+
+/// The answer in JSON, without what was not asked for. With `verbose`, the objects stand beside their sums.
+pub fn usage(usage: &DiskUsage, version: ApiVersion, verbose: bool, now: Timestamp) -> Value {
+    let images = usage.images.as_ref().map(|all| images(all, &usage.users, version));
+    let containers = usage.containers.as_ref().map(|all| {
+        let one = |c: &ContainerView| {
+            (container::summary(c, now), c.size.unwrap_or_default().0, c.run.state.is_active())
         };
-        let shown = images.iter().map(|(image, own)| {
-            let mut shown = image::summary(image, version);
-            if let Some(fields) = shown.as_object_mut() {
-                let users = usage.users.get(&image.id).copied().unwrap_or_default();
-                fields.insert("Containers".into(), users.into());
-                fields.insert("SharedSize".into(), shared(own).into());
-            }
-            shown
-        });
-        fields.insert("Images".into(), shown.collect());
-        fields.insert("LayersSize".into(), layers.values().map(|(size, _)| size).sum::<u64>().into());
-    }
-    if let Some(containers) = &usage.containers {
-        fields.insert("Containers".into(), containers.iter().map(|c| container::summary(c, now)).collect());
-    }
-    if let Some(volumes) = &usage.volumes {
-        let shown = volumes.iter().map(|(volume, size)| {
+        all.iter().map(one).fold(Section::default(), Section::with)
+    });
+    let volumes = usage.volumes.as_ref().map(|all| {
+        let one = |(volume, size): &(Volume, u64)| {
             let mut shown = volume::volume(volume);
-            if let Some(fields) = shown.as_object_mut() {
-                fields.insert("UsageData".into(), json!({"Size": size, "RefCount": volume.users.len()}));
-            }
-            shown
-        });
-        fields.insert("Volumes".into(), shown.collect());
+            shown["UsageData"] = json!({"Size": size, "RefCount": volume.users.len()});
+            (shown, *size, !volume.users.is_empty())
+        };
+        all.iter().map(one).fold(Section::default(), Section::with)
+    });
+    let mut fields = Map::new();
+    if let Some(images) = &images {
+        fields.insert("LayersSize".into(), images.size.into());
     }
-    if usage.builds {
-        fields.insert("BuildCache".into(), json!([]));
-        if version < CHOICE {
-            fields.insert("BuilderSize".into(), 0.into());
+    if usage.builds && version < CHOICE {
+        fields.insert("BuilderSize".into(), 0.into());
+    }
+    for (list, sums, section) in [
+        ("Images", "ImageUsage", images),
+        ("Containers", "ContainerUsage", containers),
+        ("Volumes", "VolumeUsage", volumes),
+        ("BuildCache", "BuildCacheUsage", usage.builds.then(Section::default)),
+    ] {
+        let Some(Section { items, active, size, reclaimable }) = section else { continue };
+        if version >= SUMS {
+            let mut shown = json!({
+                "TotalCount": items.len(), "ActiveCount": active, "TotalSize": size, "Reclaimable": reclaimable,
+            });
+            if verbose {
+                shown["Items"] = items.clone().into();
+            }
+            fields.insert(sums.into(), shown);
         }
+        fields.insert(list.into(), items.into());
     }
     fields.into()
+}
+
+/// A layer counts once in the total, and is only freed with an image that has it alone.
+fn images(
+    all: &[(ImageView, Vec<(String, u64)>)],
+    users: &BTreeMap<String, usize>,
+    version: ApiVersion,
+) -> Section {
+    let mut layers = BTreeMap::<&str, (u64, usize)>::new();
+    for (digest, size) in all.iter().flat_map(|(_, layers)| distinct(layers)) {
+        layers.entry(digest).or_insert((size, 0)).1 += 1;
+    }
+    let is_shared = |digest: &str| layers.get(digest).is_some_and(|(_, images)| *images > 1);
+    let one = |(image, own): &(ImageView, Vec<(String, u64)>)| {
+        let shared = distinct(own).into_iter().filter(|(digest, _)| is_shared(digest));
+        let shared: u64 = shared.map(|(_, size)| size).sum();
+        let users = users.get(&image.id).copied().unwrap_or_default();
+        let mut shown = image::summary(image, version);
+        (shown["Containers"], shown["SharedSize"]) = (users.into(), shared.into());
+        (shown, image.size.saturating_sub(shared), users > 0)
+    };
+    let size = layers.values().map(|(size, _)| size).sum();
+    Section { size, ..all.iter().map(one).fold(Section::default(), Section::with) }
 }
 
 /// The layers without duplicates within an image.
@@ -135,7 +180,10 @@ mod tests {
             users: [("a".to_owned(), 2)].into(),
             ..DiskUsage::default()
         };
-        let json = usage(&all, ApiVersion::NEWEST, Timestamp(0));
+        let json = usage(&all, ApiVersion::NEWEST, false, Timestamp(0));
+        let sums = json!({"TotalCount": 2, "ActiveCount": 1, "TotalSize": 35, "Reclaimable": 10});
+        assert_eq!(json["ImageUsage"], sums);
+        assert!(usage(&all, ApiVersion::minor(51), true, Timestamp(0)).get("ImageUsage").is_none());
         assert_eq!(json["LayersSize"], 35);
         assert_eq!(
             (&json["Images"][0]["SharedSize"], &json["Images"][0]["Containers"]),
