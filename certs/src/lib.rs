@@ -33,6 +33,7 @@ pub mod fuzzing;
 mod identity;
 pub mod issue;
 pub mod join;
+mod key;
 pub mod lock;
 pub mod possession;
 pub mod renewal;

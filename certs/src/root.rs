@@ -161,13 +161,14 @@ impl RootCa {
 
     /// Parses certificate and key (PEM). Fails if they do not belong together.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, CertError> {
-        let key = KeyPair::from_pem(key_pem).map_err(|e| CertError::malformed("root key", e))?;
+        let key = crate::key::from_pem("root key", key_pem)?;
         let certificate = RootCertificate::from_pem(cert_pem)?;
         if certificate.public_key != key.subject_public_key_info() {
             return Err(CertError::KeyMismatch { what: "root key" });
         }
+        let key_pem = key.serialize_pem();
         let issuer = Issuer::from_ca_cert_der(&certificate.der, key)?;
-        Ok(Self { certificate, key_pem: key_pem.to_owned(), issuer })
+        Ok(Self { certificate, key_pem, issuer })
     }
 
     /// The certificate.
