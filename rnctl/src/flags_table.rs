@@ -160,7 +160,7 @@ const ROWS: &[(&str, Does)] = &[
     ("--group-rm", Text),
     ("--gw-priority", Reads("-1", "high")),
     ("--health-cmd", Text),
-    ("--health-interval", Reads("1m30s", "500us")),
+    ("--health-interval", Reads("1m30s", "90")),
     ("--health-retries", Reads("3", "-1")),
     ("--health-start-interval", Reads("1s", "1")),
     ("--health-start-period", Reads("0s", "-1s")),

@@ -39,14 +39,13 @@ fn invalid_options_are_refused_at_creation() -> Result<()> {
         (vec!["--stop-signal", "SIGNOPE"], vec!["SIGNOPE", "SIGTERM"]),
         (vec!["--dns-search", "a b"], vec!["a b", "one domain per"]),
         (vec!["--dns-option", "ndots:1 debug"], vec!["ndots:1 debug", "one option per"]),
-        (vec!["--hostname", "a..b"], vec!["a..b", "letters"]),
+        (vec!["--hostname", "a\nb"], vec!["invalid hostname", "line breaks"]),
         (vec!["--workdir", "here"], vec!["here", "absolute"]),
         (
             vec!["--network", "host", "--sysctl", "net.core.somaxconn=9"],
             vec!["net.core.somaxconn", "host network"],
         ),
         (vec!["--entrypoint", ""], vec!["no command specified", "image"]),
-        (vec!["--health-interval", "500us"], vec!["500us", "1ms"]),
         (vec!["--label", "=x"], vec!["empty name", "KEY=VALUE"]),
     ] {
         let network: &[&str] = if flags.contains(&"--network") { &[] } else { &["--network", "app"] };
@@ -70,7 +69,6 @@ fn invalid_options_are_refused_at_creation() -> Result<()> {
             vec!["service", "create", "--network", "name=app,driver-opt=a=b", IMAGE],
             vec!["option \"a\" for network app"],
         ),
-        (vec!["swarm", "update", "--max-snapshots", "3"], vec!["old raft snapshots"]),
         (vec!["wait", "--timeout", "5s", "x"], vec!["--timeout", "cannot be used"]),
     ] {
         host.says(&args, &words)?;

@@ -166,7 +166,8 @@ fn volumes_outlive_tasks_and_templates_name_them() -> Result<()> {
     }
     let (_, text) = manager.rnctl_fails(&["service", "create", "--env", "X={{.Node.Nmae}}", IMAGE])?;
     ensure!(text.contains(".Node.Nmae") && text.contains(".Node.Hostname"), "{text}");
-    let (_, text) = manager.rnctl_fails(&["service", "create", "--hostname", "{{.Task.Slot}}-", IMAGE])?;
+    let too_long = format!("{{{{.Task.Slot}}}}{}", "x".repeat(64));
+    let (_, text) = manager.rnctl_fails(&["service", "create", "--hostname", &too_long, IMAGE])?;
     ensure!(text.contains("invalid hostname"), "checked as it will be: {text}");
     Ok(())
 }

@@ -56,7 +56,9 @@ fn a_replicated_job_runs_so_many_at_once_and_again_with_each_update() -> Result<
     let pretty = manager.rnctl(&["service", "inspect", "--pretty", "sum"])?;
     ensure!(pretty.contains("Replicated job") && pretty.contains("Last Execution"), "{pretty}");
 
-    manager.says(&["service", "rollback", "sum"], &["jobs cannot be rolled back"])?;
+    manager.rnctl(&["service", "rollback", "sum"])?;
+    let completions = cluster.inspect("sum", "{{.Spec.Mode.ReplicatedJob.TotalCompletions}}")?;
+    ensure!(completions != "1", "a rollback runs the previous spec");
     manager.says(&["service", "update", "--update-delay", "1s", "sum"], &["not supported for jobs"])?;
     manager.says(&["service", "update", "--replicas", "4", "sum"], &["replicas can only be used with"])?;
     Ok(())

@@ -3,8 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use proto::model::{
-    Attachment, HOST_NETWORK, Network, NetworkId, PublishMode, ServiceAllocation, Task, TaskAllocation,
-    TaskSpec, TaskState,
+    Attachment, Network, NetworkId, PublishMode, ServiceAllocation, Task, TaskAllocation, TaskSpec, TaskState,
 };
 
 use super::{AllocateError, LastAllocated, WorkingSet, places::Predecessors};
@@ -21,12 +20,11 @@ pub(super) fn networks<'a>(
     state: &'a State,
 ) -> Result<Vec<&'a Arc<Network>>, AllocateError> {
     let mut networks: Vec<&Arc<Network>> = Vec::new();
-    for target in spec.networks.iter().map(|n| n.target.as_str()) {
+    // Each node has the predefined ones by itself: nothing to allocate.
+    for target in spec.networks.iter().filter(|n| !n.is_predefined()).map(|n| n.target.as_str()) {
         match state.networks.get(target) {
             Some(network) if networks.iter().any(|n| n.id == network.id) => {}
             Some(network) => networks.push(network),
-            // Every machine has it by itself: nothing to allocate.
-            None if target == HOST_NETWORK => {}
             None => return Err(AllocateError::NoNetwork(target.to_owned())),
         }
     }

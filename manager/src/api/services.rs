@@ -61,17 +61,18 @@ impl Api {
             let state = self.fresh().await?;
             let service = state.find_service(key)?;
             let name = &service.spec.name;
-            if service.spec.mode.is_job() {
-                return Err(ApiError::invalid(format!("service {name}: jobs cannot be rolled back"))
-                    .help(format!("to run it again, update it: rnctl service update {name}")));
-            }
             let Some(previous) = service.previous_spec.as_deref().cloned() else {
                 return Err(ApiError::precondition(format!("service {name} does not have a previous spec")));
             };
             // The previous spec was valid once, but something it refers to may have been removed since.
-            validate::service::update(&state, &service, previous)?;
+            let spec = Box::new(validate::service::update(&state, &service, previous)?);
             let (id, message) = (service.id.clone(), "manually requested rollback".to_owned());
-            Ok((id.to_string(), Command::RollbackService { id, expect: version, automatic: false, message }))
+            let command = match spec.mode.is_job() {
+                // A job has no tasks to replace: its previous spec is another run.
+                true => Command::SetServiceSpec { id, expect: version, spec },
+                false => Command::RollbackService { id, expect: version, automatic: false, message },
+            };
+            Ok((service.id.to_string(), command))
         });
         let id = rolled_back.await?;
         Ok((*self.store.read().find_service(&id)?).clone())

@@ -144,6 +144,12 @@ fn under_way(pass: &mut Pass<'_>, outdated: usize) -> Option<UpdateStatus> {
             return Some(status.clone());
         }
         Some(status) if status.state.is_in_progress() => UpdateStatus { slots, ..status.clone() },
+        // Docker replaces the tasks for this, and its clients wait for the end of the update.
+        None if slots == 0 && is_endpoint_updated(pass.service) => {
+            let (state, message) = (UpdateState::Completed, "update completed".into());
+            say(pass, UpdateStatus { state, started_at: pass.now, completed_at: pass.now, message, slots });
+            return None;
+        }
         _ if slots == 0 => return None,
         _ => UpdateStatus {
             state: UpdateState::Updating,
@@ -155,6 +161,12 @@ fn under_way(pass: &mut Pass<'_>, outdated: usize) -> Option<UpdateStatus> {
     };
     say(pass, status.clone());
     Some(status)
+}
+
+/// Whether the last update has changed how the service is reached, and the allocator has followed it.
+fn is_endpoint_updated(service: &Service) -> bool {
+    service.previous_spec.as_ref().is_some_and(|previous| previous.endpoint != service.spec.endpoint)
+        && service.allocation.as_ref().is_some_and(|a| a.of_version == service.spec_version)
 }
 
 fn say(pass: &mut Pass<'_>, status: UpdateStatus) {

@@ -97,6 +97,18 @@ fn what_does_not_concern_a_task_does_not_replace_it() {
 }
 
 #[test]
+fn an_update_of_mesh_ports_completes_and_replaces_no_task() {
+    let mut world = World::new(&["n1"]);
+    let web = service(&world.state, "web", 2, &["app"], &[port(8080, 80)]);
+    let id = add_service(&mut world.state, web, world.now);
+    world.run();
+    let before = world.live(&id);
+    edit_service(&mut world.state, &id, world.now, |s| s.endpoint.ports.push(port(8081, 80)));
+    world.run();
+    assert_eq!((state_of(&world, &id), world.live(&id)), (Some(UpdateState::Completed), before));
+}
+
+#[test]
 fn an_unplaceable_task_follows_the_repaired_spec() {
     let mut world = World::new(&["n1"]);
     let mut web = service(&world.state, "web", 2, &["app"], &[]);

@@ -175,6 +175,11 @@ pub struct NetworkAttachmentConfig {
 pub const OPTION_VIP: &str = "rn.vip";
 
 impl NetworkAttachmentConfig {
+    /// Whether it is a network that each node has by itself, and that therefore keeps its name.
+    pub fn is_predefined(&self) -> bool {
+        [HOST_NETWORK, BRIDGE_NETWORK].contains(&self.target.as_str())
+    }
+
     /// The virtual IPs that the user wants on this network.
     ///
     /// # Errors
@@ -231,6 +236,11 @@ impl TaskSpec {
     /// Whether the task uses its node's own network.
     pub fn is_on_host_network(&self) -> bool {
         self.networks.iter().any(|n| n.target == HOST_NETWORK)
+    }
+
+    /// Whether the task is connected to its node's default bridge.
+    pub fn is_on_default_bridge(&self) -> bool {
+        self.networks.iter().any(|n| n.target == BRIDGE_NETWORK)
     }
 }
 

@@ -49,17 +49,14 @@ pub fn nanos(text: &str) -> Result<i64, String> {
     }
 }
 
-/// Parses a non-negative duration, rounded to milliseconds.
+/// Parses a non-negative duration, rounded to milliseconds, but never to 0.
 ///
 /// # Errors
-/// Like [`nanos`]; also if it is negative, or would be rounded to 0.
+/// Like [`nanos`]; also if it is negative.
 pub fn millis(text: &str) -> Result<Millis, String> {
     let nanos = nanos(text)?;
     let positive = u64::try_from(nanos).map_err(|_| format!("duration {text} must not be negative"))?;
-    if positive > 0 && positive < MILLI {
-        return Err(format!("duration {text} is too short: the minimum is 1ms"));
-    }
-    Ok(Millis((positive + MILLI / 2) / MILLI))
+    Ok(Millis(((positive + MILLI / 2) / MILLI).max(positive.min(1))))
 }
 
 /// Formats a duration like Go (`Duration.String`).
@@ -169,7 +166,7 @@ mod tests {
         assert_eq!(millis("1m30s"), Ok(Millis(90_000)));
         assert_eq!(millis("1.4999ms"), Ok(Millis(1)));
         assert_eq!(millis("1.5ms"), Ok(Millis(2)));
-        assert!(millis("500us").is_err_and(|e| e.contains("the minimum is 1ms")));
+        assert_eq!(millis("1ns"), Ok(Millis(1)));
         assert!(millis("-1s").is_err_and(|e| e.contains("negative")));
     }
 

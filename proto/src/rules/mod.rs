@@ -26,8 +26,11 @@ use crate::{
     parse::{Reference, signal},
 };
 
-/// Longest label of a DNS name, and so of host names and names of services and networks (RFC 1035, 2.3.4).
+/// Longest label of a DNS name, and so of names of services and networks (RFC 1035, 2.3.4).
 pub const MAX_LABEL: usize = 63;
+
+/// Longest host name that the kernel takes (`HOST_NAME_MAX`).
+const MAX_HOSTNAME: usize = 64;
 
 /// Most environment variables of a container. With Linux's default limit of 2 MiB for a program's arguments and environment,
 /// this many fit if they are short.
@@ -176,11 +179,11 @@ pub fn image(object: &str, image: &str) -> Result<(), ApiError> {
 }
 
 fn hostname(object: &str, hostname: &str) -> Result<(), ApiError> {
-    if hostname.is_empty() || (hostname.len() <= MAX_LABEL && hostname.split('.').all(is_dns_label)) {
+    if hostname.len() <= MAX_HOSTNAME && !hostname.contains(char::is_control) {
         return Ok(());
     }
     Err(ApiError::invalid(format!("{object}: invalid hostname {hostname:?}"))
-        .help("use letters, digits, '-', '_' and '.', 63 characters at most"))
+        .help(format!("use at most {MAX_HOSTNAME} bytes, without line breaks or other control characters")))
 }
 
 /// Checks lines for `/etc/hosts`.
@@ -239,7 +242,7 @@ pub fn resolver_option(option: &str) -> Result<(), ApiError> {
 /// There is no such limit, or the soft limit exceeds the hard one.
 pub fn ulimit(limit: &Ulimit) -> Result<(), ApiError> {
     let Ulimit { name, soft, hard } = limit;
-    if !ULIMITS.contains(&name.as_str()) {
+    if !ULIMITS.iter().any(|known| known.eq_ignore_ascii_case(name)) {
         return Err(ApiError::invalid(format!("invalid ulimit type: {name}"))
             .help(format!("the types are {}", ULIMITS.join(", "))));
     }
@@ -272,9 +275,8 @@ fn healthcheck(object: &str, check: &Healthcheck) -> Result<(), ApiError> {
     let help = "use --health-cmd COMMAND, or --no-healthcheck";
     match check.test.split_first() {
         None => Ok(()),
-        Some((kind, [])) if kind == "NONE" => Ok(()),
-        Some((kind, [_, ..])) if kind == "CMD" => Ok(()),
-        Some((kind, [_])) if kind == "CMD-SHELL" => Ok(()),
+        Some((kind, _)) if kind == "NONE" => Ok(()),
+        Some((kind, [_, ..])) if kind == "CMD" || kind == "CMD-SHELL" => Ok(()),
         Some(_) => {
             Err(ApiError::invalid(format!("{object}: invalid health check {:?}", check.test)).help(help))
         }

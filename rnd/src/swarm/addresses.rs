@@ -158,8 +158,9 @@ fn successor(facts: &HostFacts, gone: IpAddr, device: &str) -> Option<IpAddr> {
 }
 
 fn host_port(text: &str, default: u16, flag: &str) -> Result<(String, u16), ApiError> {
-    if text.parse::<IpAddr>().is_ok() {
-        return Ok((text.to_owned(), default));
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    if bare.parse::<IpAddr>().is_ok() {
+        return Ok((bare.to_owned(), default));
     }
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok((addr.ip().to_string(), addr.port()));

@@ -153,7 +153,8 @@ impl DataPlane {
             Ok(request) => self.ensure_sandbox(SandboxRequest { guest, ..request }).await,
             Err(error) => Err(error.into()),
         };
-        let is_on = |id: &NetworkId| workload.endpoints.iter().any(|e| e.network == *id);
+        let completed = self.networks.with_addresses(workload);
+        let is_on = |id: &NetworkId| completed.endpoints.iter().any(|e| e.network == *id);
         match &result {
             Ok(_) => self.networks.release_addresses(&workload.id, |id| !is_on(id)).await,
             Err(_) => self.networks.release_addresses(&workload.id, |id| assigned.contains(id)).await,

@@ -37,7 +37,7 @@ pub fn effective(asked: Option<&Healthcheck>, image: Option<&ImageHealthcheck>) 
     let args = match test.split_first() {
         Some((kind, command)) if kind == "CMD" && !command.is_empty() => command.to_vec(),
         Some((kind, command)) if kind == "CMD-SHELL" && !command.is_empty() => {
-            vec!["/bin/sh".to_owned(), "-c".to_owned(), command.join(" ")]
+            [&["/bin/sh".to_owned(), "-c".to_owned()], command].concat()
         }
         _ => return None,
     };

@@ -226,7 +226,7 @@ impl TryFrom<ContainerSpec> for model::ContainerSpec {
                 .help("-1000 to 1000")
         })?;
         let healthcheck = spec.healthcheck.filter(|h| *h != HealthConfig::default());
-        let grace = |nanos| time::span("ContainerSpec.StopGracePeriod", nanos);
+        let grace = |nanos| time::rounded("ContainerSpec.StopGracePeriod", nanos);
         Ok(Self {
             image: spec.image,
             command: spec.command,

@@ -52,11 +52,11 @@ impl TryFrom<PortConfig> for model::PortConfig {
     type Error = ApiError;
 
     fn try_from(port: PortConfig) -> Result<Self, ApiError> {
-        let protocol = match port.protocol.as_str() {
+        let protocol = match port.protocol.to_ascii_lowercase().as_str() {
             "" => Protocol::Tcp,
             text => text.parse().map_err(ApiError::invalid)?,
         };
-        let mode = match port.publish_mode.as_str() {
+        let mode = match port.publish_mode.to_ascii_lowercase().as_str() {
             "" | "ingress" => PublishMode::Ingress,
             "host" => PublishMode::Host,
             other => {

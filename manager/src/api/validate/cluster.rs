@@ -50,10 +50,6 @@ pub fn spec(spec: &ClusterSpec, limits: Limits) -> Result<(), ApiError> {
         ))
         .help("the default is --dispatcher-heartbeat 5s"));
     }
-    if spec.keep_old_snapshots != 0 {
-        return Err(ApiError::unsupported("keeping old raft snapshots is not supported")
-            .help("leave out --max-snapshots"));
-    }
     if spec.cert_expiry < limits.min_cert_expiry {
         return Err(ApiError::invalid(format!(
             "certificate validity of {} is too short: minimum certificate expiry time is {}",
@@ -139,7 +135,6 @@ mod tests {
         assert!(with(|s| s.name = "mine".into()).contains("default"));
         assert!(with(|s| s.election_tick = s.heartbeat_tick).contains("election"));
         assert!(with(|s| s.dispatcher_heartbeat = Millis(1)).contains("heartbeat"));
-        assert!(with(|s| s.keep_old_snapshots = 3).contains("old raft snapshots"));
         assert!(with(|s| s.cert_expiry = Millis::secs(60)).contains("1h"));
         for url in ["ca.example", "http://ca.example/sign", "https://", "https://me:secret@ca.example/sign"] {
             let external = ExternalCa { url: url.into(), ..ExternalCa::default() };

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, mem::discriminant};
 
 use proto::model::{
-    Config, EndpointMode, HOST_NETWORK, Network, PortConfig, PublishMode, Revision, Secret, Service,
-    ServiceAllocation, ServiceId, ServiceSpec, TaskState, Timestamp, UpdateState, UpdateStatus,
+    Config, EndpointMode, Network, PortConfig, PublishMode, Revision, Secret, Service, ServiceAllocation,
+    ServiceId, ServiceSpec, TaskState, Timestamp, UpdateState, UpdateStatus,
 };
 
 use super::{Applying, refuse};
@@ -145,7 +145,7 @@ impl Applying<'_> {
 
     /// Checks a spec against other objects: networks, secrets and configs must exist, and ports must be free.
     fn spec_holds(&self, id: &ServiceId, spec: &ServiceSpec) -> Outcome {
-        for attachment in spec.task.networks.iter().filter(|n| n.target != HOST_NETWORK) {
+        for attachment in spec.task.networks.iter().filter(|n| !n.is_predefined()) {
             let Some(network) = self.state.networks.get(attachment.target.as_str()) else {
                 return Err(Rejected::NotFound(format!("network {}", attachment.target)));
             };

@@ -64,6 +64,11 @@ impl SpecFlags {
             Some(entries) => spec.raft.snapshot_interval = entries,
             None => {}
         }
+        if self.max_snapshots.is_some_and(|kept| kept > 0) {
+            crate::output::error_line(
+                "Warning: --max-snapshots has no effect: rn keeps only the latest snapshot",
+            );
+        }
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         let history = &mut spec.orchestration.task_history_retention_limit;
         *history = self.task_history_limit.or(*history);
