@@ -34,10 +34,12 @@ pub fn template(bytes: &[u8]) {
     }
 }
 
-/// Durations, sizes, signals and image names.
+/// Durations, sizes, signals, image names, commands and text files.
 pub fn words(bytes: &[u8]) {
-    use crate::parse::{Reference, duration, signal, size};
+    use crate::parse::{Reference, duration, signal, size, text, words};
+    let _ = text::decode(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {
+        let _ = words::split(text, words::Hash::Comment);
         let _ = (duration::nanos(text), duration::millis(text), size::bytes(text), signal::number(text));
         if let Ok(reference) = text.parse::<Reference>() {
             let printed = reference.to_string();

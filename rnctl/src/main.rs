@@ -19,6 +19,7 @@ mod exit;
 mod output;
 mod parse;
 mod proxies;
+mod text_file;
 mod view;
 
 #[cfg(test)]

@@ -8,7 +8,12 @@ use proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{json::empty, network::IpamSubnet, service::VirtualIp, time};
+use crate::{
+    json::empty,
+    network::IpamSubnet,
+    service::{VirtualIp, spec::ServiceSpec},
+    time,
+};
 
 /// A reason why an object is not in its desired state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,6 +265,24 @@ pub struct MemberExtra {
     /// The swarm's level; only on managers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
+}
+
+/// The body of `POST /rn/services/check`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServicesToCheck {
+    /// Services to create or, if the name exists, to update.
+    pub services: Vec<ServiceSpec>,
+    /// Ids or names of services that are removed before.
+    pub removed: Vec<String>,
+}
+
+/// The answer to `POST /rn/services/check`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CheckedServices {
+    /// The error for each service that would be refused.
+    pub refusals: Vec<String>,
 }
 
 /// The answer to `POST /rn/swarm/raise-level`.

@@ -4,11 +4,10 @@
 /// part of the value.
 ///
 /// # Errors
-/// A line has no name, or a name with spaces; or the file is not UTF-8.
-pub fn read(bytes: &[u8]) -> Result<Vec<(String, Option<String>)>, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "not UTF-8".to_owned())?;
+/// A line has no name, or a name with spaces.
+pub fn read(text: &str) -> Result<Vec<(String, Option<String>)>, String> {
     let mut variables = Vec::new();
-    for (k, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (k, line) in text.lines().enumerate() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -34,11 +33,11 @@ mod tests {
 
     #[test]
     fn lines() {
-        let text = b"\xef\xbb\xbfA=1\n# c\n\n  B=\"x\" \nC\nD=a=b\r\n";
+        let text = "A=1\n# c\n\n  B=\"x\" \nC\nD=a=b\r\n";
         let want = [("A", Some("1")), ("B", Some("\"x\" ")), ("C", None), ("D", Some("a=b"))];
         let want: Vec<_> = want.map(|(k, v)| (k.to_owned(), v.map(str::to_owned))).into();
         assert_eq!(read(text), Ok(want));
-        for bad in [&b"=x"[..], b"A B=1", b"\xff"] {
+        for bad in ["=x", "A B=1"] {
             assert!(read(bad).is_err());
         }
     }

@@ -7,13 +7,13 @@ use crate::{Settings, emit, load, translate};
 /// Parses a file, converts it, prints it, and parses the output again, which must give the same result.
 pub fn read(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = crate::env_file::read(bytes);
+    let _ = crate::env_file::read(text);
     let environment = [("A".to_owned(), "1".to_owned())].into();
     let settings = Settings {
         environment: &environment,
         folder: Path::new("/work"),
         interpolates: true,
-        read: &|_| Ok(bytes.to_vec()),
+        read: &|_| Ok(text.to_owned()),
     };
     let file = ("f.yml".to_owned(), text.to_owned());
     let Ok(loaded) = load(&[file.clone()], &settings) else { return };
@@ -22,7 +22,7 @@ pub fn read(bytes: &[u8]) {
     }
     let _ = load(&[file.clone(), file], &settings);
     let printed = emit::compose(&loaded.compose);
-    let settings = Settings { interpolates: false, read: &|_| Ok(Vec::new()), ..settings };
+    let settings = Settings { interpolates: false, read: &|_| Ok(String::new()), ..settings };
     if let Err(error) = load(&[("printed".to_owned(), printed.clone())], &settings) {
         // Docker's output for old files is not always valid in their version.
         assert!(!matches!(error.cause, crate::Cause::Yaml { .. }), "{error}\n{printed}");

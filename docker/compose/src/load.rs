@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use proto::parse::words::{self, Hash};
 use serde_json::{Map, Value};
 
 use crate::{
@@ -24,8 +25,8 @@ pub struct Settings<'a> {
     pub folder: &'a Path,
     /// Whether variables are replaced.
     pub interpolates: bool,
-    /// Reads a file that a compose file refers to; its error is a whole sentence.
-    pub read: &'a dyn Fn(&Path) -> Result<Vec<u8>, String>,
+    /// Reads the text of a file that a compose file refers to; its error is a whole sentence.
+    pub read: &'a dyn Fn(&Path) -> Result<String, String>,
 }
 
 /// The result of loading.
@@ -140,9 +141,8 @@ fn pay_for_long_forms(file: &Map<String, Value>, budget: &mut Budget) -> Result<
             spend(".ports", port::short(text).map_or(0, |(ports, _)| ports.len() * PORT))?;
         }
         for key in ["command", "entrypoint"] {
-            let words =
-                service.get(key).and_then(Value::as_str).map_or(0, |line| shlex::Shlex::new(line).count());
-            spend(&format!(".{key}"), words)?;
+            let line = service.get(key).and_then(Value::as_str).unwrap_or_default();
+            spend(&format!(".{key}"), words::split(line, Hash::Comment).map_or(0, |words| words.len()))?;
         }
     }
     Ok(())
@@ -226,9 +226,13 @@ fn resolve_service(
     for file in &service.env_file {
         let refused = |what| Cause::at(format!("services.{name}.env_file"), what);
         let path = absolute(settings.folder, file);
-        let bytes = (settings.read)(Path::new(&path)).map_err(refused)?;
-        budget.spend(Size::of(&bytes)).map_err(refused)?;
-        environment.extend(env_file::read(&bytes).map_err(|what| refused(format!("{path}: {what}")))?);
+        let text = (settings.read)(Path::new(&path)).map_err(refused)?;
+        budget.spend(Size::of(&text)).map_err(refused)?;
+        let variables = env_file::read(&text).map_err(|what| refused(format!("{path}: {what}")))?;
+        let has_value = |(name, value): &(String, Option<String>)| {
+            value.is_some() || settings.environment.contains_key(name)
+        };
+        environment.extend(variables.into_iter().filter(has_value));
     }
     environment.append(&mut service.environment);
     for (variable, value) in &mut environment {

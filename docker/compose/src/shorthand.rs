@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use proto::parse::words::{self, Hash};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::{Value, json};
 
@@ -131,9 +132,7 @@ pub(crate) fn list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D:
 /// A list of words, or a string that is split as by a shell.
 pub(crate) fn command<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     read(from, |value| match value {
-        Value::String(line) => {
-            shlex::split(&line).ok_or_else(|| format!("missing closing quote in {line:?}"))
-        }
+        Value::String(line) => words::split(&line, Hash::Comment),
         value => items(value, text),
     })
 }

@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, Tag};
+use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, StrInput, Tag, options};
 use serde_json::{Map, Number, Value};
 
 use crate::{
@@ -28,8 +28,10 @@ pub(crate) fn read(text: &str, budget: &mut Budget) -> Result<Map<String, Value>
     if text.len() > MAX_BYTES {
         return Err(Cause::Whole(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
+    // Docker's parser descends from libyaml, which does not mind how lines within brackets or quotes are indented.
+    let like_libyaml = options! { strict_indentation: false, block_scalar_eof_without_line_feed: true };
     let mut reader = Reader {
-        parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')),
+        parser: Parser::new_from_str_with_options(text, like_libyaml),
         anchors: HashMap::new(),
         budget,
     };
@@ -75,7 +77,7 @@ impl Node {
 }
 
 struct Reader<'a> {
-    parser: Parser<'a, saphyr_parser::StrInput<'a>>,
+    parser: Parser<'a, StrInput<'a>>,
     /// Each with what it has cost, which an alias costs again.
     anchors: HashMap<usize, (Rc<Node>, Size)>,
     budget: &'a mut Budget,
@@ -98,8 +100,8 @@ impl<'a> Reader<'a> {
     fn document(&mut self) -> Result<Option<Rc<Node>>, Cause> {
         while let Some((event, span)) = self.next()? {
             match event {
-                Event::Nothing | Event::StreamStart | Event::DocumentStart(_) => {}
-                Event::StreamEnd | Event::DocumentEnd => return Ok(None),
+                Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
+                Event::StreamEnd { .. } | Event::DocumentEnd { .. } => return Ok(None),
                 event => return Ok(Some(self.node(event, span, 0)?)),
             }
         }
@@ -117,22 +119,22 @@ impl<'a> Reader<'a> {
         }
         let before = self.budget.spent();
         let (anchor, content) = match event {
-            Event::Alias(id) => {
-                let known = self.anchors.get(&id).cloned();
+            Event::Alias { anchor_id, .. } => {
+                let known = self.anchors.get(&anchor_id).cloned();
                 let (node, size) =
                     known.ok_or_else(|| bad(at.start, "an alias refers to a node that contains it"))?;
                 self.spend(size, "excessive aliasing", at)?;
                 return if depth + node.height > MAX_DEPTH { Err(too_deep()) } else { Ok(node) };
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.spend(Size::of(&*text), "this value", at)?;
                 (anchor, Content::Scalar(scalar(&text, style, tag.as_deref())))
             }
-            Event::SequenceStart(anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.spend(Size::values(1), "this list", at)?;
                 (anchor, self.sequence(depth)?)
             }
-            Event::MappingStart(anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 self.spend(Size::values(1), "this mapping", at)?;
                 (anchor, self.mapping(depth)?)
             }
@@ -150,7 +152,7 @@ impl<'a> Reader<'a> {
     fn sequence(&mut self, depth: usize) -> Result<Content, Cause> {
         let mut items = Vec::new();
         while let Some((event, at)) = self.next()? {
-            if event == Event::SequenceEnd {
+            if matches!(event, Event::SequenceEnd { .. }) {
                 break;
             }
             items.push(self.node(event, at, depth + 1)?);
@@ -163,10 +165,10 @@ impl<'a> Reader<'a> {
         let mut lines: BTreeMap<String, usize> = BTreeMap::new();
         let mut merged = Vec::new();
         while let Some((event, at)) = self.next()? {
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
-            let is_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, _) if text == "<<");
+            let is_merge = event.scalar().is_some_and(|(text, style)| text == "<<" && style.is_plain());
             let key = self.node(event, at, depth + 1)?;
             let key = key_text(&key)
                 .ok_or_else(|| bad(at.start, "a key must be a string, a number or a boolean"))?;
@@ -241,9 +243,9 @@ pub(crate) fn number_text(number: &Number) -> String {
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Value {
     let string = || Value::String(text.to_owned());
     match tag {
-        Some(tag) if tag.is_yaml_core_schema() && tag.suffix != "str" => plain(text),
+        Some(tag) if tag.is_yaml_core_schema() && !tag.is_yaml_core_schema_tag("str") => plain(text),
         Some(_) => string(),
-        None if style == ScalarStyle::Plain => plain(text),
+        None if style.is_plain() => plain(text),
         None => string(),
     }
 }

@@ -15,7 +15,7 @@ fn try_load(files: &[&str], variables: &[(&str, &str)]) -> Result<Loaded, String
         folder: Path::new("/work"),
         interpolates: true,
         read: &|path| match path.to_str() {
-            Some("/work/web.env") => Ok(b"A=file\nB=file\nSET=\nHERE\n".to_vec()),
+            Some("/work/web.env") => Ok("A=file\nB=file\nSET=\nHERE\nNOWHERE\n".into()),
             _ => Err(format!("open {}: no such file or directory", path.display())),
         },
     };
@@ -260,7 +260,7 @@ fn what_is_wrong_is_said_with_the_file() {
             "0.yml: services.web.volumes.0 invalid mount config",
         ),
         (vec!["services: {web: {volumes: ['/a:/b:/c:d:e']}}"], "0.yml: services.web.volumes 0: invalid spec"),
-        (vec!["services: {web: {command: 'a \"b'}}"], "0.yml: services.web.command missing closing quote in"),
+        (vec!["services: {web: {command: 'a \"b'}}"], "0.yml: services.web.command unfinished quote in"),
     ] {
         let error = try_load(&files, &[]).unwrap_err();
         assert!(error.starts_with(want), "{error}");
@@ -285,4 +285,30 @@ fn what_is_left_out_is_said() {
     let read = loaded("services: {web: {image: x, build: ., container_name: c, ports: ['127.0.0.1:80:80']}}");
     assert_eq!(read.left_out.warnings().len(), 2);
     assert_eq!(read.warnings, ["ignoring IP-address (127.0.0.1:80:80) service will listen on all addresses"]);
+}
+
+/// Otherwise a deployment by the other client would replace the tasks.
+#[test]
+fn a_container_is_that_of_dockers_client() {
+    let spec = service(
+        r#"
+services:
+  web:
+    image: x
+    command: 'echo "a\.b"'
+    entrypoint: [
+      "sh", -c,
+    "exec \"$$0\"
+    \"$$@\""
+    ]
+    environment: {HOST: a, HOST2: b}
+    labels:
+      last: |
+        without a line end"#,
+    );
+    let container = &spec["TaskTemplate"]["ContainerSpec"];
+    assert_eq!(container["Args"], json!(["echo", "a.b"]));
+    assert_eq!(container["Command"], json!(["sh", "-c", "exec \"$0\" \"$@\""]));
+    assert_eq!(container["Env"], json!(["HOST2=b", "HOST=a"]));
+    assert_eq!(container["Labels"]["last"], "without a line end");
 }

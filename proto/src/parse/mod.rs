@@ -7,6 +7,8 @@ pub mod generic;
 pub mod reference;
 pub mod signal;
 pub mod size;
+pub mod text;
+pub mod words;
 
 pub use reference::{InvalidReference, Reference};
 

@@ -1,22 +1,10 @@
 //! Splits a command into words as a shell does, for `--entrypoint`.
 
-/// Splits at any white space outside quotes and escapes. Nothing is expanded, and `#` begins no comment.
-pub fn words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut start) = (Vec::new(), 0);
-    // shlex itself would not split at a carriage return or a no-break space.
-    for (end, space) in text.match_indices(char::is_whitespace).chain([(text.len(), " ")]) {
-        let Some(word) = unquote(&text[start..end]) else { continue };
-        words.extend((start < end).then_some(word));
-        start = end + space.len();
-    }
-    (start > text.len()).then_some(words).ok_or_else(|| format!("unfinished quote or escape in {text:?}"))
-}
+use proto::parse::words::{Hash, split};
 
-/// `None` if the word ends within a quote or an escape.
-fn unquote(word: &str) -> Option<String> {
-    // shlex would drop a word that begins with `#`, and an escaped newline. No argument can contain a NUL.
-    let guarded = format!("''{}", word.replace('\n', "\0"));
-    Some(shlex::split(&guarded)?.concat().replace('\0', "\n"))
+/// Splits as Docker's client does, except that `#` begins no comment.
+pub fn words(text: &str) -> Result<Vec<String>, String> {
+    split(text, Hash::Literal)
 }
 
 /// A command that [`words`] can split; returned as given.
@@ -48,6 +36,6 @@ mod tests {
 
     #[test]
     fn words_keep_hashes_and_escaped_newlines() {
-        assert_eq!(words("-c #fff \"\\#\" a\\\nb\r\n").unwrap(), ["-c", "#fff", "\\#", "a\nb"]);
+        assert_eq!(words("-c #fff \"\\#\" a\\\nb\r\n").unwrap(), ["-c", "#fff", "#", "a\nb"]);
     }
 }

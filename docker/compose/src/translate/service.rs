@@ -88,6 +88,8 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
         configs.push(ConfigReference { file: Some(file), name, ..ConfigReference::default() });
     }
     // Always in the same order; otherwise a new deployment would replace the tasks.
+    let mut env: Vec<String> = service.environment.iter().map(variable).collect();
+    env.sort();
     secrets.sort_by(|a, b| a.name.cmp(&b.name));
     configs.sort_by(|a, b| a.name.cmp(&b.name));
     let ulimit = |(name, limit): (&String, &document::Ulimit)| {
@@ -104,7 +106,7 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
         command: service.entrypoint.clone(),
         args: service.command.clone(),
         hostname: service.hostname.clone(),
-        env: service.environment.iter().map(variable).collect(),
+        env,
         dir: service.working_dir.clone(),
         user: service.user.clone(),
         privileges: privileges(&service.credential_spec)?,
@@ -157,7 +159,7 @@ fn privileges(spec: &CredentialSpec) -> Result<Value, String> {
     let named = [("Config", &spec.config), ("File", &spec.file), ("Registry", &spec.registry)];
     let set: Vec<_> = named.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     match set.as_slice() {
-        [] => Ok(Value::Null),
+        [] => Ok(json!({})),
         [(name, value)] => Ok(json!({"CredentialSpec": {*name: value}})),
         _ => {
             let names: Vec<String> = set.iter().map(|(name, _)| format!("{name:?}")).collect();

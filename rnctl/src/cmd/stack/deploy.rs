@@ -9,10 +9,12 @@ use compose_file::translate::{self, IMAGE};
 use docker_api::{
     file::{File, FileCreateResponse, FileSpec},
     network::{NetworkCreateResponse, NetworkInspect},
+    rn::{CheckedServices, ServicesToCheck},
     service::{Service, ServiceCreateResponse, ServiceUpdateResponse, spec::ServiceSpec},
 };
+use proto::error::Kind;
 
-use super::{DeployArgs, ResolveImage, files::Stack, members, must_manage, ports, remove, wait};
+use super::{DeployArgs, ResolveImage, files::Stack, members, must_manage, networks, ports, remove, wait};
 use crate::{
     api::Client,
     cmd::service::image::{self, AUTH},
@@ -25,14 +27,14 @@ use crate::{
 const RELEASE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Creates missing objects and updates the others: networks, secrets, configs, services. After an error, what was done
-/// stays, and the message lists it.
+/// Creates missing objects and updates the others: networks, secrets, configs, services. No service is touched before the
+/// managers have checked all of them, and a deployment that is refused removes what it has created.
 pub(super) async fn run(rn: &Client, stack: Stack, args: &DeployArgs) -> Result<(), Failure> {
     must_manage(rn).await?;
-    let mut deploy = Deploy { rn, stack, args, done: Vec::new() };
+    let mut deploy = Deploy { rn, stack, args, created: Vec::new(), changed: Vec::new() };
     let services = match deploy.all().await {
         Ok(services) => services,
-        Err(failure) => return Err(deploy.partly_deployed(&failure)),
+        Err(failure) => return Err(deploy.give_up(&failure).await),
     };
     if args.detach.unwrap_or(true) {
         return Ok(());
@@ -44,29 +46,37 @@ struct Deploy<'a> {
     rn: &'a Client,
     stack: Stack,
     args: &'a DeployArgs,
-    /// What was created or changed.
-    done: Vec<String>,
+    /// Kind, name and id of the objects that were created, in that order.
+    created: Vec<(&'static str, String, String)>,
+    /// What was done to services that existed before.
+    changed: Vec<String>,
 }
 
 impl Deploy<'_> {
-    fn partly_deployed(&self, failure: &Failure) -> Failure {
-        let name = self.stack.namespace.name();
-        let failed = Failure::local(failure.to_string());
-        match self.done.as_slice() {
-            [] => failed.with_help("nothing was changed"),
-            done => failed.with_help(format!(
-                "already done: {}; fix the cause and deploy the stack again, or remove it: rnctl stack rm \
-                 {name}",
-                done.join(", ")
-            )),
+    /// Removes what was created, unless changed services may need it by now, and says what is left.
+    async fn give_up(self, failure: &Failure) -> Failure {
+        let mut done = Vec::new();
+        for (kind, name, id) in self.created.iter().rev() {
+            if self.changed.is_empty() && self.rn.delete(&[&format!("{kind}s"), id]).done().await.is_ok() {
+                output::line(&format!("Removing {kind} {name}"));
+            } else {
+                done.insert(0, format!("created {kind} {name}"));
+            }
         }
+        done.extend(self.changed);
+        let failed = Failure::local(failure.to_string());
+        if done.is_empty() {
+            return failed.with_help("nothing was changed");
+        }
+        failed.with_help(format!(
+            "already done: {}; fix the cause and deploy the stack again, or remove it: rnctl stack rm {}",
+            done.join(", "),
+            self.stack.namespace.name()
+        ))
     }
 
     /// The ids of the stack's services, each with the start of its last update before this deployment.
     async fn all(&mut self) -> Result<BTreeMap<String, Option<String>>, Failure> {
-        if self.args.prune {
-            self.prune().await?;
-        }
         self.check_external_networks().await?;
         self.make_networks().await?;
         for (kind, specs) in [
@@ -86,6 +96,11 @@ impl Deploy<'_> {
         }
         let there: Vec<Service> =
             self.rn.get(&["services"]).filters(&members(&self.stack.namespace)?).json().await?;
+        let is_pruned =
+            |s: &Service| self.args.prune && !specs.contains_key(self.stack.namespace.descope(&s.spec.name));
+        let (pruned, there): (Vec<_>, Vec<_>) = there.into_iter().partition(is_pruned);
+        self.check(&specs, &pruned).await?;
+        self.prune(pruned).await?;
         let mut deployed = BTreeMap::new();
         for spec in ports::in_order(specs.into_values().collect(), &there) {
             if there.iter().any(|other| ports::takes_from(&spec, other)) {
@@ -112,16 +127,32 @@ impl Deploy<'_> {
         }
     }
 
-    async fn prune(&mut self) -> Result<(), Failure> {
-        let mut there: Vec<Service> =
-            self.rn.get(&["services"]).filters(&members(&self.stack.namespace)?).json().await?;
-        there.retain(|s| !self.stack.plan.services.contains_key(self.stack.namespace.descope(&s.spec.name)));
-        there.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        for service in there {
+    /// Asks the managers whether they would accept the services, after removing the `pruned` ones.
+    async fn check(&self, specs: &BTreeMap<String, ServiceSpec>, pruned: &[Service]) -> Result<(), Failure> {
+        if !self.rn.is_rnd() {
+            return Ok(());
+        }
+        let wanted = ServicesToCheck {
+            services: specs.values().cloned().collect(),
+            removed: pruned.iter().map(|service| service.id.clone()).collect(),
+        };
+        match self.rn.post(&["rn", "services", "check"]).body(&wanted).json().await {
+            Ok(CheckedServices { refusals }) => {
+                Failure::all(refusals.into_iter().map(Failure::local).collect())
+            }
+            // The daemon or the leader is of an earlier release.
+            Err(Failure::Daemon(error)) if matches!(error.kind, Kind::NotFound | Kind::Unsupported) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn prune(&mut self, mut services: Vec<Service>) -> Result<(), Failure> {
+        services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        for service in services {
             output::line(&format!("Removing service {}", service.spec.name));
             let removed = self.rn.delete(&["services", &service.id]).done().await;
             removed.map_err(|e| remove::failed("service", &service.spec.name, &e))?;
-            self.done.push(format!("removed service {}", service.spec.name));
+            self.changed.push(format!("removed service {}", service.spec.name));
         }
         Ok(())
     }
@@ -155,10 +186,10 @@ impl Deploy<'_> {
     async fn make_networks(&mut self) -> Result<(), Failure> {
         let members = members(&self.stack.namespace)?;
         let there: Vec<NetworkInspect> = self.rn.get(&["networks"]).filters(&members).json().await?;
-        let there: BTreeSet<String> = there.into_iter().map(|n| n.name).collect();
         for network in &self.stack.plan.networks {
             let name = &network.name;
-            if there.contains(name) {
+            if let Some(existing) = there.iter().find(|n| n.name == *name) {
+                networks::unapplied(network, existing).iter().for_each(|text| error_line(text));
                 continue;
             }
             output::line(&format!("Creating network {name}"));
@@ -168,7 +199,7 @@ impl Deploy<'_> {
             if !made.warning.is_empty() {
                 error_line(&made.warning);
             }
-            self.done.push(format!("created network {name}"));
+            self.created.push(("network", name.clone(), made.id));
         }
         Ok(())
     }
@@ -192,8 +223,8 @@ impl Deploy<'_> {
             }
             Err(failure) => return Err(failure),
         };
-        made.map_err(|e| Failure::local(format!("failed to create {kind} {name}: {e}")))?;
-        self.done.push(format!("created {kind} {name}"));
+        let made = made.map_err(|e| Failure::local(format!("failed to create {kind} {name}: {e}")))?;
+        self.created.push((kind, name.clone(), made.id));
         Ok(())
     }
 
@@ -242,7 +273,7 @@ impl Deploy<'_> {
             let made = request.json::<ServiceCreateResponse>().await;
             let made = made.map_err(|e| Failure::local(format!("failed to create service {name}: {e}")))?;
             made.warnings.iter().for_each(|text| error_line(text));
-            self.done.push(format!("created service {name}"));
+            self.created.push(("service", name, made.id.clone()));
             return Ok(made.id);
         };
         output::line(&format!("Updating service {name} (id: {})", before.id));
@@ -257,7 +288,7 @@ impl Deploy<'_> {
         let updated = request.json::<ServiceUpdateResponse>().await;
         let updated = updated.map_err(|e| Failure::local(format!("failed to update service {name}: {e}")))?;
         updated.warnings.iter().flatten().for_each(|text| error_line(text));
-        self.done.push(format!("updated service {name}"));
+        self.changed.push(format!("updated service {name}"));
         Ok(before.id.clone())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Read},
+    fs, io,
     path::{Path, PathBuf},
 };
 
@@ -12,7 +12,6 @@ use compose_file::{
     emit,
     interpolate::Environment,
     translate::{self, File, Namespace, Plan},
-    yaml::MAX_BYTES,
 };
 use docker_api::file::{Data, Driver, FileSpec};
 use proto::model::Config;
@@ -21,6 +20,7 @@ use super::{DeployArgs, Files};
 use crate::{
     exit::Failure,
     output::{emit as print_text, error_line},
+    text_file,
 };
 
 /// Limit on the contents of all secrets and configs of a stack, which may all name the same file.
@@ -71,37 +71,22 @@ fn load(files: &Files, interpolates: bool) -> Result<Loaded, Failure> {
     let environment: Environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let settings = Settings { environment: &environment, folder: &folder, interpolates, read: &read };
+    let settings = Settings {
+        environment: &environment,
+        folder: &folder,
+        interpolates,
+        read: &|path| text_file::read(path),
+    };
     compose_file::load(&texts, &settings).map_err(|e| Failure::local(e.to_string()))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::File::open(path)
-        .and_then(read_limited)
-        .map_err(|e| format!("cannot read {}: {e}", path.display()))
-}
-
-/// A device or a pipe may never end.
-fn read_limited(from: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    from.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_BYTES {
-        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
-    }
-    Ok(bytes)
 }
 
 /// The text of a compose file, and its name for error messages.
 fn text(name: &str) -> Result<(String, String), Failure> {
-    let (name, bytes) = match name {
-        "-" => {
-            let bytes = read_limited(io::stdin().lock());
-            ("stdin", bytes.map_err(|e| Failure::local(format!("cannot read standard input: {e}")))?)
-        }
-        path => (path, read(Path::new(path)).map_err(Failure::local)?),
+    let (name, text) = match name {
+        "-" => ("stdin", text_file::read_from("standard input", io::stdin().lock())),
+        path => (path, text_file::read(path)),
     };
-    let text = String::from_utf8(bytes).map_err(|_| Failure::local(format!("{name}: not UTF-8")))?;
-    Ok((name.to_owned(), text))
+    Ok((name.to_owned(), text.map_err(Failure::local)?))
 }
 
 fn check_images(compose: &Compose) -> Result<(), Failure> {
@@ -120,9 +105,9 @@ fn check_images(compose: &Compose) -> Result<(), Failure> {
 fn spec(kind: &str, file: &File, contents: &mut usize) -> Result<FileSpec, Failure> {
     let data = match &file.path {
         None => Vec::new(),
-        Some(path) => {
-            read(Path::new(path)).map_err(|e| Failure::local(format!("{kind} {}: {e}", file.name)))?
-        }
+        Some(path) => fs::File::open(path)
+            .and_then(text_file::read_limited)
+            .map_err(|e| Failure::local(format!("{kind} {}: cannot read {path}: {e}", file.name)))?,
     };
     if data.len() > Config::MAX_DATA {
         let (is, most) = (data.len(), Config::MAX_DATA);

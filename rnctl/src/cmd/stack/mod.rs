@@ -4,6 +4,7 @@ mod deploy;
 mod files;
 mod import;
 mod list;
+mod networks;
 mod ports;
 mod remove;
 mod wait;
