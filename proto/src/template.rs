@@ -86,17 +86,21 @@ impl Context {
         Self::new(fields, labels.clone())
     }
 
-    /// The context of a container, for tags of log lines.
-    pub fn of_container<const N: usize>(fields: [(&str, String); N]) -> Self {
-        Self::of_fields(&fields, Tree::default())
+    /// The context of a container with these labels, for tags of log lines.
+    pub fn of_container(fields: &[(&str, String)], labels: &BTreeMap<String, String>) -> Self {
+        Self::with_labels(fields, ".ContainerLabels", labels)
     }
 
     fn new<const N: usize>(fields: [(&str, String); N], labels: BTreeMap<String, String>) -> Self {
+        Self::with_labels(&fields, ".Service.Labels", &labels)
+    }
+
+    fn with_labels(fields: &[(&str, String)], path: &str, labels: &BTreeMap<String, String>) -> Self {
         let mut root = Tree::default();
         let labels = labels.iter().map(|(k, v)| (Arc::from(k.as_str()), string(v))).collect();
-        root.put("Service.Labels", Value::Map(Arc::new(labels)));
-        let mut context = Self::of_fields(&fields, root);
-        context.fields.push(".Service.Labels".to_owned());
+        root.put(path.trim_start_matches('.'), Value::Map(Arc::new(labels)));
+        let mut context = Self::of_fields(fields, root);
+        context.fields.push(path.to_owned());
         context
     }
 

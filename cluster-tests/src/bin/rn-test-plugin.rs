@@ -4,12 +4,17 @@
 //! are connected by VXLAN between the machines that the daemon has announced. Devices are created with `ip` and named
 //! after the ids in the requests, so a restarted plugin finds them again. `--opt lie=WHAT` and `--ipam-opt lie=WHAT`
 //! make the plugin misbehave.
+//!
+//! `rn-test-plugin SOCKET volumes DIR` is a volume driver instead. Its volumes are in `DIR/volumes`, and `DIR/mounts` has a
+//! file for each `Mount` without its `Unmount`. An `Unmount` without a `Mount` leaves one there too.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    fs,
     io::{Read, Write},
     net::{IpAddr, Ipv4Addr, TcpListener, TcpStream},
     os::unix::net::{UnixListener, UnixStream},
+    path::{Path, PathBuf},
     process::Command,
     sync::{
         Arc, Mutex, PoisonError,
@@ -39,6 +44,7 @@ struct State {
 
 struct Plugin {
     global: bool,
+    volumes: Option<PathBuf>,
     state: Mutex<State>,
 }
 
@@ -74,6 +80,9 @@ impl Plugin {
     }
 
     fn answer(&self, method: &str, request: &Value) -> Result<Value> {
+        if let Some(dir) = &self.volumes {
+            return answer_for_volumes(dir, method, request);
+        }
         let (network, endpoint) = (text(request, "NetworkID"), text(request, "EndpointID"));
         match method {
             "Plugin.Activate" => Ok(json!({"Implements": ["NetworkDriver", "IpamDriver"]})),
@@ -179,7 +188,7 @@ impl Plugin {
     fn join(&self, network: &str, endpoint: &str, request: &Value) -> Result<Value> {
         // Real plugins may enter the sandbox, so it must exist.
         let sandbox = text(request, "SandboxKey");
-        ensure!(std::path::Path::new(sandbox).exists(), "there is no sandbox at {sandbox}");
+        ensure!(Path::new(sandbox).exists(), "there is no sandbox at {sandbox}");
         let gateway = self.state().gateways.get(network).cloned().unwrap_or_default();
         let named = |device: String, gateway: String| {
             json!({"InterfaceName": {"SrcName": device, "DstPrefix": "eth"}, "Gateway": gateway,
@@ -261,6 +270,32 @@ impl Plugin {
     }
 }
 
+fn answer_for_volumes(dir: &Path, method: &str, request: &Value) -> Result<Value> {
+    let (name, volumes, mounts) = (text(request, "Name"), dir.join("volumes"), dir.join("mounts"));
+    [&volumes, &mounts].into_iter().try_for_each(fs::create_dir_all)?;
+    let (volume, mount) = (volumes.join(name.replace('/', "%")), mounts.join(text(request, "ID")));
+    match method {
+        "Plugin.Activate" => return Ok(json!({"Implements": ["VolumeDriver"]})),
+        "VolumeDriver.Capabilities" => return Ok(json!({"Capabilities": {"Scope": "global"}})),
+        "VolumeDriver.List" => {
+            let names =
+                fs::read_dir(volumes)?.flatten().map(|e| e.file_name().to_string_lossy().replace('%', "/"));
+            return Ok(json!({"Volumes": Value::from_iter(names.map(|name| json!({"Name": name})))}));
+        }
+        "VolumeDriver.Create" => {
+            ensure!(request["Opts"]["lie"] != "refuse", "there is no room for it");
+            fs::create_dir(&volume)?;
+        }
+        _ if !volume.exists() => bail!("there is no volume {name}"),
+        "VolumeDriver.Get" => return Ok(json!({"Volume": {"Name": name, "Status": {"kept": "well"}}})),
+        "VolumeDriver.Remove" => fs::remove_dir_all(&volume)?,
+        "VolumeDriver.Unmount" if mount.exists() => fs::remove_file(mount)?,
+        "VolumeDriver.Mount" | "VolumeDriver.Unmount" => drop(fs::File::create_new(mount)?),
+        _ => bail!("no such method"),
+    }
+    Ok(json!({"Mountpoint": volume, "Err": null}))
+}
+
 /// Adds or removes a machine as a destination for broadcast frames.
 fn lead(network: &str, addr: IpAddr, there: bool) {
     let what = if there { "append" } else { "del" };
@@ -314,10 +349,10 @@ fn serve(plugin: &Plugin, mut stream: UnixStream) -> Result<()> {
 
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
-    let socket = args.next().context("rn-test-plugin SOCKET local|global")?;
-    let plugin =
-        Arc::new(Plugin { global: args.next().as_deref() == Some("global"), state: Mutex::default() });
-    let _ = std::fs::remove_file(&socket);
+    let socket = args.next().context("rn-test-plugin SOCKET local|global|volumes DIR")?;
+    let (global, volumes) = (args.next().as_deref() == Some("global"), args.next().map(PathBuf::from));
+    let plugin = Arc::new(Plugin { global, volumes, state: Mutex::default() });
+    let _ = fs::remove_file(&socket);
     let listener = UnixListener::bind(&socket)?;
     for stream in listener.incoming() {
         let (plugin, stream) = (plugin.clone(), stream?);

@@ -14,12 +14,8 @@ fn invalid_options_are_refused_at_creation() -> Result<()> {
     host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
     // The same rules apply to services and containers.
     for (flags, words) in [
-        (
-            vec!["--mount", "source=d,target=/d,volume-driver=rexray"],
-            vec!["volume driver \"rexray\"", "local driver"],
-        ),
         (vec!["--mount", "source=d,target=/d,volume-opt=type=nfs"], vec!["volume-opt=device", "mount(8)"]),
-        (vec!["--mount", "source=d,target=/d,volume-subpath=x"], vec!["volume-subpath", "whole volume"]),
+        (vec!["--mount", "source=d,target=/d,volume-subpath=../x"], vec!["subpath", "within the volume"]),
         (
             vec!["--mount", "type=bind,source=/,target=/d,bind-recursive=nonsense"],
             vec!["nonsense", "disabled"],

@@ -1,10 +1,21 @@
 //! Log drivers: each line is delivered once, and `logs` can still read it.
 
-use std::{fs, os::unix::net::UnixDatagram, path::Path, time::Duration};
+use std::{
+    fs,
+    io::{BufRead, BufReader, Read, Write},
+    net::{TcpListener, TcpStream, UdpSocket},
+    os::unix::net::UnixDatagram,
+    path::Path,
+    process::Command,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Host, image::IMAGE, wait};
+use cluster_tests::{Cluster, Host, image::IMAGE, lan, wait};
 use nix::sys::signal::Signal;
+use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
+use serde_json::{Value, json};
 
 /// A syslog server on the machine.
 struct Syslog {
@@ -33,12 +44,12 @@ impl Syslog {
     }
 }
 
-/// The names of a container's log files.
+/// How the names of a container's log files go on after that of the current one.
 fn files(host: &Host, container: &str) -> Result<Vec<String>> {
     let path = host.rnctl(&["container", "inspect", "--format", "{{.LogPath}}", container])?;
     let dir = Path::new(&path).parent().context("no directory")?;
-    let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    Ok(names.collect::<Result<Vec<_>>>()?.into_iter().filter(|name| name.starts_with("log.json")).collect())
+    let paths = fs::read_dir(dir)?.flatten().map(|entry| entry.path().display().to_string());
+    Ok(paths.filter_map(|file| file.strip_prefix(&path).map(str::to_owned)).collect())
 }
 
 #[test]
@@ -114,7 +125,7 @@ fn rotated_logs_are_compressed_and_readable() -> Result<()> {
             ensure!(host.rnctl(&["logs", "--tail", "1", name])? == "20000");
             let mut names = files(host, name)?;
             names.sort();
-            ensure!(names == ["log.json", "log.json.1.gz", "log.json.2.gz"], "{names:?}");
+            ensure!(names == ["", ".1.gz", ".2.gz"], "{names:?}");
             Ok(())
         })?;
         let text = host.rnctl(&["logs", name])?;
@@ -147,7 +158,153 @@ fn the_daemons_driver_is_for_containers_that_name_none() -> Result<()> {
     cluster.wait_running("task", 1)?;
     ensure!(driver(&cluster.container(host, "task")?)?.starts_with("local"));
     // The error for an invalid option names the daemon's default driver.
-    let bad = ["run", "--log-opt", "labels=a", "--network", "host", IMAGE, "true"];
-    host.says(&bad, &["\"labels\"", "for local log driver"])?;
-    host.says(&["run", "--log-driver", "fluentd", IMAGE], &["\"fluentd\" is not available", "json-file"])
+    let bad = ["run", "--log-opt", "syslog-facility=user", "--network", "host", IMAGE, "true"];
+    host.says(&bad, &["'syslog-facility'", "for local log driver"])?;
+    host.says(&["run", "--log-driver", "frob", IMAGE], &["no log driver named 'frob'", "json-file"])
+}
+
+/// Collectors find the files by Docker's pattern and read its form; a driver that rn lacks leaves them there too.
+#[test]
+fn json_file_has_dockers_names_and_form() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let records = |container: &str| -> Result<Vec<Value>> {
+        let id = host.rnctl(&["inspect", "--format", "{{.Id}}", container])?;
+        let path = host.data_root().join(format!("containers/{id}/{id}-json.log"));
+        ensure!(Path::new(&host.rnctl(&["inspect", "--format", "{{.LogPath}}", container])?) == path);
+        fs::read_to_string(path)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+    };
+    let flags = "run --name web --network none --label tier=front --log-opt labels-regex=^ti --log-opt tag={{.Name}} \
+                 --log-opt mode=non-blocking --log-opt max-buffer-size=4m";
+    let script = r"printf 'one\n\377\nlast' >&2";
+    host.try_rnctl(&flags.split(' ').chain([IMAGE, "sh", "-c", script]).collect::<Vec<_>>())?;
+    let mut all = records("web")?;
+    ensure!(
+        Vec::from_iter(all.iter().map(|record| &record["log"])) == ["one\n", "\u{fffd}\n", "last"],
+        "{all:?}"
+    );
+    let time = all[0]["time"].take();
+    lan::run(Command::new("date").arg("-d").arg(time.as_str().context("no time")?))?;
+    let attrs = json!({"tag": "web", "tier": "front"});
+    ensure!(all[0] == json!({"log": "one\n", "stream": "stderr", "attrs": attrs, "time": null}), "{all:?}");
+    ensure!(host.try_rnctl(&["logs", "web"])?.stderr == b"one\n\xff\nlast");
+
+    let create =
+        "service create -d --name task --network host --log-driver loki --log-opt loki-url=http://loki";
+    let made = host.try_rnctl(
+        &create.split(' ').chain([IMAGE, "sh", "-c", "echo kept; sleep 600"]).collect::<Vec<_>>(),
+    )?;
+    let said = String::from_utf8_lossy(&made.stderr);
+    ensure!(made.status.success() && said.contains("kept on the node"), "{said}");
+    ensure!(cluster.inspect("task", "{{.Spec.TaskTemplate.LogDriver.Name}}")? == "loki");
+    wait::until("the task's line is in its file", wait::LONG, || {
+        ensure!(records(&cluster.container(host, "task")?)?.iter().any(|record| record["log"] == "kept\n"));
+        Ok(())
+    })
+}
+
+fn accept(listener: &TcpListener) -> Result<TcpStream> {
+    listener.set_nonblocking(true)?;
+    let (stream, _) = wait::until("the daemon connects", wait::LONG, || Ok(listener.accept()?))?;
+    stream.set_read_timeout(Some(wait::LONG))?;
+    Ok(stream)
+}
+
+/// Reads the kinds of MessagePack's values that the daemon sends.
+fn unpack(from: &mut impl Read) -> Result<Value> {
+    let mut bytes = |count: u32| -> Result<Vec<u8>> {
+        let mut bytes = vec![0; count.try_into()?];
+        Ok(from.read_exact(&mut bytes).map(|()| bytes)?)
+    };
+    let marker = bytes(1)?[0];
+    if marker == 0x94 {
+        return (0..4).map(|_| unpack(from)).collect();
+    }
+    let number = u32::from_be_bytes(bytes(4)?[..].try_into()?);
+    match marker {
+        0xce => Ok(number.into()),
+        0xdb => Ok(String::from_utf8(bytes(number)?)?.into()),
+        0xdf => (0..number)
+            .map(|_| Ok((unpack(from)?.as_str().context("a key")?.to_owned(), unpack(from)?)))
+            .collect(),
+        _ => anyhow::bail!("marker {marker:x}"),
+    }
+}
+
+#[test]
+fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let (tcp, udp) =
+        host.ns.enter(|| (TcpListener::bind("127.0.0.1:5140"), UdpSocket::bind("127.0.0.1:5140")))?;
+    let (tcp, udp) = (tcp?, udp?);
+    udp.set_read_timeout(Some(wait::LONG))?;
+    let run = |name: &str, driver: &str, options: &[&str], script: &str| {
+        let mut line =
+            vec!["run", "-d", "--name", name, "--network", "none", "-e", "A=1", "--log-driver", driver];
+        line.extend(
+            options.iter().chain(&["env=A", "cache-disabled=true"]).flat_map(|option| ["--log-opt", option]),
+        );
+        host.rnctl(&[&line[..], &[IMAGE, "sh", "-c", script]].concat())
+    };
+    let long = "printf %020000d 0; echo";
+
+    let options =
+        ["fluentd-address=127.0.0.1:5140", "fluentd-request-ack=true", "fluentd-async=true", "tag=app"];
+    let id = run("f", "fluentd", &options, &format!("echo hello; {long}"))?;
+    // A line that is not acknowledged comes again.
+    unpack(&mut accept(&tcp)?)?;
+    let mut stream = accept(&tcp)?;
+    let mut next = || -> Result<Value> {
+        let event = unpack(&mut stream)?;
+        let chunk = event[3]["chunk"].as_str().context("no chunk")?;
+        stream
+            .write_all(&[b"\x81\xa3ack\xd9", &[u8::try_from(chunk.len())?][..], chunk.as_bytes()].concat())?;
+        Ok(event)
+    };
+    let (hello, head, tail) = (next()?, next()?, next()?);
+    let record =
+        json!({"container_id": id, "container_name": "/f", "source": "stdout", "log": "hello", "A": "1"});
+    ensure!(hello[0] == "app" && hello[2] == record, "{hello}");
+    ensure!(head[2]["partial_id"] == tail[2]["partial_id"] && head[2]["partial_last"] == "false");
+    ensure!(tail[2]["partial_ordinal"] == "2" && tail[2]["partial_last"] == "true");
+
+    let id = run("g", "gelf", &["gelf-address=tcp://127.0.0.1:5140"], "echo oops >&2")?;
+    let message = BufReader::new(accept(&tcp)?).split(0).next().context("no message")??;
+    let message: Value = serde_json::from_slice(&message)?;
+    let shown = ["version", "short_message", "level", "_container_id", "_container_name", "_A"]
+        .map(|key| &message[key]);
+    ensure!(json!(shown) == json!(["1.1", "oops", 3, id, "g", "1"]), "{message}");
+
+    // Level 0 leaves the line too long for one datagram.
+    run("u", "gelf", &["gelf-address=udp://127.0.0.1:5140", "gelf-compression-level=0"], long)?;
+    let (mut packed, mut datagram) = (Vec::new(), [0; 1500]);
+    for n in 1.. {
+        let length = udp.recv(&mut datagram)?;
+        ensure!(datagram[..2] == [0x1e, 0x0f] && datagram[10] == n - 1);
+        packed.extend(&datagram[12..length]);
+        if datagram[11] == n {
+            break;
+        }
+    }
+    let file = host.dir().join("message.gz");
+    fs::write(&file, packed)?;
+    let message: Value = serde_json::from_slice(&lan::run(Command::new("zcat").arg(file))?.stdout)?;
+    ensure!(message["short_message"] == "0".repeat(16 << 10));
+
+    let own = rcgen::generate_simple_self_signed(["elsewhere".to_owned()])?;
+    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key.into())?);
+    let line = || -> Result<String> {
+        let stream = StreamOwned::new(ServerConnection::new(config.clone())?, accept(&tcp)?);
+        Ok(BufReader::new(stream).lines().next().context("no line")??)
+    };
+    let address = "syslog-address=tcp+tls://127.0.0.1:5140";
+    run("s", "syslog", &[address, "syslog-tls-skip-verify=true"], "echo secret")?;
+    ensure!(line()?.ends_with(": secret"));
+    run("t", "syslog", &[address], "echo secret")?;
+    ensure!(line().is_err(), "nobody has signed the server's certificate");
+    Ok(())
 }

@@ -74,7 +74,7 @@ fn a_long_line_is_one_line() -> Result<()> {
             text.lines().map(cut).collect()
         };
         ensure!(bare(&read(&[])?) == ["first", &long, "last"], "{name}: in pieces");
-        for all in [["--tail", "-1"], ["-n", "-1"], ["--tail", "all"]] {
+        for all in [["--tail", "-1"], ["-n", "-1"], ["--tail", "all"], ["--tail", "few"]] {
             ensure!(bare(&read(&all)?).len() == 3, "{all:?}");
         }
         ensure!(bare(&read(&["--tail", "2"])?) == [&long, "last"]);
@@ -91,7 +91,7 @@ fn a_long_line_is_one_line() -> Result<()> {
     let text = &answer.body;
     ensure!(answer.status == 200 && text.contains(&long), "{}", answer.status);
     ensure!(text.matches("com.docker.swarm.task.id=").count() == 3, "a line each");
-    host.says(&["logs", "--tail", "few", "long"], &["few"])
+    Ok(())
 }
 
 /// `--since`, `--until` and `-t` accept and print times in the client's time zone.
@@ -162,7 +162,7 @@ fn files_have_the_size_that_was_asked_for() -> Result<()> {
         let mut sizes = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with("log.json") {
+            if entry.file_name().to_string_lossy().contains("-json.log") {
                 sizes.push(entry.metadata()?.len());
             }
         }
@@ -177,7 +177,7 @@ fn files_have_the_size_that_was_asked_for() -> Result<()> {
     let log = cluster.inspect("bounded", "{{json .Spec.TaskTemplate.LogDriver}}")?;
     ensure!(log.contains("\"max-file\":\"5\"") && log.contains("20k"), "{log}");
     for (flags, word) in [
-        (["--log-driver", "gelf"], "gelf"),
+        (["--log-opt", "mode=eager"], "eager"),
         (["--log-opt", "frob=x"], "frob"),
         (["--log-opt", "max-size=many"], "many"),
         (["--log-opt", "max-file=0"], "max-file"),

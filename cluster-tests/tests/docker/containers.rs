@@ -417,7 +417,7 @@ fn volumes_are_made_used_and_removed() -> Result<()> {
     host.docker_says(
         &["volume", "create", "--opt", "type=tmpfs", "v2"],
         1,
-        &["missing required option: volume-opt=device"],
+        &["missing required option: \"device\""],
     )?;
     host.docker_says(
         &["volume", "create", "a/b"],

@@ -35,7 +35,11 @@ fn small_files(root: &Path) -> Vec<PathBuf> {
             match entry.file_type().is_ok_and(|t| t.is_dir()) {
                 true if skipped.contains(&name.as_str()) => {}
                 true => dirs.push(path),
-                false if name == "lock" || name.starts_with("log.json") || name.ends_with(".damaged") => {}
+                false
+                    if name == "lock"
+                        || name.starts_with("log.json")
+                        || name.contains("-json.log")
+                        || name.ends_with(".damaged") => {}
                 // Never read.
                 false if name.ends_with(".spare") => {}
                 false => files.push(path),

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use proto::{
     error::ApiError,
     model::{Mount, MountKind, Timestamp, Volume},
-    rules::mount,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{json::means_something, request::filters::Filters, time};
+use crate::{
+    json::means_something,
+    request::{filters::Filters, version::ApiVersion},
+    time,
+};
 
 /// Filters of `GET /volumes`.
 pub const FILTERS: [&str; 4] = ["dangling", "driver", "label", "name"];
@@ -24,9 +27,9 @@ pub const PRUNE_FILTERS: [&str; 3] = ["all", "label", "label!"];
 pub struct VolumeCreate {
     /// Its name; generated if empty.
     pub name: String,
-    /// `local` or empty.
+    /// `local` or a plugin; empty for the driver that has the volume, else `local`.
     pub driver: String,
-    /// The file system to mount: `type`, `o` and `device`, as for `mount(8)`.
+    /// Options for the driver. For `local`, the file system to mount: `type`, `o` and `device`, as for `mount(8)`.
     pub driver_opts: BTreeMap<String, String>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
@@ -35,43 +38,51 @@ pub struct VolumeCreate {
 }
 
 impl VolumeCreate {
-    /// Checks that the request is supported.
+    /// The volume, as a mount would describe it.
     ///
     /// # Errors
-    /// The driver is not `local`, an option is unknown, or it is a cluster volume.
-    pub fn check(&self) -> Result<(), ApiError> {
-        if !matches!(self.driver.as_str(), "" | "local") {
-            return Err(ApiError::not_found(format!(
-                "error looking up volume plugin {0}: plugin {0:?} not found",
-                self.driver
-            ))
-            .help("use the driver local"));
-        }
+    /// It is a cluster volume, or its name is too short.
+    pub fn wanted(self) -> Result<Mount, ApiError> {
         if means_something(&self.cluster_volume_spec) {
             return Err(ApiError::unsupported("ClusterVolumeSpec is not supported by rn; leave it out"));
         }
-        // The same rules as for a mount.
-        mount::one(&Mount {
-            kind: MountKind::Volume,
-            target: "/volume".into(),
-            driver_options: self.driver_opts.clone(),
-            ..Mount::default()
-        })
+        let Self { name: source, driver, driver_opts: driver_options, labels, .. } = self;
+        let wanted =
+            Mount { kind: MountKind::Volume, source, driver, driver_options, labels, ..Mount::default() };
+        if wanted.source.len() == 1 && wanted.plugin().is_none() {
+            return Err(ApiError::invalid(format!(
+                "create {}: volume name is too short, names should be at least two alphanumeric characters",
+                wanted.source
+            )));
+        }
+        Ok(wanted)
     }
 }
 
 /// A volume in the form that clients read.
 pub fn volume(volume: &Volume) -> Value {
     let or_null = |map: &BTreeMap<String, String>| if map.is_empty() { Value::Null } else { json!(map) };
-    json!({
+    let mut shown = json!({
         "CreatedAt": time::rfc3339(Timestamp(volume.created_at / 1000 * 1000)),
-        "Driver": "local",
+        "Driver": volume.driver(),
         "Labels": or_null(&volume.labels),
         "Mountpoint": volume.path.display().to_string(),
         "Name": volume.name,
         "Options": or_null(&volume.options),
-        "Scope": "local",
-    })
+        "Scope": if volume.is_global { "global" } else { "local" },
+    });
+    if !volume.status.is_empty() {
+        shown["Status"] = volume.status.clone().into();
+    }
+    shown
+}
+
+/// Whether `POST /volumes/prune` is for named volumes too, as it always was before version 1.42.
+///
+/// # Errors
+/// `all` is not a boolean.
+pub fn prunes_all(filters: &Filters, version: ApiVersion) -> Result<bool, ApiError> {
+    Ok(filters.switch("all")?.unwrap_or(false) || version < ApiVersion::minor(42))
 }
 
 /// Whether it matches the filters.
@@ -80,7 +91,7 @@ pub fn volume(volume: &Volume) -> Value {
 /// `dangling` is not a boolean.
 pub fn matches(volume: &Volume, filters: &Filters) -> Result<bool, ApiError> {
     Ok(filters.switch("dangling")?.is_none_or(|wanted| wanted == volume.users.is_empty())
-        && filters.exact("driver", "local")
+        && filters.exact("driver", volume.driver())
         && filters.labels("label", &volume.labels)
         && filters.finds("name", &volume.name))
 }
@@ -92,15 +103,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsupported_drivers_and_options_are_refused() {
-        let read = |body: &str| crate::json::read::<VolumeCreate>(body.as_bytes()).unwrap().check();
-        assert!(read(r#"{"Driver":"local","Name":"v","DriverOpts":{},"Labels":null}"#).is_ok());
-        let nfs = r#"{"Name":"v","DriverOpts":{"type":"nfs","o":"addr=10.0.0.1,rw","device":":/srv"}}"#;
-        assert!(read(nfs).is_ok());
+    fn cluster_volumes_and_short_names_are_refused() {
+        let read = |body: &str| crate::json::read::<VolumeCreate>(body.as_bytes()).unwrap().wanted();
+        assert!(read(r#"{"Driver":"local","Name":"v1","DriverOpts":{},"Labels":null}"#).is_ok());
+        assert_eq!(read(r#"{"Driver":"nfs","Name":"v"}"#).unwrap().plugin(), Some("nfs"));
         for (body, words) in [
-            (r#"{"Driver":"nfs"}"#, "plugin \"nfs\" not found"),
-            (r#"{"DriverOpts":{"type":"nfs"}}"#, "missing required option: volume-opt=device"),
-            (r#"{"DriverOpts":{"size":"1g"}}"#, "\"size\" is not supported"),
+            (r#"{"Name":"v"}"#, "too short"),
             (r#"{"ClusterVolumeSpec":{"Group":"a"}}"#, "ClusterVolumeSpec"),
         ] {
             assert!(read(body).unwrap_err().message.contains(words), "{body}");

@@ -73,8 +73,8 @@ pub use image::{BuildOptions, BuildProgress, ImageView, PullProgress, PushProgre
 pub use level::{Level, engine_version};
 pub use link::Link;
 pub use log::{
-    JOURNALD, JSON_FILE, LOCAL_LOG, LOG_DRIVERS, LogDriver, LogFileOptions, LogSettings, LogSink, NO_LOG,
-    SYSLOG, Syslog, SyslogAddress, SyslogFormat, SyslogTls,
+    Fluentd, Gelf, GelfCompression, JOURNALD, JSON_FILE, LOCAL_LOG, LOG_DRIVERS, LogAddress, LogDriver,
+    LogFileOptions, LogSettings, LogSink, LogTls, NO_LOG, SYSLOG, Syslog, SyslogFormat,
 };
 pub use machine::{BlockDeviceLimits, DeviceMapping, DeviceRule, MachineAccess, MachineNamespace, Shares};
 pub use meta::{Meta, Millis, Revision, Timestamp};

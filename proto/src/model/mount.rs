@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, path::PathBuf, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use super::volume::{ANONYMOUS_LABEL, is_plugin};
 use crate::error::ApiError;
 
 /// What is mounted.
@@ -66,12 +67,29 @@ pub struct Mount {
     pub read_only: bool,
     /// Further options, e.g. `bind-propagation`, `tmpfs-size`.
     pub options: BTreeMap<String, String>,
-    /// Volume driver; empty = `local`, which keeps volumes on each node.
+    /// Volume driver; empty = that of the existing volume, else `local`, which keeps volumes on each node.
     pub driver: String,
-    /// Options for the driver: `type`, `o` and `device` of the file system to mount as the volume.
+    /// Options for the driver. For `local`: `type`, `o` and `device` of the file system to mount as the volume.
     pub driver_options: BTreeMap<String, String>,
     /// A volume's labels.
     pub labels: BTreeMap<String, String>,
+}
+
+impl Mount {
+    /// The volume plugin that it names, if any.
+    pub fn plugin(&self) -> Option<&str> {
+        Some(self.driver.as_str()).filter(|driver| is_plugin(driver))
+    }
+
+    /// Whether its volume was named by a daemon, and so may go with the container.
+    pub fn is_anonymous(&self) -> bool {
+        self.labels.contains_key(ANONYMOUS_LABEL)
+    }
+
+    /// Marks its volume as named by a daemon.
+    pub fn set_anonymous(&mut self) {
+        self.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+    }
 }
 
 /// Where a mount is on this host. Stored in the container's record.
@@ -81,7 +99,7 @@ pub struct MountPoint {
     pub kind: MountKind,
     /// A volume's name; empty for the others.
     pub volume: String,
-    /// Path on the host; empty for `tmpfs`.
+    /// Path on the host; empty for `tmpfs`, and for a volume that its plugin has not mounted yet.
     pub source: PathBuf,
     /// Path in the container.
     pub target: String,
@@ -92,4 +110,13 @@ pub struct MountPoint {
     /// Whether mounts propagate in both directions between the host and the container.
     #[serde(default)]
     pub is_shared: bool,
+    /// The plugin that has the volume; none for the driver `local`.
+    #[serde(default)]
+    pub plugin: Option<String>,
+    /// The part of the volume that is mounted; empty for all of it.
+    #[serde(default)]
+    pub subpath: PathBuf,
+    /// Whether a daemon has named the volume.
+    #[serde(default)]
+    pub is_anonymous: bool,
 }

@@ -6,27 +6,52 @@ use std::{
 };
 
 use super::ContainerId;
+use crate::rules::mount::LOCAL_DRIVER;
+
+/// Docker's label for volumes that no user has named.
+pub(super) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
+/// Whether a volume driver's name stands for a plugin.
+pub(super) fn is_plugin(driver: &str) -> bool {
+    !["", LOCAL_DRIVER].contains(&driver)
+}
 
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {
     /// Its name, unique on this machine.
     pub name: String,
-    /// The directory with its files.
+    /// The directory with its files. A plugin may have none while nobody uses the volume.
     pub path: PathBuf,
-    /// When it was created, in ms since the epoch.
+    /// When it was created, in ms since the epoch; 0 if its plugin does not say.
     pub created_at: u64,
-    /// Its labels; empty if a container created it.
+    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Options of the local driver: `type`, `o` and `device`, as for `mount(8)`. Empty for a plain directory.
+    /// Options of its driver. For `local`: `type`, `o` and `device`, as for `mount(8)`; empty for a plain directory.
     pub options: BTreeMap<String, String>,
     /// The containers that use it, and those that will.
     pub users: BTreeSet<ContainerId>,
+    /// The plugin that has it; none for the driver `local`.
+    pub plugin: Option<String>,
+    /// Whether its name stands for the same volume on all machines.
+    pub is_global: bool,
+    /// Whatever its plugin says about it.
+    pub status: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Volume {
-    /// Whether no user has named it: 64 hexadecimal digits as in Docker or, for a mount of a container,
-    /// its id and the mount's number.
+    /// Its driver's name.
+    pub fn driver(&self) -> &str {
+        self.plugin.as_deref().unwrap_or(LOCAL_DRIVER)
+    }
+
+    /// Whether it is a directory in the data root, rather than a way to files elsewhere.
+    pub fn is_plain(&self) -> bool {
+        self.plugin.is_none() && self.options.is_empty()
+    }
+
+    /// Whether no user has named it: 64 hexadecimal digits as in Docker or, from earlier versions, a
+    /// container's id and the number of its mount.
     pub fn is_anonymous(&self) -> bool {
         let (id, number) = self.name.split_once('-').unwrap_or((&self.name, "0"));
         id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit()) && number.parse::<usize>().is_ok()

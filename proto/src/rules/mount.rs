@@ -1,7 +1,7 @@
 //! Validation of mounts.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Component, Path, PathBuf},
 };
 
@@ -48,7 +48,6 @@ pub enum Propagation {
 /// A mount is invalid, or two have the same target.
 pub fn all(object: &str, mounts: &[Mount]) -> Result<(), ApiError> {
     let mut targets = BTreeSet::new();
-    let mut propagations = BTreeSet::new();
     for mount in mounts {
         one(mount).map_err(|mut e| {
             e.message = format!("{object}: mount at {:?}: {}", mount.target, e.message);
@@ -57,17 +56,6 @@ pub fn all(object: &str, mounts: &[Mount]) -> Result<(), ApiError> {
         if !targets.insert(clean(&mount.target)) {
             return Err(ApiError::invalid(format!("{object}: duplicate mount point: {}", mount.target)));
         }
-        propagations.insert(match propagation(mount)? {
-            // Compatible with both of the others.
-            Propagation::Unset | Propagation::Shared => None,
-            other => Some(other == Propagation::Slave),
-        });
-    }
-    if propagations.contains(&Some(true)) && propagations.contains(&Some(false)) {
-        return Err(ApiError::unsupported(format!(
-            "{object}: bind mounts cannot have different bind-propagation"
-        ))
-        .help("use the same bind-propagation for all bind mounts, or none"));
     }
     Ok(())
 }
@@ -99,6 +87,8 @@ pub fn one(mount: &Mount) -> Result<(), ApiError> {
                 .help("to mount a volume, use type=volume"))
         }
         MountKind::Tmpfs if !source.is_empty() => Err(invalid("a tmpfs cannot have a source".into())),
+        // Plugins have names of their own, such as `server/share`.
+        MountKind::Volume if mount.plugin().is_some() && !source.starts_with('/') => Ok(()),
         MountKind::Volume if !source.is_empty() && !is_volume_name(source) => {
             Err(invalid(format!("{source:?} is not a volume name ([a-zA-Z0-9][a-zA-Z0-9_.-]*)"))
                 .help("to mount a directory of the host, use type=bind"))
@@ -126,10 +116,6 @@ fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
                 .help("leave it out: it has no effect on Linux")),
         };
     }
-    if key == "volume-subpath" {
-        return Err(ApiError::unsupported("volume-subpath is not supported")
-            .help("mount the whole volume, and let the program use the subdirectory"));
-    }
     match key.split_once('-') {
         Some((prefix, _)) if prefix.parse::<MountKind>().is_ok_and(|of| of != kind) => {
             return Err(ApiError::invalid(format!("cannot mix '{key}' with mount type '{kind}'")));
@@ -137,9 +123,12 @@ fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
         _ => {}
     }
     match key {
+        "volume-subpath" => subpath(mount).map(drop),
         "bind-propagation" => propagation(mount).map(drop),
         "bind-recursive" | "bind-nonrecursive" => recursion(mount).map(drop),
         "volume-nocopy" | "bind-create-src" | "tmpfs-exec" => boolean(key, value).map(drop),
+        // For the kernel to judge.
+        "tmpfs-options" => Ok(()),
         "tmpfs-size" => tmpfs_size(mount).map(drop),
         "tmpfs-mode" => tmpfs_mode(mount).map(drop),
         "tmpfs-uid" | "tmpfs-gid" => tmpfs_owner(mount, key).map(drop),
@@ -150,31 +139,57 @@ fn option(mount: &Mount, key: &str, value: &str) -> Result<(), ApiError> {
 
 /// Checks a volume's driver and options (moby `volume/local`).
 fn volume(mount: &Mount) -> Result<(), ApiError> {
-    if !["", LOCAL_DRIVER].contains(&mount.driver.as_str()) {
-        return Err(ApiError::unsupported(format!("volume driver {:?} is not supported", mount.driver))
-            .help(
-                "use the local driver, also for NFS: \
-                 volume-opt=type=nfs,\"volume-opt=o=addr=SERVER,rw\",volume-opt=device=:/PATH",
-            ));
-    }
     if mount.labels.keys().any(|key| key.trim().is_empty()) {
         return Err(ApiError::invalid("volume-label without a name").help("write volume-label=KEY=VALUE"));
     }
-    let options = &mount.driver_options;
-    if options.is_empty() {
-        return Ok(());
+    match mount.plugin() {
+        Some(_) => Ok(()),
+        None => local_options(&mount.driver_options),
     }
+}
+
+/// Checks options for the driver `local`.
+///
+/// # Errors
+/// One is unknown or missing.
+pub fn local_options(options: &BTreeMap<String, String>) -> Result<(), ApiError> {
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
-        return Err(ApiError::unsupported(format!("volume-opt {key:?} is not supported"))
+        return Err(ApiError::invalid(format!("invalid option: {key:?}"))
             .help("the local driver supports type, o and device, as in mount(8)"));
     }
-    for key in ["type", "device"] {
-        if options.get(key).is_none_or(String::is_empty) {
-            return Err(ApiError::invalid(format!("missing required option: volume-opt={key}=…"))
-                .help("the local driver needs both type and device, as in mount(8)"));
+    let is_missing = |key: &&str| !options.is_empty() && !options.contains_key(*key);
+    match ["device", "type"].into_iter().find(is_missing) {
+        Some(key) => Err(ApiError::invalid(format!("missing required option: {key:?}"))
+            .help(format!("add volume-opt={key}=…: the local driver needs type and device, as in mount(8)"))),
+        None => Ok(()),
+    }
+}
+
+/// The part of a volume that is mounted; empty for all of it.
+///
+/// # Errors
+/// The path leads out of the volume, or the volume is a new anonymous one, which has no parts.
+pub fn subpath(mount: &Mount) -> Result<PathBuf, ApiError> {
+    let Some(text) = mount.options.get("volume-subpath").filter(|text| !text.is_empty()) else {
+        return Ok(PathBuf::new());
+    };
+    if mount.source.is_empty() {
+        return Err(ApiError::invalid("must not set Subpath when using anonymous volumes")
+            .help("name the volume with source=NAME"));
+    }
+    let mut path = PathBuf::new();
+    for part in Path::new(text).components() {
+        match part {
+            Component::Normal(name) => path.push(name),
+            Component::CurDir => {}
+            Component::ParentDir if path.pop() => {}
+            _ => {
+                return Err(ApiError::invalid("subpath must be a relative path within the volume")
+                    .help("write for instance volume-subpath=logs/web"));
+            }
         }
     }
-    Ok(())
+    Ok(path)
 }
 
 /// Whether mounts below the source of a bind mount are included.

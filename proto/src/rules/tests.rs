@@ -135,6 +135,8 @@ fn mounts_that_can_be() {
         "source=data driver=local volume-nocopy=true label=a",
         "source=nfs opt.type=nfs opt.o=addr=10.0.0.1,rw opt.device=:/srv",
         "opt.type=tmpfs opt.device=tmpfs",
+        "source=server/share driver=glusterfs:latest opt.servers=a,b",
+        "source=data volume-subpath=a/../b/",
         "type=tmpfs tmpfs-size=64MB tmpfs-mode=1770",
         "type=tmpfs tmpfs-exec=true tmpfs-uid=1000 tmpfs-gid=0",
         "type=bind source=/a consistency=cached",
@@ -162,13 +164,15 @@ fn mounts_that_cannot() {
         ("type=tmpfs source=/a", "cannot have a source"),
         ("source=a/b", "not a volume name"),
         ("source=.a", "not a volume name"),
-        ("driver=rexray", "volume driver \"rexray\" is not supported"),
-        ("opt.type=nfs", "volume-opt=device"),
-        ("opt.o=rw opt.device=x", "volume-opt=type"),
-        ("opt.type=nfs opt.device=x opt.nope=1", "volume-opt \"nope\" is not supported"),
-        ("opt.size=1g", "volume-opt \"size\" is not supported"),
+        ("driver=rexray source=/a", "not a volume name"),
+        ("opt.type=nfs", "missing required option: \"device\""),
+        ("opt.o=rw opt.device=x", "missing required option: \"type\""),
+        ("opt.type=nfs opt.device=x opt.nope=1", "invalid option: \"nope\""),
+        ("opt.size=1g", "invalid option: \"size\""),
         ("label=", "volume-label without a name"),
-        ("volume-subpath=a", "volume-subpath is not supported"),
+        ("volume-subpath=a", "anonymous volumes"),
+        ("source=data volume-subpath=/a", "relative path within the volume"),
+        ("source=data volume-subpath=a/../..", "relative path within the volume"),
         ("volume-nocopy=maybe", "invalid value for volume-nocopy"),
         ("bind-create-src=true", "cannot mix 'bind-create-src'"),
         ("colour=red", "'colour' is not supported"),
@@ -193,7 +197,5 @@ fn mounts_that_cannot() {
         mounted("type=bind source=/a bind-propagation=rslave"),
         mounted("type=bind source=/a target=/u bind-propagation=private"),
     ];
-    assert!(mount::all("service web", &mixed).is_err_and(|e| e.message.starts_with("service web: ")));
-    let beside = [mixed[0].clone(), mounted("type=bind source=/a target=/u bind-propagation=rshared")];
-    assert_eq!(mount::all("service web", &beside), Ok(()));
+    assert_eq!(mount::all("service web", &mixed), Ok(()));
 }

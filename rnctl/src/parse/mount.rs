@@ -113,10 +113,9 @@ mod tests {
             mount("source=data-{{.Task.Slot}},target=/d").is_ok_and(|m| m.source == "data-{{.Task.Slot}}")
         );
         for bad in [
-            "source=d,target=/d,volume-driver=rexray",
             "source=d,target=/d,volume-opt=type=nfs",
             "source=d,target=/d,volume-opt==x",
-            "source=d,target=/d,volume-subpath=a",
+            "source=d,target=/d,volume-subpath=/a",
             "type=bind,source=/a,target=/b,bind-recursive=nonsense",
             "type=bind,source=/a,target=/b,bind-propagation=aside",
             "type=tmpfs,target=/t,tmpfs-size=lots",

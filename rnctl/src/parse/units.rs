@@ -57,14 +57,9 @@ pub fn sysctl(text: &str) -> Result<(String, String), String> {
     Ok((key, value))
 }
 
-/// `--tail`: `all` or a number of lines. A negative number also means all, which is -1 in the API.
-pub fn tail(text: &str) -> Result<i64, String> {
-    if text == "all" {
-        return Ok(-1);
-    }
-    text.parse()
-        .map(|n: i64| n.max(-1))
-        .map_err(|_| format!("invalid number of lines {text:?}: write a number or all"))
+/// `--tail`: a number of lines. As in Docker, anything else means all, which is -1 in the API.
+pub fn tail(text: &str) -> Result<i64, std::convert::Infallible> {
+    Ok(text.parse().unwrap_or(-1).max(-1))
 }
 
 /// `name=soft[:hard]`; -1 for unlimited.
@@ -148,7 +143,7 @@ mod tests {
     #[test]
     fn numbers_of_lines() {
         assert_eq!((tail("all"), tail("10"), tail("-1"), tail("-5")), (Ok(-1), Ok(10), Ok(-1), Ok(-1)));
-        assert!(tail("few").is_err() && tail("").is_err());
+        assert_eq!((tail("few"), tail("")), (Ok(-1), Ok(-1)));
     }
 
     #[test]

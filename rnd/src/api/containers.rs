@@ -56,7 +56,7 @@ pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
 pub async fn create(State(engine): State<Engine>, query: Params, Json(body): Json<Value>) -> Answer {
     let mut request = create::read(body, query.text("name"))?;
     request.options.platform = query.text("platform").into();
-    let created = engine.containers().create(request.definition, request.options)?;
+    let created = engine.containers().create_with_volumes(request.definition, request.options).await?;
     request.warnings.extend(created.warnings);
     json_with(StatusCode::CREATED, &json!({"Id": created.id, "Warnings": request.warnings}))
 }

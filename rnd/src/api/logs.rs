@@ -60,11 +60,13 @@ pub async fn of_task(
 pub(super) fn options(query: &Params) -> Result<LogOptions, ApiError> {
     let tail = match query.text("tail") {
         "" | "all" => -1,
-        text => text.parse::<u32>().map(i64::from).map_err(|_| {
-            ApiError::invalid(format!(
-                "invalid value for \"tail\": {text:?} is neither \"all\" nor a number of lines"
-            ))
-        })?,
+        // A negative number also means all.
+        text => text
+            .parse::<i64>()
+            .map_err(|_| {
+                ApiError::invalid(format!("tail value must be a positive integer or \"all\", not {text:?}"))
+            })?
+            .max(-1),
     };
     Ok(LogOptions {
         follow: query.flag("follow"),

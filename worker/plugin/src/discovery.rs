@@ -1,6 +1,7 @@
 //! Finds plugins by their sockets and description files, in Docker's directories and the daemon's own.
 
 use std::{
+    collections::BTreeSet,
     fmt, fs, io,
     path::{Path, PathBuf},
 };
@@ -39,6 +40,17 @@ impl Directories {
             sockets: vec![exec_root.join("plugins"), SOCKETS.into()],
             files: [data_root.join("plugins")].into_iter().chain(FILES.map(PathBuf::from)).collect(),
         }
+    }
+
+    /// The names of all plugins.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        let entries = self.sockets.iter().chain(&self.files).flat_map(fs::read_dir).flatten().flatten();
+        let name = |entry: fs::DirEntry| {
+            let file = entry.file_name().into_string().ok()?;
+            let stem = [".sock", ".spec", ".json"].iter().find_map(|end| file.strip_suffix(end));
+            Some(stem.unwrap_or(&file).to_owned())
+        };
+        entries.filter_map(name).filter(|name| matches!(self.find(name), Ok(Some(_)))).collect()
     }
 
     /// The address of a plugin, if it exists.
@@ -143,6 +155,7 @@ mod tests {
         for name in ["eight", "", "../one", "a/b", ".one"] {
             assert_eq!(all.find(name), Ok(None), "{name}");
         }
+        assert_eq!(Vec::from_iter(all.names()), ["five", "four", "one", "three", "two"]);
         assert!(all.find("six").unwrap_err().to_string().contains("TLSConfig"));
         assert!(all.find("seven").unwrap_err().to_string().contains("seven.spec"));
     }

@@ -81,6 +81,11 @@ impl PluginError {
         )
     }
 
+    /// Whether the plugin does not run, or is not installed.
+    pub const fn is_absent(&self) -> bool {
+        matches!(self, Self::NotFound { .. } | Self::Call { trouble: CallError::Unreachable(_), .. })
+    }
+
     /// The error for a user who asked for `object`.
     pub fn of(&self, object: &str) -> ApiError {
         let message = format!("{object}: {self}");

@@ -1,7 +1,7 @@
-//! Third-party network and IPAM plugins, by Docker's plugin protocol: JSON over HTTP on a socket.
+//! Third-party network, IPAM and volume plugins, by Docker's plugin protocol: JSON over HTTP on a socket.
 //!
 //! * [`Plugins`]: this machine's plugins by name. `discovery`: finds them.
-//! * [`NetworkDriver`], [`IpamDriver`]: the calls to each kind of plugin.
+//! * [`NetworkDriver`], [`IpamDriver`], [`VolumeDriver`]: the calls to each kind of plugin.
 //! * `transport`: a single call, with limits for time and size. [`PluginError`]: errors, each of which names the plugin.
 //!
 //! The only state is which plugins have been activated. The caller has to remember what plugins have created.
@@ -14,10 +14,12 @@ mod error;
 mod ipam;
 mod network;
 mod transport;
+mod volume;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -26,6 +28,7 @@ pub use discovery::{Address, Directories};
 pub use error::{CallError, PluginError};
 pub use ipam::{IpamDriver, PluginPool};
 pub use network::{EndpointRequest, JoinInfo, NetworkDriver, NetworkRequest, PluginRoute, PortBinding};
+pub use volume::{PluginVolume, VolumeDriver, plugin_name};
 
 /// Kinds of plugins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub enum Kind {
     Network,
     /// An IPAM driver.
     Ipam,
+    /// A volume driver.
+    Volume,
 }
 
 impl Kind {
@@ -42,6 +47,7 @@ impl Kind {
         match self {
             Self::Network => "NetworkDriver",
             Self::Ipam => "IpamDriver",
+            Self::Volume => "VolumeDriver",
         }
     }
 }
@@ -52,13 +58,21 @@ struct Plugin {
     name: Arc<str>,
     address: Address,
     kinds: Arc<[String]>,
+    /// The time limit of its calls.
+    patience: Duration,
 }
 
 /// The error field that any answer may contain.
 #[derive(Deserialize)]
 struct Refusal {
     #[serde(default, rename = "Err")]
-    err: String,
+    err: Option<String>,
+}
+
+impl Refusal {
+    fn message(self) -> Option<String> {
+        self.err.filter(|text| !text.is_empty())
+    }
 }
 
 #[derive(Deserialize)]
@@ -85,13 +99,13 @@ impl Plugin {
         let failed = |trouble| self.failed(method, trouble);
         let garbled = |error: serde_json::Error| failed(CallError::Garbled(error.to_string()));
         let body = serde_json::to_vec(request).map_err(garbled)?;
-        let answer = transport::post(&self.address, method, body).await.map_err(failed)?;
+        let answer = transport::post(&self.address, method, body, self.patience).await.map_err(failed)?;
         // Some plugins answer nothing instead of an empty object.
         let is_nothing = matches!(answer.trim_ascii(), b"" | b"null");
         let answer = if is_nothing { b"{}".to_vec() } else { answer };
         let refusal: Refusal = serde_json::from_slice(&answer).map_err(garbled)?;
-        if !refusal.err.is_empty() {
-            return Err(failed(CallError::Refused(refusal.err)));
+        if let Some(message) = refusal.message() {
+            return Err(failed(CallError::Refused(message)));
         }
         serde_json::from_slice(&answer).map_err(garbled)
     }
@@ -136,6 +150,18 @@ impl Plugins {
         !matches!(self.0.directories.find(name), Ok(None))
     }
 
+    /// The names of all plugins, of whatever kind.
+    pub fn names(&self) -> BTreeSet<String> {
+        self.0.directories.names()
+    }
+
+    /// The plugins of a kind that have been activated, sorted by name.
+    pub fn activated(&self, kind: Kind) -> Vec<String> {
+        let known = self.known();
+        let of_kind = known.iter().filter(|(_, plugin)| plugin.kinds.iter().any(|k| k == kind.as_str()));
+        of_kind.map(|(name, _)| name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     /// Finds a plugin and checks its kind. Activates it on first use, and again if its address has changed.
     async fn find(&self, name: &str, kind: Kind) -> Result<Plugin, PluginError> {
         let found = self.0.directories.find(name)?;
@@ -147,7 +173,12 @@ impl Plugins {
         let plugin = match known {
             Some(plugin) => plugin,
             None => {
-                let mut plugin = Plugin { name: name.into(), address, kinds: Arc::default() };
+                let mut plugin = Plugin {
+                    name: name.into(),
+                    address,
+                    kinds: Arc::default(),
+                    patience: transport::PATIENCE,
+                };
                 let response: ActivateResponse = plugin.call("Plugin.Activate", &Empty {}).await?;
                 plugin.kinds = response.implements.into();
                 self.known().insert(name.to_owned(), plugin.clone());
@@ -176,6 +207,14 @@ impl Plugins {
     /// There is none with that name, it does not answer, or it is another kind of plugin.
     pub async fn ipam(&self, name: &str) -> Result<IpamDriver, PluginError> {
         self.find(name, Kind::Ipam).await.map(IpamDriver)
+    }
+
+    /// A volume driver, by its [`plugin_name`].
+    ///
+    /// # Errors
+    /// There is none with that name, it does not answer, or it is another kind of plugin.
+    pub async fn volume(&self, driver: &str) -> Result<VolumeDriver, PluginError> {
+        self.find(plugin_name(driver), Kind::Volume).await.map(VolumeDriver::new)
     }
 }
 

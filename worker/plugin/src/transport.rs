@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{Address, error::CallError};
 
-/// Timeout for any call, since somebody waits for a container meanwhile.
+/// The usual timeout for a call, since somebody waits for a container meanwhile.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size of an answer in bytes.
 const LONGEST: usize = 1 << 20;
@@ -22,7 +22,12 @@ const LONGEST: usize = 1 << 20;
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
 /// Calls `method`, and returns the answer's body.
-pub(crate) async fn post(address: &Address, method: &str, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
+pub(crate) async fn post(
+    address: &Address,
+    method: &str,
+    body: Vec<u8>,
+    patience: Duration,
+) -> Result<Vec<u8>, CallError> {
     let call = async {
         match address {
             Address::Unix(path) => {
@@ -33,7 +38,7 @@ pub(crate) async fn post(address: &Address, method: &str, body: Vec<u8>) -> Resu
             }
         }
     };
-    timeout(PATIENCE, call).await.unwrap_or(Err(CallError::Silent(PATIENCE.as_secs())))
+    timeout(patience, call).await.unwrap_or(Err(CallError::Silent(patience.as_secs())))
 }
 
 fn unreachable(error: impl std::fmt::Display) -> CallError {
@@ -70,7 +75,7 @@ async fn exchange(
 
 /// The message in an error answer: `Err` in JSON, or plain text.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
-    let said = serde_json::from_slice::<crate::Refusal>(body).map(|refusal| refusal.err).unwrap_or_default();
-    let text = if said.is_empty() { String::from_utf8_lossy(body).trim().to_owned() } else { said };
+    let said = serde_json::from_slice::<crate::Refusal>(body).ok().and_then(crate::Refusal::message);
+    let text = said.unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned());
     if text.is_empty() { format!("HTTP status {status}") } else { text }
 }

@@ -49,4 +49,4 @@ pub use shim::{
 };
 pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
 pub use terminal::{Resizer, Terminal};
-pub use volumes::Volumes;
+pub use volumes::{Volumes, name_anonymous};

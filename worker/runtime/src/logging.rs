@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use proto::{
-    model::{JSON_FILE, LogDriver, LogSettings},
+    model::{LogDriver, LogSettings},
     template::Context,
 };
+use regex::bytes::RegexBuilder;
 use serde::{Deserialize, Serialize};
-use shim_wire::LogLimits;
+use shim_wire::{LogForm, LogLimits};
 
 use crate::{Result, RuntimeError};
 
@@ -26,6 +27,9 @@ pub struct Logging {
     pub details: String,
     /// The same, for forwarded lines.
     pub attributes: BTreeMap<String, String>,
+    /// The form in which its shim writes.
+    #[serde(default)]
+    pub form: LogForm,
 }
 
 /// The container's properties that a tag can contain.
@@ -36,13 +40,14 @@ pub(crate) struct Subject<'a> {
     pub image_id: &'a str,
     pub labels: &'a BTreeMap<String, String>,
     pub env: &'a [String],
+    pub command: &'a [String],
 }
 
 impl Logging {
     /// The log settings of a new container, and the size limits of its log files.
     ///
     /// # Errors
-    /// The driver does not have this option, or the tag is not a valid template.
+    /// The driver does not have this option, or a template or regular expression is not valid.
     pub(crate) fn of(
         driver: Option<&LogDriver>,
         usual: &LogDriver,
@@ -50,22 +55,23 @@ impl Logging {
         subject: &Subject<'_>,
     ) -> Result<(Self, LogLimits)> {
         let driver = LogDriver::effective(driver, usual);
-        let settings = driver.check().map_err(|error| RuntimeError::Invalid(error.to_string()))?;
+        let settings = driver.check_complete().map_err(|error| RuntimeError::Invalid(error.to_string()))?;
         let files = settings.files;
         let limits = LogLimits {
             max_bytes: files.max_size.unwrap_or(limits.max_bytes),
             max_files: files.max_files.unwrap_or(limits.max_files),
             compress: files.compress.unwrap_or(limits.compress),
         };
-        let mut attributes = attributes(&settings, subject);
+        let mut attributes = attributes(&settings, subject)?;
         let tag = tag(settings.tag.as_deref(), subject).map_err(RuntimeError::Invalid)?;
-        if driver.name == JSON_FILE && !tag.is_empty() {
+        if settings.sink.is_none() && !tag.is_empty() {
             attributes.insert("tag".to_owned(), tag.clone());
         }
         let pair = |(key, value): (&String, &String)| format!("{}={}", escaped(key), escaped(value));
         let details = attributes.iter().map(pair).collect::<Vec<_>>().join(",");
         let tag = if settings.sink.is_some() && tag.is_empty() { short(subject.id) } else { tag };
-        Ok((Self { driver: driver.name, options: driver.options, tag, details, attributes }, limits))
+        let form = if driver.writes_json_file() { LogForm::JsonFile } else { LogForm::Compact };
+        Ok((Self { driver: driver.name, options: driver.options, tag, details, attributes, form }, limits))
     }
 
     /// The parsed settings; `None` if an earlier version stored a driver that no longer exists.
@@ -75,13 +81,32 @@ impl Logging {
 }
 
 /// The labels and environment variables that the options ask for, as far as the container has them.
-fn attributes(settings: &LogSettings, subject: &Subject<'_>) -> BTreeMap<String, String> {
-    let labels = settings.labels.iter().filter_map(|key| subject.labels.get_key_value(key));
-    let mut all: BTreeMap<String, String> = labels.map(|(k, v)| (k.clone(), v.clone())).collect();
+fn attributes(settings: &LogSettings, subject: &Subject<'_>) -> Result<BTreeMap<String, String>> {
+    let is_label = selector("labels-regex", &settings.labels, settings.labels_regex.as_deref())?;
+    let is_variable = selector("env-regex", &settings.env, settings.env_regex.as_deref())?;
+    let labels = subject.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let variables = subject.env.iter().filter_map(|pair| pair.split_once('='));
-    let wanted = variables.filter(|(name, _)| settings.env.iter().any(|wanted| wanted == name));
-    all.extend(wanted.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    all
+    let all = labels.filter(|(key, _)| is_label(key)).chain(variables.filter(|(key, _)| is_variable(key)));
+    Ok(all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+}
+
+/// Tells whether a key is among `names`, or matches the regular expression of this `option`.
+fn selector<'a>(
+    option: &str,
+    names: &'a [String],
+    regex: Option<&str>,
+) -> Result<impl Fn(&str) -> bool + use<'a>> {
+    // As in Go, classes such as `\w` are ASCII.
+    let regex = regex.map(|regex| RegexBuilder::new(regex).unicode(false).build()).transpose();
+    let regex = regex.map_err(|error| RuntimeError::Invalid(format!("log option {option}: {error}")))?;
+    Ok(move |key: &str| {
+        names.iter().any(|name| name == key) || regex.as_ref().is_some_and(|r| r.is_match(key.as_bytes()))
+    })
+}
+
+/// This machine's name, for log servers.
+pub(crate) fn hostname() -> String {
+    nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_else(|| "-".into())
 }
 
 /// The first twelve digits of an id.
@@ -101,8 +126,16 @@ fn tag(template: Option<&str>, subject: &Subject<'_>) -> std::result::Result<Str
         (".ImageFullID", subject.image_id.to_owned()),
         (".ImageName", subject.image.to_owned()),
         (".DaemonName", "rn".to_owned()),
+        (".Command", subject.command.join(" ")),
+        (".Hostname", hostname()),
+        (".ContainerID", subject.id.to_owned()),
+        (".ContainerName", format!("/{}", subject.name)),
+        (".ContainerImageID", subject.image_id.to_owned()),
+        (".ContainerImageName", subject.image.to_owned()),
     ];
-    Context::of_container(fields).expand(template).map_err(|why| format!("log option tag: {why}"))
+    Context::of_container(&fields, subject.labels)
+        .expand(template)
+        .map_err(|why| format!("log option tag: {why}"))
 }
 
 /// The same as Go's `url.QueryEscape`, so that clients can parse the list.
@@ -116,7 +149,7 @@ fn escaped(text: &str) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use proto::model::SYSLOG;
+    use proto::model::{JSON_FILE, SYSLOG};
 
     use super::*;
 
@@ -135,6 +168,7 @@ mod tests {
             image_id: "sha256:fedcba9876543210",
             labels: &labels,
             env: &["A=1=2".to_owned(), "B=3".to_owned()],
+            command: &[],
         };
         Logging::of(given.as_ref(), usual, &LogLimits::default(), &subject)
     }
@@ -158,6 +192,16 @@ mod tests {
             bad.to_string().contains("log option tag") && bad.to_string().contains(".ImageName"),
             "{bad}"
         );
+    }
+
+    #[test]
+    fn regular_expressions_choose_attributes_and_tags_have_labels() {
+        let tag = r#"{{.ContainerName}}/{{index .ContainerLabels "other"}}"#;
+        let asked = driver("", &[("labels-regex", r"(?i)^T\w+$"), ("env-regex", "B|C"), ("tag", tag)]);
+        let (logging, _) = of(Some(asked), &LogDriver::default()).unwrap();
+        assert_eq!(logging.details, "B=3,tag=%2Fweb.1.x%2Fx,tier=front+end");
+        let bad = of(Some(driver("", &[("env-regex", "(")])), &LogDriver::default()).unwrap_err();
+        assert!(bad.to_string().contains("env-regex"), "{bad}");
     }
 
     #[test]

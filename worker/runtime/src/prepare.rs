@@ -1,9 +1,8 @@
 //! Writes a container's directory before its shim starts, and removes it afterwards.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
-    net::{IpAddr, ToSocketAddrs},
     os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -14,14 +13,14 @@ use image::{Image, ImageStore};
 use oci_spec::runtime::Spec;
 use proto::model::{ContainerId, MachineNamespace, Timestamp};
 use serde::Serialize;
-use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, VolumeMount, cgroup};
+use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, cgroup};
 
 use crate::{
     ContainerFile, ContainerRecord, Logging, NewContainer, Result, RuntimeError, ShimConfig, apparmor,
     bundle, devices, health,
     logging::Subject,
     resolution::{self, Machine},
-    volumes,
+    volumes::{Leased, staging, with_address},
 };
 
 pub const RECORD_FILE: &str = "record.json";
@@ -38,18 +37,17 @@ pub fn prepare(
     shim_config: &ShimConfig,
     images: &ImageStore,
     image: &Image,
-    mut config: NewContainer,
+    config: &NewContainer,
+    leased: &Leased,
     joined: &BTreeMap<MachineNamespace, i32>,
 ) -> Result<ContainerRecord> {
-    volumes::complete(&shim_config.volumes(), &mut config.spec.mounts);
-    let config = &config;
     let id = config.id.as_str();
     let dir = shim_config.dir(id);
     if dir.exists() {
         clear(shim_config, id)?;
     }
     let bundle = compose(shim_config, images, image, config, joined)?;
-    let mounts = bundle.mounts;
+    let mut mounts = bundle.mounts;
     make_bind_sources(&mounts.binds)?;
     fs::create_dir_all(dir.join("bundle")).map_err(RuntimeError::io("create", &dir.join("bundle")))?;
     let lower = make_layers(images, image, &dir)?;
@@ -63,8 +61,13 @@ pub fn prepare(
         resolution::write_over(&dir.join(name), text).map_err(RuntimeError::io("write", &dir.join(name)))?;
     }
     write(OCI_FILE, &serde_json::to_vec(&bundle.config).unwrap_or_default())?;
-    for volume in &mounts.volumes {
-        fs::create_dir_all(&volume.to).map_err(RuntimeError::io("create", &volume.to))?;
+    let mut staged_volumes = Vec::new();
+    for (n, point) in mounts.points.iter_mut().enumerate().filter(|(_, point)| !point.volume.is_empty()) {
+        staged_volumes.extend(mounts.staged.contains(&n).then(|| staging::of(&dir, n, point, leased)));
+        match leased.get(&point.volume).filter(|_| point.plugin.is_some()) {
+            Some(mountpoint) => point.source.clone_from(mountpoint),
+            None => fs::create_dir_all(&point.source).map_err(RuntimeError::io("create", &point.source))?,
+        }
     }
     let subject = Subject {
         id,
@@ -73,6 +76,7 @@ pub fn prepare(
         image_id: &image.id,
         labels: &bundle.labels,
         env: &bundle.env,
+        command: &bundle.command,
     };
     let driver = config.spec.log_driver.as_ref();
     let (logging, log) = Logging::of(driver, &shim_config.log_driver, &shim_config.log, &subject)?;
@@ -96,10 +100,13 @@ pub fn prepare(
             .filter(|CopyUp { from, .. }| !from.as_os_str().is_empty())
             .collect(),
         log,
+        log_form: logging.form,
+        log_attrs: logging.attributes.clone(),
         terminal: config.spec.tty,
         stdin: config.spec.open_stdin,
         stdin_once: config.spec.stdin_once,
         volume_mounts: mounts.file_systems.into_iter().map(with_address).collect::<Result<_>>()?,
+        staged_volumes,
         sees_later_mounts: mounts.sees_later_mounts,
         shared_mounts: mounts.shared,
         files: config.files.iter().map(memory_file).collect(),
@@ -233,7 +240,7 @@ pub fn prepare_files(shim_config: &ShimConfig, images: &ImageStore, image: &Imag
         make_layers(images, image, &dir)?;
         save_json(&dir.join(FILES_FILE), &image.id)
     };
-    make().inspect_err(|_| remove_dir(shim_config, id))
+    make().inspect_err(|_| discard(shim_config, id))
 }
 
 /// If this is the directory of such a container: its id, and its image's.
@@ -245,26 +252,6 @@ pub fn prepared(dir: &Path) -> Option<(ContainerId, String)> {
 fn memory_file(file: &ContainerFile) -> MemoryFile {
     let size = u64::try_from(file.data.0.len()).unwrap_or(u64::MAX);
     MemoryFile { size, uid: file.uid, gid: file.gid, mode: file.mode }
-}
-
-/// Replaces a file server's name by its address, which the kernel needs; Docker's local driver does the same. Blocks.
-fn with_address(mut volume: VolumeMount) -> Result<VolumeMount> {
-    if !["nfs", "nfs4", "cifs", "smb3"].contains(&volume.kind.as_str()) {
-        return Ok(volume);
-    }
-    let mut words: Vec<String> = volume.data.split(',').map(str::to_owned).collect();
-    for word in &mut words {
-        let Some(name) = word.strip_prefix("addr=").filter(|a| a.parse::<IpAddr>().is_err()) else {
-            continue;
-        };
-        let found = (name, 0).to_socket_addrs().ok().and_then(|mut all| all.next());
-        let addr = found.ok_or_else(|| {
-            RuntimeError::Invalid(format!("failed to mount local volume: cannot resolve its server {name}"))
-        })?;
-        *word = format!("addr={}", addr.ip());
-    }
-    volume.data = words.join(",");
-    Ok(volume)
 }
 
 /// The capabilities that this process can pass on (`CapBnd` in `proc(5)`).
@@ -378,23 +365,13 @@ fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
 }
 
 /// Removes a container's directory. Blocks.
-fn remove_dir(shim_config: &ShimConfig, id: &str) {
+pub fn discard(shim_config: &ShimConfig, id: &str) {
     let dir = shim_config.dir(id);
     let _ = fs::remove_file(dir.join(RECORD_FILE));
     if let Err(error) = fs::remove_dir_all(&dir)
         && error.kind() != std::io::ErrorKind::NotFound
     {
         tracing::warn!(dir = %dir.display(), %error, "cannot remove a container's directory; tried again at the next start");
-    }
-}
-
-/// Removes a container's directory and these volumes. Blocks.
-pub fn discard(shim_config: &ShimConfig, id: &str, volumes: &BTreeSet<String>) {
-    remove_dir(shim_config, id);
-    for volume in volumes {
-        if let Err(error) = fs::remove_dir_all(shim_config.volumes().join(volume)) {
-            tracing::warn!(%volume, %error, "cannot remove a container's anonymous volume: rnctl volume prune tries again");
-        }
     }
 }
 

@@ -21,9 +21,7 @@ use nix::{
     mount::{MsFlags, mount},
     sched::{CloneFlags, setns, unshare},
 };
-use shim_wire::{
-    CopyUp, DEV_ASIDE, Directory, FILES_DIR, Rootfs, STATE_DIR, SharedMount, ShimSpec, VolumeMount, volume,
-};
+use shim_wire::{CopyUp, DEV_ASIDE, Directory, FILES_DIR, Rootfs, STATE_DIR, SharedMount, ShimSpec, volume};
 
 use crate::{
     bundle,
@@ -56,9 +54,8 @@ pub fn create(
     let propagation = if spec.sees_later_mounts { MsFlags::MS_SLAVE } else { MsFlags::MS_PRIVATE };
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | propagation, None::<&str>)
         .context("make mounts private")?;
-    for volume in &spec.volume_mounts {
-        mount_volume(volume)?;
-    }
+    spec.volume_mounts.iter().try_for_each(volume::mount_file_system)?;
+    spec.staged_volumes.iter().try_for_each(volume::stage)?;
     files::place(&spec.run_dir.join(FILES_DIR), &spec.files, contents)?;
     mount_rootfs(&spec.rootfs)?;
     let root = open_directory(&spec.rootfs.target)?;
@@ -145,23 +142,6 @@ fn place_dev() -> Result<()> {
     // The container's terminal, if it has one.
     let _ = shift("/dev/console", &format!("{DEV_ASIDE}/console"));
     Ok(shift(DEV_ASIDE, "/dev")?)
-}
-
-/// Mounts a file system as a volume. Errors do not contain the options, which may include a password.
-fn mount_volume(volume: &VolumeMount) -> Result<()> {
-    let flags = MsFlags::from_bits_truncate(volume.flags);
-    let target = volume.target.as_path();
-    let failed = || format!("failed to mount local volume: type {}, device {}", volume.kind, volume.device);
-    let (device, kind, data) = (volume.device.as_str(), volume.kind.as_str(), volume.data.as_str());
-    mount(Some(device), target, Some(kind), flags, Some(data)).map_err(|e| anyhow!("{}: {e}", failed()))?;
-    // For a bind mount, the kernel ignores all other flags until it is remounted.
-    let rest = flags - (MsFlags::MS_BIND | MsFlags::MS_REC);
-    if flags.contains(MsFlags::MS_BIND) && !rest.is_empty() {
-        let again = flags | MsFlags::MS_REMOUNT;
-        mount(None::<&str>, target, None::<&str>, again, None::<&str>)
-            .map_err(|e| anyhow!("{}: {e}", failed()))?;
-    }
-    Ok(())
 }
 
 fn mount_rootfs(rootfs: &Rootfs) -> Result<()> {

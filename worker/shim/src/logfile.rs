@@ -1,6 +1,7 @@
 //! Writes a container's output to disk: one JSON record per line of output, with rotation by size.
 
 use std::{
+    collections::BTreeMap,
     fs::{File, OpenOptions},
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
@@ -9,7 +10,7 @@ use std::{
 };
 
 use flate2::{Compression, GzBuilder};
-use shim_wire::{LogLimits, LogRecord, Stream, packed};
+use shim_wire::{LogForm, LogLimits, LogRecord, Stream, packed};
 
 /// Longer lines are split into several records, as in Docker.
 const MAX_LINE: usize = 16 * 1024;
@@ -71,6 +72,10 @@ fn char_boundary(bytes: &[u8]) -> usize {
 /// The current log file and its rotated predecessors.
 pub struct LogFile {
     path: PathBuf,
+    /// The name of the files that earlier runs may have left in the other form.
+    former: String,
+    form: LogForm,
+    attrs: BTreeMap<String, String>,
     limits: LogLimits,
     file: File,
     written: u64,
@@ -80,21 +85,26 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens the file for appending.
-    pub fn open(path: PathBuf, limits: LogLimits) -> io::Result<Self> {
+    /// Opens the log of the container `id` in its directory, for appending.
+    pub fn open(
+        dir: &Path,
+        id: &str,
+        form: LogForm,
+        attrs: BTreeMap<String, String>,
+        limits: LogLimits,
+    ) -> io::Result<Self> {
+        let (path, former) = (dir.join(form.file_name(id)), form.other().file_name(id));
         let file = append(&path)?;
         let written = file.metadata()?.len();
-        Ok(Self { path, limits, file, written, pending: Vec::new(), packing: None })
+        Ok(Self { path, former, form, attrs, limits, file, written, pending: Vec::new(), packing: None })
     }
 
     /// Adds a record; [`LogFile::flush`] writes it to the file.
-    pub fn record(&mut self, record: &LogRecord) {
+    pub fn record(&mut self, record: LogRecord) {
         if self.limits.max_files == 0 {
             return;
         }
-        if serde_json::to_writer(&mut self.pending, record).is_ok() {
-            self.pending.push(b'\n');
-        }
+        record.write(self.form, &self.attrs, &mut self.pending);
         // Flush early enough for a rotation in the middle of a long read: records are larger than the lines in them.
         if self.pending.len() > MAX_LINE {
             self.flush();
@@ -138,6 +148,7 @@ impl LogFile {
             for oldest in [older(last), packed(&older(last))] {
                 if last > 0 && oldest.exists() {
                     std::fs::remove_file(oldest)?;
+                    self.remove_former();
                 }
             }
             for n in (1..last).rev() {
@@ -149,6 +160,7 @@ impl LogFile {
             }
             if last == 0 {
                 std::fs::remove_file(&self.path)?;
+                self.remove_former();
             } else {
                 std::fs::rename(&self.path, older(1))?;
             }
@@ -163,6 +175,14 @@ impl LogFile {
             self.packing = std::thread::Builder::new().name("rn-log".into()).spawn(pack).ok();
         }
         Ok(())
+    }
+
+    /// Removes the files in the other form, which are older than the one that rotation has just dropped.
+    fn remove_former(&self) {
+        let entries = self.path.parent().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&self.former)) {
+            let _ = std::fs::remove_file(entry.path());
+        }
     }
 }
 
@@ -201,6 +221,10 @@ mod tests {
 
     use super::*;
 
+    fn open(dir: &Path, limits: LogLimits) -> LogFile {
+        LogFile::open(dir, "id", LogForm::Compact, BTreeMap::new(), limits).unwrap()
+    }
+
     fn texts(chunks: &[&[u8]]) -> Vec<(String, bool)> {
         let mut lines = Lines::new(Stream::Stdout);
         let mut out = Vec::new();
@@ -236,11 +260,12 @@ mod tests {
     fn rotation_keeps_the_newest_files() {
         let dir = std::env::temp_dir().join(format!("rn-shim-log-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let path = dir.join("log.json");
+        // In the other form, from an earlier run.
+        std::fs::write(dir.join("id-json.log.1"), "").unwrap();
         let limits = LogLimits { max_bytes: 100, max_files: 3, compress: false };
-        let mut log = LogFile::open(path.clone(), limits).unwrap();
+        let mut log = open(&dir, limits);
         for n in 0..50u64 {
-            log.record(&LogRecord::new(n, Stream::Stdout, b"some text", false));
+            log.record(LogRecord::new(n, Stream::Stdout, b"some text", false));
             log.flush();
         }
         let mut names: Vec<_> = std::fs::read_dir(&dir)
@@ -263,10 +288,10 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         let path = dir.join("log.json");
         let limits = LogLimits { max_bytes: 100, max_files: 3, compress: false };
-        let mut log = LogFile::open(path.clone(), limits).unwrap();
+        let mut log = open(&dir, limits);
         let mut write = |range: std::ops::Range<u64>| {
             for n in range {
-                log.record(&LogRecord::new(n, Stream::Stdout, b"some text", false));
+                log.record(LogRecord::new(n, Stream::Stdout, b"some text", false));
                 log.flush();
             }
         };
@@ -279,23 +304,25 @@ mod tests {
 
     #[test]
     fn a_full_disk_does_not_damage_later_records() {
-        let path = std::env::temp_dir().join(format!("rn-shim-full-{}", std::process::id()));
+        let dir = std::env::temp_dir().join(format!("rn-shim-full-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let path = dir.join("log.json");
         // The part of a record for which there was space.
         std::fs::write(&path, r#"{"t":1,"s"#).unwrap();
         let limits = LogLimits { max_bytes: 1000, max_files: 3, compress: false };
-        let mut log = LogFile::open(path.clone(), limits).unwrap();
+        let mut log = open(&dir, limits);
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
         let file = std::mem::replace(&mut log.file, full);
-        log.record(&LogRecord::new(1, Stream::Stdout, b"lost", false));
+        log.record(LogRecord::new(1, Stream::Stdout, b"lost", false));
         log.flush();
         log.file = file;
         let next = LogRecord::new(2, Stream::Stdout, b"next", false);
-        log.record(&next);
+        log.record(next.clone());
         log.flush();
         let text = std::fs::read_to_string(&path).unwrap();
         let last = text.lines().last().and_then(|line| serde_json::from_str::<LogRecord>(line).ok());
         assert_eq!(last, Some(next));
-        std::fs::remove_file(&path).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
@@ -304,9 +331,9 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("rn-shim-packed-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let limits = LogLimits { max_bytes: 100, max_files: 3, compress: true };
-        let mut log = LogFile::open(dir.join("log.json"), limits).unwrap();
+        let mut log = open(&dir, limits);
         for n in 0..50u64 {
-            log.record(&LogRecord::new(n, Stream::Stdout, b"some text", false));
+            log.record(LogRecord::new(n, Stream::Stdout, b"some text", false));
             log.flush();
         }
         log.packing.take().unwrap().join().unwrap();

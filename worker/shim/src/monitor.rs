@@ -21,7 +21,7 @@ use nix::{
     unistd::Pid,
 };
 use shim_wire::{
-    EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request, STARTED_FILE, STATE_DIR, ShimSpec, Status, Stream,
+    EXIT_FILE, ExitStatus, Reply, Request, STARTED_FILE, STATE_DIR, ShimSpec, Status, Stream,
     attach::{FrameKind, size_of},
     now_nanos,
 };
@@ -79,7 +79,7 @@ impl Source {
                 Ok(count) => {
                     let bytes = chunk.get(..count).unwrap_or_default();
                     clients.iter_mut().for_each(|client| client.send(self.kind, bytes));
-                    self.lines.push(now_nanos(), bytes, |record| log.record(&record));
+                    self.lines.push(now_nanos(), bytes, |record| log.record(record));
                     // One chunk per round, so that a container with much output cannot block requests of the daemon.
                     break true;
                 }
@@ -138,8 +138,8 @@ impl Monitor {
                 (Some(Input::new(input, true).context("fcntl")?), vec![Source::new(master, Stream::Stdout)?])
             }
         };
-        let log = LogFile::open(dir.join(LOG_FILE), spec.log.clone())
-            .with_context(|| format!("open {}", dir.join(LOG_FILE).display()))?;
+        let log = LogFile::open(dir, &spec.id, spec.log_form, spec.log_attrs.clone(), spec.log.clone())
+            .with_context(|| format!("open the log in {}", dir.display()))?;
         // The program may fill the disk, and how it has ended decides whether it runs again.
         durable::reserve(&dir.join(EXIT_FILE), 0, durable::PUBLIC)
             .with_context(|| format!("reserve room in {}", dir.display()))?;
@@ -224,7 +224,7 @@ impl Monitor {
             Some(true) => {
                 let open = source.read(log, clients);
                 if !open {
-                    source.lines.finish(now_nanos(), |record| log.record(&record));
+                    source.lines.finish(now_nanos(), |record| log.record(record));
                     log.flush();
                 }
                 open
@@ -404,7 +404,7 @@ impl Monitor {
             self.read_output(&events);
         }
         for source in &mut self.sources {
-            source.lines.finish(now_nanos(), |record| self.log.record(&record));
+            source.lines.finish(now_nanos(), |record| self.log.record(record));
         }
         self.log.flush();
         self.clients.iter_mut().for_each(|client| client.send(FrameKind::End, &[]));

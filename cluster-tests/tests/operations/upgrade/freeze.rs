@@ -136,9 +136,14 @@ fn talk(host: &Host, release: Release) -> Result<()> {
         attached.read_to_end(&mut frames)?;
         keep("frames.bin", &frames)?;
     }
-    for name in ["shim.json", "exit.json", "log.json"] {
-        keep(name, &fs::read(host.data_root().join("containers").join(&id).join(name))?)?;
+    let dir = host.data_root().join("containers").join(&id);
+    for name in ["shim.json", "exit.json"] {
+        keep(name, &fs::read(dir.join(name))?)?;
     }
+    keep(
+        "log.json",
+        &fs::read(dir.join("log.json")).or_else(|_| fs::read(dir.join(format!("{id}-json.log"))))?,
+    )?;
     rnctl(host, "wait talker")?;
     rnctl(host, "rm talker").map(drop)
 }

@@ -62,6 +62,19 @@ secrets: {key: {file: ./key}}
 configs: {page: {file: ./page}}
 ";
 
+/// A container's output, from its files: released daemons do not show what later shims write in Docker's form.
+fn logged(host: &Host, container: &str) -> Result<String> {
+    let id = host.rnctl(&["inspect", "--format", "{{.Id}}", container])?;
+    let mut lines = Vec::new();
+    for (file, field) in [("log.json".to_owned(), "l"), (format!("{id}-json.log"), "log")] {
+        let text = std::fs::read_to_string(host.data_root().join("containers").join(&id).join(file));
+        for record in text.unwrap_or_default().lines().flat_map(serde_json::from_str::<serde_json::Value>) {
+            lines.extend(record[field].as_str().map(|line| line.trim_end().to_owned()));
+        }
+    }
+    Ok(lines.join("\n"))
+}
+
 impl Released {
     /// Starts `n` daemons that are in no swarm.
     pub fn daemons(release: Release, n: usize) -> Result<Self> {
@@ -204,7 +217,7 @@ impl Released {
         for host in &self.cluster.hosts {
             let asks = |name: &String| name.starts_with("caller.") || name.starts_with("overlaid-");
             for name in host.containers()?.into_iter().filter(asks) {
-                all.insert(format!("{}: {name}", host.name), host.rnctl(&["logs", &name])?);
+                all.insert(format!("{}: {name}", host.name), logged(host, &name)?);
             }
         }
         Ok(all)

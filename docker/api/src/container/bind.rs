@@ -32,6 +32,8 @@ pub fn bind(text: &str) -> Result<model::Mount, ApiError> {
         match option {
             // Accepted but without effect: we do not use SELinux labels.
             "rw" | "z" | "Z" => {}
+            // For Docker Desktop.
+            "consistent" | "cached" | "delegated" => {}
             "ro" => mount.read_only = true,
             "nocopy" => _ = mount.options.insert("volume-nocopy".into(), "true".into()),
             "rprivate" | "private" | "rshared" | "shared" | "rslave" | "slave" => {
@@ -43,13 +45,32 @@ pub fn bind(text: &str) -> Result<model::Mount, ApiError> {
     Ok(mount)
 }
 
+/// Options of a tmpfs that go to the kernel as they are.
+const TMPFS_FLAGS: [&str; 14] = [
+    "defaults",
+    "suid",
+    "dev",
+    "sync",
+    "async",
+    "dirsync",
+    "atime",
+    "noatime",
+    "diratime",
+    "nodiratime",
+    "relatime",
+    "norelatime",
+    "strictatime",
+    "nostrictatime",
+];
+
 /// Parses an entry of `Tmpfs`: a path, and options as for `mount(8)`.
 ///
 /// # Errors
-/// An option is not supported.
+/// An option is not valid.
 pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
     let mut mount =
         model::Mount { kind: MountKind::Tmpfs, target: target.to_owned(), ..model::Mount::default() };
+    let mut others = Vec::new();
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
             None if matches!(option, "rw" | "nosuid" | "nodev") => {}
@@ -57,7 +78,7 @@ pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
             None if matches!(option, "exec" | "noexec") => {
                 mount.options.insert("tmpfs-exec".into(), (option == "exec").to_string());
             }
-            Some(("size", size)) => {
+            Some(("size", size)) if !size.ends_with('%') => {
                 let bytes = proto::parse::size::bytes(size)
                     .map_err(|e| ApiError::invalid(format!("HostConfig.Tmpfs {target}: size: {e}")))?;
                 mount.options.insert("tmpfs-size".into(), bytes.to_string());
@@ -65,12 +86,18 @@ pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
             Some((key @ ("mode" | "uid" | "gid"), value)) => {
                 mount.options.insert(format!("tmpfs-{key}"), value.to_owned());
             }
+            None if TMPFS_FLAGS.contains(&option) => others.push(option),
+            Some(("size" | "nr_inodes" | "nr_blocks" | "mpol", _)) => others.push(option),
             _ => {
-                return Err(ApiError::unsupported(format!(
-                    "HostConfig.Tmpfs {target}: option {option:?} is not supported by rn; size=, mode=, uid=, gid=, exec and ro are"
-                )));
+                return Err(ApiError::invalid(format!(
+                    "HostConfig.Tmpfs {target}: Invalid tmpfs option {option:?}"
+                ))
+                .help("the options are those of tmpfs(5) and mount(8), such as size=64m and noatime"));
             }
         }
+    }
+    if !others.is_empty() {
+        mount.options.insert("tmpfs-options".into(), others.join(","));
     }
     Ok(mount)
 }

@@ -130,7 +130,7 @@ fn mounts(container: &ContainerView) -> Vec<Value> {
         });
         if let (false, Some(fields)) = (mount.volume.is_empty(), shown.as_object_mut()) {
             fields.insert("Name".into(), mount.volume.clone().into());
-            fields.insert("Driver".into(), "local".into());
+            fields.insert("Driver".into(), mount.plugin.as_deref().unwrap_or("local").into());
         }
         shown
     });

@@ -85,7 +85,7 @@ pub struct VolumeOptions {
     /// Its driver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver_config: Option<Driver>,
-    /// Use only a subdirectory. Not supported.
+    /// Use only a subdirectory or a file of it.
     #[serde(skip_serializing_if = "empty")]
     pub subpath: String,
 }
@@ -221,7 +221,7 @@ impl From<&model::Mount> for Mount {
             no_copy: rules::is_nocopy(mount),
             labels: mount.labels.clone(),
             driver_config: (driver != Driver::default()).then_some(driver),
-            subpath: String::new(),
+            subpath: option("volume-subpath"),
         };
         let size = rules::tmpfs_size(mount).ok().flatten().unwrap_or_default();
         let exec = rules::is_executable(mount).then(|| vec!["exec".to_owned()]);
@@ -264,7 +264,7 @@ mod tests {
             r#"{"Source":"data","Target":"/d"}"#,
             r#"{"Type":"bind","Source":"/a","Target":"/b","ReadOnly":true,"BindOptions":{"Propagation":"rslave","CreateMountpoint":true,"ReadOnlyNonRecursive":true}}"#,
             r#"{"Type":"tmpfs","Target":"/t","TmpfsOptions":{"SizeBytes":1048576,"Mode":448,"Options":[["exec"],["uid","5"]]}}"#,
-            r#"{"Type":"volume","Source":"v","Target":"/v","VolumeOptions":{"NoCopy":true,"Labels":{"a":"b"},
+            r#"{"Type":"volume","Source":"v","Target":"/v","VolumeOptions":{"NoCopy":true,"Subpath":"a/b","Labels":{"a":"b"},
                 "DriverConfig":{"Name":"local","Options":{"type":"nfs","device":":/x"}}}}"#,
         ] {
             let made = mount(body).unwrap();
@@ -293,8 +293,5 @@ mod tests {
         ] {
             assert!(mount(body).unwrap_err().message.contains(words), "{body}");
         }
-        // This is refused later, by the rules for all mounts.
-        let subpath = mount(r#"{"Source":"v","Target":"/v","VolumeOptions":{"Subpath":"x"}}"#).unwrap();
-        assert!(rules::one(&subpath).unwrap_err().message.contains("subpath"));
     }
 }

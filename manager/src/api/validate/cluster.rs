@@ -59,7 +59,10 @@ pub fn spec(spec: &ClusterSpec, limits: Limits) -> Result<(), ApiError> {
         .help("the default is --cert-expiry 2160h"));
     }
     spec.external_cas.iter().try_for_each(|ca| endpoint(&ca.url).map(drop))?;
-    let driver = spec.log_driver.as_ref().map_or(Ok(()), |driver| driver.check().map(drop));
+    let driver = spec
+        .log_driver
+        .as_ref()
+        .map_or(Ok(()), |driver| driver.check_name().and_then(|()| driver.check().map(drop)));
     driver.map_err(|e| ApiError { message: format!("log driver of the swarm: {}", e.message), ..e })
 }
 

@@ -1,12 +1,18 @@
 //! Log drivers and their options.
 
+mod address;
+mod fluentd;
+mod gelf;
 mod syslog;
 
 use std::collections::BTreeMap;
 
-pub use syslog::{Syslog, SyslogAddress, SyslogFormat, SyslogTls};
+pub use address::{LogAddress, LogTls};
+pub use fluentd::Fluentd;
+pub use gelf::{Gelf, GelfCompression};
+pub use syslog::{Syslog, SyslogFormat};
 
-use crate::{error::ApiError, parse::size};
+use crate::{error::ApiError, parse::size, rules::mount::boolean};
 
 /// Files on the node, rotated by size.
 pub const JSON_FILE: &str = "json-file";
@@ -18,12 +24,22 @@ pub const NO_LOG: &str = "none";
 pub const JOURNALD: &str = "journald";
 /// A syslog server, fed from files on the node.
 pub const SYSLOG: &str = "syslog";
+/// A server of Fluentd's forward protocol, fed from files on the node.
+const FLUENTD: &str = "fluentd";
+/// A server of Graylog's protocol, fed from files on the node.
+const GELF: &str = "gelf";
 
 /// The supported drivers.
-pub const LOG_DRIVERS: [&str; 5] = [JOURNALD, JSON_FILE, LOCAL_LOG, NO_LOG, SYSLOG];
+pub const LOG_DRIVERS: [&str; 7] = [FLUENTD, GELF, JOURNALD, JSON_FILE, LOCAL_LOG, NO_LOG, SYSLOG];
 
-/// Docker's drivers that are not supported.
-const OTHERS: [&str; 6] = ["awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "splunk"];
+/// Drivers of Docker and well-known plugins that rn lacks, and how the names of their own options begin.
+const LACKING: [(&str, &str); 5] = [
+    ("awslogs", "awslogs-"),
+    ("gcplogs", "gcp-"),
+    ("logentries", "logentries-"),
+    ("loki", "loki-"),
+    ("splunk", "splunk-"),
+];
 
 /// Log files of drivers without file options: 100 MB in all, compressed (like dockerd's `local` driver, and its cache for
 /// drivers that cannot be read back).
@@ -59,6 +75,10 @@ pub struct LogSettings {
     pub labels: Vec<String>,
     /// Environment variables that are added to each line.
     pub env: Vec<String>,
+    /// A regular expression for the names of further labels.
+    pub labels_regex: Option<String>,
+    /// A regular expression for the names of further variables.
+    pub env_regex: Option<String>,
     /// Template of the lines' tag; none = the driver's default.
     pub tag: Option<String>,
     /// Where lines are sent; none = they stay on the node.
@@ -72,6 +92,10 @@ pub enum LogSink {
     Journald,
     /// A syslog server.
     Syslog(Syslog),
+    /// Fluentd or Fluent Bit.
+    Fluentd(Fluentd),
+    /// Graylog or Logstash.
+    Gelf(Gelf),
 }
 
 /// The error for an invalid value.
@@ -79,19 +103,79 @@ fn no_value(key: &str, value: &str, wanted: &str) -> ApiError {
     ApiError::invalid(format!("log option {key}: {value:?} is not {wanted}"))
 }
 
+/// The error for an option that the driver does not have.
+fn unknown(key: &str, driver: &str) -> ApiError {
+    ApiError::invalid(format!("unknown log opt '{key}' for {driver} log driver"))
+        .help("docs/reference/logging.md lists the options")
+}
+
 impl LogDriver {
-    /// Checks and parses the options. Without a driver's name, options of any driver are accepted, since the default depends
-    /// on the node.
+    /// Checks and parses the options, as far as that is possible without the node's defaults. Without a driver's name,
+    /// options of any driver are accepted. A driver that rn lacks gets the settings of `json-file`.
     ///
     /// # Errors
-    /// The driver or an option is not supported, or a value is invalid.
+    /// The driver does not have an option, or a value is invalid.
     pub fn check(&self) -> Result<LogSettings, ApiError> {
+        if self.is_lacking() {
+            return Ok(self.stand_in());
+        }
         if !self.name.is_empty() {
             return self.settings(&self.name);
         }
+        if self.options.keys().any(|key| LACKING.iter().any(|(_, prefix)| key.starts_with(prefix))) {
+            return Ok(self.stand_in());
+        }
         let first = self.settings(JSON_FILE);
-        let others = [LOCAL_LOG, SYSLOG, JOURNALD].into_iter();
+        let others = [LOCAL_LOG, SYSLOG, JOURNALD, FLUENTD, GELF].into_iter();
         others.fold(first, |found, name| found.or_else(|error| self.settings(name).map_err(|_| error)))
+    }
+
+    /// Like [`Self::check`], for the [effective](Self::effective) driver, to which nothing will be added.
+    ///
+    /// # Errors
+    /// Also if a required option is missing.
+    pub fn check_complete(&self) -> Result<LogSettings, ApiError> {
+        let settings = self.check()?;
+        if self.name == GELF && settings.sink.is_none() {
+            let missing = format!("{} is a required parameter", gelf::ADDRESS);
+            return Err(ApiError::invalid(missing).help(gelf::ADDRESS_HELP));
+        }
+        Ok(settings)
+    }
+
+    /// Refuses a name that is most likely mistyped: it is not a driver of Docker, and does not look like a plugin's.
+    /// Services may name any driver, as in Docker.
+    ///
+    /// # Errors
+    /// Docker's.
+    pub fn check_name(&self) -> Result<(), ApiError> {
+        let name = &self.name;
+        let may_exist = name.contains(['/', ':']) || LACKING.iter().any(|(known, _)| name.contains(known));
+        if self.is_lacking() && !may_exist {
+            return Err(ApiError::invalid(format!("logger: no log driver named '{name}' is registered"))
+                .help(format!("use one of {}", LOG_DRIVERS.join(", "))));
+        }
+        Ok(())
+    }
+
+    fn is_lacking(&self) -> bool {
+        !self.name.is_empty() && !LOG_DRIVERS.contains(&self.name.as_str())
+    }
+
+    /// Whether the output goes to files in the form of Docker's `json-file`, which log collectors read.
+    pub fn writes_json_file(&self) -> bool {
+        self.name == JSON_FILE || self.is_lacking()
+    }
+
+    /// What the user must know if rn lacks this driver.
+    pub fn warning(&self) -> Option<String> {
+        self.is_lacking().then(|| {
+            format!(
+                "log driver {:?} is not available: logs are not sent, but kept on the node as with json-file. \
+                 To send them, use fluentd, gelf or syslog, or let a collector read the files",
+                self.name
+            )
+        })
     }
 
     /// The log driver of a container, given the user's choice and the node's default. The default's options apply if the
@@ -113,59 +197,57 @@ impl LogDriver {
         }
     }
 
-    fn settings(&self, name: &str) -> Result<LogSettings, ApiError> {
-        if !LOG_DRIVERS.contains(&name) {
-            let what = match OTHERS.contains(&name) {
-                true => format!("logging driver {name:?} is not available in this version of rn"),
-                false => format!("logger: no log driver named '{name}' is registered"),
-            };
-            return Err(ApiError::unsupported(what).help(format!("use one of {}", LOG_DRIVERS.join(", "))));
-        }
-        let sends = matches!(name, JOURNALD | SYSLOG);
-        let mut found = LogSettings {
-            files: match name {
-                NO_LOG => LogFileOptions { max_files: Some(0), ..LogFileOptions::default() },
-                JSON_FILE => LogFileOptions::default(),
-                _ => CACHE,
-            },
-            ..LogSettings::default()
+    /// The settings for a driver that rn lacks. Only the limits of files are sure to mean the same.
+    fn stand_in(&self) -> LogSettings {
+        let option = |key| self.options.get_key_value(key);
+        let files = LogFileOptions {
+            max_size: option("max-size").and_then(|(key, value)| max_size(key, value).ok()),
+            max_files: option("max-file").and_then(|(key, value)| max_files(key, value).ok()),
+            compress: None,
         };
+        LogSettings { files, ..LogSettings::default() }
+    }
+
+    fn settings(&self, name: &str) -> Result<LogSettings, ApiError> {
+        if name == NO_LOG {
+            let files = LogFileOptions { max_files: Some(0), ..LogFileOptions::default() };
+            return Ok(LogSettings { files, ..LogSettings::default() });
+        }
+        let sends = !matches!(name, JSON_FILE | LOCAL_LOG);
+        let files = if name == JSON_FILE { LogFileOptions::default() } else { CACHE };
+        let mut found = LogSettings { files, ..LogSettings::default() };
         let files = &mut found.files;
         for (key, value) in &self.options {
             let list =
                 || value.split(',').map(str::trim).filter(|t| !t.is_empty()).map(str::to_owned).collect();
-            match (key.as_str(), name) {
-                (key, SYSLOG) if key.starts_with("syslog-") => {}
-                ("max-size", JSON_FILE | LOCAL_LOG) => files.max_size = Some(max_size(key, value)?),
-                ("max-file", JSON_FILE | LOCAL_LOG) => files.max_files = Some(max_files(key, value)?),
-                ("compress", JSON_FILE | LOCAL_LOG) => files.compress = Some(switch(key, value)?),
-                ("cache-max-size", _) if sends => files.max_size = Some(max_size(key, value)?),
-                ("cache-max-file", _) if sends => files.max_files = Some(max_files(key, value)?),
-                ("cache-compress", _) if sends => files.compress = Some(switch(key, value)?),
-                ("cache-disabled", _) if sends => {
-                    if switch(key, value)? {
-                        return Err(ApiError::unsupported(
-                            "log option cache-disabled is not supported: lines are always sent from files on \
-                             the node",
-                        )
-                        .help("to limit these files, use cache-max-size and cache-max-file"));
-                    }
+            let text = || Some(value.clone()).filter(|text| !text.is_empty());
+            let is_drivers_own = key.split_once('-').is_some_and(|(prefix, _)| prefix == name);
+            match (key.as_str(), sends) {
+                _ if is_drivers_own && matches!(name, SYSLOG | FLUENTD | GELF) => {}
+                ("max-size", false) | ("cache-max-size", true) => {
+                    files.max_size = Some(max_size(key, value)?)
                 }
-                ("labels", JSON_FILE | JOURNALD | SYSLOG) => found.labels = list(),
-                ("env", JSON_FILE | JOURNALD | SYSLOG) => found.env = list(),
-                ("tag", JSON_FILE | JOURNALD | SYSLOG) => found.tag = Some(value.clone()),
-                ("mode", JSON_FILE | LOCAL_LOG) if value == "blocking" => {}
-                ("mode", _) if sends && value == "non-blocking" => {}
-                ("mode" | "max-buffer-size", _) if name != NO_LOG => {
-                    return Err(ApiError::unsupported(format!(
-                        "log option {key}={value} is not supported by rn"
-                    ))
-                    .help(
-                        "leave it out: programs write to files on their node and never wait for the log \
-                         server",
-                    ));
+                ("max-file", false) | ("cache-max-file", true) => {
+                    files.max_files = Some(max_files(key, value)?)
                 }
-                _ => return Err(self.unknown(key, name)),
+                ("compress", false) | ("cache-compress", true) => files.compress = Some(switch(key, value)?),
+                ("cache-max-size" | "cache-max-file" | "cache-compress", false) => {}
+                ("labels", _) => found.labels = list(),
+                ("labels-regex", _) => found.labels_regex = text(),
+                ("env", _) => found.env = list(),
+                ("env-regex", _) => found.env_regex = text(),
+                ("tag", _) => found.tag = text(),
+                // Programs always write to files, and never wait for a log server.
+                ("mode", _) if matches!(value.as_str(), "" | "blocking" | "non-blocking") => {}
+                ("mode", _) => {
+                    return Err(ApiError::invalid(format!("logger: logging mode not supported: {value}"))
+                        .help("the modes are blocking and non-blocking"));
+                }
+                ("max-buffer-size", _) => {
+                    _ = size::bytes(value).map_err(|_| no_value(key, value, "a size"))?
+                }
+                ("cache-disabled", _) => _ = value.is_empty() || switch(key, value)?,
+                _ => return Err(unknown(key, name)),
             }
         }
         if files.compress == Some(true) && files.max_files == Some(1) {
@@ -178,24 +260,11 @@ impl LogDriver {
         found.sink = match name {
             JOURNALD => Some(LogSink::Journald),
             SYSLOG => Some(LogSink::Syslog(Syslog::read(&self.options)?)),
+            FLUENTD => Some(LogSink::Fluentd(Fluentd::read(&self.options)?)),
+            GELF => Gelf::read(&self.options)?.map(LogSink::Gelf),
             _ => None,
         };
         Ok(found)
-    }
-
-    fn unknown(&self, key: &str, name: &str) -> ApiError {
-        let known = match name {
-            NO_LOG => "leave it out: this driver has no options",
-            JSON_FILE => "the options are max-size, max-file, compress, labels, env and tag",
-            LOCAL_LOG => "the options are max-size, max-file and compress",
-            JOURNALD => "the options are tag, labels, env, cache-max-size, cache-max-file and cache-compress",
-            _ => {
-                "the options are syslog-address, syslog-facility, syslog-format, syslog-tls-ca-cert, \
-                 syslog-tls-cert, syslog-tls-key, tag, labels, env, cache-max-size, cache-max-file and \
-                 cache-compress"
-            }
-        };
-        ApiError::invalid(format!("unknown log opt {key:?} for {name} log driver")).help(known)
     }
 }
 
@@ -214,7 +283,7 @@ fn max_files(key: &str, text: &str) -> Result<u32, ApiError> {
 }
 
 fn switch(key: &str, text: &str) -> Result<bool, ApiError> {
-    text.parse().map_err(|_| no_value(key, text, "true or false"))
+    boolean(key, text).map_err(|_| no_value(key, text, "true or false"))
 }
 
 #[cfg(test)]
@@ -254,22 +323,46 @@ mod tests {
         assert_eq!((journal.sink, journal.files.max_files), (Some(LogSink::Journald), Some(2)));
         assert!(driver("", &[("syslog-facility", "local3")]).is_ok(), "the node's driver may be syslog");
         for (name, options, words) in [
-            ("gelf", &[][..], "\"gelf\" is not available"),
-            ("asdf", &[], "no log driver named 'asdf'"),
+            (GELF, &[("gelf-address", "udp://logs")][..], "gelf-address"),
+            (FLUENTD, &[("fluentd-frob", "x")], "'fluentd-frob' for fluentd"),
+            (SYSLOG, &[("fluentd-async", "true")], "'fluentd-async' for syslog"),
             ("", &[("frob", "x")], "frob"),
-            (LOCAL_LOG, &[("labels", "x")], "\"labels\" for local"),
-            (NO_LOG, &[("max-file", "2")], "has no options"),
+            (LOCAL_LOG, &[("mode", "x")], "mode not supported"),
             ("", &[("max-size", "many")], "max-size"),
             ("", &[("max-size", "0")], "max-size"),
             ("", &[("max-file", "0")], "max-file"),
             (JSON_FILE, &[("compress", "true"), ("max-file", "1")], "less than 2"),
-            (JOURNALD, &[("max-size", "1m")], "\"max-size\" for journald"),
-            (JOURNALD, &[("cache-disabled", "true")], "cache-disabled"),
+            (JOURNALD, &[("max-size", "1m")], "'max-size' for journald"),
+            (JOURNALD, &[("cache-disabled", "maybe")], "cache-disabled"),
             (SYSLOG, &[("syslog-facility", "loud")], "syslog-facility"),
         ] {
             let error = driver(name, options).unwrap_err();
             assert!(error.to_string().contains(words), "{error}");
         }
+    }
+
+    #[test]
+    fn options_that_tune_dockerds_buffers_are_taken() {
+        let tuning = [("mode", "non-blocking"), ("max-buffer-size", "4m"), ("cache-disabled", "true")];
+        for name in LOG_DRIVERS {
+            assert_eq!(driver(name, &tuning), driver(name, &[]), "{name}");
+        }
+        assert!(driver(GELF, &[]).is_ok(), "the node may have the address");
+        assert!(named(GELF, &[]).check_complete().is_err());
+    }
+
+    #[test]
+    fn a_lacking_driver_keeps_logs_on_the_node_with_a_warning() {
+        for name in ["awslogs", "loki", "grafana/loki-docker-driver:latest", "acme/shipper"] {
+            let lacking = named(name, &[("loki-url", "x"), ("max-file", "2"), ("tag", "{{.Other}}")]);
+            let settings = lacking.check_complete().unwrap();
+            assert_eq!((settings.files.max_files, settings.tag, settings.sink), (Some(2), None, None));
+            assert!(lacking.writes_json_file() && lacking.check_name().is_ok());
+            assert!(lacking.warning().unwrap().contains(name));
+        }
+        assert!(driver("", &[("loki-url", "x")]).is_ok(), "the node's driver may be loki");
+        assert!(named("asdf", &[]).check_name().is_err());
+        assert_eq!(named(SYSLOG, &[]).warning(), None);
     }
 
     #[test]

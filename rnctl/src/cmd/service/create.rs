@@ -324,7 +324,7 @@ mod tests {
             ("--credential-spec file://x x", "Windows"),
             ("--isolation hyperv x", "linux only supports 'default'"),
             ("--no-healthcheck --health-cmd true x", "conflicts"),
-            ("--log-driver gelf x", "\"gelf\" is not available"),
+            ("--log-driver gelf --log-opt gelf-address=logs x", "is not an address"),
             ("--memory-swap 1g x", "needs a memory limit"),
             ("--frob x", "unexpected argument '--frob'"),
             ("--limit-memory lots x", "invalid size"),
@@ -338,12 +338,8 @@ mod tests {
             ("--stop-signal SIGNOPE x", "invalid stop signal"),
             ("--dns-search 'a b' x", "not a valid search domain"),
             ("--dns-option 'ndots:1 debug' x", "not a valid resolver option"),
-            (
-                "--mount source=d,target=/d,volume-driver=rexray x",
-                "volume driver \"rexray\" is not supported",
-            ),
-            ("--mount source=d,target=/d,volume-opt=type=nfs x", "volume-opt=device"),
-            ("--mount source=d,target=/d,volume-subpath=x x", "volume-subpath is not supported"),
+            ("--mount source=d,target=/d,volume-opt=type=nfs x", "missing required option"),
+            ("--mount source=d,target=/d,volume-subpath=../x x", "within the volume"),
             (
                 "--mount type=bind,source=/d,target=/d,bind-recursive=nonsense x",
                 "invalid value for bind-recursive",

@@ -9,7 +9,7 @@ use crate::parse::keyval;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Output")]
 pub struct LogDriverFlags {
-    /// Log driver: journald, json-file, local, none or syslog [default: that of the node's daemon]
+    /// Log driver: fluentd, gelf, journald, json-file, local, none or syslog [default: that of the node's daemon]
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
     /// Option for the log driver: max-size=10m, max-file=3, compress=true, labels=KEY, env=KEY, tag={{.Name}}; may be
@@ -22,7 +22,7 @@ impl LogDriverFlags {
     /// Applies the given flags. A new driver replaces all options; options alone are added to the current driver.
     ///
     /// # Errors
-    /// The driver or an option does not exist.
+    /// The driver does not have an option, or a value is invalid.
     pub fn apply(&self, spec: &mut ContainerSpec) -> Result<(), String> {
         if self.log_driver.is_none() && self.log_opt.is_empty() {
             return Ok(());
@@ -64,7 +64,8 @@ mod tests {
         assert_eq!(spec.log_driver.as_ref().map(|d| d.options.len()), Some(2));
         assert_eq!(apply(&mut spec, "x --log-driver json-file --log-opt max-file=2"), Ok(()));
         assert_eq!(spec.log_driver.as_ref().map(|d| d.options.len()), Some(1));
-        for bad in ["x --log-driver gelf", "x --log-opt frob=a", "x --log-opt max-size"] {
+        for bad in ["x --log-driver gelf --log-opt max-file=2", "x --log-opt frob=a", "x --log-opt max-size"]
+        {
             assert!(apply(&mut spec, bad).is_err(), "{bad}");
         }
     }

@@ -306,6 +306,25 @@ impl Containers {
         saved.map(|()| Created { id, warnings })
     }
 
+    /// Like [`Containers::create`], and creates its volumes at once instead of at its first start.
+    ///
+    /// # Errors
+    /// Also if a volume cannot be created; then the container is not, either.
+    pub async fn create_with_volumes(
+        &self,
+        definition: Definition,
+        options: CreateOptions,
+    ) -> Result<Created, ApiError> {
+        // First, so that it claims the volumes before anybody can prune them.
+        let created = self.create(definition, options)?;
+        let mut mounts = self.status(&created.id)?.definition.spec.mounts.clone();
+        if let Err(error) = self.0.runtime.volumes.provide(&mut mounts).await {
+            self.remove_with_volumes(&created.id, true).await?;
+            return Err(error.into());
+        }
+        Ok(created)
+    }
+
     /// The container with this name.
     fn holder(&self, name: &str) -> Option<ContainerId> {
         let defined = self
@@ -519,8 +538,9 @@ impl Containers {
 
     /// Like [`Containers::remove`], and removes its anonymous volumes too.
     pub async fn remove_with_volumes(&self, id: &ContainerId, force: bool) -> Result<(), ApiError> {
+        let mounts = self.inspect(id).map(|container| container.mounts).unwrap_or_default();
         self.remove(id, force).await?;
-        self.0.runtime.volumes.remove_anonymous(id).await;
+        self.0.runtime.volumes.remove_anonymous(id, &mounts).await;
         Ok(())
     }
 

@@ -12,7 +12,10 @@ use proto::{
 use shim_wire::{CopyUp, DEV_ASIDE, FILES_DIR, SharedMount, VolumeMount};
 
 use super::{INIT_INSIDE, Inputs};
-use crate::{Result, RuntimeError, resolution};
+use crate::{
+    Result, RuntimeError, resolution,
+    volumes::{self, file_system, is_leased, staging},
+};
 
 /// What the daemon and the shim have to do for a container's mounts.
 #[derive(Debug, Default)]
@@ -21,7 +24,9 @@ pub struct Mounts {
     pub points: Vec<MountPoint>,
     /// Sources of bind mounts, and whether a missing one is created as a directory.
     pub binds: Vec<(PathBuf, bool)>,
-    /// Volumes to create, and the image's directories from which they are filled.
+    /// The numbers of the points whose volumes are staged.
+    pub staged: Vec<usize>,
+    /// The directories that volumes are bound from, and the image's directories from which they are filled.
     pub volumes: Vec<CopyUp>,
     /// Volumes that a file system must be mounted on first.
     pub file_systems: Vec<VolumeMount>,
@@ -33,7 +38,7 @@ pub struct Mounts {
     pub has_dev: bool,
 }
 
-/// The name of an anonymous volume.
+/// The name of a volume that was not named when its container was defined, as earlier versions did not.
 fn anonymous_volume(id: &ContainerId, n: usize) -> String {
     format!("{id}-{n}")
 }
@@ -45,13 +50,8 @@ fn volume_dir(volumes: &Path, name: &str) -> PathBuf {
 
 /// The mounts that a container's user and its image ask for, sorted so that a mount comes after its parent.
 fn wanted(spec: &ContainerSpec, image: &ImageConfig) -> Vec<Mount> {
-    let covered = |path: &str| spec.mounts.iter().any(|mount| clean(&mount.target) == clean(path));
-    let of_image = image.volumes.keys().filter(|path| !covered(path)).map(|path| Mount {
-        kind: MountKind::Volume,
-        target: path.clone(),
-        ..Mount::default()
-    });
-    let mut all: Vec<Mount> = of_image.chain(spec.mounts.iter().cloned()).collect();
+    let mut all = volumes::of_image(&spec.mounts, image);
+    all.extend_from_slice(&spec.mounts);
     all.sort_by_key(|mount| clean(&mount.target).components().count());
     all
 }
@@ -65,13 +65,20 @@ fn point(volumes: &Path, id: &ContainerId, n: usize, mount: &Mount) -> MountPoin
         (_, name) => name.to_owned(),
     };
     MountPoint {
-        source: if volume.is_empty() { PathBuf::from(&mount.source) } else { volume_dir(volumes, &volume) },
+        source: match mount.plugin() {
+            Some(_) => PathBuf::new(),
+            None if volume.is_empty() => PathBuf::from(&mount.source),
+            None => volume_dir(volumes, &volume),
+        },
         kind: mount.kind,
         volume,
         target: mount.target.clone(),
         read_only: mount.read_only,
         sees_later_mounts: is(Propagation::Slave),
         is_shared: is(Propagation::Shared),
+        plugin: mount.plugin().map(str::to_owned),
+        subpath: mount::subpath(mount).unwrap_or_default(),
+        is_anonymous: mount.is_anonymous(),
     }
 }
 
@@ -103,7 +110,7 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     }
     for (n, mount) in wanted(spec, inputs.image).iter().enumerate() {
         let point = point(inputs.volumes, &inputs.config.id, n, mount);
-        list.push(add(&point, mount, &mut mounts)?);
+        list.push(add(inputs.dir, n, &point, mount, &mut mounts)?);
         mounts.points.push(point);
     }
     // Last, so that no other mount hides them.
@@ -185,7 +192,8 @@ pub fn bind_source(mount: &oci::Mount) -> Option<&Path> {
     mount.source().as_deref().filter(|_| mount.typ().as_deref() == Some("bind"))
 }
 
-fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<oci::Mount> {
+/// Adds the `n`th mount of the container in `dir`.
+fn add(dir: &Path, n: usize, point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<oci::Mount> {
     // The image's own volumes are checked here too.
     let invalid =
         |e: ApiError| RuntimeError::Invalid(format!("invalid mount at {:?}: {}", mount.target, e.message));
@@ -216,86 +224,19 @@ fn add(point: &MountPoint, mount: &Mount, out: &mut Mounts) -> Result<oci::Mount
             options.extend(["nosuid", "nodev", if mount::is_executable(mount) { "exec" } else { "noexec" }]);
             let values = [size, uid, gid, Some(format!("mode={mode:o}"))];
             options.extend(values.iter().flatten().map(String::as_str));
+            options.extend(mount.options.get("tmpfs-options").into_iter().flat_map(|all| all.split(',')));
             Ok(fs("tmpfs", "tmpfs", &mount.target, &options))
         }
         MountKind::Volume => {
-            let dir = &point.source;
             options.push("rbind");
-            out.file_systems.extend(file_system(mount, dir).filter(|f| !out.file_systems.contains(f)));
+            let own = file_system(mount, &point.source).filter(|_| !is_leased(mount));
+            out.file_systems.extend(own.filter(|f| !out.file_systems.contains(f)));
+            let is_staged = staging::is_needed(mount);
+            out.staged.extend(is_staged.then_some(n));
+            let source = if is_staged { staging::place(dir, n) } else { point.source.clone() };
             let from = if mount::is_nocopy(mount) { PathBuf::new() } else { clean(&mount.target) };
-            out.volumes.push(CopyUp { from, to: dir.clone() });
-            Ok(bind(dir, &mount.target, &options))
+            out.volumes.push(CopyUp { from, to: source.clone() });
+            Ok(bind(&source, &mount.target, &options))
         }
-    }
-}
-
-/// Mount options (`mount(8)`) that are flags: the flags (`mount(2)`) that each one sets, and those that it clears.
-const FLAGS: [(&str, u64, u64); 22] = [
-    ("defaults", 0, 0),
-    ("ro", libc::MS_RDONLY, 0),
-    ("rw", 0, libc::MS_RDONLY),
-    ("nosuid", libc::MS_NOSUID, 0),
-    ("suid", 0, libc::MS_NOSUID),
-    ("nodev", libc::MS_NODEV, 0),
-    ("dev", 0, libc::MS_NODEV),
-    ("noexec", libc::MS_NOEXEC, 0),
-    ("exec", 0, libc::MS_NOEXEC),
-    ("sync", libc::MS_SYNCHRONOUS, 0),
-    ("async", 0, libc::MS_SYNCHRONOUS),
-    ("dirsync", libc::MS_DIRSYNC, 0),
-    ("noatime", libc::MS_NOATIME, 0),
-    ("atime", 0, libc::MS_NOATIME),
-    ("nodiratime", libc::MS_NODIRATIME, 0),
-    ("diratime", 0, libc::MS_NODIRATIME),
-    ("relatime", libc::MS_RELATIME, 0),
-    ("norelatime", 0, libc::MS_RELATIME),
-    ("strictatime", libc::MS_STRICTATIME, 0),
-    ("nostrictatime", 0, libc::MS_STRICTATIME),
-    ("bind", libc::MS_BIND, 0),
-    ("rbind", libc::MS_BIND | libc::MS_REC, 0),
-];
-
-/// The file system to mount as a volume, as Docker's local driver does; `None` for a plain directory.
-fn file_system(mount: &Mount, dir: &Path) -> Option<VolumeMount> {
-    let option = |key: &str| mount.driver_options.get(key).cloned().unwrap_or_default();
-    if mount.driver_options.is_empty() {
-        return None;
-    }
-    let (mut flags, mut data) = (0, Vec::new());
-    let given = option("o");
-    for word in given.split(',').filter(|word| !word.is_empty()) {
-        match FLAGS.iter().find(|(name, _, _)| *name == word) {
-            Some((_, set, clear)) => flags = (flags | set) & !clear,
-            None => data.push(word),
-        }
-    }
-    Some(VolumeMount {
-        kind: option("type"),
-        device: option("device"),
-        target: dir.to_owned(),
-        flags,
-        data: data.join(","),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use super::*;
-
-    #[test]
-    fn a_volume_is_mounted_as_mount_would() {
-        let mut mount = Mount::default();
-        assert_eq!(file_system(&mount, Path::new("/v")), None);
-        let options =
-            [("type", "nfs"), ("o", "addr=10.0.0.1,ro,nolock,noatime,rw,vers=4"), ("device", ":/srv")];
-        mount.driver_options = options.map(|(k, v)| (k.to_owned(), v.to_owned())).into();
-        let made = file_system(&mount, Path::new("/v")).unwrap();
-        assert_eq!(
-            (made.kind.as_str(), made.device.as_str(), made.target.as_path()),
-            ("nfs", ":/srv", Path::new("/v"))
-        );
-        assert_eq!((made.flags, made.data.as_str()), (libc::MS_NOATIME, "addr=10.0.0.1,nolock,vers=4"));
     }
 }

@@ -18,7 +18,7 @@ use image::{
     },
 };
 use proto::{
-    model::{Change, ContainerId, ContainerSpec, MountKind, MountPoint, PathStat},
+    model::{Change, ContainerId, ContainerSpec, Mount, MountKind, MountPoint, PathStat},
     rules::mount::is_nocopy,
 };
 use tokio::{
@@ -27,7 +27,11 @@ use tokio::{
 };
 
 use self::stopped::{Bind, Stopped};
-use crate::{Result, RuntimeError, ShimConfig, bundle, prepare, table::Table, volumes};
+use crate::{
+    Result, RuntimeError, ShimConfig, Volumes, bundle, prepare,
+    table::Table,
+    volumes::{ReleaseOnDrop, file_system, is_leased, staging, with_address},
+};
 
 mod stopped;
 
@@ -37,6 +41,8 @@ enum Source {
     /// The container cannot be started as long as this value lives.
     Stopped {
         files: Stopped,
+        /// Before the lock, so that the leases end before those of the next run are taken.
+        _leases: ReleaseOnDrop,
         _lock: OwnedMutexGuard<()>,
     },
 }
@@ -81,65 +87,113 @@ fn failed<'a>(path: &'a str, container: &'a str) -> impl Fn(io::Error) -> Runtim
 pub struct Files {
     config: Arc<ShimConfig>,
     images: Arc<ImageStore>,
+    volumes: Arc<Volumes>,
     table: Arc<Table>,
     /// Protects the files of containers that do not run: one user at a time, and no start meanwhile.
     pub(crate) locks: KeyedLocks<ContainerId>,
 }
 
 impl Files {
-    pub(crate) fn new(config: Arc<ShimConfig>, images: Arc<ImageStore>, table: Arc<Table>) -> Self {
-        Self { config, images, table, locks: KeyedLocks::default() }
+    pub(crate) fn new(
+        config: Arc<ShimConfig>,
+        images: Arc<ImageStore>,
+        volumes: Arc<Volumes>,
+        table: Arc<Table>,
+    ) -> Self {
+        Self { config, images, volumes, table, locks: KeyedLocks::default() }
     }
 
     /// The future mounts of a container that was never started.
     pub fn mount_points(&self, id: &ContainerId, spec: &ContainerSpec) -> Vec<MountPoint> {
         let image = self.images.resolve(&spec.image).map(|image| image.document.config).unwrap_or_default();
-        bundle::mount_points(&self.config.volumes(), id, spec, &image)
+        let mut spec = spec.clone();
+        blocking(|| self.volumes.complete(&mut spec.mounts));
+        bundle::mount_points(&self.config.volumes(), id, &spec, &image)
     }
 
-    async fn source(&self, id: &ContainerId, spec: Option<&ContainerSpec>) -> Result<Source> {
+    /// With `volumes`, those of a container that does not run are made available too.
+    async fn source(&self, id: &ContainerId, spec: Option<&ContainerSpec>, volumes: bool) -> Result<Source> {
         let lock = self.locks.lock(id).await;
         let dir = self.config.dir(id.as_str());
-        match self.table.record(id) {
-            Ok((_, state)) => match state.pid() {
-                Some(pid) => Ok(Source::Running(PathBuf::from(format!("/proc/{pid}/root")))),
-                None => {
-                    let files = blocking(|| Stopped::of(&dir))?;
-                    Ok(Source::Stopped { files, _lock: lock })
-                }
-            },
-            Err(error) => {
-                let Some(spec) = spec else { return Err(error) };
-                self.prepare_files(id, &spec.image).await?;
-                let binds = blocking(|| self.future_mounts(id, spec))?;
-                Ok(Source::Stopped { files: Stopped { dir, binds, read_only: false }, _lock: lock })
-            }
+        let found = self.table.record(id);
+        if let Some(pid) = found.as_ref().ok().and_then(|(_, state)| state.pid()) {
+            return Ok(Source::Running(PathBuf::from(format!("/proc/{pid}/root"))));
         }
+        let leases = ReleaseOnDrop(Arc::clone(&self.volumes.leases), id.clone());
+        let files = match (found, spec) {
+            (Ok((record, _)), _) => {
+                let mut files = blocking(|| Stopped::of(&dir))?;
+                if volumes {
+                    self.stage_again(id, &record.mounts, &mut files).await?;
+                }
+                files
+            }
+            (Err(error), None) => return Err(error),
+            (Err(_), Some(spec)) => {
+                self.prepare_files(id, &spec.image).await?;
+                let mut files = Stopped { dir, ..Stopped::default() };
+                if volumes {
+                    self.add_future_mounts(id, spec, &mut files).await?;
+                }
+                files
+            }
+        };
+        Ok(Source::Stopped { files, _leases: leases, _lock: lock })
     }
 
-    /// The future mounts of a container that was never started, without those that cannot keep files. Creates its volumes.
-    fn future_mounts(&self, id: &ContainerId, spec: &ContainerSpec) -> Result<Vec<Bind>> {
-        let (mut binds, mut mounts) = (Vec::new(), spec.mounts.clone());
-        volumes::complete(&self.config.volumes(), &mut mounts);
-        for point in self.mount_points(id, spec) {
+    /// Adds the volumes that the last run had mounted at the sources of its bind mounts.
+    async fn stage_again(&self, id: &ContainerId, points: &[MountPoint], files: &mut Stopped) -> Result<()> {
+        let was_staged =
+            |n: &usize| files.binds.iter().any(|bind| bind.source == staging::place(&files.dir, *n));
+        let staged: Vec<_> = points.iter().enumerate().filter(|(n, _)| was_staged(n)).collect();
+        let mount = |point: &MountPoint| Mount {
+            source: point.volume.clone(),
+            driver: point.plugin.clone().unwrap_or_default(),
+            ..Mount::default()
+        };
+        let mut mounts: Vec<Mount> = staged.iter().map(|(_, point)| mount(point)).collect();
+        self.volumes.provide(&mut mounts).await?;
+        let leased = self.volumes.leases.take(id, &mounts).await?;
+        files.staged = staged.iter().map(|(n, point)| staging::of(&files.dir, *n, point, &leased)).collect();
+        Ok(())
+    }
+
+    /// Adds the future mounts of a container that was never started, without those that cannot keep files. Creates its
+    /// volumes.
+    async fn add_future_mounts(
+        &self,
+        id: &ContainerId,
+        spec: &ContainerSpec,
+        files: &mut Stopped,
+    ) -> Result<()> {
+        let mut mounts = spec.mounts.clone();
+        self.volumes.provide(&mut mounts).await?;
+        let leased = self.volumes.leases.take(id, &mounts).await?;
+        for (n, mut point) in self.mount_points(id, spec).into_iter().enumerate() {
             let wanted = mounts.iter().find(|mount| mount.target == point.target);
-            // Volumes with driver options are mounted with the first run.
-            if point.kind == MountKind::Tmpfs || wanted.is_some_and(|mount| !mount.driver_options.is_empty())
-            {
+            if point.kind == MountKind::Tmpfs {
                 continue;
             }
+            let own =
+                wanted.filter(|mount| !is_leased(mount)).and_then(|mount| file_system(mount, &point.source));
+            files.file_systems.extend(blocking(|| own.map(with_address).transpose())?);
             let is_volume = !point.volume.is_empty();
-            if is_volume {
-                std::fs::create_dir_all(&point.source).map_err(RuntimeError::io("create", &point.source))?;
+            if wanted.is_some_and(staging::is_needed) {
+                let staged = staging::of(&files.dir, n, &point, &leased);
+                point.source.clone_from(&staged.at);
+                files.staged.push(staged);
+            } else if is_volume {
+                let made = blocking(|| std::fs::create_dir_all(&point.source));
+                made.map_err(RuntimeError::io("create", &point.source))?;
             }
-            binds.push(Bind {
+            files.binds.push(Bind {
                 source: point.source,
                 target: point.target.into(),
                 read_only: point.read_only,
                 filled: is_volume && !wanted.is_some_and(is_nocopy),
             });
         }
-        Ok(binds)
+        Ok(())
     }
 
     /// Creates the layer of a container that was never started. From then on its image is fixed.
@@ -169,13 +223,13 @@ impl Files {
     pub async fn discard(&self, id: &ContainerId) {
         if self.table.lock().prepared.remove(id).is_some() {
             let (config, name) = (Arc::clone(&self.config), id.to_string());
-            let _ = spawn_blocking(move || prepare::discard(&config, &name, &Default::default())).await;
+            let _ = spawn_blocking(move || prepare::discard(&config, &name)).await;
         }
     }
 
     /// Information about the file at a path.
     pub async fn stat(&self, id: &ContainerId, spec: Option<&ContainerSpec>, path: &str) -> Result<PathStat> {
-        let source = self.source(id, spec).await?;
+        let source = self.source(id, spec, true).await?;
         let (wanted, path, name) = (TreePath::of(path), path.to_owned(), id.to_string());
         let work = move |source: Source| {
             let failed = failed(&path, &name);
@@ -194,7 +248,7 @@ impl Files {
         spec: Option<&ContainerSpec>,
         path: &str,
     ) -> Result<(PathStat, Pieces)> {
-        let source = self.source(id, spec).await?;
+        let source = self.source(id, spec, true).await?;
         let wanted = TreePath::of(path);
         let (answer, stat) = oneshot::channel();
         let archive =
@@ -224,7 +278,7 @@ impl Files {
         keep_kinds: bool,
         as_its_user: bool,
     ) -> Result<()> {
-        let source = self.source(id, spec).await?;
+        let source = self.source(id, spec, true).await?;
         let owner = if as_its_user { self.user_of(id) } else { None };
         let options = ExtractOptions { keep_kinds, owner };
         let (wanted, path, name) = (TreePath::of(path), path.to_owned(), id.to_string());
@@ -252,7 +306,7 @@ impl Files {
     /// # Errors
     /// The container does not exist. Later errors end the archive.
     pub async fn export(&self, id: &ContainerId, spec: Option<&ContainerSpec>) -> Result<Pieces> {
-        let source = self.source(id, spec).await?;
+        let source = self.source(id, spec, false).await?;
         Ok(streamed(move |out| Packer::new(&source.open(false)?, out, true).pack_root().map(drop))?)
     }
 
@@ -287,7 +341,7 @@ impl Files {
 
     /// Whether `path` is a directory in a container that is never started.
     pub async fn is_dir(&self, id: &ContainerId, spec: &ContainerSpec, path: &str) -> Result<bool> {
-        let source = self.source(id, Some(spec)).await?;
+        let source = self.source(id, Some(spec), false).await?;
         let path = TreePath::of(path).path;
         let work = move |source: Source| {
             let tree = source.open(false).map_err(RuntimeError::io("open", Path::new("/")))?;
@@ -308,7 +362,7 @@ impl Files {
         archive: impl Read + Send + 'static,
         owner: Option<(u32, u32)>,
     ) -> Result<()> {
-        let source = self.source(id, Some(spec)).await?;
+        let source = self.source(id, Some(spec), false).await?;
         let (path, dir, name) = (TreePath::of(dir).path, dir.to_owned(), id.to_string());
         let work = move |source: Source| {
             let failed = failed(&dir, &name);

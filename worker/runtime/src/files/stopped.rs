@@ -12,7 +12,7 @@ use nix::{
     sched::{CloneFlags, unshare},
 };
 use oci_spec::runtime::{Mount, Root};
-use shim_wire::{DEV_ASIDE, volume};
+use shim_wire::{DEV_ASIDE, SPEC_FILE, ShimSpec, StagedVolume, VolumeMount, volume};
 
 use crate::{Result, bundle::bind_source, prepare};
 
@@ -23,6 +23,10 @@ pub struct Stopped {
     pub dir: PathBuf,
     /// Mounts over its root file system.
     pub binds: Vec<Bind>,
+    /// File systems to mount as volumes, before anything else.
+    pub file_systems: Vec<VolumeMount>,
+    /// Volumes to mount at the sources of `binds`.
+    pub staged: Vec<StagedVolume>,
     /// The root file system is read-only.
     pub read_only: bool,
 }
@@ -56,9 +60,13 @@ impl Stopped {
                 filled: false,
             })
         };
+        let spec =
+            serde_json::from_slice::<ShimSpec>(&std::fs::read(dir.join(SPEC_FILE)).unwrap_or_default());
         Ok(Self {
             dir: dir.to_owned(),
             binds: oci.mounts().iter().flatten().filter_map(bind).collect(),
+            file_systems: spec.map(|spec| spec.volume_mounts).unwrap_or_default(),
+            staged: Vec::new(),
             read_only: oci.root().as_ref().and_then(Root::readonly) == Some(true),
         })
     }
@@ -81,6 +89,8 @@ impl Stopped {
         mount(Some("overlay"), "rootfs", Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
         let tree = Tree::new(Path::new("rootfs"))?;
         if volumes {
+            self.file_systems.iter().try_for_each(volume::mount_file_system)?;
+            self.staged.iter().try_for_each(volume::stage)?;
             for bind in &self.binds {
                 self.bind(&tree, bind)?;
             }

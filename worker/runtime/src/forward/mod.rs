@@ -1,12 +1,16 @@
-//! Forwards container output to the systemd journal or to a syslog server.
+//! Forwards container output to the systemd journal, or to a server of syslog, Fluentd or GELF.
 //!
 //! The lines are read from the log files that the shim writes anyway. So a slow receiver never blocks the program, `logs`
 //! works with every driver, and no line is lost while the receiver or the daemon is away, as long as the log files are kept.
 //! How far the log has been sent is saved at most once a second and when the daemon ends; after a crash, the lines of that
 //! second may be sent twice.
 
+mod connection;
+mod fluentd;
+mod gelf;
 mod journal;
 mod syslog;
+mod tls;
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +25,7 @@ use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 
 use crate::{
     ContainerRecord, LogLine, LogOptions,
-    logs::{self, Position},
+    logs::{self, LogFiles, Position},
 };
 
 /// File in a container's directory that says how far its log has been sent.
@@ -44,7 +48,9 @@ fn severity(line: &LogLine) -> u8 {
 /// Where lines are sent.
 enum Receiver {
     Journal(journal::Journal),
-    Syslog(syslog::Connection),
+    Syslog(syslog::Client),
+    Fluentd(fluentd::Client),
+    Gelf(gelf::Client),
 }
 
 impl Receiver {
@@ -52,6 +58,8 @@ impl Receiver {
         match self {
             Self::Journal(journal) => journal.send(line).await,
             Self::Syslog(syslog) => syslog.send(line).await,
+            Self::Fluentd(fluentd) => fluentd.send(line).await,
+            Self::Gelf(gelf) => gelf.send(line).await,
         }
     }
 }
@@ -108,9 +116,12 @@ impl Forwarding {
         let Some(sink) = record.logging.settings().and_then(|settings| settings.sink) else { return };
         let receiver = match sink {
             LogSink::Journald => Receiver::Journal(journal::Journal::new(record)),
-            LogSink::Syslog(syslog) => Receiver::Syslog(syslog::Connection::new(syslog, &record.logging.tag)),
+            LogSink::Syslog(syslog) => Receiver::Syslog(syslog::Client::new(syslog, &record.logging.tag)),
+            LogSink::Fluentd(fluentd) => Receiver::Fluentd(fluentd::Client::new(fluentd, record)),
+            LogSink::Gelf(gelf) => Receiver::Gelf(gelf::Client::new(gelf, record)),
         };
-        let sending = tokio::spawn(forward(dir, record.name.clone(), receiver));
+        let log = LogFiles::new(dir, record.id.as_str(), record.logging.form);
+        let sending = tokio::spawn(forward(log, record.name.clone(), receiver));
         let before = self.running().insert(record.id.clone(), sending);
         // Its previous run's forwarder was already ended by `finish`.
         drop(before);
@@ -133,11 +144,11 @@ impl Forwarding {
 }
 
 /// Sends lines until the container has ended and all are sent.
-async fn forward(dir: PathBuf, name: String, mut receiver: Receiver) {
-    let mut sent = Sent::load(dir);
+async fn forward(log: LogFiles, name: String, mut receiver: Receiver) {
+    let mut sent = Sent::load(log.dir.clone());
     let (lines, mut coming) = mpsc::channel(256);
     let options = LogOptions { follow: true, ..LogOptions::default() };
-    let (log, from) = (sent.dir.clone(), sent.to);
+    let from = sent.to;
     // Uses a thread of its own, since it runs as long as the container and the threads for blocking work are few.
     let reader = std::thread::Builder::new().name("rn-forward".into()).stack_size(STACK);
     if let Err(error) = reader.spawn(move || logs::read(&log, from, &options, &lines)) {
@@ -182,7 +193,7 @@ mod tests {
 
     use std::os::unix::net::UnixDatagram;
 
-    use shim_wire::{EXIT_FILE, LOG_FILE, LogRecord, Stream};
+    use shim_wire::{EXIT_FILE, LOG_FILE, LogForm, LogRecord, Stream};
 
     use super::*;
 
@@ -208,8 +219,9 @@ mod tests {
             let options = [("syslog-address".to_owned(), format!("unixgram://{}", socket.display()))].into();
             let driver = proto::model::LogDriver { name: "syslog".into(), options };
             let Some(LogSink::Syslog(syslog)) = driver.check().unwrap().sink else { panic!("no syslog") };
-            let receiver = Receiver::Syslog(syslog::Connection::new(syslog, "web"));
-            forward(run.path().to_owned(), "web".into(), receiver).await;
+            let receiver = Receiver::Syslog(syslog::Client::new(syslog, "web"));
+            forward(LogFiles::new(run.path().to_owned(), "id", LogForm::Compact), "web".into(), receiver)
+                .await;
             let mut seen = Vec::new();
             let mut buffer = [0; 1024];
             while let Ok(length) = server.recv(&mut buffer) {

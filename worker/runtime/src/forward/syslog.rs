@@ -1,40 +1,19 @@
-//! The log driver `syslog`: message formats, and the connection to a server.
+//! The log driver `syslog`.
 
-use std::{io, sync::Arc, time::Duration};
+use std::io;
 
 use chrono::{DateTime, Local, SecondsFormat};
-use proto::model::{Syslog, SyslogAddress, SyslogFormat, SyslogTls};
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-};
-use tokio::{
-    io::{AsyncWrite, AsyncWriteExt},
-    net::{TcpStream, UdpSocket, UnixDatagram, UnixStream},
-    time::timeout,
-};
-use tokio_rustls::TlsConnector;
+use proto::model::{LogAddress, Syslog, SyslogFormat};
 
-use super::severity;
-use crate::LogLine;
+use super::{connection::Connection, severity};
+use crate::{LogLine, logging::hostname};
 
-/// Sockets of the local syslog server; the first that exists is used (`/dev/log` is that of `syslog(3)`).
-const MACHINE: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-/// Time limit for connecting and for sending a line.
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-
-enum Socket {
-    Unix(UnixDatagram),
-    Udp(UdpSocket),
-    Stream(Box<dyn AsyncWrite + Send + Unpin>),
-}
-
-/// A connection to a syslog server for one container.
-pub(super) struct Connection {
+/// Sends the lines of one container to a syslog server.
+pub(super) struct Client {
     server: Syslog,
     tag: String,
     hostname: String,
-    socket: Option<Socket>,
+    connection: Connection,
 }
 
 /// The message for a line, in the formats of dockerd's driver.
@@ -56,105 +35,25 @@ fn text(server: &Syslog, hostname: &str, tag: &str, line: &LogLine) -> Vec<u8> {
     [head.as_bytes(), &line.data].concat()
 }
 
-impl Connection {
+impl Client {
     pub fn new(server: Syslog, tag: &str) -> Self {
-        let hostname = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
         // These fields end at the first space, so they must not contain one.
         let word = |text: &str| text.replace(char::is_whitespace, "_");
-        Self { server, tag: word(tag), hostname: word(&hostname.unwrap_or_else(|| "-".into())), socket: None }
+        let connection = Connection::new(server.address.clone());
+        Self { server, tag: word(tag), hostname: word(&hostname()), connection }
     }
 
-    /// Sends a line. After an error, the next call opens a new connection.
     pub async fn send(&mut self, line: &LogLine) -> io::Result<()> {
-        let message = text(&self.server, &self.hostname, &self.tag, line);
-        let sent = timeout(SEND_TIMEOUT, self.write(message))
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        if sent.is_err() {
-            self.socket = None;
-        }
-        sent
-    }
-
-    async fn write(&mut self, mut message: Vec<u8>) -> io::Result<()> {
-        let socket = match &mut self.socket {
-            Some(socket) => socket,
-            None => self.socket.insert(connect(&self.server.address).await?),
-        };
-        match socket {
-            Socket::Unix(socket) => socket.send(&message).await.map(drop),
-            Socket::Udp(socket) => socket.send(&message).await.map(drop),
-            Socket::Stream(stream) => {
-                let is_new = matches!(self.server.format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
-                if is_new && matches!(self.server.address, SyslogAddress::Tls(..)) {
-                    // The message is preceded by its length (RFC 5425, 4.3).
-                    message.splice(0..0, format!("{} ", message.len()).into_bytes());
-                } else {
-                    message.push(b'\n');
-                }
-                stream.write_all(&message).await?;
-                stream.flush().await
+        let mut message = text(&self.server, &self.hostname, &self.tag, line);
+        match (&self.server.address, self.server.format) {
+            (LogAddress::Machine | LogAddress::Datagram(_) | LogAddress::Udp(..), _) => {}
+            // The message is preceded by its length (RFC 5425, 4.3).
+            (LogAddress::Tls(..), SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro) => {
+                message.splice(0..0, format!("{} ", message.len()).into_bytes());
             }
+            _ => message.push(b'\n'),
         }
-    }
-}
-
-async fn connect(address: &SyslogAddress) -> io::Result<Socket> {
-    let datagrams = |path: &std::path::Path| -> io::Result<Socket> {
-        let socket = UnixDatagram::unbound()?;
-        socket.connect(path)?;
-        Ok(Socket::Unix(socket))
-    };
-    Ok(match address {
-        SyslogAddress::Machine => {
-            let all = MACHINE.iter().map(|path| datagrams(path.as_ref()));
-            return all
-                .reduce(|found, next| found.or(next))
-                .unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()));
-        }
-        SyslogAddress::Datagram(path) => datagrams(path)?,
-        SyslogAddress::Stream(path) => Socket::Stream(Box::new(UnixStream::connect(path).await?)),
-        SyslogAddress::Udp(host, port) => {
-            let servers: Vec<_> = tokio::net::lookup_host((host.as_str(), *port)).await?.collect();
-            let first = servers.first().ok_or(io::ErrorKind::NotFound)?;
-            let any = if first.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-            let socket = UdpSocket::bind(any).await?;
-            socket.connect(first).await?;
-            Socket::Udp(socket)
-        }
-        SyslogAddress::Tcp(host, port) => {
-            Socket::Stream(Box::new(TcpStream::connect((host.as_str(), *port)).await?))
-        }
-        SyslogAddress::Tls(host, port, files) => {
-            let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-            let stream = TcpStream::connect((host.as_str(), *port)).await?;
-            let connector = TlsConnector::from(Arc::new(tls(files)?));
-            Socket::Stream(Box::new(connector.connect(name, stream).await?))
-        }
-    })
-}
-
-/// TLS settings, read anew for each connection because certificates are replaced.
-fn tls(files: &SyslogTls) -> io::Result<ClientConfig> {
-    let certificates = |path| -> io::Result<Vec<CertificateDer<'static>>> {
-        CertificateDer::pem_file_iter(path)
-            .map_err(io::Error::other)?
-            .collect::<Result<_, _>>()
-            .map_err(io::Error::other)
-    };
-    let mut roots = RootCertStore::empty();
-    for authority in certificates(&files.ca)? {
-        roots.add(authority).map_err(io::Error::other)?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(io::Error::other)?.with_root_certificates(roots);
-    match &files.own {
-        None => Ok(builder.with_no_client_auth()),
-        Some((certificate, key)) => {
-            let key = PrivateKeyDer::from_pem_file(key).map_err(io::Error::other)?;
-            builder.with_client_auth_cert(certificates(certificate)?, key).map_err(io::Error::other)
-        }
+        self.connection.send(&message, &[]).await
     }
 }
 
@@ -175,7 +74,7 @@ mod tests {
             details: "".into(),
         };
         let shown = |format| {
-            let server = Syslog { address: SyslogAddress::Machine, facility: 3, format };
+            let server = Syslog { address: LogAddress::Machine, facility: 3, format };
             String::from_utf8_lossy(&text(&server, "host", "web", &line)).into_owned()
         };
         let pid = std::process::id();

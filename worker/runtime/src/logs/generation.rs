@@ -4,11 +4,26 @@ use std::{
     fs::File,
     io::{self, Read, Seek},
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use flate2::read::GzDecoder;
-use shim_wire::LOG_FILE;
+use shim_wire::LogForm;
+
+/// Where a container's log is.
+#[derive(Debug, Clone)]
+pub struct LogFiles {
+    /// The container's directory.
+    pub dir: PathBuf,
+    /// The name of the current file, and that of the other form, in which runs under another version of rn have written.
+    names: [String; 2],
+}
+
+impl LogFiles {
+    pub fn new(dir: PathBuf, id: &str, form: LogForm) -> Self {
+        Self { dir, names: [form, form.other()].map(|form| form.file_name(id)) }
+    }
+}
 
 /// An open log file. It is identified by its inode, which stays the same when the file is renamed.
 pub(super) struct Generation {
@@ -75,17 +90,19 @@ fn comment(file: &mut File) -> io::Result<Option<u64>> {
 
 /// Opens the log's files, newest first. This is safe during rotation, which renames the oldest file first, each to the next
 /// number. So when counting up, a file may be seen twice but is never missed, and at most one number has no file.
-pub(super) fn generations(dir: &Path) -> io::Result<Vec<Generation>> {
+pub(super) fn generations(LogFiles { dir, names }: &LogFiles) -> io::Result<Vec<Generation>> {
     let mut found: Vec<Generation> = Vec::new();
-    let mut missing = 0;
-    let numbered = (1..).map(|n| dir.join(format!("{LOG_FILE}.{n}")));
-    for path in std::iter::once(dir.join(LOG_FILE)).chain(numbered) {
-        match Generation::open(&path) {
-            Ok(file) if file.position(&found).is_none() => found.push(file),
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound && missing > 1 => break,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => missing += 1,
-            Err(error) => return Err(error),
+    for name in names {
+        let mut missing = 0;
+        let numbered = (1..).map(|n| dir.join(format!("{name}.{n}")));
+        for path in std::iter::once(dir.join(name)).chain(numbered) {
+            match Generation::open(&path) {
+                Ok(file) if file.position(&found).is_none() => found.push(file),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound && missing > 1 => break,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => missing += 1,
+                Err(error) => return Err(error),
+            }
         }
     }
     Ok(found)

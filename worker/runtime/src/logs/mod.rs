@@ -21,6 +21,7 @@ use nix::{
 use shim_wire::{EXIT_FILE, LogRecord, Stream, now_nanos};
 use tokio::sync::mpsc;
 
+pub use self::generation::LogFiles;
 use self::generation::{Generation, generations};
 use super::{Result, RuntimeError};
 
@@ -81,13 +82,14 @@ impl Position {
     }
 }
 
-/// Reads the log in a container's directory and sends its lines, starting at `from`. Blocks until the end, or until the
+/// Reads a container's log and sends its lines, starting at `from`. Blocks until the end, or until the
 /// receiver is dropped.
-pub fn read(dir: &Path, from: Position, options: &LogOptions, lines: &mpsc::Sender<Result<LogLine>>) {
+pub fn read(log: &LogFiles, from: Position, options: &LogOptions, lines: &mpsc::Sender<Result<LogLine>>) {
+    let dir = &log.dir;
     // Before the first read, so that later writes wake us. The kernel allows few watches at a time, by default 128 per user;
     // without one, we look regularly.
     let news = options.follow.then(|| watch(dir)).and_then(|watched| watched.ok());
-    let reader = Reader::new(dir, from, options, lines);
+    let reader = Reader::new(log, from, options, lines);
     if let Err(error) = reader.and_then(|mut reader| reader.run(options, news.as_ref())) {
         // If the container was deleted meanwhile, its log is gone too.
         if error.kind() != io::ErrorKind::NotFound && error.kind() != io::ErrorKind::BrokenPipe {
@@ -97,7 +99,7 @@ pub fn read(dir: &Path, from: Position, options: &LogOptions, lines: &mpsc::Send
 }
 
 struct Reader<'a> {
-    dir: &'a Path,
+    log: &'a LogFiles,
     choice: Choice,
     lines: &'a mpsc::Sender<Result<LogLine>>,
     /// The file being read; `None` before the first one.
@@ -181,7 +183,7 @@ fn drop_line(kept: &mut VecDeque<LogLine>) -> Option<Stream> {
 
 impl<'a> Reader<'a> {
     fn new(
-        dir: &'a Path,
+        log: &'a LogFiles,
         from: Position,
         options: &LogOptions,
         lines: &'a mpsc::Sender<Result<LogLine>>,
@@ -194,12 +196,12 @@ impl<'a> Reader<'a> {
             tail: options.tail.map(|count| (count, VecDeque::with_capacity(count.min(1024)))),
             kept: 0,
         };
-        Ok(Self { dir, choice, lines, file: generations(dir)?.pop(), rest: Vec::new() })
+        Ok(Self { log, choice, lines, file: generations(log)?.pop(), rest: Vec::new() })
     }
 
     fn run(&mut self, options: &LogOptions, news: Option<&OwnedFd>) -> io::Result<()> {
         loop {
-            let ended = self.dir.join(EXIT_FILE).try_exists()?;
+            let ended = self.log.dir.join(EXIT_FILE).try_exists()?;
             let over = options.until != 0 && now_nanos() > options.until;
             self.read_on()?;
             if let Some((_, kept)) = self.choice.tail.take() {
@@ -232,7 +234,7 @@ impl<'a> Reader<'a> {
     /// The file after the one being read. Must be called *before* reading that one to its end: once there is a next file,
     /// the current one does not grow any more.
     fn next_generation(&self) -> io::Result<Option<Generation>> {
-        let mut newest_first = generations(self.dir)?;
+        let mut newest_first = generations(self.log)?;
         // If the current file was deleted by rotation, continue with the oldest one left.
         let Some(at) = self.file.as_ref().and_then(|file| file.position(&newest_first)) else {
             return Ok(newest_first.pop());
@@ -258,7 +260,7 @@ impl<'a> Reader<'a> {
             }
             for line in complete.split(|byte| *byte == b'\n') {
                 // Skip a line that is damaged, for example because the disk was full, and show the others.
-                let Ok(record) = serde_json::from_slice::<LogRecord>(line) else { continue };
+                let Some(record) = LogRecord::read(line) else { continue };
                 let (at, stream, partial, unended) =
                     (record.at, record.stream, record.partial, record.unended);
                 // The details depend on the container, which is not known here; the caller adds them.
@@ -286,7 +288,7 @@ impl<'a> Reader<'a> {
                 Err(error) => return Err(error.into()),
                 Ok(_) if self.lines.is_closed() => return Err(io::ErrorKind::BrokenPipe.into()),
                 Ok(0) => {
-                    self.dir.try_exists()?.then_some(()).ok_or(io::ErrorKind::NotFound)?;
+                    self.log.dir.try_exists()?.then_some(()).ok_or(io::ErrorKind::NotFound)?;
                     if news.is_none() || (self.choice.until != 0 && now_nanos() > self.choice.until) {
                         return Ok(());
                     }
@@ -340,9 +342,13 @@ mod tests {
         }
     }
 
+    fn compact(dir: &Path) -> LogFiles {
+        LogFiles::new(dir.to_owned(), "id", shim_wire::LogForm::Compact)
+    }
+
     fn collect(dir: &Path, options: LogOptions) -> Vec<u64> {
         let (send, mut receive) = mpsc::channel(10_000);
-        read(dir, Position::default(), &options, &send);
+        read(&compact(dir), Position::default(), &options, &send);
         drop(send);
         std::iter::from_fn(|| receive.blocking_recv()).map(|line| line.unwrap().at).collect()
     }
@@ -357,6 +363,17 @@ mod tests {
         assert_eq!(collect(dir.path(), LogOptions { tail: Some(4), ..LogOptions::default() }), [4, 5, 6, 7]);
         assert_eq!(collect(dir.path(), LogOptions { since: 7, ..LogOptions::default() }), [7]);
         assert!(collect(dir.path(), LogOptions { tail: Some(0), ..LogOptions::default() }).is_empty());
+    }
+
+    #[test]
+    fn history_begins_with_files_of_the_other_form() {
+        let dir = tempfile::tempdir().unwrap();
+        append(dir.path(), "log.json", 2..3);
+        let line =
+            |n| format!(r#"{{"log":"a\n","stream":"stdout","time":"1970-01-01T00:00:00.00000000{n}Z"}}"#);
+        fs::write(dir.path().join("id-json.log.1"), line(0) + "\n").unwrap();
+        fs::write(dir.path().join("id-json.log"), line(1) + "\n").unwrap();
+        assert_eq!(collect(dir.path(), LogOptions::default()), [0, 1, 2]);
     }
 
     /// Compresses a log file as the shim does.
@@ -378,10 +395,10 @@ mod tests {
         append(dir.path(), "log.json", 6..8);
         pack(dir.path(), "log.json.2");
         assert_eq!(collect(dir.path(), LogOptions::default()), (0..8).collect::<Vec<_>>());
-        let reading = generations(dir.path()).unwrap().remove(1);
+        let reading = generations(&compact(dir.path())).unwrap().remove(1);
         pack(dir.path(), "log.json.1");
         assert_eq!(
-            reading.position(&generations(dir.path()).unwrap()),
+            reading.position(&generations(&compact(dir.path())).unwrap()),
             Some(1),
             "it is the same under another name"
         );
@@ -422,10 +439,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         append(dir.path(), "log.json", 0..5);
         let (send, mut receive) = mpsc::channel(10_000);
-        let path = dir.path().to_owned();
+        let log = compact(dir.path());
         let follower = std::thread::spawn(move || {
             let options = LogOptions { follow: true, tail: Some(2), ..LogOptions::default() };
-            read(&path, Position::default(), &options, &send);
+            read(&log, Position::default(), &options, &send);
         });
         let mut next = || receive.blocking_recv().map(|line| line.unwrap().at);
         assert_eq!((next(), next()), (Some(3), Some(4)));
@@ -448,10 +465,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         append(dir.path(), "log.json", 0..1);
         let (send, mut receive) = mpsc::channel(100);
-        let path = dir.path().to_owned();
+        let log = compact(dir.path());
         let follower = std::thread::spawn(move || {
             let options = LogOptions { follow: true, ..LogOptions::default() };
-            let mut reader = Reader::new(&path, Position::default(), &options, &send).unwrap();
+            let mut reader = Reader::new(&log, Position::default(), &options, &send).unwrap();
             reader.run(&options, None)
         });
         let mut next = || receive.blocking_recv().map(|line| line.unwrap().at);

@@ -52,5 +52,6 @@ fn point(mount: &Mount, volumes: &Path) -> Option<MountPoint> {
         read_only,
         sees_later_mounts: has(["slave", "rslave"]),
         is_shared: has(["shared", "rshared"]),
+        ..MountPoint::default()
     })
 }

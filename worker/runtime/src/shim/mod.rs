@@ -1,7 +1,7 @@
 //! The container runtime: one `rn-shim` process per container.
 //!
 //! ```text
-//! <data root>/containers/<id>/   record.json, bundle/config.json, shim.json, exit.json, log.json*, hosts, hostname, resolv.conf,
+//! <data root>/containers/<id>/   record.json, bundle/config.json, shim.json, exit.json, the log, hosts, hostname, resolv.conf,
 //!                                upper/ work/ rootfs/ (the overlay, mounted in the container's own mount namespace only)
 //! <data root>/volumes/<name>/_data
 //! <exec root>/containers/<id>/   the shim's socket and the runtime's state; removed when the container has ended
@@ -25,7 +25,7 @@ use futures::{
 };
 use image::{Credentials, Image, ImagePin, Progress};
 use proto::model::{ContainerId, ContainerUsage, HealthReport, LogDriver, Resources, Shares};
-use shim_wire::{EXIT_FILE, ExitStatus, LOG_FILE, Reply, Request, STARTED_FILE, STATE_DIR};
+use shim_wire::{EXIT_FILE, ExitStatus, Reply, Request, STARTED_FILE, STATE_DIR};
 use tokio::{
     sync::{OwnedRwLockWriteGuard, RwLock, mpsc, oneshot, watch},
     task::spawn_blocking,
@@ -38,10 +38,11 @@ use crate::{
     LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
     cgroup::{self, Group},
     forward::Forwarding,
-    logs,
+    logs::{self, LogFiles},
     prepare::{self, RECORD_FILE},
     resolution,
     table::{Entry, Table},
+    volumes::name_anonymous,
 };
 
 mod attach;
@@ -66,7 +67,7 @@ pub struct ShimRuntime {
     /// What containers are made from.
     pub images: Images,
     /// What outlives them.
-    pub volumes: Volumes,
+    pub volumes: Arc<Volumes>,
     /// What is in them.
     pub files: Files,
     config: Arc<ShimConfig>,
@@ -102,9 +103,10 @@ impl ShimRuntime {
         }
         let (table, events) = (Arc::<Table>::default(), Arc::<Events>::default());
         let images = Images::open(&config, table.clone(), events.clone())?;
+        let volumes = Arc::new(Volumes::open(&config, table.clone(), events.clone())?);
         Ok(Self {
-            volumes: Volumes::open(config.volumes(), table.clone(), events.clone())?,
-            files: Files::new(config.clone(), images.store.clone(), table.clone()),
+            files: Files::new(config.clone(), images.store.clone(), volumes.clone(), table.clone()),
+            volumes,
             shim: ShimBinary::open(&config.shim)?,
             images,
             config,
@@ -163,6 +165,12 @@ impl ShimRuntime {
             entry.paused = entry.state.borrow().pid().is_some() && Group::of(&cgroup).is_frozen();
             self.table.insert(entry);
         }
+        // Their containers have ended, or were never finished, while no daemon ran.
+        for holder in self.volumes.leases.holders(None) {
+            if !self.table.record(&holder).is_ok_and(|(_, state)| state.pid().is_some()) {
+                drop(self.volumes.leases.release(&holder));
+            }
+        }
         Ok(())
     }
 
@@ -189,6 +197,7 @@ impl ShimRuntime {
         if alive {
             let (sender, shim) = (state.clone(), self.shim.clone());
             let (events, record) = (self.events.clone(), record.clone());
+            let volumes = Arc::clone(&self.volumes);
             tokio::spawn(async move {
                 loop {
                     let next = match watcher.next().await {
@@ -197,6 +206,8 @@ impl ShimRuntime {
                     };
                     let over = matches!(next, ContainerState::Exited(_));
                     if let ContainerState::Exited(end) = &next {
+                        volumes.leases.release(&record.id).await;
+                        volumes.announce("unmount", &record);
                         events.publish(record.event("die").with("exitCode", end.code));
                     }
                     sender.send_replace(next);
@@ -209,21 +220,28 @@ impl ShimRuntime {
         Entry { record, state, health: None, paused: false }
     }
 
-    async fn create_new(&self, config: NewContainer) -> Result<Container> {
+    async fn create_new(&self, mut config: NewContainer) -> Result<Container> {
         let _name = self.table.reserve(&config.name)?;
         let (id, is_task) = (config.id.clone(), config.task.is_some());
         // If somebody has already accessed its files, its image was fixed at that time.
         let fixed = self.table.lock().prepared.get(&id).cloned();
         let image = self.images.store.resolve(fixed.as_deref().unwrap_or(&config.spec.image))?;
-        let entry = self.launch(config, image, None).await.inspect_err(|_| {
-            if fixed.is_some() {
-                let _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE));
-            } else {
-                // A container started by hand still exists, and others may have written to its volumes.
-                let volumes = if is_task { self.volumes.anonymous(&id) } else { BTreeSet::new() };
-                blocking(|| prepare::discard(&self.config, id.as_str(), &volumes));
+        // A container started by hand got these names when it was defined.
+        if is_task {
+            name_anonymous(&id, &mut config.spec.mounts, &image.document.config, "");
+        }
+        let launched = self.launch(config, image, None).await;
+        if launched.is_err() {
+            match fixed {
+                Some(_) => _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE)),
+                None => blocking(|| prepare::discard(&self.config, id.as_str())),
             }
-        })?;
+            // A container started by hand still exists, and others may have written to its volumes.
+            if is_task {
+                self.volumes.remove_anonymous(&id, &[]).await;
+            }
+        }
+        let entry = launched?;
         self.emit("create", &entry.record);
         let container = self.table.insert(entry);
         self.arrivals.send_modify(|count| *count += 1);
@@ -247,14 +265,17 @@ impl ShimRuntime {
     }
 
     /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
-    async fn launch(&self, config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
+    async fn launch(&self, mut config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
         let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
         let joined = self.table.joined(&config.spec.machine)?;
         let (files, limits, shares) =
             (config.files.clone(), config.limits, config.spec.machine.shares.clone());
         let (shim_config, images) = (Arc::clone(&self.config), Arc::clone(&self.images.store));
-        let prepare = move || prepare::prepare(&shim_config, &images, &image, config, &joined);
+        let id = config.id.clone();
         let created = async {
+            self.volumes.provide(&mut config.spec.mounts).await?;
+            let leased = self.volumes.leases.take(&config.id, &config.spec.mounts).await?;
+            let prepare = move || prepare::prepare(&shim_config, &images, &image, &config, &leased, &joined);
             let mut record = spawn_blocking(prepare).await??;
             record.created_at = created_at.unwrap_or(record.created_at);
             self.shim.run(&dir, &files).await?;
@@ -265,13 +286,17 @@ impl ShimRuntime {
             }
             prepare::save_record(&dir, &record).map(|()| record)
         };
-        match created.await {
+        let launched = match created.await {
             Ok(record) => Ok(self.follow(record, client::Watch::open(run_dir).await).await),
             Err(error) => {
                 self.shim.reap(&dir).await;
                 Err(error)
             }
+        };
+        if !launched.as_ref().is_ok_and(|entry| entry.state.borrow().pid().is_some()) {
+            self.volumes.leases.release(&id).await;
         }
+        launched
     }
 
     /// Finds a container by name, id, or unique prefix of an id.
@@ -281,9 +306,11 @@ impl ShimRuntime {
 
     /// A container with the paths of its files.
     pub fn inspect(&self, id: &ContainerId) -> Result<ContainerDetail> {
+        let container = self.table.with(id, |entry| entry.container())?;
+        let log_file = container.record.logging.form.file_name(id.as_str());
         Ok(ContainerDetail {
-            container: self.table.with(id, |entry| entry.container())?,
-            log_path: self.config.dir(id.as_str()).join(LOG_FILE),
+            container,
+            log_path: self.config.dir(id.as_str()).join(log_file),
             rootfs_path: self.written_dir(id),
         })
     }
@@ -452,13 +479,13 @@ impl ShimRuntime {
         Ok(())
     }
 
-    /// Removes what is left of a container that has ended, and these volumes.
-    async fn discard(&self, id: &ContainerId, volumes: BTreeSet<String>) -> Result<()> {
+    /// Removes what is left of a container that has ended, except its volumes.
+    async fn discard(&self, id: &ContainerId) -> Result<()> {
         let (config, name) = (Arc::clone(&self.config), id.to_string());
         spawn_blocking(move || {
             // Wait for the shim, which removes its own directory last.
             prepare::await_shim(&config.run_dir(&name));
-            prepare::discard(&config, &name, &volumes);
+            prepare::discard(&config, &name);
         })
         .await?;
         let entry = self.table.lock().containers.remove(id);
@@ -543,6 +570,7 @@ impl Runtime for ShimRuntime {
         };
         let mut watch = self.watch(id)?;
         self.attach_waiting(id).await;
+        self.volumes.announce("mount", &record);
         self.ask(id, Request::Start, Vec::new()).await?;
         self.emit("start", &record);
         // Callers expect `list` to show it as running once `start` has returned.
@@ -572,7 +600,7 @@ impl Runtime for ShimRuntime {
     async fn delete(&self, id: &ContainerId, force: bool) -> Result<()> {
         self.files.discard(id).await;
         self.end(id, force).await?;
-        self.discard(id, BTreeSet::new()).await
+        self.discard(id).await
     }
 
     async fn delete_with_volumes(&self, id: &ContainerId) -> Result<()> {
@@ -581,7 +609,9 @@ impl Runtime for ShimRuntime {
             Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
             Err(error) => return Err(error),
         }
-        self.discard(id, self.volumes.anonymous(id)).await
+        let mounts = self.table.record(id).map(|(record, _)| record.mounts.clone()).unwrap_or_default();
+        self.volumes.remove_anonymous(id, &mounts).await;
+        self.discard(id).await
     }
 
     fn claim_volumes(&self, id: &ContainerId, volumes: BTreeSet<String>) {
@@ -623,9 +653,9 @@ impl Runtime for ShimRuntime {
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<LogLine>>> {
         let (record, _) = self.table.record(id)?;
-        let dir = self.config.dir(id.as_str());
+        let log = LogFiles::new(self.config.dir(id.as_str()), id.as_str(), record.logging.form);
         let (lines, receiver) = mpsc::channel(256);
-        spawn_blocking(move || logs::read(&dir, logs::Position::default(), &options, &lines));
+        spawn_blocking(move || logs::read(&log, logs::Position::default(), &options, &lines));
         let details: Arc<str> = record.logging.details.as_str().into();
         let with_details =
             move |line: Result<LogLine>| line.map(|line| LogLine { details: details.clone(), ..line });

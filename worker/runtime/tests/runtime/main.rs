@@ -428,7 +428,8 @@ async fn logs_rotate_and_are_followed_to_the_end() {
     );
     let dir = lab.config.data_root.join("containers").join(id.as_str());
     let size = |name: &str| fs::metadata(dir.join(name)).unwrap().len();
-    assert!(size("log.json.1") < 40_000 && size("log.json.2") < 40_000 && !dir.join("log.json.3").exists());
+    let older = |n: u8| format!("{id}-json.log.{n}");
+    assert!(size(&older(1)) < 40_000 && size(&older(2)) < 40_000 && !dir.join(older(3)).exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@
 //! fields have defaults, unknown ones are ignored, and nothing is renamed.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     path::{Path, PathBuf},
 };
@@ -18,7 +19,7 @@ mod log;
 pub mod socket;
 pub mod volume;
 
-pub use log::{LogRecord, Stream, now_nanos};
+pub use log::{LogForm, LogRecord, Stream, now_nanos};
 
 /// File in a container's directory with the shim's instructions ([`ShimSpec`]).
 pub const SPEC_FILE: &str = "shim.json";
@@ -26,8 +27,7 @@ pub const SPEC_FILE: &str = "shim.json";
 pub const EXIT_FILE: &str = "exit.json";
 /// File in a container's directory with the time of its start, in ms since the epoch. Read if the shim was killed.
 pub const STARTED_FILE: &str = "started";
-/// File in a container's directory with its output. `.1`, `.2`, … are older; they may be compressed (`.1.gz`). The comment
-/// of a compressed file is the inode of the original, so that a reader of the original finds its place.
+/// File in a container's directory with its output in [`LogForm::Compact`].
 pub const LOG_FILE: &str = "log.json";
 /// Socket in a container's run directory on which its shim listens.
 pub const SOCKET_FILE: &str = "shim.sock";
@@ -96,6 +96,17 @@ pub struct VolumeMount {
     pub flags: u64,
     /// Options of the file system; may contain passwords.
     pub data: String,
+}
+
+/// A volume, or a part of it, to mount at the source of one of the container's bind mounts ([`volume::stage`]).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedVolume {
+    /// The volume's directory on the host.
+    pub dir: PathBuf,
+    /// The part, relative to it; empty for all of it.
+    pub subpath: PathBuf,
+    /// Where to mount it.
+    pub at: PathBuf,
 }
 
 /// Devices that a container may use besides the harmless ones.
@@ -186,6 +197,12 @@ pub struct ShimSpec {
     pub copy_up: Vec<CopyUp>,
     /// Limits of its log.
     pub log: LogLimits,
+    /// The form of its log.
+    #[serde(default)]
+    pub log_form: LogForm,
+    /// What each record of its log is labelled with.
+    #[serde(default)]
+    pub log_attrs: BTreeMap<String, String>,
     /// Whether it has a terminal; then all output is one stream.
     pub terminal: bool,
     /// Whether its standard input is kept open for attached clients; with a terminal it always is.
@@ -197,6 +214,9 @@ pub struct ShimSpec {
     /// File systems to mount as volumes, before volumes are filled.
     #[serde(default)]
     pub volume_mounts: Vec<VolumeMount>,
+    /// Volumes to stage after that.
+    #[serde(default)]
+    pub staged_volumes: Vec<StagedVolume>,
     /// Whether bind mounts show file systems that the host mounts later below their source.
     #[serde(default)]
     pub sees_later_mounts: bool,

@@ -49,8 +49,8 @@ fn files_of_released_shims_are_read_whole() {
         assert_eq!(whole::<ExitStatus>(text.lines().next_back().unwrap()).code, 3);
     }
     for text in texts(LOG_FILE) {
-        let lines: Vec<_> =
-            text.lines().map(whole::<LogRecord>).map(|r| (r.stream, r.text.unwrap())).collect();
+        let records = text.lines().map(|line| LogRecord::read(line.as_bytes()).unwrap());
+        let lines: Vec<_> = records.map(|r| (r.stream, r.text.unwrap())).collect();
         assert!(
             lines.contains(&(Stream::Stdout, "out".into()))
                 && lines.contains(&(Stream::Stderr, "err".into()))

@@ -1,0 +1,134 @@
+//! The driver `local`: `<data root>/volumes/<name>` with the files in `_data`, and `volume.json` if the volume has labels or
+//! options.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::UNIX_EPOCH,
+};
+
+use concurrency::blocking;
+use proto::{
+    model::{ContainerId, Volume},
+    rules::mount::is_volume_name,
+};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use super::no_such;
+use crate::{Result, RuntimeError, prepare::save_json};
+
+const METADATA_FILE: &str = "volume.json";
+/// How the directories of removed volumes begin until their files are deleted; no name of a volume begins like this.
+const REMOVED: &str = ".removed-";
+
+/// The content of `volume.json`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct VolumeMetadata {
+    labels: BTreeMap<String, String>,
+    options: BTreeMap<String, String>,
+}
+
+impl VolumeMetadata {
+    fn read(root: &Path, name: &str) -> Self {
+        let about =
+            durable::load_as(&root.join(name).join(METADATA_FILE), |text| serde_json::from_slice(text));
+        about.map(Option::unwrap_or_default).unwrap_or_else(|error| {
+            tracing::warn!(%error, volume = name, "cannot read the settings of a volume");
+            Self::default()
+        })
+    }
+}
+
+/// Deletes in the background what is left of removed volumes. Blocks.
+pub fn sweep(root: &Path) -> Result<()> {
+    let entries = fs::read_dir(root).map_err(RuntimeError::io("read", root))?;
+    let is_removed = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(REMOVED);
+    let left: Vec<PathBuf> = entries.flatten().filter(is_removed).map(|entry| entry.path()).collect();
+    std::thread::spawn(move || left.iter().for_each(|dir| _ = fs::remove_dir_all(dir)));
+    Ok(())
+}
+
+/// The names of the volumes. Blocks.
+pub fn names(root: &Path) -> Result<Vec<String>> {
+    let entries = fs::read_dir(root).map_err(RuntimeError::io("read", root))?;
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    Ok(names.filter(|name| is_volume_name(name)).collect())
+}
+
+/// Reads a volume, without its users; `None` if it does not exist. Blocks.
+pub fn read(root: &Path, name: &str) -> Option<Volume> {
+    let path = is_volume_name(name).then(|| root.join(name).join("_data"))?;
+    let meta = fs::metadata(&path).ok().filter(fs::Metadata::is_dir)?;
+    let made = meta.created().or_else(|_| meta.modified()).ok();
+    let made = made.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    let VolumeMetadata { labels, options } = VolumeMetadata::read(root, name);
+    let created_at = u64::try_from(made.as_millis()).unwrap_or(u64::MAX);
+    Some(Volume { name: name.to_owned(), path, created_at, labels, options, ..Volume::default() })
+}
+
+/// Creates a volume. Blocks.
+pub fn create(
+    root: &Path,
+    name: &str,
+    labels: &BTreeMap<String, String>,
+    options: &BTreeMap<String, String>,
+) -> Result<Volume> {
+    if !is_volume_name(name) {
+        return Err(RuntimeError::Invalid(format!(
+            "create {name}: {name:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are \
+             allowed. If you intended to pass a host directory, use absolute path"
+        )));
+    }
+    let dir = root.join(name);
+    durable::create_private_dir(&dir).map_err(RuntimeError::io("create", &dir))?;
+    if !(labels.is_empty() && options.is_empty()) {
+        let metadata = VolumeMetadata { labels: labels.clone(), options: options.clone() };
+        save_json(&dir.join(METADATA_FILE), &metadata)?;
+    }
+    let data = dir.join("_data");
+    fs::create_dir_all(&data).map_err(RuntimeError::io("create", &data))?;
+    read(root, name).ok_or_else(|| no_such(name))
+}
+
+/// Removes a volume with all its files. `guard` is dropped as soon as the name is free, since deleting may take long.
+pub async fn remove(root: &Path, name: &str, guard: impl Send) -> Result<()> {
+    let (dir, away) = (root.join(name), root.join(format!("{REMOVED}{}", ContainerId::random())));
+    let (moved, _guard) = match blocking(|| durable::rename(&dir, &away)) {
+        Ok(()) => {
+            drop(guard);
+            (away, None)
+        }
+        // A full disk may have no room even for the new name.
+        Err(error) if durable::is_full(&error) => (dir, Some(guard)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(no_such(name)),
+        Err(error) => return Err(RuntimeError::io("remove", &dir)(error)),
+    };
+    spawn_blocking(move || fs::remove_dir_all(&moved).map_err(RuntimeError::io("remove", &moved))).await?
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn sweep_deletes_removed_volumes() {
+        let root = tempfile::tempdir().unwrap();
+        let (removed, kept) = (root.path().join(".removed-a"), root.path().join("data"));
+        for dir in [&removed, &kept] {
+            fs::create_dir_all(dir.join("_data")).unwrap();
+        }
+        sweep(root.path()).unwrap();
+        for _ in 0..1000 {
+            if !removed.exists() {
+                break;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        assert!(!removed.exists() && kept.join("_data").exists());
+    }
+}
