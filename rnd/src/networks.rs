@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
@@ -16,12 +17,13 @@ use docker_api::{
 use gossip::{EndpointState, NodeFact, PeerView};
 use node::engine::Engine;
 use proto::{
-    error::{ApiError, Kind},
+    error::{ApiError, Kind, Reason},
     model::{
-        GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkDriver, NetworkId,
+        Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkDriver, NetworkId,
         NetworkScope, NodeId, OverlayOptions,
     },
-    pb, rules,
+    pb,
+    rules::{self, network::is_gateway},
 };
 
 use crate::{
@@ -43,6 +45,12 @@ pub struct TargetNetwork {
 }
 
 impl TargetNetwork {
+    /// The name by which a container has it, else its usual one.
+    pub fn name_in(self, definition: &Definition) -> String {
+        let used = definition.networks.iter().map(|n| &n.network).find(|name| self.names.contains(name));
+        used.cloned().unwrap_or(self.name)
+    }
+
     /// Refuses a network of the swarm that is for services only.
     pub fn check_attachable(&self) -> Result<(), ApiError> {
         self.network.as_ref().map_or(Ok(()), rules::network::attachable)
@@ -51,7 +59,7 @@ impl TargetNetwork {
     /// Also refuses predefined networks that are of no use to another runtime.
     pub fn check_for_cni(&self) -> Result<(), ApiError> {
         let name = self.name.as_str();
-        if self.network.is_none() && [HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK].contains(&name) {
+        if self.network.is_none() && ([HOST_NETWORK, NO_NETWORK].contains(&name) || is_gateway(name)) {
             let why = format!("network {name}: containers of other runtimes cannot use it");
             return Err(ApiError::invalid(why).help("create another network: rnctl network create"));
         }
@@ -80,7 +88,7 @@ impl Networks {
         };
         let swarm =
             swarm.values().map(|n| (network::network(n), n.spec.ingress || used.contains(n.id.as_str())));
-        Ok(swarm.chain(self.local_networks().into_iter().map(|n| (n, true))).collect())
+        Ok(swarm.chain(self.shown_networks().await.into_iter().map(|n| (n, true))).collect())
     }
 
     /// A network with this node's containers on it and, if `verbose`, its services.
@@ -95,13 +103,13 @@ impl Networks {
             rules::network::not_for_services(key).map_or(Ok(()), Err)?;
             vec![network::of_machine(HOST_NETWORK, HOST_NETWORK, HOST, "swarm", self.engine.started_at())]
         } else {
-            self.local_networks()
+            self.shown_networks().await
         };
         let of_swarm =
             if scope == Some(NetworkScope::Local) { BTreeMap::new() } else { self.swarm_networks().await? };
         let all = of_swarm.values().map(network::network).chain(of_machine);
         let all = all.filter(|n| scope.is_none_or(|scope| n.scope == scope.as_str())).collect();
-        let mut found = pick(all, key, |n| &n.id, |n| &n.name)?;
+        let mut found = pick(all, &self.usual_name(key), |n| &n.id, |n| &n.name)?;
         let gossip =
             self.swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone())).await;
         let (Some((id, _)), Some((me, view))) = (of_swarm.get_key_value(found.id.as_str()), gossip) else {
@@ -118,6 +126,34 @@ impl Networks {
             }
         }
         Ok(found)
+    }
+
+    /// The addresses that are assigned on a network. None if this node does not know them, as a worker.
+    pub async fn assigned_on(&self, found: &NetworkInspect) -> Option<Vec<IpAddr>> {
+        let id: NetworkId = found.id.parse().ok()?;
+        let of_members = || {
+            let members = found.containers.values();
+            let texts =
+                members.flat_map(|member| ["IPv4Address", "IPv6Address"].map(|key| member[key].as_str()));
+            texts.filter_map(|text| text?.split('/').next()?.parse().ok()).collect()
+        };
+        if found.scope == NetworkScope::Local.as_str() {
+            return Some(of_members());
+        }
+        let networks = if found.ingress { Vec::new() } else { vec![found.id.clone()] };
+        let request = pb::ListTasksRequest { attached: true, networks, ..Default::default() };
+        let (tasks, services) =
+            (self.managers.tasks(request).await.ok()?, self.managers.services().await.ok()?);
+        let nodes = if found.ingress { self.managers.nodes().await.ok()? } else { Vec::new() };
+        let mut addrs: Vec<IpAddr> = nodes.into_iter().flat_map(|node| node.ingress_addrs).collect();
+        let alive = tasks.into_iter().filter(|task| !task.status.state.is_terminal());
+        for allocation in alive.filter_map(|task| task.allocation) {
+            let here = allocation.attachments.into_iter().filter(|a| a.network == id);
+            addrs.extend(here.flat_map(|a| a.addrs).map(|a| a.addr).chain(allocation.ingress_addrs));
+        }
+        let vips = services.iter().flat_map(|(service, _)| &service.allocation).flat_map(|a| &a.vips);
+        addrs.extend(vips.filter(|vip| vip.network == id).flat_map(|vip| &vip.addrs));
+        Some(addrs)
     }
 
     async fn services_on(
@@ -212,7 +248,9 @@ impl Networks {
                 if self.swarm_networks().await?.values().any(|n| n.spec.name == spec.name) {
                     return Err(taken(&spec.name));
                 }
-                own.create(spec).await?.id.to_string()
+                let made = own.create(spec).await?;
+                warnings.extend(network::warnings(&made.spec, &[]));
+                made.id.to_string()
             }
             NetworkScope::Swarm => {
                 if own.list().iter().any(|n| n.spec.name == spec.name) {
@@ -227,7 +265,13 @@ impl Networks {
                     ));
                 }
                 let request = pb::CreateNetworkRequest { spec: Some((&spec).into()) };
-                let id = self.managers.control().create_network(request).await?.into_inner().id;
+                let made = self.managers.control().create_network(request).await.map_err(ApiError::from);
+                // Docker's status, which is 503 for other requests to a node that is no manager.
+                let made = made.map_err(|error| match error.is(Reason::Membership) {
+                    true => ApiError { kind: Kind::Denied, reason: None, ..error },
+                    false => error,
+                });
+                let id = made?.into_inner().id;
                 // The network exists, so problems are only warnings.
                 warnings.extend(network::warnings(&spec, &self.managers.nodes().await.unwrap_or_default()));
                 id
@@ -254,14 +298,19 @@ impl Networks {
         if let Some(own) = networks.find(&key) {
             return networks.remove(&own.id).await;
         }
-        if let Ok(predefined) = pick(self.local_networks(), &key, |n| &n.id, |n| &n.name) {
-            if predefined.name == GATEWAY_NETWORK {
+        if let Ok(predefined) = pick(self.local_networks(), &self.usual_name(&key), |n| &n.id, |n| &n.name) {
+            if is_gateway(&predefined.name) {
                 return networks.remove_gateway().await;
             }
             return Err(ApiError::denied(format!(
                 "{} is a pre-defined network and cannot be removed",
                 predefined.name
             )));
+        }
+        if self.swarm.with_member(Member::is_manager).await != Some(true) {
+            // Only managers can remove the swarm's networks, but one that is not here is simply missing.
+            let known = self.swarm_networks().await?.into_values().collect();
+            pick(known, &key, |n: &Network| n.id.as_str(), |n| &n.spec.name)?;
         }
         self.managers.control().remove_network(pb::RemoveRequest { key, force: false }).await?;
         Ok(())
@@ -340,6 +389,26 @@ impl Networks {
         let created = self.engine.networks().list();
         all.extend(created.iter().map(|n| network::network(n).with_members(endpoints.on_local(n))));
         all
+    }
+
+    /// The same, with the subnets that the default bridge is going to get if it has not been used yet.
+    async fn shown_networks(&self) -> Vec<NetworkInspect> {
+        let mut all = self.local_networks();
+        if let Some(bridge) = self.engine.networks().default_as_planned().await
+            && let Some(shown) = all.iter_mut().find(|n| n.id == bridge.id.as_str())
+        {
+            *shown = network::network(&bridge);
+        }
+        all
+    }
+
+    /// The gateway bridge answers to both of its names.
+    fn usual_name(&self, key: &str) -> String {
+        match self.engine.networks().gateway() {
+            _ if !is_gateway(key) => key.to_owned(),
+            Some(made) => made.spec.name.clone(),
+            None => GATEWAY_NETWORK.to_owned(),
+        }
     }
 
     /// A stable id of 64 digits for a predefined network of this machine.

@@ -58,6 +58,10 @@ fn without_extras(level: Level, mut command: Command) -> Command {
     match command {
         Command::Once(_, change) if first => return without_extras(level, *change),
         Command::CreateNode(ref mut node) if level < Level::NODE_KEYS => node.keys.clear(),
+        Command::CreateNetwork(ref mut network) if level < Level::NODE_KEYS => {
+            network.spec.written_options.clear();
+            network.spec.ipv6_by_default = false;
+        }
         Command::ReportNode { description: Some(ref mut description), .. } if first => {
             description.gossip_port = None;
             description.generic_resources.0.clear();

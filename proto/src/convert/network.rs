@@ -55,6 +55,8 @@ impl From<model::NetworkSpec> for pb::NetworkSpec {
             ipam: into_all(m.ipam),
             config_from: m.config_from.unwrap_or_default(),
             swarm_scoped: m.swarm_scoped,
+            written_options: m.written_options,
+            ipv6_by_default: m.ipv6_by_default,
         }
     }
 }
@@ -92,6 +94,8 @@ impl TryFrom<pb::NetworkSpec> for model::NetworkSpec {
             ipam: try_all(p.ipam)?,
             config_from: Some(p.config_from).filter(|name| !name.is_empty()),
             swarm_scoped: p.swarm_scoped,
+            written_options: p.written_options,
+            ipv6_by_default: p.ipv6_by_default,
         })
     }
 }

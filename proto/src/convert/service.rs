@@ -16,6 +16,7 @@ impl From<model::PortConfig> for pb::PortConfig {
             protocol: m.protocol.into(),
             target_port: m.target.into(),
             published_port: m.published.into(),
+            last_published_port: m.last_published.map_or(0, Into::into),
             mode: m.mode.into(),
             host_ip: text(&m.host_ip),
             mesh: Some(m.mesh).filter(|mesh| *mesh != model::MeshOptions::default()).map(Into::into),
@@ -32,6 +33,8 @@ impl TryFrom<pb::PortConfig> for model::PortConfig {
             protocol: model::Protocol::from_wire(p.protocol)?,
             target: port("target_port", p.target_port)?,
             published: port("published_port", p.published_port)?,
+            last_published: Some(port("last_published_port", p.last_published_port)?)
+                .filter(|last| *last != 0),
             mode: model::PublishMode::from_wire(p.mode)?,
             host_ip: parse_opt("host_ip", &p.host_ip)?,
             mesh: try_opt(p.mesh)?.unwrap_or_default(),

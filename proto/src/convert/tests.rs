@@ -22,6 +22,7 @@ fn port() -> PortConfig {
         protocol: Protocol::Udp,
         target: 80,
         published: 8080,
+        last_published: Some(8090),
         mode: PublishMode::Host,
         host_ip: Some([10, 0, 0, 1].into()),
         mesh: MeshOptions {
@@ -318,6 +319,8 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
             ingress: true,
             ipv6: false,
             ipam_options: labels(),
+            written_options: labels(),
+            ipv6_by_default: true,
             ipam: vec![IpamConfig {
                 subnet: Some("10.1.0.0/24".parse().unwrap()),
                 ip_range: Some("10.1.0.128/25".parse().unwrap()),

@@ -26,7 +26,7 @@ pub struct Definition {
     pub networks: Vec<EndpointSettings>,
     /// Published ports.
     pub ports: Vec<PortConfig>,
-    /// Exposed ports (`--expose`); informational.
+    /// Ports that it or its image exposes (`--expose`). Links open them.
     pub exposed: Vec<PortConfig>,
     /// Restart policy.
     pub restart: RestartRule,
@@ -189,13 +189,49 @@ impl Definition {
         if wanted.network == BRIDGE_NETWORK && !wanted.links.is_empty() {
             return Err(ApiError::invalid("links are only supported for user-defined networks"));
         }
+        let mut free = self.free_numbers();
+        let of_gateway = if beside_gateway { free.next() } else { None };
+        let number = free.next().unwrap_or_default();
+        let is_unnamed = |i: &&ContainerInterface| {
+            self.networks.iter().any(|n| n.network == i.network && n.interface_name().is_none())
+        };
+        let mut numbered = self.interfaces.iter().filter(is_unnamed).map(|i| i.number).chain(of_gateway);
+        if let Some(name) = wanted.interface_name()
+            && numbered.any(|number| name == format!("eth{number}"))
+        {
+            return Err(rules::interface::taken(&format!("container {}", self.name), name));
+        }
         let mut after = self.clone();
-        let is_free = |number: &u32| !self.interfaces.iter().any(|i| i.number == *number);
-        let number = (0..).filter(is_free).nth(usize::from(beside_gateway)).unwrap_or_default();
         after.interfaces.push(ContainerInterface { number, network: wanted.network.clone(), local: None });
         after.networks.push(wanted);
         rules::definition::check(&after)?;
         Ok(after)
+    }
+
+    /// The definition of a container that does not run, with this endpoint instead of the one it has on that network.
+    ///
+    /// # Errors
+    /// It cannot be connected.
+    pub fn with_endpoint(&self, mut wanted: EndpointSettings) -> Result<Self, ApiError> {
+        let mut after = Self { interfaces: Vec::new(), ..self.clone() };
+        let Some(endpoint) = after.networks.iter_mut().find(|n| n.network == wanted.network) else {
+            return Ok(Self { interfaces: Vec::new(), ..after.connected(wanted, false)? });
+        };
+        if wanted.network == BRIDGE_NETWORK {
+            wanted.links = std::mem::take(&mut endpoint.links);
+        }
+        *endpoint = wanted;
+        rules::definition::check(&after)?;
+        Ok(after)
+    }
+
+    /// Numbers for further interfaces, without those that a user has taken by naming an interface `ethN`.
+    pub fn free_numbers(&self) -> impl Iterator<Item = u32> {
+        (0..).filter(|number| {
+            let name = format!("eth{number}");
+            self.interfaces.iter().all(|i| i.number != *number)
+                && self.networks.iter().all(|n| n.interface_name() != Some(&name))
+        })
     }
 
     /// The definition without the network with one of these names.
@@ -205,8 +241,10 @@ impl Definition {
     pub fn disconnected(&self, names: &[String]) -> Result<Self, ApiError> {
         if !self.networks.iter().any(|n| names.contains(&n.network)) {
             let (name, network) = (&self.name, names.last().map_or("", String::as_str));
-            return Err(ApiError::precondition(format!(
-                "container {name} is not connected to the network {network}"
+            // Docker's status, and its words, which differ for a container that runs.
+            let the = if self.interfaces.is_empty() { "the " } else { "" };
+            return Err(ApiError::internal(format!(
+                "container {name} is not connected to {the}network {network}"
             )));
         }
         if self.is_on_host_network() {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{Link, Mac};
+use crate::rules::interface;
 
 /// Settings of a container's endpoint on one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +24,13 @@ pub struct EndpointSettings {
     pub link_local: Vec<IpAddr>,
     /// Options of the interface ([`crate::rules::interface`]).
     pub driver_opts: BTreeMap<String, String>,
+}
+
+impl EndpointSettings {
+    /// The name that the user has chosen for the interface.
+    pub fn interface_name(&self) -> Option<&str> {
+        self.driver_opts.get(interface::NAME).map(String::as_str)
+    }
 }
 
 /// A sysctl of one interface.

@@ -50,6 +50,10 @@ pub struct NetworkSpec {
     pub config_from: Option<String>,
     /// A swarm-wide name for a driver with local scope (`--scope swarm`): each node creates its own part.
     pub swarm_scoped: bool,
+    /// The options as the client wrote them, unknown ones too; empty if they are exactly the driver's.
+    pub written_options: BTreeMap<String, String>,
+    /// It has IPv6 although the client has not asked for it.
+    pub ipv6_by_default: bool,
 }
 
 impl Default for NetworkSpec {
@@ -68,6 +72,8 @@ impl Default for NetworkSpec {
             ipam: Vec::new(),
             config_from: None,
             swarm_scoped: false,
+            written_options: BTreeMap::new(),
+            ipv6_by_default: false,
         }
     }
 }
@@ -78,6 +84,11 @@ impl NetworkSpec {
         if self.swarm_scoped { NetworkScope::Swarm } else { self.driver.scope() }
     }
 
+    /// Its options as users see them. Tools compare them with what they have sent.
+    pub fn options(&self) -> BTreeMap<String, String> {
+        if self.written_options.is_empty() { self.driver.options() } else { self.written_options.clone() }
+    }
+
     /// Whether this is a configuration network (`--config-only`), which only others refer to.
     pub const fn is_configuration(&self) -> bool {
         matches!(self.driver, NetworkDriver::Configuration(_))
@@ -86,9 +97,10 @@ impl NetworkSpec {
     /// This spec with the options and subnets of its configuration network.
     ///
     /// # Errors
-    /// The options belong to another driver.
+    /// The driver refuses a value.
     pub fn configured_by(mut self, configuration: &Self) -> Result<Self, DriverError> {
         self.driver = NetworkDriver::parse(self.driver.name(), &configuration.driver.options())?;
+        self.written_options = configuration.options();
         for (key, value) in &configuration.labels {
             self.labels.entry(key.clone()).or_insert_with(|| value.clone());
         }
@@ -97,6 +109,11 @@ impl NetworkSpec {
         self.ipam_options.clone_from(&configuration.ipam_options);
         self.ipam.clone_from(&configuration.ipam);
         Ok(self)
+    }
+
+    /// Whether the subnet's address family is enabled.
+    pub fn has_family_of(&self, subnet: &IpNet) -> bool {
+        if subnet.addr().is_ipv4() { self.ipv4 } else { self.ipv6 }
     }
 
     /// The gateway that the user chose for a subnet.

@@ -38,6 +38,8 @@ pub struct PortConfig {
     pub target: Port,
     /// The port on the nodes. 0 in a spec = chosen from 30000-32767; 0 in host mode = chosen by the node.
     pub published: Port,
+    /// For containers started by hand: the first free port from `published` to this one is taken (`-p 8095-8096:80`).
+    pub last_published: Option<Port>,
     /// How it is reached.
     pub mode: PublishMode,
     /// The only address at which the node publishes it; none = all, unspecified = all of that family.
@@ -56,6 +58,15 @@ impl PortConfig {
         let target = number.parse().ok().filter(|n| *n != 0).ok_or("a port is a number from 1 to 65535")?;
         let protocol = protocol.parse().map_err(|_| "a protocol is tcp, udp or sctp")?;
         Ok(Self { protocol, target, mode: PublishMode::Host, ..Self::default() })
+    }
+
+    /// Docker's `HostPort`: a number, a range, or empty for any free port.
+    pub fn host_port(&self) -> String {
+        match (self.published, self.last_published) {
+            (0, _) => String::new(),
+            (port, None) => port.to_string(),
+            (first, Some(last)) => format!("{first}-{last}"),
+        }
     }
 }
 

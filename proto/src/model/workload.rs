@@ -10,6 +10,7 @@ use super::{
     Attachment, ContainerId, ContainerSpec, InterfaceSysctl, InvalidId, Link, Mac, NetworkId, PortConfig,
     Resources, ServiceId, SubnetAddr, Task, TaskId, TaskState, TaskStatus,
 };
+use crate::rules::interface::{self, InterfaceOptions};
 
 /// Length of a container's id; a task's id is shorter.
 const CONTAINER_ID: usize = 64;
@@ -168,6 +169,10 @@ pub struct Endpoint {
     pub gateway_priority: i32,
     /// Links: names that only this workload resolves. They take precedence over others.
     pub links: Vec<Link>,
+    /// Containers whose exposed ports it may reach even if the bridge keeps its containers apart (`--link`).
+    pub linked: Vec<ContainerId>,
+    /// Its own exposed ports.
+    pub exposed: Vec<PortConfig>,
     /// The user's settings for the interface.
     pub interface: InterfaceSettings,
     /// The interface created by the network's plugin, if it has one.
@@ -209,6 +214,8 @@ impl Endpoint {
             aliases: Vec::new(),
             gateway_priority: 0,
             links: Vec::new(),
+            linked: Vec::new(),
+            exposed: Vec::new(),
             interface: InterfaceSettings::default(),
             device: None,
         }
@@ -268,7 +275,16 @@ impl Workload {
     pub fn of_task(task: &Arc<Task>) -> Self {
         let allocation = task.allocation.clone().unwrap_or_default();
         let disabled = task.spec.container.disables_ipv6();
-        let endpoint = |(n, a)| Endpoint::of_swarm(n, a).without_disabled(disabled);
+        let endpoint = |(number, attachment): (u32, Attachment)| {
+            let config = task.spec.networks.iter().find(|n| n.target == attachment.network.as_str());
+            // The managers have checked them.
+            let options = config.and_then(|config| interface::options(&config.driver_opts).ok());
+            let InterfaceOptions { name, sysctls } = options.unwrap_or_default();
+            let interface = InterfaceSettings { name, sysctls, addrs: Vec::new() };
+            Endpoint { interface, ..Endpoint::of_swarm(number, attachment) }.without_disabled(disabled)
+        };
+        let names = task.spec.networks.iter().filter_map(|n| n.driver_opts.get(interface::NAME));
+        let numbers = (0..).filter(|number| names.clone().all(|name| *name != format!("eth{number}")));
         let mut spec = task.spec.container.clone();
         spec.log_driver = spec.log_driver.or_else(|| task.log_driver.clone());
         Self {
@@ -277,7 +293,7 @@ impl Workload {
             spec,
             limits: task.spec.limits,
             host_network: task.spec.is_on_host_network(),
-            endpoints: (0..).zip(allocation.attachments).map(endpoint).collect(),
+            endpoints: numbers.zip(allocation.attachments).map(endpoint).collect(),
             ingress_addrs: allocation
                 .ingress_addrs
                 .into_iter()

@@ -64,9 +64,6 @@ fn check_networks(definition: &Definition, object: &str) -> Result<(), ApiError>
                 "container cannot be connected to multiple networks with one of the networks in private (none) mode",
             ));
         }
-        NetworkMode::None if !definition.ports.is_empty() => {
-            return Err(ApiError::invalid("--publish has no effect without a network").help("leave out -p"));
-        }
         NetworkMode::Host | NetworkMode::None => {}
     }
     for (i, endpoint) in definition.networks.iter().enumerate() {
@@ -75,6 +72,11 @@ fn check_networks(definition: &Definition, object: &str) -> Result<(), ApiError>
             return Err(ApiError::invalid(format!("network {network} is specified twice")));
         }
         check_endpoint(object, endpoint)?;
+        if let Some(name) = endpoint.interface_name()
+            && definition.networks[..i].iter().any(|other| other.interface_name() == Some(name))
+        {
+            return Err(rules::interface::taken(object, name));
+        }
     }
     Ok(())
 }
@@ -120,7 +122,8 @@ fn check_endpoint(object: &str, endpoint: &EndpointSettings) -> Result<(), ApiEr
         return Err(ApiError::invalid("network-scoped aliases are only supported for user-defined networks")
             .help("for instance: rnctl network create app; then --network app --network-alias …"));
     }
-    if has_none && !(link_local.is_empty() && driver_opts.is_empty() && endpoint.mac.is_none()) {
+    let of_interface = rules::interface::options(driver_opts)? != Default::default();
+    if has_none && (!link_local.is_empty() || of_interface || endpoint.mac.is_some()) {
         return Err(ApiError::invalid(format!(
             "{object}: --mac-address, --link-local-ip and driver options cannot be used with network \
              {network}, where it has no interface of its own"
@@ -134,8 +137,7 @@ fn check_endpoint(object: &str, endpoint: &EndpointSettings) -> Result<(), ApiEr
             .help("use letters, digits, '-' and '_'; begin and end with a letter or digit"));
         }
     }
-    link_local.iter().try_for_each(|addr| rules::interface::link_local(*addr))?;
-    rules::interface::options(driver_opts).map(drop)
+    link_local.iter().try_for_each(|addr| rules::interface::link_local(*addr))
 }
 
 #[cfg(test)]
@@ -176,13 +178,13 @@ mod tests {
         check(&on(&["none"])).unwrap();
         check(&on(&["bridge"])).unwrap();
         let port = PortConfig { target: 80, ..PortConfig::default() };
+        check(&Definition { ports: vec![port], ..on(&["none"]) }).unwrap();
         for (definition, words) in [
             (Definition { name: "-x".into(), ..on(&["app"]) }, "Invalid container name"),
             (Definition { name: "x".into(), ..on(&["app"]) }, "Invalid container name"),
             (on(&["app", "app"]), "network app is specified twice"),
             (on(&["host", "app"]), "both user-defined and host"),
             (on(&["none", "app"]), "private (none) mode"),
-            (Definition { ports: vec![port], ..on(&["none"]) }, "without a network"),
             (
                 Definition { auto_remove: true, restart: RestartRule::Always, ..on(&["app"]) },
                 "--restart and --rm",
@@ -260,6 +262,11 @@ mod tests {
         host.networks[0].links = vec!["a:b".parse().unwrap()];
         assert!(refused(&host).contains("host type networking can't be used with links"));
         let odd = EndpointSettings { driver_opts: [("a".into(), "b".into())].into(), ..endpoint("app") };
-        assert!(refused(&on(&[odd])).contains("unknown endpoint option \"a\""));
+        check(&on(&[odd])).unwrap();
+        let named = |network: &str| EndpointSettings {
+            driver_opts: [(rules::interface::NAME.into(), "lan0".into())].into(),
+            ..endpoint(network)
+        };
+        assert!(refused(&on(&[named("app"), named("more")])).contains("lan0 is taken"));
     }
 }

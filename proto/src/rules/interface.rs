@@ -24,20 +24,34 @@ pub struct InterfaceOptions {
 /// Parses the options of an endpoint.
 ///
 /// # Errors
-/// An option is unknown, or its value is invalid.
+/// A value is invalid. Unknown options are ignored, as in Docker.
 pub fn options(options: &BTreeMap<String, String>) -> Result<InterfaceOptions, ApiError> {
     let mut read = InterfaceOptions::default();
     for (key, value) in options {
         match key.as_str() {
             SYSCTLS => read.sysctls = value.split(',').map(sysctl).collect::<Result<_, _>>()?,
             NAME => read.name = Some(name(value)?),
-            _ => {
-                return Err(ApiError::unsupported(format!("unknown endpoint option {key:?}"))
-                    .help(format!("the options are {SYSCTLS} and {NAME}")));
-            }
+            _ => {}
         }
     }
     Ok(read)
+}
+
+/// A warning for each of these options of an endpoint that has no meaning.
+pub fn warnings<'a>(
+    network: &str,
+    options: impl Iterator<Item = &'a String>,
+) -> impl Iterator<Item = String> {
+    let unknown = options.filter(|key| !matches!(key.as_str(), SYSCTLS | NAME));
+    unknown.map(move |key| {
+        format!("endpoint option {key:?} on network {network} is not known and has no effect")
+    })
+}
+
+/// The error if a container has an interface of this name already.
+pub fn taken(object: &str, name: &str) -> ApiError {
+    ApiError::invalid(format!("{object}: interface name {name} is taken"))
+        .help(format!("choose another name, or leave out {NAME}"))
 }
 
 /// Whether this is a valid device name for the kernel, and needs no quoting in `nft`.
@@ -120,6 +134,8 @@ mod tests {
         for bad in ["", "lo", "a b", "a/b", "sixteen-letters-"] {
             assert!(read(NAME, bad).is_err(), "{bad}");
         }
-        assert!(read("colour", "red").unwrap_err().message.contains("colour"));
+        assert_eq!(read("colour", "red"), Ok(InterfaceOptions::default()));
+        let said: Vec<String> = warnings("app", [NAME.to_owned(), "colour".to_owned()].iter()).collect();
+        assert!(said.len() == 1 && said[0].contains("\"colour\" on network app"), "{said:?}");
     }
 }

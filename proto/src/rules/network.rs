@@ -6,11 +6,16 @@ use ipnet::IpNet;
 
 use crate::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkSpec},
+    model::{BRIDGE_NETWORK, GATEWAY_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkScope, NetworkSpec},
 };
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5), in bytes.
 pub const V6_LEAST_MTU: u32 = 1280;
+
+/// Whether this is a name of the gateway bridge: ours, or Docker's.
+pub fn is_gateway(name: &str) -> bool {
+    matches!(name, GATEWAY_NETWORK | "docker_gwbridge")
+}
 
 /// Why a service cannot use a network that every machine has by itself, and what to use instead; none if it can. The message
 /// is complete, because Docker's clients show nothing else.
@@ -60,18 +65,14 @@ pub fn is_own_ipam(driver: &str) -> bool {
     matches!(driver, "" | "default")
 }
 
-/// Checks the IPAM driver and its options.
+/// Checks the IPAM driver.
 ///
 /// # Errors
-/// The driver or an option is not supported.
+/// It is not the built-in one.
 pub fn ipam_driver(object: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     if !is_own_ipam(&spec.ipam_driver) {
         return Err(ApiError::unsupported(format!("{object}: unknown IPAM driver {:?}", spec.ipam_driver))
             .help("leave out --ipam-driver"));
-    }
-    if let Some(key) = spec.ipam_options.keys().next() {
-        return Err(ApiError::unsupported(format!("{object}: unknown IPAM option {key:?}"))
-            .help("leave out --ipam-opt: the default IPAM driver has no options"));
     }
     Ok(())
 }
@@ -144,13 +145,9 @@ fn usable(object: &str, spec: &NetworkSpec, subnet: IpNet, longest: u8) -> Resul
     }
     let addr = subnet.addr();
     let family = if addr.is_ipv6() { "IPv6" } else { "IPv4" };
-    if addr.is_ipv6() && !spec.ipv6 {
-        return Err(ApiError::invalid(format!(
-            "{object}: subnet {subnet} is IPv6, but IPv6 is disabled for this network"
-        ))
-        .help("leave out --ipv6=false"));
-    }
-    if addr.is_loopback() || addr.is_multicast() || is_link_local(addr) {
+    // Stand-ins for a cloud's metadata service need such a subnet. In a swarm, the routing mesh uses these addresses.
+    let may_be_link_local = addr.is_ipv4() && spec.driver.scope() == NetworkScope::Local;
+    if addr.is_loopback() || addr.is_multicast() || (is_link_local(addr) && !may_be_link_local) {
         return Err(ApiError::invalid(format!("{object}: subnet {subnet} cannot be used for a network"))
             .help("use one from 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or fc00::/7"));
     }
@@ -173,8 +170,9 @@ pub fn is_any(subnet: &IpNet) -> bool {
 /// # Errors
 /// It lies outside the subnet, or is the network or broadcast address.
 pub fn host_address(object: &str, what: &str, addr: IpAddr, subnet: IpNet) -> Result<(), ApiError> {
-    let reserved = addr == subnet.network() || (addr.is_ipv4() && addr == subnet.broadcast());
-    if !subnet.contains(&addr) || reserved {
+    let is_end = addr == subnet.network() || (addr.is_ipv4() && addr == subnet.broadcast());
+    // A /31 has two hosts and nothing else (RFC 3021).
+    if !subnet.contains(&addr) || (is_end && subnet.max_prefix_len() - subnet.prefix_len() > 1) {
         return Err(ApiError::invalid(format!(
             "{object}: {what} {addr} is not a host address of subnet {subnet}"
         )));
@@ -216,7 +214,7 @@ pub fn one_of_each_family(object: &str, ipam: &[IpamConfig]) -> Result<(), ApiEr
     for v6 in [false, true] {
         let mut subnets = ipam.iter().filter_map(|c| c.subnet).filter(|s| s.addr().is_ipv6() == v6);
         if let (Some(first), Some(second)) = (subnets.next(), subnets.next()) {
-            return Err(ApiError::unsupported(format!(
+            return Err(ApiError::denied(format!(
                 "{object}: {first} and {second} are both {} subnets, but this network can have only one per \
                  family",
                 if v6 { "IPv6" } else { "IPv4" }

@@ -11,7 +11,14 @@ pub fn bind(text: &str) -> Result<Vec<PortConfig>, String> {
     let (host_ip, ports) = if text.contains('=') { (None, text) } else { address(text)? };
     // `127.0.0.1::80`: any free port.
     let ports = ports.strip_prefix(':').unwrap_or(ports);
-    let bound = publish(ports)?;
+    let mut bound = publish(ports)?;
+    // `8080-8082:80`: one free port of the range.
+    if let [first, .., last] = bound.as_slice()
+        && first.target == last.target
+        && !ports.contains('=')
+    {
+        bound = vec![PortConfig { last_published: Some(last.published), ..first.clone() }];
+    }
     if bound.iter().any(|port| port.mesh != MeshOptions::default()) {
         return Err(format!("{text:?}: for containers, host_ip is the only option of a port"));
     }
@@ -53,7 +60,7 @@ mod tests {
     fn seen(text: &str) -> String {
         let one = |p: PortConfig| {
             let ip = p.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
-            format!("{ip}|{}|{}/{}", p.published, p.target, p.protocol)
+            format!("{ip}|{}|{}/{}", p.host_port(), p.target, p.protocol)
         };
         match bind(text) {
             Ok(ports) => ports.into_iter().map(one).collect::<Vec<_>>().join(" "),
@@ -64,10 +71,11 @@ mod tests {
     #[test]
     fn all_forms() {
         for (text, want) in [
-            ("80", "|0|80/tcp"),
+            ("80", "||80/tcp"),
             ("8080:80/udp", "|8080|80/udp"),
             ("127.0.0.1:8080:80", "127.0.0.1|8080|80/tcp"),
-            ("127.0.0.1::80", "127.0.0.1|0|80/tcp"),
+            ("127.0.0.1::80", "127.0.0.1||80/tcp"),
+            ("8095-8097:80", "|8095-8097|80/tcp"),
             ("[::1]:8080:80", "::1|8080|80/tcp"),
             ("::1:8080:80", "::1|8080|80/tcp"),
             ("127.0.0.1:7000-7001:70-71", "127.0.0.1|7000|70/tcp 127.0.0.1|7001|71/tcp"),

@@ -10,10 +10,7 @@ use docker_api::{
 };
 use http::StatusCode;
 use node::engine::Engine;
-use proto::{
-    error::ApiError,
-    model::{IpamConfig, Network, NetworkScope, Timestamp},
-};
+use proto::model::{IpamConfig, Network, NetworkScope, Timestamp};
 use serde_json::Value;
 
 use super::{
@@ -24,23 +21,34 @@ use super::{
 use crate::networks::{Networks, not_found};
 
 /// `GET /networks`.
-pub async fn list(State(networks): State<Networks>, query: Params) -> Answer {
+pub async fn list(State(networks): State<Networks>, Version(version): Version, query: Params) -> Answer {
     let filters = query.filters(&network::FILTERS)?;
     network::check_filters(&filters)?;
     let all = networks.list(filters.has("dangling")).await?.into_iter();
-    json(&all.filter(|(n, used)| network::matches(n, &filters, *used)).map(|(n, _)| n).collect::<Vec<_>>())
+    let matching = all.filter(|(n, used)| network::matches(n, &filters, *used));
+    json(&matching.map(|(n, _)| n.as_shown_in(version)).collect::<Vec<_>>())
 }
 
 /// `GET /networks/{id}`.
-pub async fn inspect(State(networks): State<Networks>, Key(key): Key, query: Params) -> Answer {
+pub async fn inspect(
+    State(networks): State<Networks>,
+    Version(version): Version,
+    Key(key): Key,
+    query: Params,
+) -> Answer {
     let scope = match query.text("scope") {
         "" => None,
-        "swarm" => Some(NetworkScope::Swarm),
-        "local" => Some(NetworkScope::Local),
-        "global" => return Err(not_found(&key).into()),
-        scope => return Err(ApiError::invalid(format!("invalid scope {scope:?}")).into()),
+        scope => Some(NetworkScope::parse(scope).ok_or_else(|| not_found(&key))?),
     };
-    json(&networks.inspect(&key, scope, query.flag("verbose")).await?)
+    let mut found = networks.inspect(&key, scope, query.flag("verbose")).await?.as_shown_in(version);
+    // Clients name a scope to look up an id, once for each service of a stack. That must not list all services each time.
+    if version >= network::WITH_STATUS
+        && scope != Some(NetworkScope::Swarm)
+        && let Some(assigned) = networks.assigned_on(&found).await
+    {
+        found = found.with_status(&assigned);
+    }
+    json(&found)
 }
 
 /// `POST /networks/create`.
@@ -79,7 +87,8 @@ pub async fn connect(
     let target = networks.find(key).await?;
     let id = engine.containers().by_hand(&connect.container)?;
     target.check_attachable()?;
-    let endpoint = connect.endpoint_config.on(target.name)?;
+    let endpoint =
+        connect.endpoint_config.on(target.name_in(&engine.containers().inspect(&id)?.definition))?;
     engine.containers().connect(&id, endpoint).await?;
     Ok(Response::default())
 }
@@ -92,9 +101,16 @@ pub async fn disconnect(
     Json(body): Json<Disconnect>,
 ) -> Answer {
     body.check()?;
-    let target = networks.find(key).await?;
     let id = engine.containers().by_hand(&body.container)?;
-    engine.containers().disconnect(&id, target.names).await?;
+    let names = match networks.find(key.clone()).await {
+        Ok(target) => target.names,
+        // A container that does not run may be on a network that is gone.
+        Err(_) if engine.containers().inspect(&id)?.definition.networks.iter().any(|n| n.network == key) => {
+            vec![key]
+        }
+        Err(error) => return Err(error.into()),
+    };
+    engine.containers().disconnect(&id, names).await?;
     Ok(Response::default())
 }
 

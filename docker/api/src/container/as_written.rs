@@ -2,6 +2,7 @@
 //! but `inspect` must return the original text: some clients compare it with their own settings, or create the container
 //! again from it.
 
+use proto::model::{BRIDGE_NETWORK, OF_CONTAINER};
 use serde_json::{Map, Value, json};
 
 use crate::json::means_something;
@@ -41,7 +42,15 @@ fn chosen(fields: Option<&Value>, names: &[&str]) -> Map<String, Value> {
 /// The part of the body of `POST /containers/create` that is stored.
 pub(crate) fn of(body: &Value) -> String {
     let mut kept = chosen(Some(body), &CONFIG);
-    kept.insert("HostConfig".into(), chosen(body.get("HostConfig"), &HOST_CONFIG).into());
+    let mut host = chosen(body.get("HostConfig"), &HOST_CONFIG);
+    // Docker shows the default network by its name, and another container by its id.
+    match body["HostConfig"]["NetworkMode"].as_str() {
+        None => {}
+        Some(mode) if mode.starts_with(OF_CONTAINER) => {}
+        Some("" | "default") => _ = host.insert("NetworkMode".into(), BRIDGE_NETWORK.into()),
+        Some(mode) => _ = host.insert("NetworkMode".into(), mode.into()),
+    }
+    kept.insert("HostConfig".into(), host.into());
     Value::Object(kept).to_string()
 }
 

@@ -1,9 +1,6 @@
 //! Docker's `HostConfig`: its fields, how they are read into the model, and how they are shown from it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    num::NonZero,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
     error::ApiError,
@@ -462,7 +459,7 @@ pub(super) fn show(container: &ContainerView, written: &AsWritten) -> Value {
     };
     let mut bindings = BTreeMap::<String, Vec<PortBinding>>::new();
     for port in &definition.ports {
-        let (host_ip, host_port) = (or_empty(port.host_ip), or_empty(NonZero::new(port.published)));
+        let (host_ip, host_port) = (or_empty(port.host_ip), port.host_port());
         bindings.entry(port_key(port)).or_default().push(PortBinding { host_ip, host_port });
     }
     let links = definition.links().iter().map(|link| format!("/{}:/{name}/{}", link.container, link.alias));

@@ -76,7 +76,7 @@ impl From<&model::Network> for AttachedNetwork {
             spec: AttachedNetworkSpec {
                 name: shown.name,
                 labels: shown.labels,
-                driver_configuration: driver(n.spec.driver.name(), n.spec.driver.options()),
+                driver_configuration: driver(n.spec.driver.name(), n.spec.options()),
                 ipv6_enabled: n.spec.ipv6,
                 internal: n.spec.internal,
                 attachable: n.spec.attachable,

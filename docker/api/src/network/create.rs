@@ -5,12 +5,9 @@ use std::{collections::BTreeMap, net::IpAddr};
 use ipnet::IpNet;
 use proto::{
     error::ApiError,
-    model::{
-        DRIVERS, DriverError, GATEWAY_NETWORK, IpamConfig, NetworkDriver, NetworkScope, NetworkSpec, Node,
-        PluginDriver,
-    },
+    model::{DRIVERS, DriverError, IpamConfig, NetworkDriver, NetworkScope, NetworkSpec, Node, PluginDriver},
     parse::address,
-    rules::network::{V6_LEAST_MTU, is_any, is_own_ipam, overlap},
+    rules::network::{V6_LEAST_MTU, is_any, is_gateway, is_own_ipam, overlap},
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +16,9 @@ use crate::{
     request::version::ApiVersion,
 };
 
-/// Docker's option for IPv6; it takes precedence over `EnableIPv6`.
+/// Options that stand for `EnableIPv4` and `EnableIPv6` if those are absent.
+const OPTION_IPV4: &str = "com.docker.network.enable_ipv4";
+/// See [`NetworkCreateRequest::enable_ipv6`].
 pub const OPTION_IPV6: &str = "com.docker.network.enable_ipv6";
 
 /// Clients use these for "no driver" and for Docker's driver `null`; no plugin has such a name.
@@ -27,6 +26,8 @@ const NO_PLUGINS: [&str; 2] = ["", "none"];
 
 /// Since this version, the host part of a subnet must be zero.
 const EXACT_SUBNETS: ApiVersion = ApiVersion::minor(44);
+/// Before this version, `EnableIPv6` only tells whether IPv6 was asked for: clients send `false` if the user says nothing.
+pub(super) const OPTIONAL_IPV6: ApiVersion = ApiVersion::minor(46);
 
 /// The body of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -56,9 +57,8 @@ pub struct NetworkCreateRequest {
     /// Whether it has IPv4; yes if absent.
     #[serde(rename = "EnableIPv4")]
     pub enable_ipv4: Option<bool>,
-    /// Whether it has IPv6. An overlay has it unless [`OPTION_IPV6`] is false or its MTU is too small: up to version 1.47,
-    /// Docker's clients send `false` if the user says nothing. A local network has it if this is true or it has an IPv6
-    /// subnet.
+    /// Whether it has IPv6; if absent, as [`OPTION_IPV6`] says. Without either, an overlay has it unless its MTU is too
+    /// small, and a local network if it has an IPv6 subnet.
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: Option<bool>,
     /// Options of its driver.
@@ -68,9 +68,12 @@ pub struct NetworkCreateRequest {
 }
 
 impl NetworkCreateRequest {
-    /// Adapts the request to the client's API version: before 1.44, a subnet could be given as any address in it.
+    /// Adapts the request to the client's API version.
     #[must_use]
     pub fn as_meant_in(mut self, version: ApiVersion) -> Self {
+        if version < OPTIONAL_IPV6 {
+            self.enable_ipv6.take_if(|enabled| !*enabled);
+        }
         if version < EXACT_SUBNETS {
             for text in self.ipam.config.iter_mut().map(|config| &mut config.subnet) {
                 if let Ok(subnet) = text.parse::<IpNet>() {
@@ -85,11 +88,9 @@ impl NetworkCreateRequest {
     #[must_use]
     pub fn with_options(mut self, by_driver: &BTreeMap<String, BTreeMap<String, String>>) -> Self {
         let driver = if self.driver.is_empty() { "bridge" } else { &self.driver };
-        for (key, value) in by_driver.get(driver).into_iter().flatten() {
-            // Clients send `false` if the user says nothing, so only `true` counts.
-            if key != OPTION_IPV6 || self.enable_ipv6 != Some(true) {
-                self.options.entry(key.clone()).or_insert_with(|| value.clone());
-            }
+        let defaults = by_driver.get(driver).filter(|_| self.config_from.network.is_empty());
+        for (key, value) in defaults.into_iter().flatten() {
+            self.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
         self
     }
@@ -163,12 +164,16 @@ impl NetworkCreateRequest {
         } else if config_from.is_some() {
             is_configured_elsewhere(&request)?;
         }
-        let mut options = request.options;
-        let ipv6 = options.remove(OPTION_IPV6);
-        let ipv6 = ipv6.map(|text| proto::rules::mount::boolean(OPTION_IPV6, &text)).transpose()?;
-        if ipv6 == Some(false) && request.enable_ipv6 == Some(true) {
-            return Err(ApiError::invalid(format!("EnableIPv6 and {OPTION_IPV6} have different values")));
-        }
+        let mut options = request.options.clone();
+        let mut family = |field: Option<bool>, key| {
+            let option = options.remove(key).filter(|_| field.is_none());
+            option
+                .map(|text| proto::rules::mount::boolean(key, &text))
+                .transpose()
+                .map(|option| field.or(option))
+        };
+        let (ipv4, ipv6) =
+            (family(request.enable_ipv4, OPTION_IPV4)?, family(request.enable_ipv6, OPTION_IPV6)?);
         let ipam_driver = request.ipam.driver;
         let ipam: Result<Vec<IpamConfig>, ApiError> =
             request.ipam.config.into_iter().map(TryInto::try_into).collect();
@@ -177,6 +182,11 @@ impl NetworkCreateRequest {
             ..error
         })?;
         let name = if request.driver.is_empty() { "bridge" } else { request.driver.as_str() };
+        let is_local = DRIVERS.iter().any(|row| row.name == name && row.scope == NetworkScope::Local);
+        let swarm_scoped = is_local && request.scope == NetworkScope::Swarm.as_str();
+        if swarm_scoped {
+            options.clear();
+        }
         let driver = match plugin {
             Some(scope) => Ok(NetworkDriver::Plugin(PluginDriver { name: name.to_owned(), scope, options })),
             None if request.config_only => NetworkDriver::configuration(options),
@@ -202,13 +212,11 @@ impl NetworkCreateRequest {
             ))
             .help("specify the options with the network itself"));
         }
-        let is_swarms = request.scope == NetworkScope::Swarm.as_str();
-        let swarm_scoped = scope == NetworkScope::Local && is_swarms && plugin.is_none();
         if !swarm_scoped
             && !matches!(request.scope.as_str(), "" | "global")
             && request.scope != scope.as_str()
         {
-            return Err(ApiError::unsupported(format!(
+            return Err(ApiError::denied(format!(
                 "network {}: scope {:?}: networks of driver {:?} are of scope {:?}",
                 request.name,
                 request.scope,
@@ -217,14 +225,15 @@ impl NetworkCreateRequest {
             ))
             .help("leave out --scope"));
         }
-        let has_v6_subnet = || ipam.iter().filter_map(|c| c.subnet).any(|s| s.addr().is_ipv6());
-        let is_asked_for = request.enable_ipv6 == Some(true) || has_v6_subnet();
-        let ipv6 = ipv6.unwrap_or(match &driver {
-            _ if is_asked_for => true,
-            NetworkDriver::Overlay(options) => options.mtu.is_none_or(|mtu| mtu >= V6_LEAST_MTU),
-            // The gateway network carries published ports of both families.
-            _ => request.name == GATEWAY_NETWORK,
-        });
+        let has_v6_subnet = ipam.iter().filter_map(|c| c.subnet).any(|s| s.addr().is_ipv6());
+        let ipv6 = ipv6.or(has_v6_subnet.then_some(true));
+        let ipv6_by_default = ipv6.is_none()
+            && match &driver {
+                NetworkDriver::Overlay(options) => options.mtu.is_none_or(|mtu| mtu >= V6_LEAST_MTU),
+                // The gateway network carries published ports of both families.
+                _ => is_gateway(&request.name),
+            };
+        let written_options = Some(request.options).filter(|written| *written != driver.options());
         Ok(NetworkSpec {
             name: request.name,
             labels: request.labels,
@@ -232,25 +241,28 @@ impl NetworkCreateRequest {
             internal: request.internal,
             attachable: request.attachable,
             ingress: request.ingress,
-            ipv4: request.enable_ipv4.unwrap_or(true),
-            ipv6,
+            ipv4: ipv4.unwrap_or(true),
+            ipv6: ipv6.unwrap_or(ipv6_by_default),
             ipam_driver: if ipam_driver.is_empty() { "default".into() } else { ipam_driver },
             ipam_options: request.ipam.options.unwrap_or_default(),
             ipam,
             config_from,
             swarm_scoped,
+            written_options: written_options.unwrap_or_default(),
+            ipv6_by_default,
         })
     }
 }
 
 /// Warnings for the user about this network; `nodes` are those that it spans.
 pub fn warnings(spec: &NetworkSpec, nodes: &[Node]) -> Vec<String> {
-    let NetworkDriver::Overlay(options) = &spec.driver else { return Vec::new() };
+    let mut warnings = ignored(spec);
+    let NetworkDriver::Overlay(options) = &spec.driver else { return warnings };
     let name = &spec.name;
     let small = options.mtu.filter(|mtu| !spec.ipv6 && *mtu < V6_LEAST_MTU);
-    let small = small.map(|mtu| {
+    warnings.extend(small.map(|mtu| {
         format!("network {name} has only IPv4: its MTU is {mtu}, but IPv6 needs at least {V6_LEAST_MTU}")
-    });
+    }));
     let chosen = spec.ipam.iter().filter_map(|config| config.subnet).filter(|subnet| !is_any(subnet));
     let hidden = chosen.filter_map(|subnet| {
         let is_there = |own: &IpNet| overlap(own, &subnet);
@@ -264,7 +276,32 @@ pub fn warnings(spec: &NetworkSpec, nodes: &[Node]) -> Vec<String> {
             node.hostname()
         ))
     });
-    small.into_iter().chain(hidden).collect()
+    warnings.extend(hidden);
+    warnings
+}
+
+/// Warnings about what is stored and shown but has no effect, as in Docker.
+fn ignored(spec: &NetworkSpec) -> Vec<String> {
+    let (name, driver, options) = (&spec.name, spec.driver.name(), spec.options());
+    if spec.swarm_scoped && !(options.is_empty() && spec.ipam.is_empty()) {
+        return vec![format!(
+            "options and subnets of network {name} have no effect: a {driver} network with scope swarm takes them \
+             from a configuration network on each node (--config-only, --config-from)"
+        )];
+    }
+    let unknown = options
+        .keys()
+        .filter(|key| !spec.driver.knows(key) && ![OPTION_IPV4, OPTION_IPV6].contains(&key.as_str()));
+    let unknown =
+        unknown.map(|key| format!("option {key:?} of network {name} is not known and has no effect"));
+    let of_ipam = spec.ipam_options.keys().filter(|_| is_own_ipam(&spec.ipam_driver));
+    let of_ipam =
+        of_ipam.map(|key| format!("IPAM option {key:?} of network {name} is not known and has no effect"));
+    let subnets =
+        spec.ipam.iter().filter_map(|config| config.subnet).filter(|subnet| !spec.has_family_of(subnet));
+    let subnets = subnets
+        .map(|subnet| format!("subnet {subnet} of network {name} has no effect: its family is disabled"));
+    unknown.chain(of_ipam).chain(subnets).collect()
 }
 
 /// Checks that a configuration-only network has no other settings; libnetwork's messages.

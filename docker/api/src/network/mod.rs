@@ -5,6 +5,7 @@ pub mod cni;
 pub mod connect;
 mod create;
 mod services;
+mod status;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -22,8 +23,14 @@ use serde_json::{Value, json};
 pub use crate::network::{
     create::{NetworkCreateRequest, NetworkCreateResponse, OPTION_IPV6, warnings},
     services::{NetworkEndpoint, ServiceInfo, TaskInfo, endpoints, services_on},
+    status::{IpamStatus, NetworkStatus, SubnetStatus, WITH_STATUS},
 };
-use crate::{json::empty, request::filters::Filters, rn::NetworkExtra, time};
+use crate::{
+    json::empty,
+    request::{filters::Filters, version::ApiVersion},
+    rn::NetworkExtra,
+    time,
+};
 
 /// Filters of the network list.
 pub const FILTERS: [&str; 7] = ["id", "name", "label", "driver", "scope", "type", "dangling"];
@@ -73,12 +80,25 @@ pub struct NetworkInspect {
     /// Services on it, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub services: Option<BTreeMap<String, ServiceInfo>>,
+    /// How many of its addresses are in use; not in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<NetworkStatus>,
+    /// It has IPv6 although nobody has asked for it.
+    #[serde(skip)]
+    pub ipv6_by_default: bool,
     /// Fields that Docker does not have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rn: Option<NetworkExtra>,
 }
 
 impl NetworkInspect {
+    /// Adapts it to the client's API version, so that the client finds what it has sent.
+    #[must_use]
+    pub fn as_shown_in(mut self, version: ApiVersion) -> Self {
+        self.enable_ipv6 &= !(self.ipv6_by_default && version < create::OPTIONAL_IPV6);
+        self
+    }
+
     /// Adds this node's containers on it.
     pub fn with_members(self, members: Vec<model::NetworkMember>) -> Self {
         let entries = members.into_iter().map(|member| {
@@ -175,6 +195,7 @@ fn auxiliary(network: &model::Network, subnet: &IpNet) -> BTreeMap<String, Strin
 
 fn subnets(network: &model::Network) -> Vec<IpamSubnet> {
     let text = |value: Option<String>| value.unwrap_or_default();
+    let is_unused = |config: &&IpamConfig| config.subnet.is_some_and(|s| !network.spec.has_family_of(&s));
     match &network.allocation {
         Some(allocation) => allocation
             .subnets
@@ -190,6 +211,7 @@ fn subnets(network: &model::Network) -> Vec<IpamSubnet> {
                 },
                 auxiliary_addresses: auxiliary(network, &s.subnet),
             })
+            .chain(network.spec.ipam.iter().filter(is_unused).map(IpamSubnet::from))
             .collect(),
         None => network.spec.ipam.iter().map(IpamSubnet::from).collect(),
     }
@@ -197,7 +219,7 @@ fn subnets(network: &model::Network) -> Vec<IpamSubnet> {
 
 /// A network in the form of Docker's API.
 pub fn network(network: &model::Network) -> NetworkInspect {
-    let mut options = network.spec.driver.options();
+    let mut options = network.spec.options();
     if let (Some(allocation), NetworkDriver::Overlay(_)) = (&network.allocation, &network.spec.driver) {
         // Show the VNI, but the MTU only if the user set it: docker-compose recreates a network if its options differ from
         // the file's, except for the VNI.
@@ -211,6 +233,7 @@ pub fn network(network: &model::Network) -> NetworkInspect {
         driver: network.spec.driver.name().into(),
         enable_ipv4: network.spec.ipv4,
         enable_ipv6: network.spec.ipv6,
+        ipv6_by_default: network.spec.ipv6_by_default,
         ipam: Ipam {
             driver: network.spec.ipam_driver.clone(),
             options: Some(network.spec.ipam_options.clone()).filter(|o| !o.is_empty()),
@@ -242,6 +265,7 @@ pub fn of_machine(
         created: time::rfc3339(created_at),
         scope: scope.into(),
         driver: driver.into(),
+        enable_ipv4: true,
         ipam: Ipam { driver: "default".into(), ..Ipam::default() },
         ..NetworkInspect::default()
     }
@@ -272,7 +296,6 @@ const PREDEFINED: [&str; 4] = [BRIDGE_NETWORK, HOST_NETWORK, NO_NETWORK, GATEWAY
 /// A value is not valid.
 pub fn check_filters(filters: &Filters) -> Result<(), ApiError> {
     filters.check_values("type", &["custom", "builtin"])?;
-    filters.check_values("scope", &["swarm", "local", "global"])?;
     filters.switch("dangling").map(drop)
 }
 

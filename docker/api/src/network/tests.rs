@@ -6,7 +6,48 @@ use super::*;
 use crate::{json::read, request::version::ApiVersion};
 
 fn spec(body: &str) -> Result<NetworkSpec, ApiError> {
-    read::<NetworkCreateRequest>(body.as_bytes())?.try_into()
+    spec_in(45, body)
+}
+
+fn spec_in(minor: u32, body: &str) -> Result<NetworkSpec, ApiError> {
+    read::<NetworkCreateRequest>(body.as_bytes())?.as_meant_in(ApiVersion::minor(minor)).try_into()
+}
+
+fn shown(spec: &NetworkSpec) -> NetworkInspect {
+    let id = model::NetworkId::of_machine();
+    let (meta, conditions) = Default::default();
+    network(&model::Network { id, meta, spec: spec.clone(), allocation: None, conditions })
+}
+
+#[test]
+fn ipv6_follows_the_rules_of_each_version() {
+    for (minor, said, has, is_shown) in [
+        (45, "false", true, false),
+        (45, "true", true, true),
+        (46, "false", false, false),
+        (46, "null", true, true),
+    ] {
+        let made = spec_in(minor, &format!(r#"{{"Driver":"overlay","EnableIPv6":{said}}}"#)).unwrap();
+        let shown = shown(&made).as_shown_in(ApiVersion::minor(minor));
+        assert_eq!((made.ipv6, shown.enable_ipv6), (has, is_shown), "1.{minor}: {said}");
+    }
+}
+
+#[test]
+fn options_are_shown_as_sent_and_unknown_ones_named() {
+    let options = json!({"encrypted": "true", "colour": "red", OPTION_IPV6: "0"});
+    let body = json!({"Name": "n", "Driver": "overlay", "Options": options, "IPAM": {"Options": {"a": "b"}}});
+    let made = spec(&body.to_string()).unwrap();
+    assert_eq!((json!(shown(&made).options), made.ipv6), (options, false));
+    let said = warnings(&made, &[]);
+    assert!(
+        said.len() == 2 && said[0].contains("\"colour\"") && said[1].contains("IPAM option \"a\""),
+        "{said:?}"
+    );
+
+    let of_nodes = spec(r#"{"Driver":"macvlan","Scope":"swarm","Options":{"parent":"eth0"}}"#).unwrap();
+    assert_eq!((of_nodes.driver.parent(), shown(&of_nodes).options.len()), (None, 1));
+    assert!(warnings(&of_nodes, &[])[0].contains("--config-from"));
 }
 
 #[test]
@@ -98,7 +139,7 @@ fn the_daemons_options_count_where_a_request_says_nothing() {
     let made = |body: &str, ipv6: &str| {
         let by_driver = BTreeMap::from([("bridge".to_owned(), options(ipv6).into())]);
         let request = read::<NetworkCreateRequest>(body.as_bytes()).unwrap().with_options(&by_driver);
-        let spec = NetworkSpec::try_from(request).unwrap();
+        let spec = NetworkSpec::try_from(request.as_meant_in(ApiVersion::minor(45))).unwrap();
         (spec.ipv6, spec.driver.options().get(mtu).cloned().unwrap_or_default())
     };
     assert_eq!(made(r#"{"Name":"a","EnableIPv6":false}"#, "true"), (true, "1400".into()));
@@ -132,11 +173,6 @@ fn what_is_not_there_is_refused_by_name() {
         (r#"{"Name":"n","Driver":"macvlan","Options":{"parent":"lo"}}"#, 400, "parent=lo"),
         (r#"{"Name":"n","Driver":"host"}"#, 403, "\"host\" network"),
         (
-            r#"{"Name":"n","Driver":"overlay","Options":{"com.docker.network.bridge.name":"br0"}}"#,
-            400,
-            "bridge.name",
-        ),
-        (
             r#"{"Name":"n","Driver":"overlay","Options":{"com.docker.network.driver.mtu":"9"}}"#,
             400,
             "MTU \"9\"",
@@ -163,11 +199,6 @@ fn settings_may_be_those_of_a_configuration_network() {
     let of_swarm = spec(&format!(r#"{{{plain},"Scope":"swarm","Attachable":true}}"#)).unwrap();
     assert_eq!((of_swarm.scope(), of_swarm.driver.scope()), (NetworkScope::Swarm, NetworkScope::Local));
 
-    let shown = |spec: &NetworkSpec| {
-        let id = model::NetworkId::of_machine();
-        let (meta, conditions) = Default::default();
-        network(&model::Network { id, meta, spec: spec.clone(), allocation: None, conditions })
-    };
     let (config, referring) = (shown(&mine), shown(&of_swarm));
     assert_eq!(
         (config.config_only, config.scope.as_str(), config.options["parent"].as_str()),

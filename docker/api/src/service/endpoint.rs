@@ -70,6 +70,7 @@ impl TryFrom<PortConfig> for model::PortConfig {
             protocol,
             target: number("TargetPort", port.target_port)?,
             published: number("PublishedPort", port.published_port)?,
+            last_published: None,
             mode,
             host_ip: None,
             mesh: MeshOptions::default(),

@@ -3,7 +3,7 @@
 use std::{fmt, net::IpAddr};
 
 use super::{
-    DriverError, NetworkDriver, OPTION_MTU, Options, mtu,
+    DriverError, LEAST_MTU, NetworkDriver, OPTION_MTU, Options, mtu,
     option::{interface_name, one_of, refused, set_options, word},
 };
 use crate::rules::interface::LONGEST_NAME;
@@ -17,10 +17,25 @@ const DEFAULT: &str = "com.docker.network.bridge.default_bridge";
 const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
 const MODES: [&str; 2] =
     ["com.docker.network.bridge.gateway_mode_ipv4", "com.docker.network.bridge.gateway_mode_ipv6"];
+const INHIBIT_IPV4: &str = "com.docker.network.bridge.inhibit_ipv4";
+const TRUSTED: &str = "com.docker.network.bridge.trusted_host_interfaces";
+const SOURCES: [&str; 2] = ["com.docker.network.host_ipv4", "com.docker.network.host_ipv6"];
 
-/// All option names, for error messages.
-pub(super) const KNOWN: &str = "com.docker.network.bridge.name, …enable_icc, …enable_ip_masquerade, …host_binding_ipv4, …gateway_mode_ipv4, \
-     …gateway_mode_ipv6, com.docker.network.driver.mtu and com.docker.network.container_iface_prefix";
+pub(super) const KNOWN: &[&str] = &[
+    OPTION_BRIDGE_NAME,
+    OPTION_MTU,
+    ICC,
+    MASQUERADE,
+    BINDING,
+    DEFAULT,
+    INTERFACE_PREFIX,
+    MODES[0],
+    MODES[1],
+    INHIBIT_IPV4,
+    TRUSTED,
+    SOURCES[0],
+    SOURCES[1],
+];
 
 /// Leaves room for the interface's number.
 const LONGEST_PREFIX: usize = LONGEST_NAME - 3;
@@ -64,7 +79,7 @@ impl fmt::Display for GatewayMode {
 pub struct BridgeOptions {
     /// Name of the bridge device; none = `br-` and the first digits of the network's id.
     pub device: Option<String>,
-    /// MTU of the endpoints, from 576 (RFC 791); none = 1500.
+    /// MTU of the endpoints; none = 1500.
     pub mtu: Option<u32>,
     /// Inter-container connectivity; none = yes.
     pub icc: Option<bool>,
@@ -78,6 +93,12 @@ pub struct BridgeOptions {
     pub modes: [Option<GatewayMode>; 2],
     /// This is the default network, for containers whose users name none.
     pub is_default: bool,
+    /// The machine has no IPv4 address on the bridge: the gateway is somebody else's.
+    pub inhibit_ipv4: bool,
+    /// The machine's interfaces from which published ports are also reachable at the containers' own addresses.
+    pub trusted: Vec<String>,
+    /// Source addresses of outgoing IPv4 and IPv6 traffic; none = that of the interface by which it leaves.
+    pub sources: [Option<IpAddr>; 2],
 }
 
 impl BridgeOptions {
@@ -101,6 +122,10 @@ impl BridgeOptions {
             (MODES[0], four.is_some()),
             (MODES[1], six.is_some()),
             (DEFAULT, self.is_default),
+            (INHIBIT_IPV4, self.inhibit_ipv4),
+            (TRUSTED, !self.trusted.is_empty()),
+            (SOURCES[0], self.sources[0].is_some()),
+            (SOURCES[1], self.sources[1].is_some()),
         ];
         settings.into_iter().find(|(_, is_set)| *is_set).map(|(key, _)| key)
     }
@@ -118,6 +143,10 @@ impl BridgeOptions {
             (MODES[0], v4.map(|m| m.to_string())),
             (MODES[1], v6.map(|m| m.to_string())),
             (DEFAULT, self.is_default.then(|| "true".to_owned())),
+            (INHIBIT_IPV4, self.inhibit_ipv4.then(|| "true".to_owned())),
+            (TRUSTED, (!self.trusted.is_empty()).then(|| self.trusted.join(":"))),
+            (SOURCES[0], self.sources[0].map(|a| a.to_string())),
+            (SOURCES[1], self.sources[1].map(|a| a.to_string())),
         ])
     }
 }
@@ -134,8 +163,9 @@ pub(super) fn parse(options: &Options) -> Result<NetworkDriver, DriverError> {
     let mut read = BridgeOptions::default();
     for (key, text) in options {
         match key.as_str() {
+            OPTION_BRIDGE_NAME | INTERFACE_PREFIX if text.is_empty() => {}
             OPTION_BRIDGE_NAME => read.device = Some(interface_name(key, text)?),
-            OPTION_MTU => read.mtu = Some(mtu(text)?),
+            OPTION_MTU => read.mtu = mtu(text, LEAST_MTU)?,
             ICC => read.icc = Some(boolean(key, text)?),
             MASQUERADE => read.masquerade = Some(boolean(key, text)?),
             BINDING => {
@@ -151,7 +181,18 @@ pub(super) fn parse(options: &Options) -> Result<NetworkDriver, DriverError> {
                 let mode = one_of(&GatewayMode::ALL, key, text, "nat, nat-unprotected, routed or isolated")?;
                 read.modes[usize::from(key == MODES[1])] = Some(mode);
             }
-            _ => return Err(DriverError::Option { driver: "bridge", key: key.clone() }),
+            INHIBIT_IPV4 => read.inhibit_ipv4 = boolean(key, text)?,
+            TRUSTED => {
+                let names = text.split(':').filter(|name| !name.is_empty());
+                read.trusted = names.map(|name| interface_name(key, name)).collect::<Result<_, _>>()?;
+            }
+            key if SOURCES.contains(&key) => {
+                let v6 = key == SOURCES[1];
+                let addr = text.trim().parse().ok().filter(|addr: &IpAddr| addr.is_ipv6() == v6);
+                let wanted = if v6 { "an IPv6 address" } else { "an IPv4 address" };
+                read.sources[usize::from(v6)] = Some(addr.ok_or_else(|| refused(key, text, wanted))?);
+            }
+            _ => {}
         }
     }
     Ok(NetworkDriver::Bridge(read))
@@ -178,11 +219,16 @@ mod tests {
             (INTERFACE_PREFIX, "net"),
             (MODES[0], "nat-unprotected"),
             (MODES[1], "routed"),
+            (INHIBIT_IPV4, "true"),
+            (TRUSTED, "eth0:wg0"),
+            (SOURCES[0], "192.0.2.7"),
+            (SOURCES[1], "2001:db8::7"),
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into();
         let driver = parse(&options).unwrap();
         assert_eq!(driver.options(), options);
+        assert!(options.keys().all(|key| driver.knows(key)) && !driver.knows("parent"));
         let NetworkDriver::Bridge(read) = driver else { panic!("{driver:?}") };
         assert!(read.masquerades(true) && !read.masquerades(false), "routed addresses are not translated");
         assert_eq!(parse(&Options::new()).unwrap().options(), Options::new(), "nothing was said");
@@ -191,14 +237,14 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_named() {
         for (key, text) in [
-            (OPTION_BRIDGE_NAME, ""),
             (OPTION_BRIDGE_NAME, "a/b"),
             (OPTION_BRIDGE_NAME, "a\"b"),
             (OPTION_BRIDGE_NAME, "sixteen-letters."),
             (ICC, "maybe"),
             (BINDING, "here"),
             (MODES[0], "bridged"),
-            ("com.docker.network.bridge.vlan", "7"),
+            (TRUSTED, "eth0:a b"),
+            (SOURCES[0], "::1"),
         ] {
             let error = read(key, text).map_err(|e| e.of("app").to_string()).unwrap_err();
             assert!(error.contains(key) && error.contains("network app"), "{error}");

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::{
-    DriverError, NetworkDriver, OPTION_MTU, Options, mtu,
+    DriverError, LEAST_MTU, NetworkDriver, OPTION_MTU, Options, mtu,
     option::{self, interface_name, refused, set_options, word},
 };
 
@@ -14,9 +14,8 @@ const MACVLAN_MODE: &str = "macvlan_mode";
 const IPVLAN_MODE: &str = "ipvlan_mode";
 const IPVLAN_FLAG: &str = "ipvlan_flag";
 
-/// All option names, for error messages.
-pub(super) const MACVLAN_KNOWN: &str = "parent, macvlan_mode and com.docker.network.driver.mtu";
-pub(super) const IPVLAN_KNOWN: &str = "parent, ipvlan_mode, ipvlan_flag and com.docker.network.driver.mtu";
+pub(super) const MACVLAN_KNOWN: &[&str] = &[OPTION_PARENT, MACVLAN_MODE, OPTION_MTU];
+pub(super) const IPVLAN_KNOWN: &[&str] = &[OPTION_PARENT, IPVLAN_MODE, IPVLAN_FLAG, OPTION_MTU];
 
 /// Which containers on the same parent can reach each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -99,7 +98,7 @@ pub struct MacvlanOptions {
     pub parent: Option<String>,
     /// Which containers reach each other; none = `bridge`.
     pub mode: Option<MacvlanMode>,
-    /// MTU of the endpoints, from 576 (RFC 791); none = the parent's.
+    /// MTU of the endpoints; none = the parent's.
     pub mtu: Option<u32>,
 }
 
@@ -172,8 +171,8 @@ pub(super) fn macvlan(options: &Options) -> Result<NetworkDriver, DriverError> {
             MACVLAN_MODE => {
                 read.mode = one_of(&MacvlanMode::ALL, key, text, "bridge, private, vepa or passthru")?;
             }
-            OPTION_MTU => read.mtu = Some(mtu(text)?),
-            _ => return Err(DriverError::Option { driver: "macvlan", key: key.clone() }),
+            OPTION_MTU => read.mtu = mtu(text, LEAST_MTU)?,
+            _ => {}
         }
     }
     Ok(NetworkDriver::Macvlan(read))
@@ -186,8 +185,8 @@ pub(super) fn ipvlan(options: &Options) -> Result<NetworkDriver, DriverError> {
             OPTION_PARENT => read.parent = parent(text)?,
             IPVLAN_MODE => read.mode = one_of(&IpvlanMode::ALL, key, text, "l2, l3 or l3s")?,
             IPVLAN_FLAG => read.flag = one_of(&IpvlanFlag::ALL, key, text, "bridge, private or vepa")?,
-            OPTION_MTU => read.mtu = Some(mtu(text)?),
-            _ => return Err(DriverError::Option { driver: "ipvlan", key: key.clone() }),
+            OPTION_MTU => read.mtu = mtu(text, LEAST_MTU)?,
+            _ => {}
         }
     }
     Ok(NetworkDriver::Ipvlan(read))
@@ -222,10 +221,8 @@ mod tests {
             ("macvlan", OPTION_PARENT, "lo", "loopback"),
             ("macvlan", OPTION_PARENT, "a name", "interface"),
             ("macvlan", MACVLAN_MODE, "l2", "passthru"),
-            ("macvlan", IPVLAN_MODE, "l2", "macvlan_mode"),
             ("ipvlan", IPVLAN_MODE, "l4", "l3s"),
             ("ipvlan", IPVLAN_FLAG, "passthru", "vepa"),
-            ("ipvlan", "vlan", "7", "ipvlan_flag"),
         ] {
             let error = NetworkDriver::parse(driver, &options(&[(key, value)])).unwrap_err().of("lan");
             let text = format!("{error} {}", error.help.clone().unwrap_or_default());

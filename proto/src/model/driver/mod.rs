@@ -3,7 +3,7 @@
 //! Driver names and options arrive as text: from the command line, in Docker's JSON, on the wire. [`NetworkDriver::parse`]
 //! converts them once, at the edge; the rest of the code sees typed values only. A new driver is a variant of
 //! [`NetworkDriver`] with its options, and a row in [`DRIVERS`]. Options of third-party drivers stay text, since only the
-//! plugin understands them.
+//! plugin understands them. As in Docker, options that a driver does not know are ignored ([`NetworkDriver::knows`]).
 
 mod bridge;
 mod lan;
@@ -28,6 +28,10 @@ pub const OPTION_ENCRYPTED: &str = "encrypted";
 /// Overlay option: the kind of encryption, if not ESP. The only value is [`WIREGUARD`].
 const OPTION_ENCRYPTION: &str = "encryption";
 const WIREGUARD: &str = "wireguard";
+
+/// What every IPv4 link has to carry, and what every host has to accept (RFC 791).
+const LEAST_MTU: u32 = 68;
+const LEAST_OVERLAY_MTU: u32 = 576;
 
 /// Options under Docker's names, as users type them.
 type Options = BTreeMap<String, String>;
@@ -131,17 +135,6 @@ pub enum DriverError {
     /// There is no driver of that name, or users cannot create networks with it.
     #[error("unknown driver {0:?}")]
     Driver(String),
-    /// The driver has no such option.
-    #[error("option {key:?} is not known for {driver} networks")]
-    Option {
-        /// The driver.
-        driver: &'static str,
-        /// The option.
-        key: String,
-    },
-    /// No single driver has all of these options.
-    #[error("no driver supports all of the options {0}")]
-    Options(String),
     /// Not a number, or out of range.
     #[error("invalid MTU {0:?}")]
     Mtu(String),
@@ -167,27 +160,9 @@ impl DriverError {
         match self {
             Self::Driver(_) => ApiError::unsupported(what)
                 .help(format!("for instance: rnctl network create -d overlay {network}")),
-            Self::Option { driver, .. } => {
-                let known = match *driver {
-                    "bridge" => bridge::KNOWN.to_owned(),
-                    "macvlan" => lan::MACVLAN_KNOWN.to_owned(),
-                    "ipvlan" => lan::IPVLAN_KNOWN.to_owned(),
-                    _ => format!(
-                        "{OPTION_MTU}, {OPTION_VNI}, {OPTION_ENCRYPTED} and {OPTION_ENCRYPTION}={WIREGUARD}"
-                    ),
-                };
-                ApiError::unsupported(what).help(format!("leave it out; the options are {known}"))
-            }
-            Self::Options(_) => ApiError::unsupported(what).help(format!(
-                "bridge supports {}; macvlan supports {}; ipvlan supports {}",
-                bridge::KNOWN,
-                lan::MACVLAN_KNOWN,
-                lan::IPVLAN_KNOWN
-            )),
             Self::Value { wanted, .. } => ApiError::invalid(what).help(format!("it must be {wanted}")),
-            Self::Mtu(_) => {
-                ApiError::invalid(what).help("it must be a number between 576 and 65535 (IPv6 needs 1280)")
-            }
+            Self::Mtu(_) => ApiError::invalid(what)
+                .help("it must be a number between 68 and 65535 (overlays need 576, and IPv6 needs 1280)"),
             Self::Vni(_) => {
                 ApiError::invalid(what).help(format!("it must be a number between 1 and {}", Vni::LAST))
             }
@@ -205,7 +180,7 @@ impl NetworkDriver {
     /// Parses a driver and its options.
     ///
     /// # Errors
-    /// Users cannot create networks with that driver, it has no such option, or a value is invalid.
+    /// Users cannot create networks with that driver, or a value is invalid.
     pub fn parse(driver: &str, options: &Options) -> Result<Self, DriverError> {
         match DRIVERS.iter().find(|row| row.name == driver).and_then(|row| row.parse) {
             Some(parse) => parse(options),
@@ -216,19 +191,13 @@ impl NetworkDriver {
     /// Options of a configuration network. They may belong to any driver.
     ///
     /// # Errors
-    /// No driver for local networks has all of these options, or a value is invalid.
+    /// A driver for local networks refuses a value.
     pub fn configuration(options: Options) -> Result<Self, DriverError> {
-        let mut refused = None;
-        for row in DRIVERS.iter().filter(|row| row.scope == NetworkScope::Local) {
-            match row.parse.map(|parse| parse(&options)) {
-                Some(Ok(_)) => return Ok(Self::Configuration(options)),
-                // A driver knows the option but refuses the value: that is the better error.
-                Some(Err(error)) if !matches!(error, DriverError::Option { .. }) => refused = Some(error),
-                Some(Err(_)) | None => {}
-            }
+        for parse in DRIVERS.iter().filter(|row| row.scope == NetworkScope::Local).filter_map(|row| row.parse)
+        {
+            parse(&options)?;
         }
-        let named = || options.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        Err(refused.unwrap_or_else(|| DriverError::Options(named())))
+        Ok(Self::Configuration(options))
     }
 
     /// Docker's name.
@@ -241,6 +210,19 @@ impl NetworkDriver {
             Self::Configuration(_) => "null",
             Self::Plugin(plugin) => &plugin.name,
         }
+    }
+
+    /// Whether an option has a meaning for it.
+    pub fn knows(&self, key: &str) -> bool {
+        let known: &[&str] = match self {
+            Self::Overlay(_) => &[OPTION_MTU, OPTION_VNI, OPTION_ENCRYPTED, OPTION_ENCRYPTION],
+            Self::Bridge(_) => bridge::KNOWN,
+            Self::Macvlan(_) => lan::MACVLAN_KNOWN,
+            Self::Ipvlan(_) => lan::IPVLAN_KNOWN,
+            Self::Configuration(_) => &[bridge::KNOWN, lan::MACVLAN_KNOWN, lan::IPVLAN_KNOWN].concat(),
+            Self::Plugin(_) => return true,
+        };
+        known.contains(&key)
     }
 
     /// Scope of its networks.
@@ -313,10 +295,11 @@ impl OverlayOptions {
     }
 }
 
-/// An MTU that an IPv4 network may have (RFC 791).
-fn mtu(text: &str) -> Result<u32, DriverError> {
+/// Parses an MTU; 0 stands for the default.
+fn mtu(text: &str, least: u32) -> Result<Option<u32>, DriverError> {
     match text.trim().parse() {
-        Ok(mtu @ 576..=65535) => Ok(mtu),
+        Ok(0) => Ok(None),
+        Ok(mtu) if (least..=65535).contains(&mtu) => Ok(Some(mtu)),
         _ => Err(DriverError::Mtu(text.to_owned())),
     }
 }
@@ -325,7 +308,7 @@ fn overlay(options: &Options) -> Result<NetworkDriver, DriverError> {
     let mut read = OverlayOptions::default();
     for (key, value) in options {
         match key.as_str() {
-            OPTION_MTU => read.mtu = Some(mtu(value)?),
+            OPTION_MTU => read.mtu = mtu(value, LEAST_OVERLAY_MTU)?,
             OPTION_VNI => {
                 let vni = |text: &str| match text.trim().parse().map(Vni) {
                     Ok(vni) if (Vni(1)..=Vni::LAST).contains(&vni) => Ok(vni),
@@ -340,7 +323,7 @@ fn overlay(options: &Options) -> Result<NetworkDriver, DriverError> {
                 let ways = [(WIREGUARD, OverlayEncryption::Wireguard)];
                 read.encryption = Some(option::one_of(&ways, key, value, wanted)?);
             }
-            _ => return Err(DriverError::Option { driver: "overlay", key: key.clone() }),
+            _ => {}
         }
     }
     Ok(NetworkDriver::Overlay(read))
@@ -380,12 +363,6 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_named() {
         for (key, value, kind, words) in [
-            (
-                "com.docker.network.bridge.name",
-                "br0",
-                Kind::Unsupported,
-                "bridge.name\" is not known for overlay",
-            ),
             (OPTION_ENCRYPTION, "rot13", Kind::Invalid, "option encryption=rot13 is invalid"),
             (OPTION_MTU, "100", Kind::Invalid, "invalid MTU \"100\""),
             (OPTION_MTU, "big", Kind::Invalid, "invalid MTU"),
@@ -419,17 +396,9 @@ mod tests {
         {
             assert_eq!(read(said).map(|driver| driver.options().len()), Ok(said.len()));
         }
-        for (said, words) in [
-            (&[(OPTION_PARENT, "eth0"), (OPTION_BRIDGE_NAME, "br0")][..], "bridge.name, parent"),
-            (&[("vlan", "7")], "vlan"),
-            (&[(OPTION_PARENT, "lo")], "parent=lo"),
-        ] {
-            let error = read(said).map_err(|error| error.of("mine")).err();
-            assert!(
-                error.as_ref().is_some_and(|e| e.message.contains(words) && e.help.is_some()),
-                "{error:?}"
-            );
-        }
+        let odd = read(&[("vlan", "7")]);
+        assert_eq!(odd.map(|driver| (driver.knows("vlan"), driver.knows(OPTION_PARENT))), Ok((false, true)));
+        assert!(matches!(read(&[(OPTION_PARENT, "lo")]), Err(DriverError::Value { .. })));
     }
 
     #[test]

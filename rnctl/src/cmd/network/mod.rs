@@ -276,7 +276,7 @@ impl CreateArgs {
         let subnets = subnets::ipam(&self.subnet, &self.ip_range, &self.gateway, &self.aux_address)?;
         let mut options = keyval::map(&self.opt);
         if self.ipv6 == Some(false) && (overlay || self.name == GATEWAY_NETWORK) {
-            // Docker's clients send `EnableIPv6: false` also if the user said nothing, so this option must say it.
+            // Daemons of earlier releases take `EnableIPv6: false` for nothing said.
             options.insert(OPTION_IPV6.into(), "false".into());
         }
         Ok(NetworkCreateRequest {

@@ -22,7 +22,7 @@ use super::{
     ContainerStatus, Containers, Rejoin, StopOptions, SwarmAccess, SwarmServices,
     attach::{AttachProgress, NetworkAttach},
     is_alive, links,
-    run::{Run, ended, released, running, with_settings, workload},
+    run::{Run, ended, of_container, released, running, workload},
     store::Definitions,
 };
 use crate::{failed_start, host_gateway, tasks::Network as _};
@@ -581,7 +581,11 @@ impl ContainerController {
             )));
         }
         self.redefine(wanted)?;
-        if self.run.as_ref().is_some_and(|run| run.up) {
+        if let Some(run) = self.run.as_ref().filter(|run| run.up) {
+            let mut workload = Workload::clone(&run.workload);
+            let stays = |id: &ContainerId| self.definition.links().iter().any(|l| l.container == id.as_str());
+            workload.endpoints.iter_mut().for_each(|endpoint| endpoint.linked.retain(stays));
+            self.rewire(workload).await?;
             let edits = vec![HostsEdit::Unlink(alias.to_owned())];
             self.runtime().edit_resolution(&self.definition.id, edits, false).await?;
         }
@@ -650,7 +654,8 @@ impl ContainerController {
         if !self.definition.has_sandbox() {
             return Ok(());
         }
-        for (number, endpoint) in (0..).zip(self.definition.networks.clone()) {
+        let numbers: Vec<u32> = self.definition.free_numbers().take(self.definition.networks.len()).collect();
+        for (number, endpoint) in numbers.into_iter().zip(self.definition.networks.clone()) {
             let local = match networks.find(&endpoint.network) {
                 None if endpoint.network == BRIDGE_NETWORK => return Err(no_default_bridge()),
                 None => None,
@@ -693,13 +698,12 @@ impl ContainerController {
 
     /// Connects it to a local network or, if it does not run, to any.
     async fn connect(&mut self, wanted: EndpointSettings) -> Result<(), ApiError> {
-        let mut after = self.definition.connected(wanted.clone(), false)?;
         let networks = self.containers.0.networks.clone();
         networks.check(&wanted)?;
         if !self.is_active() {
-            after.interfaces.clear();
-            return self.redefine(after);
+            return self.redefine(self.definition.with_endpoint(wanted)?);
         }
+        let mut after = self.definition.connected(wanted.clone(), false)?;
         let mut workload = Workload::clone(&self.changeable()?.workload);
         // The swarm's networks come through `rejoin`, unless the container was started after that was
         // decided.
@@ -708,7 +712,7 @@ impl ContainerController {
         if let Some(interface) = after.interfaces.last_mut() {
             let endpoint = Endpoint::new(network.id.clone(), interface.number, addrs.clone());
             interface.local = Some((network.id.clone(), addrs));
-            workload.endpoints.push(with_settings(endpoint, &wanted, &after.spec));
+            workload.endpoints.push(of_container(endpoint, &wanted, &after));
         }
         let done = self.change(after, workload).await;
         if done.is_err() {

@@ -1,11 +1,13 @@
 //! Completes and checks the definition of a new container, by what this machine has.
 
+use std::collections::BTreeSet;
+
 use image::Platform;
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, CreateOptions, Definition, LogDriver, Mount, MountKind, MountPoint, NetworkMode,
-        OF_CONTAINER, PortConfig, Routing, Timestamp,
+        BRIDGE_NETWORK, CreateOptions, Definition, EndpointSettings, LogDriver, Mount, MountKind, MountPoint,
+        NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
     },
     rules,
 };
@@ -25,12 +27,15 @@ pub(super) fn complete(
         )));
     }
     let image = runtime.images.store.resolve(&definition.spec.image);
-    if options.publish_all {
+    if definition.has_sandbox() {
         let of_image = image.iter().flat_map(|image| image.document.config.exposed_ports.keys());
         // Invalid ports in an image are ignored.
-        let of_image = of_image.filter_map(|text| PortConfig::exposed(text).ok());
-        add_exposed(&mut definition.ports, definition.exposed.iter().cloned().chain(of_image));
+        add_exposed(&mut definition.exposed, of_image.filter_map(|text| PortConfig::exposed(text).ok()));
     }
+    if options.publish_all {
+        add_exposed(&mut definition.ports, definition.exposed.iter().cloned());
+    }
+    merge_endpoints(&mut definition.networks, &containers.0.networks);
     for (key, read_only) in &options.volumes_from {
         let other = containers.inspect(&containers.resolve(key)?)?;
         inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
@@ -42,6 +47,23 @@ pub(super) fn complete(
     definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
     definition.created_at = Timestamp::now();
     resolve_references(containers, definition)
+}
+
+/// Leaves one endpoint of a local network that is listed both by name and by id: the first that has settings.
+fn merge_endpoints(endpoints: &mut Vec<EndpointSettings>, networks: &LocalNetworks) {
+    let id = |endpoint: &EndpointSettings| networks.find(&endpoint.network).map(|network| network.id.clone());
+    for endpoint in std::mem::take(endpoints) {
+        let own = id(&endpoint);
+        match endpoints.iter_mut().find(|other| own.is_some() && id(other) == own) {
+            Some(other)
+                if *other == EndpointSettings { network: other.network.clone(), ..Default::default() } =>
+            {
+                *other = endpoint;
+            }
+            Some(_) => {}
+            None => endpoints.push(endpoint),
+        }
+    }
 }
 
 /// Adds another container's mounts, where their targets are free. A tmpfs belongs to its container.
@@ -66,9 +88,10 @@ fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: b
 /// A container does not exist, or cannot be linked to.
 fn resolve_references(containers: &Containers, definition: &mut Definition) -> Result<(), ApiError> {
     let missing = |key: &str, what: &str| ApiError::invalid(format!("{what}: No such container: {key}"));
-    if let NetworkMode::Container(key) = definition.network_mode() {
-        let id = containers.resolve(key);
-        let id = id.map_err(|_| missing(key, "joining network namespace of container"))?;
+    // One that does not exist yet is looked up by its name at each start.
+    if let NetworkMode::Container(key) = definition.network_mode()
+        && let Ok(id) = containers.resolve(key)
+    {
         for endpoint in &mut definition.networks {
             endpoint.network = format!("{OF_CONTAINER}{id}");
         }
@@ -80,21 +103,21 @@ fn resolve_references(containers: &Containers, definition: &mut Definition) -> R
     }
     let bridge = definition.networks.iter_mut().find(|n| n.network == BRIDGE_NETWORK);
     for link in bridge.into_iter().flat_map(|endpoint| &mut endpoint.links) {
-        let mut key = link.container.clone();
+        let (mut key, mut passed) = (link.container.clone(), BTreeSet::new());
         // A container that shares another's network is reached at that one's addresses.
         link.container = loop {
             let seen = containers.find(&key).and_then(|id| containers.watch(&id));
             let seen = seen.ok_or_else(|| missing(&key, &format!("could not get container for {key}")))?;
             let target = seen.borrow().definition.clone();
             match target.network_mode() {
-                NetworkMode::Container(other) => key = other.to_owned(),
+                NetworkMode::Container(other) if passed.insert(target.id.clone()) => key = other.to_owned(),
                 NetworkMode::Host => {
                     return Err(ApiError::invalid(
                         "conflicting options: host type networking can't be used with links. This would \
                          result in undefined behavior",
                     ));
                 }
-                NetworkMode::Networks | NetworkMode::None => break target.id.to_string(),
+                _ => break target.id.to_string(),
             }
         };
     }

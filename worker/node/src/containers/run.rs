@@ -167,9 +167,20 @@ fn endpoints(definition: &Definition, of_swarm: Vec<Attachment>) -> Vec<Endpoint
             Some((network, addrs)) => Some(Endpoint::new(network.clone(), interface.number, addrs.clone())),
             None => of_swarm.next().map(|a| Endpoint::of_swarm(interface.number, a)),
         };
-        endpoints.extend(made.map(|made| with_settings(made, &settings, &definition.spec)));
+        endpoints.extend(made.map(|made| of_container(made, &settings, definition)));
     }
     endpoints
+}
+
+/// Adds the user's settings to an endpoint, and on the default bridge the ports that links open.
+pub(super) fn of_container(
+    endpoint: Endpoint,
+    settings: &EndpointSettings,
+    definition: &Definition,
+) -> Endpoint {
+    let ports = definition.exposed.iter().chain(&definition.ports);
+    let exposed = ports.filter(|_| settings.network == BRIDGE_NETWORK).cloned().collect();
+    with_settings(Endpoint { exposed, ..endpoint }, settings, &definition.spec)
 }
 
 /// Adds the user's settings to an endpoint.
@@ -187,13 +198,20 @@ pub(super) fn with_settings(
         true => settings.addrs.iter().copied().map(SubnetAddr::single).collect(),
         false => endpoint.addrs.clone(),
     };
+    let is_bridge = settings.network == BRIDGE_NETWORK;
     let endpoint = Endpoint {
         addrs,
         mac: settings.mac,
         aliases: settings.aliases.clone(),
         gateway_priority: settings.gateway_priority,
         // On the default bridge, links are lines in /etc/hosts instead.
-        links: settings.links.iter().filter(|_| settings.network != BRIDGE_NETWORK).cloned().collect(),
+        links: settings.links.iter().filter(|_| !is_bridge).cloned().collect(),
+        linked: settings
+            .links
+            .iter()
+            .filter(|_| is_bridge)
+            .filter_map(|l| l.container.parse().ok())
+            .collect(),
         interface: InterfaceSettings {
             name: options.name,
             addrs: settings.link_local.iter().map(link_local).collect(),

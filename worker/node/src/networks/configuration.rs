@@ -75,8 +75,8 @@ mod tests {
         assert_eq!((made.driver.parent(), &made.ipam, made.ipv6), (Some("eth0"), &vec![subnet], false));
         assert_eq!((made.labels["a"].as_str(), made.config_from.as_deref()), ("b", Some("mine")));
 
-        let other = configured(referring("bridge"), &networks).unwrap_err();
-        assert!(other.message.contains("\"parent\" is not known for bridge"), "{other}");
+        let other = configured(referring("bridge"), &networks).unwrap();
+        assert_eq!((other.driver.options().len(), other.options().len()), (0, 1), "shown, without an effect");
         let nowhere = configured(referring("macvlan"), &Networks::new()).unwrap_err();
         assert!(nowhere.message.contains("configuration network \"mine\" does not exist"), "{nowhere}");
 

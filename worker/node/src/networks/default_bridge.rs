@@ -11,7 +11,7 @@ use proto::{
         BRIDGE_NETWORK, BridgeOptions, IpamConfig, NetworkAllocation, NetworkDriver, NetworkSpec, ROUTERS,
         Subnet, SubnetAddr,
     },
-    rules::network::overlap,
+    rules::network::{V6_LEAST_MTU, overlap},
 };
 
 use super::{Networks, wanted::MTU};
@@ -75,7 +75,7 @@ impl DefaultBridge {
         before: Option<&NetworkAllocation>,
         there: &[SubnetAddr],
     ) -> Result<NetworkSpec, ApiError> {
-        let (mut addrs, mut ipv6) = (self.addrs, self.ipv6);
+        let (mut addrs, mut ipv6) = (self.addrs, self.ipv6 && self.mtu >= V6_LEAST_MTU);
         if let Some(device) = &self.existing {
             addrs = [false, true].map(|v6| on_bridge(there, v6, self.ranges[usize::from(v6)]));
             if addrs[0].is_none() {

@@ -1,4 +1,5 @@
-//! The gateway bridge, if a user has created it with `network create … rn_gwbridge`. It is stored separately from other
+//! The gateway bridge, if a user has created it with `network create … rn_gwbridge` or `docker_gwbridge`.
+//! It is stored separately from other
 //! networks. Containers cannot be connected to it by name, because those that need it are connected automatically.
 
 use std::sync::{Arc, MutexGuard};
@@ -8,6 +9,7 @@ use network::error::NetworkError;
 use proto::{
     error::{ApiError, Reason},
     model::{GATEWAY_NETWORK, Network, NetworkDriver, NetworkSpec, Subnet},
+    rules::network::is_gateway,
 };
 
 use super::{LocalNetworks, Networks, Stored, configuration, disk, new, wanted};
@@ -91,7 +93,7 @@ fn refusal(error: &NetworkError) -> ApiError {
 
 /// Removes it from the networks loaded from disk.
 pub(super) fn taken_out(networks: &mut Networks) -> Option<Arc<Network>> {
-    let id = networks.values().find(|n| n.spec.name == GATEWAY_NETWORK).map(|n| n.id.clone())?;
+    let id = networks.values().find(|n| is_gateway(&n.spec.name)).map(|n| n.id.clone())?;
     networks.remove(&id)
 }
 
@@ -115,9 +117,9 @@ impl LocalNetworks {
     /// Creates it, replacing the automatic one.
     pub(super) async fn create_gateway(&self, spec: NetworkSpec) -> Result<Arc<Network>, ApiError> {
         let mut stored = self.0.stored.lock().await;
-        if stored.gateway.is_some() {
-            return Err(ApiError::conflict(format!("network with name {GATEWAY_NETWORK} already exists"))
-                .help(format!("remove it first: rnctl network rm {GATEWAY_NETWORK}")));
+        if let Some(name) = stored.gateway.as_ref().map(|made| &made.spec.name) {
+            return Err(ApiError::conflict(format!("network with name {name} already exists"))
+                .help(format!("remove it first: rnctl network rm {name}")));
         }
         let spec = configuration::configured(spec, &stored.networks)?;
         check(&spec)?;

@@ -40,9 +40,10 @@ use network::{
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, ContainerId, Event, EventKind, GATEWAY_NETWORK, Meta, Network, NetworkAllocation,
-        NetworkId, NetworkSpec, Routing, Timestamp,
+        BRIDGE_NETWORK, ContainerId, Event, EventKind, Meta, Network, NetworkAllocation, NetworkId,
+        NetworkSpec, Routing, Timestamp,
     },
+    rules::network::is_gateway,
 };
 use runtime::Events;
 use tokio::sync::Mutex as AsyncMutex;
@@ -155,7 +156,7 @@ impl LocalNetworks {
     }
 
     async fn create_to_the_end(&self, spec: NetworkSpec) -> Result<Arc<Network>, ApiError> {
-        if spec.name == GATEWAY_NETWORK {
+        if is_gateway(&spec.name) {
             return self.create_gateway(spec).await;
         }
         if PluginNetworks::concerns(&spec) && !spec.is_configuration() {
@@ -276,7 +277,10 @@ impl LocalNetworks {
         let used = used.map_err(internal)?;
         let by_host = |subnet| AllocatedSubnet { subnet, holder: "this machine".into() };
         let avoided: Vec<AllocatedSubnet> = used.into_iter().map(by_host).collect();
-        let pools = wanted::pools(&self.0.defaults.borrow().pools);
+        let mut pools = wanted::pools(&self.0.defaults.borrow().pools);
+        if network.spec.name == BRIDGE_NETWORK {
+            wanted::steady(&mut pools, &network.id);
+        }
         network.allocation = Some(wanted::allocate(&network.spec, &stored.taken(), &avoided, &pools)?);
         Ok(network)
     }
@@ -383,6 +387,14 @@ impl LocalNetworks {
             Some(container) => event.with("container", container),
             None => event,
         });
+    }
+
+    /// [`BRIDGE_NETWORK`] with the subnets that it would get now; none if it has them already.
+    pub async fn default_as_planned(&self) -> Option<Network> {
+        let waiting = self.find(BRIDGE_NETWORK).filter(|n| n.allocation.is_none())?;
+        let stored = self.0.stored.lock().await;
+        stored.default_network().filter(|n| n.allocation.is_none())?;
+        self.allocated(&stored, (*waiting).clone()).await.ok()
     }
 
     /// The host's own addresses on [`BRIDGE_NETWORK`].

@@ -72,7 +72,10 @@ impl LocalNetworks {
             return Ok(false);
         }
         if !stored.networks.contains_key(id) {
-            let part = self.complete(&stored, network.clone()).await?;
+            // Subnets in the swarm's spec have no effect, as in Docker.
+            let mut part = network.clone();
+            part.spec.ipam.clear();
+            let part = self.complete(&stored, part).await?;
             self.install(&mut stored, part).await?;
         }
         let joined = self.join_part(id, workload, endpoint);

@@ -8,8 +8,8 @@ use network::reconciler::unique_local;
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, GATEWAY_NETWORK, GatewayMode, HOST_NETWORK, NO_NETWORK, Network, NetworkAllocation,
-        NetworkDriver, NetworkSpec, Routing, Vni,
+        BRIDGE_NETWORK, DriverError, GatewayMode, HOST_NETWORK, NO_NETWORK, Network, NetworkAllocation,
+        NetworkDriver, NetworkId, NetworkSpec, OF_CONTAINER, Routing, Vni,
     },
     rules,
 };
@@ -20,10 +20,8 @@ use super::{Networks, lan};
 const UNIQUE_LOCAL: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0), 8);
 /// Length of an IPv6 subnet (RFC 4291: interface identifiers are 64 bits).
 const V6_PREFIX: u8 = 64;
-/// The smallest IPv4 subnet: two hosts, plus network and broadcast address.
-const LONGEST_V4: u8 = 30;
-/// Docker's name for the gateway bridge.
-const DOCKERS_GATEWAY: &str = "docker_gwbridge";
+/// The smallest IPv4 subnet: gateway and one container (RFC 3021).
+const LONGEST_V4: u8 = 31;
 /// MTU of Ethernet, and Docker's default.
 pub(super) const MTU: u32 = 1500;
 
@@ -43,26 +41,35 @@ pub(super) fn pools(settings: &[Pool]) -> Vec<Pool> {
     pools
 }
 
+/// The pools with the same random prefix each time, which is taken from a network's id.
+pub(super) fn steady(pools: &mut [Pool], id: &NetworkId) {
+    let random = id.as_str().get(..14).and_then(|digits| u128::from_str_radix(digits, 16).ok());
+    let prefix = UNIQUE_LOCAL.addr().to_bits() | random.unwrap_or_default() << V6_PREFIX;
+    for pool in pools.iter_mut().filter(|pool| pool.base == IpNet::V6(UNIQUE_LOCAL)) {
+        pool.base = IpNet::V6(Ipv6Net::new_assert(prefix.into(), V6_PREFIX));
+    }
+}
+
 /// Refuses a name that is taken or reserved.
 pub(super) fn name(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiError> {
     let name = &spec.name;
-    if [BRIDGE_NETWORK, HOST_NETWORK, NO_NETWORK, "default"].contains(&name.as_str()) {
+    if [BRIDGE_NETWORK, HOST_NETWORK, NO_NETWORK, "default"].contains(&name.as_str())
+        || name.starts_with(OF_CONTAINER)
+    {
         return Err(ApiError::denied(format!("operation is not permitted on predefined {name} network"))
             .help("choose another name"));
     }
-    if name == DOCKERS_GATEWAY {
-        return Err(ApiError::denied(format!(
-            "network {name}: in rn, the gateway bridge is called {GATEWAY_NETWORK}"
-        ))
-        .help(format!("create that one: rnctl network create [OPTIONS] {GATEWAY_NETWORK}")));
+    // It has to fit into a path of the API, and into a line of a table.
+    let is_odd = |c: char| c == '/' || c.is_control();
+    if name.trim() != name
+        || matches!(name.as_str(), "" | "." | "..")
+        || name.contains(is_odd)
+        || name.len() > 255
+    {
+        return Err(ApiError::invalid(format!("invalid name: {name:?} cannot be a network's name"))
+            .help("use up to 255 bytes, without '/', and without blanks at the ends"));
     }
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | ' ');
-    let begins = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    if !begins || !name.chars().all(good) || name.ends_with(' ') || name.len() > 128 {
-        return Err(ApiError::invalid(format!("invalid network name {name:?}"))
-            .help("use up to 128 letters, digits, '-', '_', '.' and blanks between them; begin with a letter or a digit"));
-    }
-    if let Some(holder) = others.values().find(|n| n.spec.name.eq_ignore_ascii_case(name)) {
+    if let Some(holder) = others.values().find(|n| n.spec.name == *name) {
         return Err(ApiError::conflict(format!("network with name {} already exists", holder.spec.name))
             .help(format!("choose another name, or: rnctl network rm {}", holder.spec.name)));
     }
@@ -73,7 +80,7 @@ pub(super) fn name(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiError
 pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiError> {
     let object = format!("network {}", spec.name);
     if spec.ingress {
-        return Err(ApiError::invalid(format!(
+        return Err(ApiError::denied(format!(
             "{object}: the network of the routing mesh must be an overlay"
         ))
         .help("leave out --ingress, or add -d overlay"));
@@ -95,7 +102,9 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
         }
     }
     for config in &spec.ipam {
-        rules::network::subnet(&object, spec, config, LONGEST_V4)?;
+        // The gateway bridge numbers its hosts from 1.
+        let longest = if rules::network::is_gateway(&spec.name) { 30 } else { LONGEST_V4 };
+        rules::network::subnet(&object, spec, config, longest)?;
     }
     if spec.is_configuration() {
         // The rest depends on the networks that will refer to it.
@@ -103,6 +112,9 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
     }
     if spec.driver.routing() == Routing::Segment {
         rules::network::one_of_each_family(&object, &spec.ipam)?;
+    }
+    if spec.ipv6 && (1..rules::network::V6_LEAST_MTU).contains(&mtu(spec)) {
+        return Err(DriverError::Mtu(mtu(spec).to_string()).of(&spec.name));
     }
     lan::check(spec, others)?;
     if let NetworkDriver::Bridge(options) = &spec.driver {

@@ -7,8 +7,11 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use proto::{
     error::ApiError,
-    model::{self, BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, HOST_NETWORK, Millis, PortConfig},
-    rules::HOST_GATEWAY,
+    model::{
+        self, BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, HOST_NETWORK, Millis, NO_NETWORK,
+        OF_CONTAINER, Port, PortConfig,
+    },
+    rules::{HOST_GATEWAY, interface},
 };
 use serde_json::Value;
 
@@ -177,10 +180,7 @@ impl ContainerConfig {
             ..Definition::new(ContainerId::random())
         };
         let console_size = crate::exec::console_size(&host.console_size);
-        let discarded = host.network_mode == HOST_NETWORK && !definition.ports.is_empty();
-        let warnings =
-            discarded.then(|| "Published ports are discarded when using host network mode".to_owned());
-        let warnings = warnings.into_iter().collect();
+        let warnings = network_warnings(&definition);
         let options = CreateOptions {
             publish_all: host.publish_all_ports,
             volumes_from: host
@@ -216,23 +216,25 @@ fn extra_host(text: &str) -> Result<String, ApiError> {
     parsed.ok_or_else(|| ApiError::invalid(format!("bad format for add-host: {text:?}: write host:ip")))
 }
 
-/// The endpoint on the network in `NetworkMode`, then the others.
+/// The endpoints; first that on the network in `NetworkMode`. As in Docker, that network only counts if no others are
+/// listed: it may be one of them by another name, or one that the container was disconnected from.
 fn endpoints(mode: &str, mut config: BTreeMap<String, Option<Endpoint>>) -> Vec<(String, Endpoint)> {
     // Clients send these if the user names no network.
     let unnamed = matches!(mode, "" | "default");
     let mode = match mode {
         _ if unnamed => BRIDGE_NETWORK,
         // Docker treats it as a container without a name.
-        "container" => "container:",
+        "container" => OF_CONTAINER,
         named => named,
     };
     if let Some(endpoint) = config.remove("default").filter(|_| unnamed) {
         config.entry(mode.to_owned()).or_insert(endpoint);
     }
-    let first = config.remove(mode).flatten().unwrap_or_default();
-    std::iter::once((mode.to_owned(), first))
-        .chain(config.into_iter().map(|(name, endpoint)| (name, endpoint.unwrap_or_default())))
-        .collect()
+    if config.is_empty() || matches!(mode, HOST_NETWORK | NO_NETWORK) || mode.starts_with(OF_CONTAINER) {
+        config.entry(mode.to_owned()).or_default();
+    }
+    let all = config.remove_entry(mode).into_iter().chain(config);
+    all.map(|(name, endpoint)| (name, endpoint.unwrap_or_default())).collect()
 }
 
 fn exposed(text: &str) -> Result<PortConfig, ApiError> {
@@ -246,21 +248,48 @@ fn ports(bindings: &BTreeMap<String, Option<Vec<PortBinding>>>) -> Result<Vec<Po
         let bad = |why: &str| ApiError::invalid(format!("HostConfig.PortBindings {text:?}: {why}"));
         let port = PortConfig::exposed(text).map_err(bad)?;
         let mut wanted = Vec::new();
-        for PortBinding { host_ip, host_port } in bindings.iter().flatten() {
+        // No binding stands for any free port.
+        let any = [PortBinding::default()];
+        for PortBinding { host_ip, host_port } in
+            bindings.as_deref().filter(|b| !b.is_empty()).unwrap_or(&any)
+        {
             let host_ip = match host_ip.as_str() {
                 "" => None,
                 text => Some(text.parse::<IpAddr>().map_err(|_| bad("HostIp is an address, or empty"))?),
             };
-            let published = match host_port.as_str() {
-                "" => 0,
-                text => text.parse::<u16>().map_err(|_| bad("HostPort is a number, or empty"))?,
-            };
-            wanted.push(PortConfig { published, host_ip, ..port.clone() });
+            let (first, last) =
+                host_ports(host_port).ok_or_else(|| bad("HostPort is a number, a range, or empty"))?;
+            let last_published = Some(last).filter(|last| *last != first && first != 0);
+            wanted.push(PortConfig { published: first, last_published, host_ip, ..port.clone() });
         }
         both_families(&mut wanted);
         ports.extend(wanted);
     }
     Ok(ports)
+}
+
+/// The first and last port of `8080` or `8080-8090`; 0 if any will do.
+fn host_ports(text: &str) -> Option<(Port, Port)> {
+    if text.is_empty() {
+        return Some((0, 0));
+    }
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
+}
+
+/// Warnings about network settings that have no effect.
+fn network_warnings(definition: &Definition) -> Vec<String> {
+    let mode = match definition.network_mode() {
+        model::NetworkMode::Host => Some(HOST_NETWORK),
+        model::NetworkMode::None => Some(NO_NETWORK),
+        model::NetworkMode::Networks | model::NetworkMode::Container(_) => None,
+    };
+    let discarded = mode.filter(|_| !definition.ports.is_empty());
+    let discarded =
+        discarded.map(|mode| format!("Published ports are discarded when using {mode} network mode"));
+    let options =
+        definition.networks.iter().flat_map(|n| interface::warnings(&n.network, n.driver_opts.keys()));
+    discarded.into_iter().chain(options).collect()
 }
 
 /// Merges "any port on 0.0.0.0" and "any port on ::" into one entry for all addresses, so that both families get the same

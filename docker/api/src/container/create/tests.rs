@@ -105,6 +105,16 @@ fn who_names_no_network_is_on_the_bridge() {
 }
 
 #[test]
+fn listed_endpoints_replace_the_network_mode() {
+    for mode in ["", "bridge", "0123456789ab"] {
+        let mut body = with("/HostConfig/NetworkMode", json!(mode));
+        body["NetworkingConfig"]["EndpointsConfig"] = json!({"app": {}});
+        let networks = wanted(body).unwrap().definition.networks;
+        assert_eq!((networks.len(), networks[0].network.as_str()), (1, "app"), "{mode}");
+    }
+}
+
+#[test]
 fn links_are_the_containers_on_the_bridge_and_the_places_elsewhere() {
     let links = |mode: &str, endpoint: Value| {
         let mut body = with("/HostConfig/Links", json!(["db:store"]));

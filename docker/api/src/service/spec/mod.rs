@@ -388,7 +388,11 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
             "placement preference {text:?} has no effect: tasks are spread over node.labels.NAME or engine.labels.NAME"
         )
     };
-    spec.task.placement.preferences.iter().filter(idle).map(warning).collect()
+    let of_networks = spec.task.networks.iter().flat_map(|network| {
+        let options = network.driver_opts.keys().filter(|key| *key != model::OPTION_VIP);
+        proto::rules::interface::warnings(&network.target, options)
+    });
+    spec.task.placement.preferences.iter().filter(idle).map(warning).chain(of_networks).collect()
 }
 
 /// Default time limit for stopping a task.

@@ -82,6 +82,12 @@ pub fn extend(state: &State, network: &Network, wanted: &[IpamConfig]) -> Result
         return Err(ApiError::invalid(format!("{object}: no change was specified"))
             .help(format!("to add a subnet: rnctl network update --subnet-add SUBNET {name}")));
     }
+    if let Some(subnet) = wanted.iter().filter_map(|c| c.subnet).find(|s| s.addr().is_ipv6() && !spec.ipv6) {
+        return Err(ApiError::invalid(format!(
+            "{object}: subnet {subnet} is IPv6, but IPv6 is disabled for this network"
+        ))
+        .help("remove the network and create it again with --ipv6"));
+    }
     for config in wanted {
         ipam_config(state, &object, spec, config)?;
     }
@@ -112,25 +118,14 @@ fn ingress(state: &State, object: &str, spec: &NetworkSpec) -> Result<(), ApiErr
 
 /// Checks a network that each node creates itself, with its own settings.
 fn of_nodes(object: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
-    let (name, driver) = (&spec.name, spec.driver.name());
     if spec.ingress {
         return Err(ApiError::invalid(format!(
-            "{object}: the routing mesh needs a network that spans all nodes, which driver {driver} does not \
-             provide"
+            "{object}: the routing mesh needs a network that spans all nodes, which driver {} does not provide",
+            spec.driver.name()
         ))
         .help("use -d overlay"));
     }
-    if spec.driver.options().is_empty() && spec.ipam.is_empty() {
-        return Ok(());
-    }
-    Err(ApiError::invalid(format!(
-        "{object}: a {driver} network with scope swarm takes its options and subnets from a configuration \
-         network on each node"
-    ))
-    .help(format!(
-        "first, on each node: rnctl network create --config-only [OPTIONS] {name}-config; then here: rnctl \
-         network create -d {driver} --scope swarm --config-from {name}-config {name}"
-    )))
+    Ok(())
 }
 
 fn options(state: &State, object: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
@@ -191,6 +186,7 @@ fn subnet_of(network: &Network, wanted: IpNet) -> Option<IpNet> {
     let overlaps = |other: &IpNet| rules::network::overlap(other, &wanted);
     match &network.allocation {
         Some(a) => a.subnets.iter().map(|s| s.subnet).find(overlaps),
+        None if network.spec.swarm_scoped => None,
         None => network.spec.ipam.iter().filter_map(|c| c.subnet).find(overlaps),
     }
 }

@@ -160,10 +160,8 @@ fn what_nodes_make_is_configured_there() {
     let state = existing();
     let referring = NetworkSpec { config_from: Some("mine".into()), ..spec("") };
     assert_eq!((create(&state, &spec("")), create(&state, &referring)), (Ok(()), Ok(())));
-    for wrong in [spec("parent"), NetworkSpec { ipam: vec![subnet("10.5.0.0/16")], ..spec("") }] {
-        let error = create(&state, &wrong).unwrap_err();
-        assert!(error.help.as_ref().is_some_and(|help| help.contains("--config-only")), "{error:?}");
-    }
+    let ignored = NetworkSpec { ipam: vec![subnet("10.0.9.0/24")], ..spec("") };
+    assert_eq!(create(&state, &ignored), Ok(()));
     assert!(create(&State::default(), &NetworkSpec { ingress: true, ..spec("") }).is_err());
     let of_one_machine = NetworkSpec { swarm_scoped: false, ipv4: true, ..spec("") };
     assert_eq!(create(&state, &of_one_machine).unwrap_err().kind, Kind::Unsupported);

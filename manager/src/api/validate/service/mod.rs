@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proto::{
     error::ApiError,
     model::{
-        Config, FailureAction, HOST_NETWORK, Network, NetworkAttachmentConfig, OPTION_VIP, ReplicatedJob,
-        Secret, Service, ServiceMode, ServiceSpec, UpdateConfig,
+        Config, FailureAction, HOST_NETWORK, Network, NetworkAttachmentConfig, ReplicatedJob, Secret,
+        Service, ServiceMode, ServiceSpec, UpdateConfig,
     },
     rules,
     template::Context,
@@ -171,12 +171,10 @@ fn networks(state: &State, object: &str, configs: &mut [NetworkAttachmentConfig]
             ))
             .help("leave it out: a service with published ports is connected to it automatically"));
         }
-        if let Some(key) = configs[i].driver_opts.keys().find(|key| *key != OPTION_VIP) {
-            return Err(ApiError::unsupported(format!(
-                "{object}: unknown option {key:?} for network {}",
-                network.spec.name
-            ))
-            .help(format!("the only option is {OPTION_VIP}, the service's virtual IP")));
+        if let Some(name) = rules::interface::options(&configs[i].driver_opts)?.name
+            && configs[..i].iter().any(|other| other.driver_opts.get(rules::interface::NAME) == Some(&name))
+        {
+            return Err(rules::interface::taken(object, &name));
         }
         let id = network.id.as_str();
         if configs[..i].iter().any(|other| other.target == id) {

@@ -220,9 +220,8 @@ impl NetworkFlags {
     fn ports(&self) -> (Bindings, BTreeMap<String, Value>) {
         let mut bindings = Bindings::new();
         for port in self.publish.iter().flatten() {
-            let host_port = if port.published == 0 { String::new() } else { port.published.to_string() };
             let host_ip = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
-            let binding = PortBinding { host_ip, host_port };
+            let binding = PortBinding { host_ip, host_port: port.host_port() };
             let bound = bindings.entry(format!("{}/{}", port.target, port.protocol)).or_default();
             bound.get_or_insert_default().push(binding);
         }
