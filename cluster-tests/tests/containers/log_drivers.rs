@@ -251,7 +251,7 @@ fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
 
     let options =
         ["fluentd-address=127.0.0.1:5140", "fluentd-request-ack=true", "fluentd-async=true", "tag=app"];
-    let id = run("f", "fluentd", &options, &format!("echo hello; {long}"))?;
+    let id = run("fl", "fluentd", &options, &format!("echo hello; {long}"))?;
     // A line that is not acknowledged comes again.
     unpack(&mut accept(&tcp)?)?;
     let mut stream = accept(&tcp)?;
@@ -264,20 +264,20 @@ fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
     };
     let (hello, head, tail) = (next()?, next()?, next()?);
     let record =
-        json!({"container_id": id, "container_name": "/f", "source": "stdout", "log": "hello", "A": "1"});
+        json!({"container_id": id, "container_name": "/fl", "source": "stdout", "log": "hello", "A": "1"});
     ensure!(hello[0] == "app" && hello[2] == record, "{hello}");
     ensure!(head[2]["partial_id"] == tail[2]["partial_id"] && head[2]["partial_last"] == "false");
     ensure!(tail[2]["partial_ordinal"] == "2" && tail[2]["partial_last"] == "true");
 
-    let id = run("g", "gelf", &["gelf-address=tcp://127.0.0.1:5140"], "echo oops >&2")?;
+    let id = run("ge", "gelf", &["gelf-address=tcp://127.0.0.1:5140"], "echo oops >&2")?;
     let message = BufReader::new(accept(&tcp)?).split(0).next().context("no message")??;
     let message: Value = serde_json::from_slice(&message)?;
     let shown = ["version", "short_message", "level", "_container_id", "_container_name", "_A"]
         .map(|key| &message[key]);
-    ensure!(json!(shown) == json!(["1.1", "oops", 3, id, "g", "1"]), "{message}");
+    ensure!(json!(shown) == json!(["1.1", "oops", 3, id, "ge", "1"]), "{message}");
 
     // Level 0 leaves the line too long for one datagram.
-    run("u", "gelf", &["gelf-address=udp://127.0.0.1:5140", "gelf-compression-level=0"], long)?;
+    run("udp", "gelf", &["gelf-address=udp://127.0.0.1:5140", "gelf-compression-level=0"], long)?;
     let (mut packed, mut datagram) = (Vec::new(), [0; 1500]);
     for n in 1.. {
         let length = udp.recv(&mut datagram)?;
@@ -302,9 +302,9 @@ fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
         Ok(BufReader::new(stream).lines().next().context("no line")??)
     };
     let address = "syslog-address=tcp+tls://127.0.0.1:5140";
-    run("s", "syslog", &[address, "syslog-tls-skip-verify=true"], "echo secret")?;
+    run("lax", "syslog", &[address, "syslog-tls-skip-verify=true"], "echo secret")?;
     ensure!(line()?.ends_with(": secret"));
-    run("t", "syslog", &[address], "echo secret")?;
+    run("strict", "syslog", &[address], "echo secret")?;
     ensure!(line().is_err(), "nobody has signed the server's certificate");
     Ok(())
 }

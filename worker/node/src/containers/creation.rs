@@ -11,6 +11,7 @@ use proto::{
     },
     rules,
 };
+use runtime::name_anonymous;
 
 use super::{Containers, add_exposed};
 use crate::networks::LocalNetworks;
@@ -41,9 +42,11 @@ pub(super) fn complete(
         inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
     }
     rules::definition::check(definition)?;
-    LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver()).check()?;
+    let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
+    log_driver.check_name().and_then(|()| log_driver.check_complete())?;
     // Only now, because clients answer this error by pulling the image.
-    image?;
+    let image = image?;
+    name_anonymous(&definition.id, &mut definition.spec.mounts, &image.document.config, "");
     definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
     definition.created_at = Timestamp::now();
     resolve_references(containers, definition)
@@ -71,13 +74,20 @@ fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: b
     for point in others {
         if point.kind != MountKind::Tmpfs && mounts.iter().all(|mount| mount.target != point.target) {
             let path = point.source.display().to_string();
-            mounts.push(Mount {
+            let subpath = point.subpath.to_str().filter(|path| !path.is_empty());
+            let mut mount = Mount {
                 source: if point.volume.is_empty() { path } else { point.volume },
                 kind: point.kind,
                 target: point.target,
                 read_only: point.read_only || read_only,
+                driver: point.plugin.unwrap_or_default(),
+                options: subpath.map(|path| ("volume-subpath".into(), path.into())).into_iter().collect(),
                 ..Mount::default()
-            });
+            };
+            if point.is_anonymous {
+                mount.set_anonymous();
+            }
+            mounts.push(mount);
         }
     }
 }
