@@ -25,9 +25,9 @@ pub enum RuntimeError {
     /// No volume has this name.
     #[error("get {0}: no such volume")]
     NoSuchVolume(String),
-    /// A volume plugin is missing, or has failed.
+    /// A volume's driver is missing, refuses or has failed.
     #[error("{}", .0.message)]
-    Plugin(ApiError),
+    VolumeDriver(ApiError),
     /// The container has no such file.
     #[error("Could not find the file {path} in container {container}")]
     NoSuchFile {
@@ -131,7 +131,7 @@ impl From<RuntimeError> for ApiError {
             }
             RuntimeError::NoSuchVolume(_) | RuntimeError::NoSuchFile { .. } => ApiError::not_found(message),
             RuntimeError::Image(error) => error.into(),
-            RuntimeError::Plugin(error) => error,
+            RuntimeError::VolumeDriver(error) => error,
             RuntimeError::Denied(_) => ApiError::denied(message),
             RuntimeError::Invalid(_) => ApiError::invalid(message),
             RuntimeError::NameInUse { .. } | RuntimeError::Conflict(_) => ApiError::conflict(message),

@@ -21,6 +21,7 @@ use std::{
 use concurrency::blocking;
 use plugin::{Directories, Plugins};
 use proto::{
+    error::ApiError,
     model::{ContainerId, Event, EventKind, Mount, MountKind, MountPoint, Volume},
     rules::mount::{LOCAL_DRIVER, local_options},
 };
@@ -164,8 +165,8 @@ impl Volumes {
         let (volume, is_new) = match record {
             Some(record) => self.of_plugins.create(record).await?,
             None => {
-                let invalid = |error| RuntimeError::Invalid(format!("create {name}: {error}"));
-                local_options(options).map_err(invalid)?;
+                let named = |e: ApiError| ApiError { message: format!("create {name}: {}", e.message), ..e };
+                local_options(options).map_err(named).map_err(RuntimeError::VolumeDriver)?;
                 (blocking(|| local::create(&self.root, name, labels, options))?, true)
             }
         };

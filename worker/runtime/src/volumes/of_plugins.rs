@@ -65,7 +65,7 @@ pub(super) fn failed(verb: &str, volume: &str) -> impl Fn(PluginError) -> Runtim
     let object = format!("{verb} {volume}");
     move |error| {
         let usual = error.of(&object);
-        RuntimeError::Plugin(match error {
+        RuntimeError::VolumeDriver(match error {
             PluginError::NotFound { plugin, .. } => ApiError {
                 message: format!(
                     "{object}: error looking up volume plugin {plugin}: plugin {plugin:?} not found"
