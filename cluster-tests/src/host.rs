@@ -63,6 +63,8 @@ pub struct Host {
     pub flags: Vec<String>,
     /// Additional variables for the daemon.
     pub env: Vec<(&'static str, String)>,
+    /// A command that prepares something, and then executes the daemon's command line, which is appended to it.
+    pub wrapper: Vec<String>,
     /// `cgroup.procs` of the control group in which the daemon is started.
     pub group: Option<PathBuf>,
     /// Seconds by which the host's clock is ahead of this machine's.
@@ -101,6 +103,7 @@ impl Host {
             ns,
             port,
             flags: Vec::new(),
+            wrapper: Vec::new(),
             group: None,
             clock: 0,
             env: Vec::new(),
@@ -201,6 +204,7 @@ impl Host {
         let mut command = self.ns.command("unshare");
         command
             .args(["--uts", "sh", "-c", &script, "sh"])
+            .args(&self.wrapper)
             .arg(self.program("rnd")?)
             .arg("--data-root")
             .arg(self.data_root())

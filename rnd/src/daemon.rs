@@ -19,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     api,
     config::{Config, Live, Settings},
+    docker_paths,
     fast_path::FastPathChoice,
     format,
     host::{self, Listen},
@@ -43,8 +44,8 @@ async fn start(
     defaults: CurrentDefaults,
 ) -> Result<(Swarm, Arc<ShimRuntime>)> {
     let machine = tokio::task::spawn_blocking(Machine::detect).await?;
-    for missing in &machine.missing {
-        tracing::warn!("{missing}");
+    for warning in machine.missing.iter().chain(&config.warnings) {
+        tracing::warn!("{warning}");
     }
     let (wanted, id, exec_root) = (config.virtual_addresses, daemon_id.clone(), paths.exec_root.clone());
     let mut translation =
@@ -104,7 +105,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let mut kept = KeptSockets::inherited();
     // Before anything else: from here on this signal ends nobody.
     let hangup = signal(SignalKind::hangup())?;
-    let config = settings.config.clone();
+    let mut config = settings.config.clone();
     format::check(&config.data_root)?;
     let paths = Paths::create(&config.data_root, &config.exec_root)?;
     let _lock = paths.lock()?;
@@ -118,10 +119,13 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR))?;
 
     // Before any container starts: one that mounts a socket would find none, and `-v` would create a directory in its place.
-    let listeners = api::listen(&config.hosts, &mut kept)?;
+    let listeners = api::listen(&config, &mut kept)?;
+    config.hosts.retain(|listen| !listeners.activated.contains(listen));
+    let created: Vec<_> = config.hosts.iter().filter_map(Listen::path).cloned().collect();
+    config.hosts.extend(listeners.activated.iter().cloned());
 
     let live = watch::Sender::new(Arc::new(config.live.clone()));
-    let defaults = watch::Sender::new(reload::defaults(&config.live));
+    let defaults = watch::Sender::new(reload::defaults(&config.live, docker_paths::take(&config)));
     let (swarm, runtime) = start(config, paths, daemon_id, live.subscribe(), defaults.subscribe()).await?;
     let config = &swarm.context.config;
     mounted_sockets::renew(&config.hosts, &*runtime).await;
@@ -165,10 +169,9 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     }
     // Another daemon may have taken the path meanwhile; then there is nothing to remove.
     if !KeptSockets::are_kept() {
-        for listen in &config.hosts {
-            if let Listen::Unix(path) = listen {
-                let _ = std::fs::remove_file(path);
-            }
+        docker_paths::release(config);
+        for path in created {
+            let _ = std::fs::remove_file(path);
         }
     }
     if let Some(pidfile) = &config.pidfile {

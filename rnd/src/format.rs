@@ -28,11 +28,19 @@ fn parse(text: &[u8]) -> Result<u32, &'static str> {
     String::from_utf8_lossy(text).trim().parse().map_err(|_| "it does not hold a number")
 }
 
-/// Refuses a data root that is too new. Changes nothing.
+/// Refuses a data root that is too new, or Docker's. Changes nothing.
 ///
 /// # Errors
-/// It is too new, or its format cannot be read.
+/// It is one of these, or its format cannot be read.
 pub fn check(data_root: &Path) -> Result<()> {
+    // A `daemon.json` that was copied from Docker names Docker's. We would delete its containers as leftovers.
+    let has = |name: &&str| data_root.join(name).exists();
+    if !has(&"daemon-id") && ["engine-id", "image/overlay2"].iter().any(has) {
+        bail!(
+            "data root {} is Docker's; nothing was changed: give rnd a directory of its own as data-root",
+            data_root.display()
+        );
+    }
     match durable::load_as(&data_root.join(FILE), parse) {
         Ok(Some(format)) if format > FORMAT => bail!(
             "data root {} has format {format}, and this rnd reads formats up to {FORMAT}; nothing was \

@@ -2,11 +2,12 @@
 
 use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs},
+    os::fd::RawFd,
     path::PathBuf,
     str::FromStr,
 };
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 
 /// Docker's default ports, with and without TLS.
 const PORTS: (u16, u16) = (2376, 2375);
@@ -23,6 +24,21 @@ pub enum Host {
         /// The port; none = Docker's default.
         port: Option<u16>,
     },
+    /// `fd://3`: a socket of a socket unit; without a number, all of them.
+    Activated(Option<RawFd>),
+}
+
+impl Host {
+    /// Whether other machines may be able to reach it.
+    pub fn is_remote(&self) -> bool {
+        match self {
+            Self::Unix(_) => false,
+            Self::Tcp { name, .. } => {
+                name != "localhost" && !name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+            }
+            Self::Activated(_) => true,
+        }
+    }
 }
 
 impl FromStr for Host {
@@ -30,15 +46,17 @@ impl FromStr for Host {
 
     fn from_str(text: &str) -> Result<Self> {
         let bad = |why: &str| anyhow!("host {text:?}: {why}");
+        let unknown = || bad("it must be unix://PATH, tcp://ADDRESS[:PORT] or fd://");
         match text.split_once("://") {
-            Some(("unix", path)) if !path.is_empty() => Ok(Self::Unix(path.into())),
-            Some(("unix", _)) => Err(bad("the socket's path is missing, e.g. unix:///run/rn/rn.sock")),
+            Some(("unix", "")) => Ok(Self::Unix("/var/run/docker.sock".into())),
+            Some(("unix", path)) => Ok(Self::Unix(path.into())),
             Some(("tcp", at)) => tcp(at).ok_or_else(|| bad("it must be tcp://ADDRESS[:PORT]")),
-            Some(("fd", _)) => Err(bad(
-                "socket activation is not supported: use a path, e.g. unix:///run/docker.sock, and disable \
-                 the systemd socket unit",
-            )),
-            _ => Err(bad("it must be unix://PATH or tcp://ADDRESS[:PORT]")),
+            Some(("fd", "" | "*")) => Ok(Self::Activated(None)),
+            Some(("fd", fd)) => {
+                Ok(Self::Activated(Some(fd.parse().map_err(|_| bad("it must be fd:// or fd://NUMBER"))?)))
+            }
+            Some(_) => Err(unknown()),
+            None => tcp(text).ok_or_else(unknown),
         }
     }
 }
@@ -83,6 +101,14 @@ pub enum Listen {
 }
 
 impl Listen {
+    /// The path of a unix socket.
+    pub fn path(&self) -> Option<&PathBuf> {
+        match self {
+            Listen::Unix(path) => Some(path),
+            Listen::Tcp(..) => None,
+        }
+    }
+
     /// Whether anybody who can reach it has access.
     pub fn is_open(&self) -> bool {
         match self {
@@ -92,15 +118,15 @@ impl Listen {
     }
 }
 
-/// Resolves the given addresses, and assigns certificates to them.
+/// Resolves the addresses that the daemon opens itself, and assigns certificates to them.
 ///
 /// # Errors
-/// A name cannot be resolved; an address other than loopback would be open to everybody; certificates are given but not
-/// used.
+/// A name cannot be resolved.
 pub fn listen(hosts: &[Host], tls: Option<&TlsFiles>) -> Result<Vec<Listen>> {
     let mut all = Vec::new();
     for host in hosts {
         let listen = match host {
+            Host::Activated(_) => continue,
             Host::Unix(path) => Listen::Unix(std::path::absolute(path)?),
             Host::Tcp { name, port } => {
                 let port = port.unwrap_or(if tls.is_some() { PORTS.0 } else { PORTS.1 });
@@ -109,23 +135,9 @@ pub fn listen(hosts: &[Host], tls: Option<&TlsFiles>) -> Result<Vec<Listen>> {
                 Listen::Tcp(addr, tls.cloned())
             }
         };
-        if let Listen::Tcp(addr, tls) = &listen
-            && listen.is_open()
-            && !addr.ip().is_loopback()
-        {
-            let lacks = if tls.is_some() { "does not require client certificates" } else { "has no TLS" };
-            bail!(
-                "host tcp://{addr} {lacks}: anybody who can connect would be root on this machine; use \
-                 --tlsverify with --tlscacert, --tlscert and --tlskey, or listen on 127.0.0.1"
-            );
+        if !all.contains(&listen) {
+            all.push(listen);
         }
-        if all.contains(&listen) {
-            bail!("host {} is specified twice", listen_text(&listen));
-        }
-        all.push(listen);
-    }
-    if tls.is_some() && !all.iter().any(|l| matches!(l, Listen::Tcp(..))) {
-        bail!("--tls and --tlsverify need a tcp:// host: add -H tcp://ADDRESS:2376");
     }
     Ok(all)
 }
@@ -171,6 +183,7 @@ mod tests {
             ("tcp://10.0.0.1:1234", "10.0.0.1:1234"),
             ("tcp://10.0.0.1", "10.0.0.1:2376"),
             ("tcp://[::1]:7", "[::1]:7"),
+            ("10.0.0.1:7", "10.0.0.1:7"),
             ("tcp://[fd00::1]", "[fd00::1]:2376"),
             ("tcp://0.0.0.0:2376/", "0.0.0.0:2376"),
         ] {
@@ -183,10 +196,9 @@ mod tests {
         assert!(addr.ip().is_loopback() && addr.port() == 2375);
         assert_eq!(one("unix:///run/docker.sock", None).unwrap(), Listen::Unix("/run/docker.sock".into()));
         for (bad, words) in [
-            ("unix://", "path is missing"),
-            ("fd://", "systemd"),
-            ("ssh://x", "unix://PATH or tcp://"),
-            ("/run/x", "unix://PATH or tcp://"),
+            ("fd://x", "fd://NUMBER"),
+            ("ssh://x", "unix://PATH, tcp://"),
+            ("/run/x", "unix://PATH, tcp://"),
             ("tcp://x:99999", "ADDRESS[:PORT]"),
             ("tcp://a b", "ADDRESS[:PORT]"),
         ] {
@@ -196,14 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_is_open_to_anybody() {
+    fn tcp_without_client_certificates_is_open() {
         assert!(one("tcp://127.0.0.1:1", None).unwrap().is_open());
         assert!(!one("tcp://127.0.0.1:1", Some(&files(true))).unwrap().is_open());
-        assert!(one("tcp://10.0.0.1:1", None).unwrap_err().to_string().contains("has no TLS"));
-        let unasked = one("tcp://10.0.0.1:1", Some(&files(false))).unwrap_err().to_string();
-        assert!(unasked.contains("does not require client certificates"), "{unasked}");
-        assert!(one("unix:///x", Some(&files(true))).unwrap_err().to_string().contains("tcp://"));
+        assert!(one("tcp://10.0.0.1:1", Some(&files(false))).unwrap().is_open());
+        assert!(!one("unix:///x", Some(&files(true))).unwrap().is_open());
         let twice: Vec<Host> = ["unix:///x", "unix:///x"].iter().map(|h| h.parse().unwrap()).collect();
-        assert!(listen(&twice, None).unwrap_err().to_string().contains("twice"));
+        assert_eq!(listen(&twice, None).unwrap().len(), 1);
     }
 }

@@ -5,7 +5,7 @@
 //!   [`networks`] both.
 //! * [`swarm`]: this node's membership: init, join, leave, and its certificate and role.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
-//!   files. [`format`]: the data root's version.
+//!   files. [`docker_paths`]: Docker's. [`format`]: the data root's version.
 //! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
 //!   those in containers. [`disk`]: free space.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
@@ -15,6 +15,7 @@ mod api;
 mod config;
 mod daemon;
 mod disk;
+mod docker_paths;
 mod fast_path;
 mod format;
 mod host;
@@ -110,7 +111,8 @@ fn main() -> ExitCode {
     let (validate, revert) = (flags.validate, flags.revert_to_format_1);
     let settings = match Settings::load(flags) {
         // Docker's message.
-        Ok(_) if validate => {
+        Ok(settings) if validate => {
+            settings.config.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
             eprintln!("configuration OK");
             return ExitCode::SUCCESS;
         }

@@ -33,10 +33,7 @@ const RENEW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets every mount of one of these sockets in a running container lead to the socket that is at its path now.
 pub async fn renew(hosts: &[Listen], runtime: &dyn Runtime) {
-    let sockets = hosts.iter().filter_map(|listen| match listen {
-        Listen::Unix(path) => fs::metadata(path).ok(),
-        Listen::Tcp(..) => None,
-    });
+    let sockets = hosts.iter().filter_map(|listen| fs::metadata(listen.path()?).ok());
     let (sockets, containers): (Vec<Metadata>, _) = (sockets.collect(), runtime.list());
     let (done, all_done) = tokio::sync::oneshot::channel::<()>();
     // A thread that nobody joins, since the source of some other mount may be on a server that does not answer.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use image::RegistryConfig;
-use node::defaults::Defaults;
+use node::{defaults::Defaults, docker_paths::DockerPaths};
 use proto::model::{Event, EventKind};
 use tokio::{signal::unix::Signal, sync::watch};
 
@@ -32,8 +32,8 @@ pub struct Reloader {
 }
 
 /// The engine's part of the settings.
-pub fn defaults(live: &Live) -> Arc<Defaults> {
-    Arc::new(live.defaults.clone())
+pub fn defaults(live: &Live, docker_paths: Option<DockerPaths>) -> Arc<Defaults> {
+    Arc::new(Defaults { docker_paths, ..live.defaults.clone() })
 }
 
 /// The settings for registries.
@@ -62,7 +62,7 @@ impl Reloader {
     async fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
         (self.log)(&live.log_level);
         swarm.context.engine.images().configure(registries(&live));
-        self.defaults.send_replace(defaults(&live));
+        self.defaults.send_modify(|now| *now = defaults(&live, now.docker_paths.clone()));
         swarm.with_member(|member| member.worker.set_labels(&live.labels)).await;
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
             .with("name", &swarm.context.machine.hostname)

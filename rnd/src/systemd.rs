@@ -6,7 +6,7 @@ use std::{
     fs::{self, File, Metadata},
     io::{self, IoSlice},
     os::{
-        fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+        fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
         unix::{
             ffi::OsStrExt,
             fs::MetadataExt,
@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use anyhow::{Result, bail};
 use nix::{
     errno::Errno,
     libc,
@@ -27,6 +28,9 @@ use sd_notify::NotifyState;
 use tokio::{process::Command, time::timeout};
 
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
+
+/// The name of our sockets in the file descriptor store.
+const KEPT: &str = "api";
 
 /// How long systemd may take to say its state.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,18 +89,46 @@ pub async fn extend_stop_timeout() -> Infallible {
 
 /// The API's unix sockets, which systemd's file descriptor store keeps open while the daemon is replaced, for
 /// clients and for containers that have one mounted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct KeptSockets {
     /// Those of the daemon before this one that nobody has taken yet.
     left: Vec<UnixListener>,
+    /// Those of a socket unit.
+    activated: Vec<OwnedFd>,
 }
 
 impl KeptSockets {
     /// To be called once, and before any process is started, which would inherit them.
     pub fn inherited() -> Self {
-        let all = sd_notify::listen_fds().into_iter().flatten();
-        // SAFETY: the service manager has opened them for this process, and nobody has used them yet.
-        Self { left: all.map(|fd| unsafe { UnixListener::from_raw_fd(fd) }).collect() }
+        let mut all = Self::default();
+        for (fd, name) in sd_notify::listen_fds_with_names().into_iter().flatten() {
+            // SAFETY: the service manager has opened it for this process, and nobody has used it yet.
+            let socket = unsafe { OwnedFd::from_raw_fd(fd) };
+            match name == KEPT {
+                true => all.left.push(socket.into()),
+                false => all.activated.push(socket),
+            }
+        }
+        all
+    }
+
+    /// The sockets of a socket unit for hosts `fd://NUMBER`, where no number means all. The others are left to [`Self::take`].
+    ///
+    /// # Errors
+    /// There is none for one of the hosts.
+    pub fn activated(&mut self, numbers: &[Option<RawFd>]) -> Result<Vec<OwnedFd>> {
+        let is = |number: &Option<RawFd>, socket: &OwnedFd| number.is_none_or(|fd| fd == socket.as_raw_fd());
+        if let Some(number) = numbers.iter().find(|number| !self.activated.iter().any(|s| is(number, s))) {
+            bail!(
+                "host fd://{}: no sockets found via socket activation: start rnd by a socket unit of systemd, or \
+                 use unix://PATH",
+                number.map(|fd| fd.to_string()).unwrap_or_default()
+            );
+        }
+        let (wanted, others): (Vec<_>, Vec<_>) =
+            self.activated.drain(..).partition(|socket| numbers.iter().any(|number| is(number, socket)));
+        self.left.extend(others.into_iter().map(UnixListener::from));
+        Ok(wanted)
     }
 
     /// Whether there is a service manager to keep them.
@@ -121,7 +153,7 @@ impl KeptSockets {
     /// The service manager cannot be told.
     pub fn keep(&mut self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
         self.left.clear();
-        let name = NotifyState::FdName("api");
+        let name = NotifyState::FdName(KEPT);
         notify(&[NotifyState::FdStoreRemove, name.clone()], &[])?;
         notify(&[NotifyState::FdStore, name], sockets)
     }
@@ -142,7 +174,7 @@ mod tests {
     use std::{
         io::IoSliceMut,
         os::{
-            fd::{AsFd, RawFd},
+            fd::AsFd,
             linux::net::SocketAddrExt,
             unix::{
                 fs::symlink,
@@ -202,7 +234,7 @@ mod tests {
         assert_eq!((message.as_str(), left.len()), ("FDSTORE=1\nFDNAME=api\n", 1));
         let client = UnixStream::connect(&path);
         assert!(client.is_ok(), "who asks meanwhile waits");
-        let mut next = KeptSockets { left };
+        let mut next = KeptSockets { left, ..KeptSockets::default() };
         assert!(next.take(&dir.path().join("other.sock")).is_none());
         assert!(next.take(&path).unwrap().accept().is_ok());
     }
@@ -217,7 +249,8 @@ mod tests {
         fs::create_dir(&run).unwrap();
         symlink(&run, &alias).unwrap();
         let path = run.join("api.sock");
-        let mut kept = KeptSockets { left: vec![UnixListener::bind(&path).unwrap()] };
+        let mut kept =
+            KeptSockets { left: vec![UnixListener::bind(&path).unwrap()], ..KeptSockets::default() };
         let taken = kept.take(&alias.join("api.sock")).expect("the directory has two names");
 
         kept.left.push(taken);

@@ -121,7 +121,7 @@ fn clients_with_a_certificate_of_the_authority_are_let_in_and_nobody_else() -> R
 }
 
 #[test]
-fn without_tls_only_loopback_is_served_and_said_to_be_open() -> Result<()> {
+fn without_tls_the_api_is_said_to_be_open() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -135,10 +135,9 @@ fn without_tls_only_loopback_is_served_and_said_to_be_open() -> Result<()> {
     ensure!(fs::read_to_string(host.log())?.contains("without encryption"));
     host.stop(Signal::SIGTERM)?;
     for (flags, words) in [
-        (vec!["-H", "tcp://0.0.0.0:2375"], "has no TLS: anybody who can connect would be root"),
-        (vec!["-H", "fd://"], "socket activation is not supported"),
+        (vec!["-H", "fd://"], "no sockets found via socket activation"),
         (vec!["-H", "tcp://127.0.0.1:2376", "--tlsverify"], "cannot read certificate /etc/rn/ca.pem"),
-        (vec!["--tlsverify"], "need a tcp:// host"),
+        (vec!["--group", "nosuch"], "group nosuch not found"),
     ] {
         host.flags = flags.iter().map(|f| (*f).to_owned()).collect();
         host.launch()?;

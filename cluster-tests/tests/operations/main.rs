@@ -11,6 +11,7 @@ mod level;
 mod manual;
 mod monitoring;
 mod restarts;
+mod settings;
 mod shared_host;
 mod shortages;
 mod shutdown;

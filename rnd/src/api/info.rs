@@ -9,7 +9,8 @@ use docker_api::{
     system::{self, Build, Facts, PeerNode, SwarmInfo},
 };
 use image::Proxies;
-use proto::model::{NetworkDriver, Role, Timestamp};
+use node::defaults::Defaults;
+use proto::model::{NetworkDriver, Role, SeccompProfile, Timestamp};
 
 use super::{Answer, respond::json};
 use crate::{
@@ -51,6 +52,7 @@ async fn facts(swarm: &Swarm) -> Facts {
     let mut warnings = context.machine.missing.clone();
     let disk = disk::warning(&context.paths.data_root).await;
     warnings.extend(disk.map(|warning| format!("WARNING: {warning}")));
+    warnings.extend(context.config.warnings.iter().map(|warning| format!("WARNING: {warning}")));
     let open = context.config.hosts.iter().filter(|l| l.is_open());
     warnings.extend(open.map(|l| format!("WARNING: {}", crate::host::warning(l))));
     let settings = &context.config.bridge_settings;
@@ -97,6 +99,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         logging_driver: context.config.log_driver.name.clone(),
         generic_resources: context.config.generic_resources.clone(),
         debug: live.log_level == "debug",
+        security_options: security_options(&live.defaults, context.machine.cgroup_version == "2"),
         ipv4_forwarding: machine::forwards(true),
         virtual_addresses: context.translation.to_string(),
         mesh_fast_path: context.fast_path.to_string(),
@@ -104,6 +107,21 @@ async fn facts(swarm: &Swarm) -> Facts {
         warnings,
         swarm: swarm_info(context, &*swarm.state.read().await, network.senders),
     }
+}
+
+/// What confines containers that ask for nothing else, in Docker's words.
+fn security_options(defaults: &Defaults, has_cgroup_v2: bool) -> Vec<String> {
+    let seccomp = match &defaults.seccomp {
+        Some(SeccompProfile::Custom(_)) => "custom",
+        named => named.as_ref().unwrap_or(&SeccompProfile::Builtin).as_str(),
+    };
+    let all: [(bool, &str); 4] = [
+        (runtime::apparmor::is_enabled(), "apparmor"),
+        (true, &format!("seccomp,profile={seccomp}")),
+        (defaults.private_cgroups.unwrap_or(has_cgroup_v2), "cgroupns"),
+        (defaults.no_new_privileges, "no-new-privileges"),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, name)| format!("name={name}")).collect()
 }
 
 /// What a manager knows to be wrong with the swarm as a whole.

@@ -3,9 +3,12 @@
 use std::{
     io,
     net::SocketAddr,
-    os::unix::{
-        fs::{FileTypeExt, PermissionsExt},
-        net::UnixStream as StdUnixStream,
+    os::{
+        fd::OwnedFd,
+        unix::{
+            fs::{FileTypeExt, PermissionsExt, chown},
+            net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream},
+        },
     },
     path::Path,
     sync::Arc,
@@ -13,6 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use nix::unistd::Group;
 use proto::model::Protocol;
 use rustls::{RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
@@ -23,6 +27,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
+    docker_paths,
     host::{Listen, TlsFiles, listen_text},
     port,
     systemd::KeptSockets,
@@ -37,6 +42,9 @@ const HANDSHAKE_RECORD: u8 = 22;
 /// The answer of Go's server to clients without TLS, which they display.
 const PLAIN: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
+/// The group of the unix sockets if none is configured, provided that it exists.
+const DEFAULT_GROUP: &str = "docker";
+
 /// A listening socket.
 pub enum Listener {
     /// A unix socket.
@@ -45,13 +53,48 @@ pub enum Listener {
     Tcp(TcpListener, Option<TlsAcceptor>),
 }
 
+/// The id of the unix sockets' group, which is configured by name or number.
+///
+/// # Errors
+/// The configured one does not exist.
+pub fn group(configured: Option<&str>) -> Result<Option<u32>> {
+    let by_name = |name| Group::from_name(name).ok().flatten().map(|group| group.gid.as_raw());
+    let Some(name) = configured else { return Ok(by_name(DEFAULT_GROUP)) };
+    let id = by_name(name).or_else(|| name.parse().ok());
+    id.map(Some)
+        .with_context(|| format!("group {name} not found: create it, or set another group for the socket"))
+}
+
+/// Takes over a socket that a socket unit has opened. Its owner and mode are the unit's business.
+///
+/// # Errors
+/// It is of no kind that the API is served on, or a certificate cannot be used.
+pub fn adopt(socket: OwnedFd, tls: Option<&TlsFiles>) -> Result<(Listen, Listener)> {
+    let socket = std::net::TcpListener::from(socket);
+    socket.set_nonblocking(true)?;
+    if let Ok(addr) = socket.local_addr() {
+        let listener = Listener::Tcp(TcpListener::from_std(socket)?, tls.map(acceptor).transpose()?);
+        return Ok((Listen::Tcp(addr, tls.cloned()), listener));
+    }
+    let socket = StdUnixListener::from(OwnedFd::from(socket));
+    let path = socket.local_addr().ok().and_then(|addr| addr.as_pathname().map(Path::to_owned));
+    let path =
+        path.context("host fd://: the socket unit needs ListenStream= with a path or a TCP address")?;
+    Ok((Listen::Unix(path), Listener::Unix(UnixListener::from_std(socket)?)))
+}
+
 /// Opens a listening socket.
 ///
 /// # Errors
 /// Another daemon answers there, the address cannot be had, or a certificate cannot be used.
-pub fn open(listen: &Listen, kept: &mut KeptSockets) -> Result<Listener> {
+pub fn open(listen: &Listen, group: Option<u32>, kept: &mut KeptSockets) -> Result<Listener> {
     match listen {
-        Listen::Unix(path) => unix(path, kept).map(Listener::Unix),
+        Listen::Unix(path) => unix(path, kept).and_then(|socket| {
+            if group.is_some() {
+                chown(path, None, group).context("cannot set its group")?;
+            }
+            Ok(Listener::Unix(socket))
+        }),
         Listen::Tcp(addr, tls) => {
             let tls = tls.as_ref().map(acceptor).transpose()?;
             Ok(Listener::Tcp(tcp(*addr)?, tls))
@@ -69,6 +112,9 @@ fn unix(path: &Path, kept: &mut KeptSockets) -> Result<UnixListener> {
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
     match std::fs::symlink_metadata(path) {
+        Ok(_) if docker_paths::is_link(path) => {
+            std::fs::remove_file(path).context("cannot remove the link")?
+        }
         Ok(meta) if !meta.file_type().is_socket() => {
             bail!("a file with that name exists and is not a socket")
         }

@@ -38,32 +38,44 @@ use futures::FutureExt;
 use node::engine::Engine;
 use proto::error::ApiError;
 
-use crate::{host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets};
+use crate::{
+    config::Config, host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets,
+};
 
 /// The API's open sockets. Clients that connect wait until they are served.
-pub struct Listeners(Vec<listener::Listener>);
+pub struct Listeners {
+    all: Vec<listener::Listener>,
+    /// The addresses of those that a socket unit has opened.
+    pub activated: Vec<Listen>,
+}
 
 /// Opens all sockets.
 ///
 /// # Errors
 /// One of the sockets cannot be had.
-pub fn listen(hosts: &[Listen], kept: &mut KeptSockets) -> anyhow::Result<Listeners> {
-    let open = |listen| listener::open(listen, kept);
-    let listeners: Vec<_> = hosts.iter().map(open).collect::<anyhow::Result<_>>()?;
-    let in_files = listeners.iter().filter_map(|listener| match listener {
+pub fn listen(config: &Config, kept: &mut KeptSockets) -> anyhow::Result<Listeners> {
+    let adopt = |socket| listener::adopt(socket, config.tls.as_ref());
+    let given = kept.activated(&config.activation)?.into_iter().map(adopt);
+    let (activated, adopted): (Vec<_>, Vec<_>) = given.collect::<anyhow::Result<_>>()?;
+    let group = listener::group(config.group.as_deref())?;
+    let own = config.hosts.iter().filter(|listen| !activated.contains(listen));
+    let mut all: Vec<_> =
+        own.map(|listen| listener::open(listen, group, kept)).collect::<anyhow::Result<_>>()?;
+    let in_files = all.iter().filter_map(|listener| match listener {
         listener::Listener::Unix(socket) => Some(socket.as_fd()),
         listener::Listener::Tcp(..) => None,
     });
     if let Err(error) = kept.keep(&in_files.collect::<Vec<_>>()) {
         tracing::warn!(%error, "cannot keep the API's socket open: clients are refused while the daemon restarts");
     }
-    Ok(Listeners(listeners))
+    all.extend(adopted);
+    Ok(Listeners { all, activated })
 }
 
 /// Serves the sockets until one fails.
-pub fn serve(swarm: Swarm, Listeners(listeners): Listeners) -> impl Future<Output = ()> {
+pub fn serve(swarm: Swarm, listeners: Listeners) -> impl Future<Output = ()> {
     let router = routes::router(swarm);
-    let all = listeners.into_iter().map(move |listener| connection::serve(listener, router.clone()));
+    let all = listeners.all.into_iter().map(move |listener| connection::serve(listener, router.clone()));
     futures::future::join_all(all).map(drop)
 }
 

@@ -1,12 +1,16 @@
 //! Settings for containers and tasks: dockerd's names as flags and as keys of `daemon.json`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs, path::Path};
 
 use node::defaults::Defaults;
-use proto::{model::Ulimit, parse::size, rules};
+use proto::{
+    model::{Millis, SeccompProfile, Ulimit},
+    parse::size,
+    rules,
+};
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::{Refused, either, refuse};
+use super::{Refused, either, file, refuse};
 
 /// A limit in the file, whose key is its name.
 #[derive(Deserialize)]
@@ -44,6 +48,26 @@ fn size_or_bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D
     }))
 }
 
+/// Whose cgroup namespace containers have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum CgroupnsMode {
+    Private,
+    Host,
+}
+
+/// Reads a profile's file, unless the text is the name of a profile.
+fn seccomp_profile(text: &str) -> anyhow::Result<Option<SeccompProfile>> {
+    match SeccompProfile::of(text) {
+        Some(SeccompProfile::Custom(path)) => {
+            anyhow::ensure!(Path::new(&path).is_file(), "there is no such file");
+            let json: serde_json::Value = serde_json::from_str(&file::decode(&fs::read(path)?)?)?;
+            Ok(Some(SeccompProfile::Custom(json.to_string())))
+        }
+        named => Ok(named),
+    }
+}
+
 /// The settings as given by flags or in the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -63,6 +87,15 @@ pub struct ContainerKeys {
     /// Do not let programs in containers gain privileges, for example through set-user-id files [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_new_privileges: Option<bool>,
+    /// Seccomp profile of containers that name none: a file in Docker's JSON, or unconfined [default: builtin]
+    #[arg(long, value_name = "FILE")]
+    pub seccomp_profile: Option<String>,
+    /// Cgroup namespace of containers that name none [default: private with cgroup v2, else host]
+    #[arg(long, value_name = "private|host", hide_possible_values = true)]
+    pub default_cgroupns_mode: Option<CgroupnsMode>,
+    /// Time between a container's stop signal and SIGKILL [default: 10]
+    #[arg(long, value_name = "SECONDS")]
+    pub default_stop_timeout: Option<u32>,
 }
 
 impl ContainerKeys {
@@ -75,7 +108,8 @@ impl ContainerKeys {
         }
         either!(
             default_ulimits "default-ulimits", default_shm_size "default-shm-size", init "init",
-            no_new_privileges "no-new-privileges"
+            no_new_privileges "no-new-privileges", seccomp_profile "seccomp-profile",
+            default_cgroupns_mode "default-cgroupns-mode", default_stop_timeout "default-stop-timeout"
         )
     }
 
@@ -88,7 +122,12 @@ impl ContainerKeys {
             Some(text) => size::bytes(text).map_err(|why| refuse("default-shm-size", why))?,
             None => 0,
         };
+        let profile = self.seccomp_profile.unwrap_or_default();
         Ok(Defaults {
+            seccomp: seccomp_profile(&profile)
+                .map_err(|why| refuse("seccomp-profile", format!("{profile}: {why}")))?,
+            private_cgroups: self.default_cgroupns_mode.map(|mode| mode == CgroupnsMode::Private),
+            stop_grace_period: self.default_stop_timeout.map(|seconds| Millis::secs(seconds.into())),
             ulimits: self.default_ulimits,
             shm_bytes,
             init: self.init.unwrap_or(false),

@@ -26,14 +26,16 @@ struct Family {
 }
 
 impl Family {
-    /// The first key that is set.
-    fn first_set(&self) -> Option<&'static str> {
+    /// A warning for each key that is set.
+    fn ignored(&self, why: &str) -> impl Iterator<Item = String> {
         let all = [
             (self.addr.0, self.addr.1.is_some()),
             (self.range.0, self.range.1.is_some()),
             (self.router.0, self.router.1.is_some()),
         ];
-        all.into_iter().find(|(_, is_set)| *is_set).map(|(key, _)| key)
+        all.into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(move |(key, _)| format!("the setting {key} is ignored: {why}"))
     }
 
     /// Refuses impossible values; `is_given`: the bridge exists already, with its own subnet.
@@ -77,8 +79,8 @@ impl Family {
 }
 
 impl NetworkKeys {
-    /// The default network; none = disabled.
-    pub fn default_bridge(&self) -> Result<Option<DefaultBridge>, Refused> {
+    /// The default network; none = disabled. Adds a warning for each setting without effect.
+    pub fn default_bridge(&self, warnings: &mut Vec<String>) -> Result<Option<DefaultBridge>, Refused> {
         let four = Family {
             name: "IPv4",
             is_v6: false,
@@ -96,8 +98,10 @@ impl NetworkKeys {
         match self.bridge.as_deref() {
             None => {}
             Some(NO_BRIDGE) => {
-                let why = "it has no effect without a default network: \"bridge\" is \"none\"";
-                return four.first_set().or(six.first_set()).map_or(Ok(None), |key| Err(refuse(key, why)));
+                warnings.extend(
+                    four.ignored("\"bridge\" is \"none\"").chain(six.ignored("\"bridge\" is \"none\"")),
+                );
+                return Ok(None);
             }
             Some(name) => {
                 if let Some((key, _)) = [four.addr, six.addr].into_iter().find(|(_, addr)| addr.is_some()) {
@@ -112,14 +116,14 @@ impl NetworkKeys {
                 }
             }
         }
-        let ipv6 = self.ipv6.unwrap_or(true);
-        if let Some(key) = six.first_set().filter(|_| !ipv6) {
-            return Err(refuse(key, "the default bridge has no IPv6: \"ipv6\" is false"));
+        let usual = DefaultBridge::default();
+        let mtu = self.mtu.filter(|mtu| *mtu != 0).unwrap_or(usual.mtu);
+        let ipv6 = self.ipv6.unwrap_or(mtu >= SMALLEST_MTU.1);
+        if !ipv6 {
+            warnings.extend(six.ignored("the default bridge has no IPv6"));
         }
         four.check(self.bridge.is_some())?;
         six.check(self.bridge.is_some())?;
-        let usual = DefaultBridge::default();
-        let mtu = self.mtu.filter(|mtu| *mtu != 0).unwrap_or(usual.mtu);
         let smallest = if ipv6 { SMALLEST_MTU.1 } else { SMALLEST_MTU.0 };
         if !(smallest..=65535).contains(&mtu) {
             let why = if ipv6 { " (the minimum for IPv6; \"ipv6\": false allows less)" } else { "" };
@@ -127,9 +131,9 @@ impl NetworkKeys {
         }
         Ok(Some(DefaultBridge {
             existing: self.bridge.clone(),
-            addrs: [self.bip, self.bip6],
-            ranges: [self.fixed_cidr, self.fixed_cidr_v6],
-            routers: [self.default_gateway, self.default_gateway_v6],
+            addrs: [self.bip, self.bip6.filter(|_| ipv6)],
+            ranges: [self.fixed_cidr, self.fixed_cidr_v6.filter(|_| ipv6)],
+            routers: [self.default_gateway, self.default_gateway_v6.filter(|_| ipv6)],
             ipv6,
             mtu,
             icc: self.icc.unwrap_or(usual.icc),
@@ -157,15 +161,16 @@ mod tests {
                 "fixed-cidr",
                 "not within 10.0.0.0/24",
             ),
-            (r#"{"fixed-cidr-v6": "fd00::/64", "ipv6": false}"#, "fixed-cidr-v6", "has no IPv6"),
             (r#"{"default-gateway": "fd00::1"}"#, "default-gateway", "not an IPv4 address"),
             (r#"{"bridge": "br0", "bip": "10.0.0.1/24"}"#, "bip", "br0"),
-            (r#"{"bridge": "none", "fixed-cidr": "10.0.0.0/24"}"#, "fixed-cidr", "none"),
             (r#"{"bridge": "a b"}"#, "bridge", "neither the name of an interface"),
-            (r#"{"mtu": 1000}"#, "mtu", "1280"),
+            (r#"{"mtu": 1000, "ipv6": true}"#, "mtu", "1280"),
             (r#"{"mtu": 70000, "ipv6": false}"#, "mtu", "576"),
         ] {
-            let error = serde_json::from_str::<NetworkKeys>(json).unwrap().default_bridge().unwrap_err();
+            let error = serde_json::from_str::<NetworkKeys>(json)
+                .unwrap()
+                .default_bridge(&mut Vec::new())
+                .unwrap_err();
             assert!(error.key == key && error.why.contains(words), "{json}: {error}");
         }
     }

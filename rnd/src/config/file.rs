@@ -1,4 +1,4 @@
-//! `daemon.json`: our keys, and dockerd's other keys.
+//! `daemon.json`: its encodings and keys.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
@@ -6,7 +6,12 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{LogFormat, VirtualAddresses, containers::ContainerKeys, network::NetworkKeys};
+use super::{
+    LogFormat, VirtualAddresses,
+    containers::ContainerKeys,
+    foreign::{FOREIGN, ForeignValues},
+    network::NetworkKeys,
+};
 
 /// The content of the file.
 #[derive(Debug, Default, Deserialize)]
@@ -16,6 +21,8 @@ pub struct File {
     pub exec_root: Option<PathBuf>,
     pub hosts: Option<Vec<String>>,
     pub host: Option<String>,
+    pub group: Option<String>,
+    pub docker_paths: Option<bool>,
     pub tls: Option<bool>,
     pub tlsverify: Option<bool>,
     pub tlscacert: Option<PathBuf>,
@@ -45,6 +52,8 @@ pub struct File {
     pub gossip_port: Option<u16>,
     pub wireguard_port: Option<u16>,
     pub shared_namespace: Option<bool>,
+    #[serde(skip)]
+    pub foreign: ForeignValues,
     #[serde(flatten)]
     pub containers: ContainerKeys,
     #[serde(flatten)]
@@ -62,11 +71,13 @@ const OWN_ADDRESS: &str = "an address with the length of its subnet, like 192.16
 const SUBNET: &str = "a subnet, like 192.168.1.0/25";
 
 /// The keys of [`File`], with a description of their values.
-const KEYS: [(&str, &str); 66] = [
+const KEYS: &[(&str, &str)] = &[
     ("data-root", PATH),
     ("exec-root", PATH),
     ("hosts", LIST),
     ("host", TEXT),
+    ("group", "the name or number of a group, as a text"),
+    ("docker-paths", BOOLEAN),
     ("tls", BOOLEAN),
     ("tlsverify", BOOLEAN),
     ("tlscacert", PATH),
@@ -100,6 +111,9 @@ const KEYS: [(&str, &str); 66] = [
     ("default-shm-size", "a size like 64m"),
     ("init", BOOLEAN),
     ("no-new-privileges", BOOLEAN),
+    ("seccomp-profile", "a path, builtin or unconfined"),
+    ("default-cgroupns-mode", "private or host"),
+    ("default-stop-timeout", "a number of seconds"),
     ("bip", OWN_ADDRESS),
     ("bip6", "an address with the length of its subnet, like fd00:1::1/64"),
     ("bridge", "the name of a bridge, or none"),
@@ -131,63 +145,28 @@ const KEYS: [(&str, &str); 66] = [
     ("proxies", r#"like {"https-proxy": "http://proxy.example.com:3128"}"#),
 ];
 
-/// A key of dockerd that we do not have: its name, the values (as JSON) that match our fixed behaviour, and why others are
-/// refused.
-type Foreign = (&'static str, &'static [&'static str], &'static str);
-
-const SHIM: &str = "containers are run by rn's own runtime";
-const PER_CONTAINER: &str = "set it for each container or service";
-const OWN_NAMESPACE: &str = "rn does not map users: set the user of each container with --user";
-
-/// dockerd's other keys (`docs.docker.com`, "dockerd", "Daemon configuration file").
-const FOREIGN: &[Foreign] = &[
-    ("allow-nondistributable-artifacts", &[], "rn does not push foreign layers"),
-    ("authorization-plugins", &[], "plugins cannot be installed in rn"),
-    ("builder", &[], "rn has no BuildKit"),
-    ("cdi-spec-dirs", &[], "use --device to add devices to containers"),
-    ("cgroup-parent", &[], "containers have their cgroups below rn's own"),
-    ("containerd", &[], SHIM),
-    ("containerd-namespace", &[], SHIM),
-    ("containerd-plugins-namespace", &[], SHIM),
-    ("default-cgroupns-mode", &["\"private\""], PER_CONTAINER),
-    ("default-ipc-mode", &["\"private\""], PER_CONTAINER),
-    ("default-runtime", &["\"runc\""], SHIM),
-    ("exec-opts", &[], "containers' cgroups are rn's own, not systemd's"),
-    ("experimental", &["false"], "rn has no features that it enables"),
-    ("features", &[], "rn has no features that it enables"),
-    ("group", &[], "the socket belongs to root: let others in with chgrp, or with tcp:// and certificates"),
-    ("init-path", &[], "the init process is rn's own"),
-    ("ip-forward-no-drop", &["true"], "rn leaves the forward chains' policies alone"),
-    ("live-restore", &["true"], "containers always outlive the daemon"),
-    ("max-concurrent-downloads", &[], "rn limits its concurrent downloads itself"),
-    ("max-concurrent-uploads", &[], "rn limits its concurrent uploads itself"),
-    ("max-download-attempts", &[], "rn repeats failed downloads itself"),
-    ("metrics-address", &[], "the key is metrics-addr"),
-    ("min-api-version", &["\"1.24\""], "the oldest version of the API is 1.24"),
-    ("network-control-plane-mtu", &[], "rn's gossip uses small packets"),
-    ("oom-score-adjust", &["0", "-500"], "it is set where the daemon is started: systemd's OOMScoreAdjust"),
-    ("raw-logs", &["true"], "the log has no colours"),
-    ("rootless", &["false"], "rnd runs as root"),
-    ("runtimes", &[], SHIM),
-    ("seccomp-profile", &[], "the profile is rn's own"),
-    ("selinux-enabled", &["false"], "rn sets no labels of SELinux"),
-    ("shutdown-timeout", &[], "containers go on when the daemon stops"),
-    (
-        "storage-driver",
-        &["\"overlay2\"", "\"overlayfs\""],
-        "layers are joined by the kernel's overlay file system",
-    ),
-    ("storage-opts", &[], "layers are joined by the kernel's overlay file system"),
-    ("userland-proxy-path", &[], "published ports are rules of nftables, without a proxy"),
-    ("userns-remap", &[], OWN_NAMESPACE),
-    ("api-cors-header", &[], "the API is not for browsers"),
-    ("cluster-advertise", &[], "use rn's own swarm instead: rnctl swarm init"),
-    ("cluster-store", &[], "use rn's own swarm instead: rnctl swarm init"),
-    ("cluster-store-opts", &[], "use rn's own swarm instead: rnctl swarm init"),
-    ("cpu-rt-period", &["0"], PER_CONTAINER),
-    ("cpu-rt-runtime", &["0"], PER_CONTAINER),
-    ("firewall-backend", &["\"nftables\""], "published ports are rules of nftables"),
-];
+/// The text of a file as editors save it: UTF-8, or after a byte order mark also UTF-16.
+///
+/// # Errors
+/// It has another encoding.
+pub fn decode(bytes: &[u8]) -> Result<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Option<Vec<u16>> = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
+        units.and_then(|units| String::from_utf16(&units).ok()).context("it is not valid UTF-16")
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match std::str::from_utf8(rest) {
+            Ok(text) if text.contains('\0') => bail!("it contains NUL bytes: save it as UTF-8"),
+            Ok(text) => Ok(text.to_owned()),
+            Err(error) => {
+                let line = rest[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+                bail!("line {line} is not valid UTF-8: save the file in that encoding")
+            }
+        },
+    }
+}
 
 /// Parses the file. Returns the settings, and the keys that have a value.
 ///
@@ -206,6 +185,7 @@ pub fn read(text: &str) -> Result<(File, Map<String, Value>)> {
         Value::Object(fields) => !fields.is_empty(),
         Value::Bool(_) | Value::Number(_) => true,
     });
+    let mut foreign = Vec::new();
     for (key, value) in &keys {
         // A key written with escapes is not found in the text.
         let line = line(text, key).unwrap_or(1);
@@ -216,12 +196,12 @@ pub fn read(text: &str) -> Result<(File, Map<String, Value>)> {
             }
             continue;
         }
-        let Some((_, as_it_is, why)) = FOREIGN.iter().find(|(name, ..)| name == key) else {
+        if !FOREIGN.iter().any(|setting| setting.key == key) {
             bail!("line {line}: unknown key {key:?}");
-        };
-        if !as_it_is.contains(&value.to_string().as_str()) {
-            bail!("line {line}: {key}: {value} is not supported by rn: {why}");
         }
+        let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        foreign.extend(values.iter().map(|value| (key.clone(), plain(value))));
     }
     if keys.contains_key("host-gateway-ip") && keys.contains_key("host-gateway-ips") {
         bail!(
@@ -231,7 +211,7 @@ pub fn read(text: &str) -> Result<(File, Map<String, Value>)> {
     }
     let file =
         serde_json::from_value(Value::Object(keys.clone())).context("its values contradict each other")?;
-    Ok((file, keys))
+    Ok((File { foreign: ForeignValues(foreign), ..file }, keys))
 }
 
 /// Whether a key belongs to [`File`].
@@ -261,21 +241,14 @@ mod tests {
             let error = read(&format!("{{\"{key}\": [[7]]}}")).unwrap_err();
             assert!(format!("{error:#}").contains(wanted), "{key}: {error:#}");
         }
-        for (key, ..) in FOREIGN {
-            assert!(!knows(key) && FOREIGN.iter().filter(|(k, ..)| k == key).count() == 1, "{key}");
+        for key in FOREIGN.iter().map(|setting| setting.key) {
+            assert!(!knows(key) && FOREIGN.iter().filter(|other| other.key == key).count() == 1, "{key}");
         }
     }
 
     #[test]
-    fn what_dockerd_knows_is_taken_where_it_is_so_and_refused_by_name_elsewhere() {
-        read(r#"{"live-restore": true, "storage-driver": "overlay2", "cgroup-parent": "", "log-opts": {}, "userland-proxy": true}"#)
-            .unwrap();
+    fn mistakes_are_refused_with_their_line() {
         for (text, words) in [
-            (
-                "{\n  \"labels\": [],\n  \"cgroup-parent\": \"x\"\n}",
-                "line 3: cgroup-parent: \"x\" is not supported by rn",
-            ),
-            ("{\"live-restore\": false}", "containers always outlive"),
             ("{\n\"data-rot\" : 1}", "line 2: unknown key \"data-rot\""),
             ("{\"debug\": \"yes\"}", "line 1"),
             ("{\n\n\"labels\": 7}", "line 3"),
@@ -286,5 +259,17 @@ mod tests {
             assert!(error.contains(words), "{text}: {error}");
         }
         assert!(read(" \n").is_ok());
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let text = "{\r\n\"labels\": [\"city=Zürich\"]\r\n}\r\n";
+        let marked = format!("\u{feff}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for bytes in [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(read(&decode(&bytes).unwrap()).unwrap().0.labels.unwrap(), ["city=Zürich"]);
+        }
+        assert!(decode(b"{\n\"Z\xfcrich\"").unwrap_err().to_string().contains("line 2 is not valid UTF-8"));
+        assert!(decode(b"{\0}\0").is_err() && decode(b"\xff\xfe{").is_err());
     }
 }

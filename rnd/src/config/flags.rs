@@ -4,14 +4,19 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Parser;
 
-use super::{LogFormat, VirtualAddresses, containers::ContainerKeys, network::NetworkKeys};
+use super::{
+    LogFormat, VirtualAddresses, containers::ContainerKeys, foreign::ForeignValues, network::NetworkKeys,
+};
 
 /// The rn daemon.
 ///
 /// Runs containers and their networks on this machine and, in a swarm, tasks of its services. Control it with rnctl.
 #[derive(Debug, Clone, Default, Parser)]
-#[command(name = "rnd", version)]
+#[command(name = "rnd", version, disable_version_flag = true)]
 pub struct Flags {
+    /// Print the version
+    #[arg(short = 'V', short_alias = 'v', long, action = clap::ArgAction::Version)]
+    pub version: (),
     /// Settings file in JSON, with the names of the flags as keys [default: /etc/rn/daemon.json]
     #[arg(long, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
@@ -31,14 +36,20 @@ pub struct Flags {
     #[arg(long, value_name = "DIR")]
     pub exec_root: Option<PathBuf>,
     /// Address to listen on; may be repeated [default: unix:///run/rn/rn.sock]
-    #[arg(short = 'H', long = "host", value_name = "unix://PATH|tcp://ADDRESS[:PORT]")]
+    #[arg(short = 'H', long = "host", value_name = "unix://PATH|tcp://ADDRESS[:PORT]|fd://")]
     pub hosts: Vec<String>,
+    /// Group of the unix sockets, whose members are as good as root [default: docker, if it exists]
+    #[arg(short = 'G', long, value_name = "GROUP")]
+    pub group: Option<String>,
+    /// Let binds of /var/run/docker.sock and /var/lib/docker lead to this daemon [default: on a machine without Docker]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub docker_paths: Option<bool>,
     /// Use TLS on tcp:// hosts; implied by --tlsverify
-    #[arg(long)]
-    pub tls: bool,
-    /// Use TLS on tcp:// hosts and require client certificates signed by the CA
-    #[arg(long)]
-    pub tlsverify: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub tls: Option<bool>,
+    /// Use TLS on tcp:// hosts and require client certificates signed by the CA [default: with --tls, unless all are on loopback]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub tlsverify: Option<bool>,
     /// CA certificate for verifying clients [default: /etc/rn/ca.pem]
     #[arg(long, value_name = "FILE")]
     pub tlscacert: Option<PathBuf>,
@@ -52,8 +63,8 @@ pub struct Flags {
     #[arg(short = 'p', long, value_name = "FILE")]
     pub pidfile: Option<PathBuf>,
     /// The same as --log-level debug
-    #[arg(short = 'D', long)]
-    pub debug: bool,
+    #[arg(short = 'D', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub debug: Option<bool>,
     /// Log level: error, warn, info, debug or trace, or a tracing filter [default: info]
     #[arg(short = 'l', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
@@ -131,6 +142,8 @@ pub struct Flags {
     /// nftables in each container's network namespace [default: auto: sockets, if the kernel supports it]
     #[arg(long, value_name = "auto|sockets|nftables", hide_possible_values = true)]
     pub virtual_addresses: Option<VirtualAddresses>,
+    #[command(flatten)]
+    pub foreign: ForeignValues,
     #[command(flatten)]
     pub containers: ContainerKeys,
     #[command(flatten)]

@@ -1,13 +1,14 @@
 //! Settings: flags with dockerd's names, and `daemon.json` with the same names as keys.
 //!
 //! * [`flags`], [`file`]: the settings as given. [`network`], `default_bridge`, `proxies`: network settings. `containers`:
-//!   defaults for containers.
+//!   defaults for containers. `foreign`: those that only dockerd has.
 //! * [`Config`]: the parsed settings. [`Live`]: the part that a reload can change. [`Settings`]: both, with their sources.
 
 mod containers;
 mod default_bridge;
 pub mod file;
 pub mod flags;
+mod foreign;
 pub mod network;
 mod proxies;
 mod settings;
@@ -16,6 +17,7 @@ use std::{
     collections::BTreeMap,
     fmt::{self, Display},
     net::SocketAddr,
+    os::fd::RawFd,
     path::{Path, PathBuf},
 };
 
@@ -23,7 +25,7 @@ use ::network::desired::BridgeSettings;
 use anyhow::{Context, Result, bail};
 use image::{Mirror, Proxies, UnpackLimit};
 use manager::{api::validate::cluster::Limits, keys::ROTATION};
-use node::{defaults::Defaults, networks::DefaultBridge, tasks::LISTEN_TIMEOUT};
+use node::{defaults::Defaults, docker_paths, networks::DefaultBridge, tasks::LISTEN_TIMEOUT};
 use proto::{
     model::{GenericResources, JSON_FILE, LogDriver, Millis},
     parse::generic,
@@ -81,6 +83,16 @@ pub struct Config {
     pub exec_root: PathBuf,
     /// Addresses of the API. Contains at least one unix socket, the first of which is used by local tools.
     pub hosts: Vec<Listen>,
+    /// The hosts `fd://NUMBER`.
+    pub activation: Vec<Option<RawFd>>,
+    /// Certificates for the API on TCP.
+    pub tls: Option<TlsFiles>,
+    /// The group of the unix sockets, if not the default.
+    pub group: Option<String>,
+    /// Whether binds of Docker's paths lead to this daemon; none = on a machine without Docker.
+    pub docker_paths: Option<bool>,
+    /// About settings that are ignored.
+    pub warnings: Vec<String>,
     /// File for the process id.
     pub pidfile: Option<PathBuf>,
     /// Format of log lines.
@@ -223,19 +235,13 @@ impl Config {
             either("insecure-registries", flags.insecure_registries, insecure, &mut twice);
         let mirrors = file.registry_mirrors.unwrap_or_default();
         let mirrors = either("registry-mirrors", flags.registry_mirrors, mirrors, &mut twice);
-        // A flag without a value can only enable a setting.
-        let mut is_on = |name, flag: bool, in_file| {
-            either(name, flag.then_some(true), in_file, &mut twice).unwrap_or(false)
-        };
-        let debug = is_on("debug", flags.debug, file.debug);
-        let tls = is_on("tls", flags.tls, file.tls);
-        let verify = is_on("tlsverify", flags.tlsverify, file.tlsverify);
         macro_rules! either {
             ($($field:ident $name:literal),+) => {
                 $(let $field = either($name, flags.$field, file.$field, &mut twice);)+
             };
         }
         either!(
+            debug "debug", tls "tls", tlsverify "tlsverify", group "group", docker_paths "docker-paths",
             data_root "data-root", exec_root "exec-root", tlscacert "tlscacert", tlscert "tlscert", tlskey "tlskey",
             pidfile "pidfile", log_level "log-level", log_format "log-format", log_driver "log-driver", gossip_port "gossip-port",
             wireguard_port "wireguard-port",
@@ -254,24 +260,29 @@ impl Config {
             );
         }
         let exec_root = exec_root.unwrap_or_else(|| "/run/rn".into());
-        let tls = match tls || verify {
-            true => Some(tls_files(verify, tlscacert, tlscert, tlskey)),
-            false if tlscacert.or(tlscert).or(tlskey).is_some() => {
-                bail!("tlscacert, tlscert and tlskey need --tls or --tlsverify")
-            }
-            false => None,
-        };
+        let mut warnings = [flags.foreign.warnings()?, file.foreign.warnings()?].concat();
         let of_hosts = |error: anyhow::Error| refuse("hosts", format!("{error:#}"));
         let mut hosts: Vec<Host> =
             hosts.iter().map(|h| h.parse()).collect::<Result<_>>().map_err(of_hosts)?;
-        // The API always has a unix socket for local clients.
-        if !hosts.iter().any(|h| matches!(h, Host::Unix(_))) {
+        // The API always has a unix socket for local clients, and rnctl does not look for Docker's.
+        if !hosts.iter().any(|h| matches!(h, Host::Unix(path) if !docker_paths::is_socket(path))) {
             hosts.insert(0, Host::Unix(exec_root.join("rn.sock")));
         }
+        let has_files = tlscacert.is_some() || tlscert.is_some() || tlskey.is_some();
+        // As in dockerd, `tlsverify: false` asks for TLS without client certificates.
+        let uses_tls =
+            tls == Some(true) || tlsverify.is_some_and(|verify| verify || (has_files && tls.is_none()));
+        if has_files && !uses_tls {
+            warnings.push(
+                "the settings tlscacert, tlscert and tlskey are ignored without tls or tlsverify".into(),
+            );
+        }
+        let verify = tlsverify.unwrap_or_else(|| hosts.iter().any(Host::is_remote));
+        let tls = uses_tls.then(|| tls_files(verify, tlscacert, tlscert, tlskey));
         let labels = pairs("labels", labels)?.into_iter().collect();
         let level = log_level.map_or(Ok("info".into()), |text| level_named(&text))?;
         let live = Live {
-            log_level: if debug { "debug".into() } else { level },
+            log_level: if debug == Some(true) { "debug".into() } else { level },
             labels,
             insecure_registries,
             registry_mirrors: mirrors
@@ -286,6 +297,10 @@ impl Config {
             data_root: absolute(data_root.unwrap_or_else(|| "/var/lib/rn".into()))?,
             exec_root: absolute(exec_root)?,
             hosts: host::listen(&hosts, tls.as_ref()).map_err(of_hosts)?,
+            activation: hosts.iter().filter_map(activation).collect(),
+            tls,
+            group,
+            docker_paths,
             pidfile,
             log_format: log_format.unwrap_or_default(),
             default_advertise_addr: swarm_default_advertise_addr,
@@ -327,21 +342,34 @@ impl Config {
             mesh_fast_path: mesh_fast_path.unwrap_or(true),
             mesh_flowtable: mesh_flowtable.unwrap_or(false),
             virtual_addresses: virtual_addresses.unwrap_or_default(),
-            default_bridge: network.default_bridge()?,
+            default_bridge: network.default_bridge(&mut warnings)?,
             bridge_settings: network.bridge_settings()?,
             live,
+            warnings,
         })
     }
 }
 
 /// The certificate files for the API on TCP. Clients need a certificate only with `verify`.
 fn tls_files(verify: bool, ca: Option<PathBuf>, cert: Option<PathBuf>, key: Option<PathBuf>) -> TlsFiles {
-    let or_usual =
-        |file: Option<PathBuf>, usual: &str| file.unwrap_or_else(|| Path::new(CERTIFICATES).join(usual));
+    let dockers = std::env::var_os("DOCKER_CERT_PATH").map(PathBuf::from);
+    let dockers = dockers.or_else(|| Some(std::env::home_dir()?.join(".docker")));
+    // All from one directory: a key belongs to its certificate, and a stranger's CA must not let clients in.
+    let has_key = |dir: &Path| dir.join("key.pem").exists();
+    let dockers = dockers.filter(|dir| key.is_none() && has_key(dir) && !has_key(Path::new(CERTIFICATES)));
+    let dir = dockers.unwrap_or_else(|| CERTIFICATES.into());
+    let or_usual = |file: Option<PathBuf>, usual: &str| file.unwrap_or_else(|| dir.join(usual));
     TlsFiles {
         ca: verify.then(|| or_usual(ca, "ca.pem")),
         cert: or_usual(cert, "cert.pem"),
         key: or_usual(key, "key.pem"),
+    }
+}
+
+fn activation(host: &Host) -> Option<Option<RawFd>> {
+    match host {
+        Host::Activated(number) => Some(*number),
+        Host::Unix(_) | Host::Tcp { .. } => None,
     }
 }
 
@@ -387,7 +415,7 @@ fn duration(setting: &'static str, text: &str) -> Result<Millis, Refused> {
 /// Entry point for fuzzing the file's parser.
 #[cfg(any(test, fuzzing))]
 pub fn fuzzed(bytes: &[u8]) {
-    if let Ok((file, _)) = file::read(&String::from_utf8_lossy(bytes)) {
+    if let Ok((file, _)) = file::decode(bytes).and_then(|text| file::read(&text)) {
         let _ = Config::merge(Flags::default(), file);
     }
 }

@@ -11,7 +11,7 @@ use super::{Config, Flags, Live, Refused, file};
 const CONFIG_FILE: &str = "/etc/rn/daemon.json";
 
 /// The keys of [`Live`].
-const RELOADED: [&str; 20] = [
+const RELOADED: &[&str] = &[
     "debug",
     "log-level",
     "labels",
@@ -32,6 +32,9 @@ const RELOADED: [&str; 20] = [
     "default-shm-size",
     "init",
     "no-new-privileges",
+    "seccomp-profile",
+    "default-cgroupns-mode",
+    "default-stop-timeout",
 ];
 
 /// The settings and their sources.
@@ -88,8 +91,8 @@ impl Settings {
 fn read(flags: &Flags) -> Result<(Config, Map<String, Value>)> {
     let path = flags.config_file.clone().unwrap_or_else(|| CONFIG_FILE.into());
     let in_file = || format!("configuration file {}", path.display());
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
+    let text = match std::fs::read(&path) {
+        Ok(bytes) => file::decode(&bytes).with_context(in_file)?,
         Err(e) if e.kind() == io::ErrorKind::NotFound && flags.config_file.is_none() => String::new(),
         Err(e) => return Err(e).with_context(in_file),
     };
@@ -118,6 +121,7 @@ mod tests {
         for (text, words) in [
             ("{\n \"bip\": \"10.0.0.0/24\"}", "line 2: bip: 10.0.0.0/24 is not a host address"),
             ("{\n\n \"bip\": \"10.0.0.1\"}", "line 3: bip: \"10.0.0.1\" is not an address with"),
+            ("{\n\"userns-remap\": \"default\"}", "line 2: userns-remap: default is not supported by rn"),
             ("{\"mtu\": \"x\"}", "line 1: mtu: \"x\" is not a number"),
             ("{\n\"labels\": [\"x\"]}", "line 2: labels: \"x\" is not of the form"),
             ("{\n\"log-level\": \"loud\"}", "line 2: log-level"),

@@ -62,20 +62,53 @@ fn hosts_and_certificates_are_dockerds() {
 }
 
 #[test]
+fn tls_verifies_clients_from_other_machines_unless_told_otherwise() {
+    for (file, is_open) in [
+        (r#"{"hosts": ["tcp://10.0.0.1"], "tls": true}"#, false),
+        (r#"{"hosts": ["tcp://10.0.0.1"], "tls": true, "tlsverify": false}"#, true),
+        (r#"{"hosts": ["tcp://127.0.0.1"], "tls": true}"#, true),
+        (r#"{"hosts": ["tcp://10.0.0.1"]}"#, true),
+    ] {
+        assert_eq!(merge(Flags::default(), file).unwrap().hosts[1].is_open(), is_open, "{file}");
+    }
+}
+
+#[test]
+fn dockerds_other_settings_are_ignored_with_a_warning_if_that_is_harmless() {
+    use clap::Parser;
+
+    let line = "rnd -H fd:// --containerd=/run/containerd/containerd.sock --live-restore -s overlay2 --experimental=false \
+        --exec-opt native.cgroupdriver=systemd --oom-score-adjust -500 --tls=false";
+    let file = r#"{"features": {"buildkit": true}, "default-runtime": "runc", "tlscert": "/x",
+        "ipv6": false, "fixed-cidr-v6": "fd00::/64"}"#;
+    let config = merge(Flags::try_parse_from(line.split(' ')).unwrap(), file).unwrap();
+    let keys = ["containerd", "exec-opts", "features", "tlscert", "fixed-cidr-v6"];
+    assert_eq!(config.warnings.len(), keys.len(), "{:?}", config.warnings);
+    assert!(
+        config.warnings.iter().zip(keys).all(|(warning, key)| warning.contains(key)),
+        "{:?}",
+        config.warnings
+    );
+    assert_eq!((config.activation, config.default_bridge.unwrap().ranges), (vec![None], [None, None]));
+    for flag in
+        ["--userns-remap=default", "--authorization-plugin=opa", "--default-runtime=runsc", "--rootless"]
+    {
+        let error = merge(Flags::try_parse_from(["rnd", flag]).unwrap(), "{}").unwrap_err();
+        assert!(error.to_string().contains("is not supported by rn"), "{flag}: {error}");
+    }
+}
+
+#[test]
 fn mistakes_are_named() {
     let unknown = merge(Flags::default(), r#"{"data-rot": "/x"}"#).unwrap_err();
     assert!(unknown.to_string().contains("data-rot"), "{unknown}");
     let flags = Flags { data_root: Some("/a".into()), ..Flags::default() };
     let twice = merge(flags, r#"{"data-root": "/b"}"#).unwrap_err();
     assert!(twice.to_string().contains("data-root"), "{twice}");
-    let flags = Flags { hosts: vec!["tcp://0.0.0.0:1".into()], ..Flags::default() };
-    assert!(merge(flags, "{}").unwrap_err().to_string().contains("has no TLS"));
     let flags = Flags { hosts: vec!["unix:///a".into()], ..Flags::default() };
     assert!(merge(flags, r#"{"hosts": ["unix:///b"]}"#).unwrap_err().to_string().contains("hosts"));
     let labels = Flags { labels: vec!["a=b".into()], ..Flags::default() };
     assert!(merge(labels, r#"{"labels": ["c=d"]}"#).unwrap_err().to_string().contains("labels"));
-    let alone = merge(Flags::default(), r#"{"tlscert": "/x"}"#).unwrap_err();
-    assert!(alone.to_string().contains("--tlsverify"), "{alone}");
     let flags = Flags { labels: vec!["x".into()], ..Flags::default() };
     assert!(merge(flags, "{}").is_err());
     let gpus = merge(Flags::default(), r#"{"node-generic-resources": ["gpu=a", "gpu=1"]}"#).unwrap_err();

@@ -4,8 +4,10 @@
 use std::{net::IpAddr, sync::Arc};
 
 pub use ipam::Pool;
-use proto::model::{ContainerSpec, DnsConfig, Ulimit};
+use proto::model::{ContainerSpec, DnsConfig, MachineNamespace, Millis, SeccompProfile, Ulimit};
 use tokio::sync::watch;
+
+use crate::docker_paths::DockerPaths;
 
 /// The current defaults, and their changes.
 pub type CurrentDefaults = watch::Receiver<Arc<Defaults>>;
@@ -27,6 +29,14 @@ pub struct Defaults {
     pub init: bool,
     /// Set `no_new_privs` (`no-new-privileges`).
     pub no_new_privileges: bool,
+    /// The filter of containers that are not privileged (`seccomp-profile`).
+    pub seccomp: Option<SeccompProfile>,
+    /// Whether containers have a cgroup namespace of their own (`default-cgroupns-mode`); none = only with cgroup v2.
+    pub private_cgroups: Option<bool>,
+    /// Time between the stop signal and SIGKILL (`default-stop-timeout`).
+    pub stop_grace_period: Option<Millis>,
+    /// Where binds of Docker's paths lead (`docker-paths`); none = to what is there.
+    pub docker_paths: Option<DockerPaths>,
 }
 
 impl Defaults {
@@ -44,6 +54,19 @@ impl Defaults {
         spec.init = spec.init.or(self.init.then_some(true));
         let own = &mut spec.machine.confinement;
         own.no_new_privileges = own.no_new_privileges.or(self.no_new_privileges.then_some(true));
+        if own.seccomp.is_none() && !spec.machine.privileged {
+            own.seccomp.clone_from(&self.seccomp);
+        }
+        match self.private_cgroups {
+            // The host's namespace takes precedence.
+            Some(true) => own.private_cgroups |= !spec.machine.privileged,
+            Some(false) if !own.private_cgroups => spec.machine.namespaces.extend([MachineNamespace::Cgroup]),
+            Some(false) | None => {}
+        }
+        spec.stop_grace_period = spec.stop_grace_period.or(self.stop_grace_period);
+        if let Some(paths) = &self.docker_paths {
+            paths.redirect(&mut spec.mounts);
+        }
     }
 }
 

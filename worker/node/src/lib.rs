@@ -15,6 +15,7 @@ pub mod containers;
 pub mod dataplane;
 pub mod defaults;
 mod disk_usage;
+pub mod docker_paths;
 pub mod engine;
 mod events;
 pub mod execs;

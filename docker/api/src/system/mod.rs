@@ -346,6 +346,8 @@ pub struct Facts {
     pub generic_resources: GenericResources,
     /// Whether debug logging is on.
     pub debug: bool,
+    /// What confines containers by default: `name=seccomp,profile=builtin`.
+    pub security_options: Vec<String>,
     /// Whether IPv4 forwarding is on.
     pub ipv4_forwarding: bool,
     /// Where virtual IPs are translated: `sockets`, or `nftables` and possibly why.
@@ -424,7 +426,7 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         // Containers keep running when the daemon stops.
         live_restore_enabled: true,
         init_binary: "tini".into(),
-        security_options: words(&["name=seccomp,profile=builtin"]),
+        security_options: facts.security_options,
         firewall_backend: Some(FirewallInfo {
             driver: "nftables".into(),
             info: vec![

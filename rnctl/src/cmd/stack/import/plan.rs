@@ -411,7 +411,8 @@ fn mounts(spec: &ServiceSpec) -> Vec<String> {
     let mounts = container.into_iter().flat_map(|container| &container.mounts);
     let note = |mount: &Mount| match (mount.kind.as_str(), mount.source.as_str()) {
         (_, source @ ("/var/run/docker.sock" | "/run/docker.sock")) => Some(format!(
-            "service {} uses Docker's socket {source}; rn's socket is /run/rn/rn.sock",
+            "service {} uses Docker's socket {source}; rn's socket is /run/rn/rn.sock, where the mount leads \
+             with \"docker-paths\": true in rnd's daemon.json",
             spec.name
         )),
         ("bind", path) => {
