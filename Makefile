@@ -73,9 +73,9 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
-test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some)
-	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio
-	@cluster-tests/vm/image.sh $(CARGO_TARGET_DIR)/vm
+test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
+	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio xz-utils
+	@cluster-tests/vm/image.sh $(CARGO_TARGET_DIR)/vm $(DEBIAN)
 	$(if $(filter packages,$(THEME)),@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB))
 	cargo build --workspace $(STARTED) --bin rn-vm
 	cargo test --workspace --test vm -- --ignored --nocapture --test-threads=1 $(THEME)

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Creates what virtual machines boot: Debian's kernel, an initial RAM disk, and a disk with a minimal Debian of the same
-# release as this machine, so that programs built here run there. This takes about two minutes, and is repeated only if
-# this directory changes.
+# Creates what virtual machines boot: Debian's kernel, an initial RAM disk, and a disk with a minimal Debian. Its release
+# must not be older than this machine's, so that programs built here run there. This takes about two minutes, and is
+# repeated only if this directory or the release changes.
 #
-#   cluster-tests/vm/image.sh DIR
+#   cluster-tests/vm/image.sh DIR [RELEASE]     RELEASE: a name such as trixie; by default this machine's
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 mkdir -p "$1"
 dir=$(realpath "$1")
 . /etc/os-release
+suite=${2:-$VERSION_CODENAME}
 
 packages=(
     systemd-sysv udev dbus sudo kmod procps iproute2 iputils-ping
@@ -22,30 +23,35 @@ packages=(
     firewalld ufw
 )
 
-version=$(cat "$here"/* /etc/os-release | sha256sum | cut -d' ' -f1)
+version=$suite-$(cat "$here"/* /etc/os-release | sha256sum | cut -d' ' -f1)
 [ "$(cat "$dir/version" 2>/dev/null)" = "$version" ] && exit 0
 rm -f "$dir/version"
 echo "making the test machines' disk in $dir: about two minutes, once"
 work=$(mktemp -d --tmpdir="$dir")
 trap 'rm -rf "$work"' EXIT
 
+# bootstrap VARIANT DIR PACKAGE...
+bootstrap() {
+    mmdebstrap --quiet --variant="$1" --mode=root --format=directory \
+        --aptopt='Acquire::Languages "none"' --dpkgopt=force-unsafe-io \
+        --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
+        --dpkgopt='path-exclude=/usr/share/doc/*' --include="${*:3}" \
+        "$suite" "$2" \
+        "deb http://deb.debian.org/debian $suite main" \
+        "deb http://deb.debian.org/debian-security $suite-security main"
+}
+
 # The kernel for clouds has all network features but few drivers.
-kernel=$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ { print $2; exit }')
-"$here/../../deploy/scripts/unpack.sh" "$work/kernel" "$kernel"
-release=${kernel#linux-image-}
+bootstrap extract "$work/kernel" linux-image-cloud-amd64
+kernel=$(echo "$work"/kernel/boot/vmlinuz-*)
+release=${kernel##*/vmlinuz-}
 
 root=$work/root
-mmdebstrap --quiet --variant=essential --mode=root --format=directory \
-    --aptopt='Acquire::Languages "none"' --dpkgopt=force-unsafe-io \
-    --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-    --dpkgopt='path-exclude=/usr/share/doc/*' --include="$(IFS=,; echo "${packages[*]}")" \
-    "$VERSION_CODENAME" "$root" \
-    "deb http://deb.debian.org/debian $VERSION_CODENAME main" \
-    "deb http://deb.debian.org/debian-security $VERSION_CODENAME-security main"
+bootstrap essential "$root" "${packages[@]}"
 
 modules=$root/usr/lib/modules/$release
 mkdir -p "$(dirname "$modules")" "$root/opt/rn"
-mv "$work/kernel/lib/modules/$release" "$modules"
+mv "$(find "$work/kernel" -type d -path "*/modules/$release")" "$modules"
 rm -rf "$modules"/kernel/drivers/{gpu,infiniband,iio,hid,usb,scsi,nvme,media} "$modules"/kernel/fs/{btrfs,xfs,ocfs2,gfs2,nfs,nfsd,ceph,cifs,smb,afs}
 depmod -b "$root" "$release"
 cp "$here/rn-agent.service" "$root/etc/systemd/system/"
@@ -71,12 +77,14 @@ install -m 0755 "$here/init" "$initrd/init"
 for module in virtio_pci virtio_blk virtio_net; do modprobe -d "$root" -S "$release" --show-depends "$module"; done |
     awk '$1 == "insmod" && !seen[$2]++ { print $2 }' |
     while read -r module; do
-        cp "$module" "$initrd/lib/modules/"
-        basename "$module" >>"$initrd/lib/modules/order"
+        # Since Debian 13 they are compressed.
+        name=$(basename "$module" .xz)
+        xz --decompress --force --stdout "$module" >"$initrd/lib/modules/$name"
+        echo "$name" >>"$initrd/lib/modules/order"
     done
 (cd "$initrd" && find . | cpio --quiet -o -H newc -R 0:0 >"$dir/initrd")
 
-cp "$work/kernel/boot/vmlinuz-$release" "$dir/vmlinuz"
+cp "$kernel" "$dir/vmlinuz"
 rm -f "$dir/root.img"
 # Space for images and containers. The file is sparse.
 mkfs.ext4 -q -d "$root" -E lazy_itable_init=1,nodiscard -J size=16 -m 0 "$dir/root.img" 4G
