@@ -4,6 +4,7 @@
 
 mod chaos;
 mod damage;
+mod docker_paths;
 mod input_limits;
 mod kind;
 mod leaks;

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, fs, path::Path};
 use node::defaults::Defaults;
 use proto::{
     model::{Millis, SeccompProfile, Ulimit},
-    parse::size,
+    parse::{size, text::decode},
     rules,
 };
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::{Refused, either, file, refuse};
+use super::{Refused, either, refuse};
 
 /// A limit in the file, whose key is its name.
 #[derive(Deserialize)]
@@ -61,7 +61,8 @@ fn seccomp_profile(text: &str) -> anyhow::Result<Option<SeccompProfile>> {
     match SeccompProfile::of(text) {
         Some(SeccompProfile::Custom(path)) => {
             anyhow::ensure!(Path::new(&path).is_file(), "there is no such file");
-            let json: serde_json::Value = serde_json::from_str(&file::decode(&fs::read(path)?)?)?;
+            let content = decode(&fs::read(path)?).map_err(anyhow::Error::msg)?;
+            let json: serde_json::Value = serde_json::from_str(&content.text)?;
             Ok(Some(SeccompProfile::Custom(json.to_string())))
         }
         named => Ok(named),

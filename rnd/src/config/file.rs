@@ -1,4 +1,4 @@
-//! `daemon.json`: its encodings and keys.
+//! `daemon.json`: its keys, and the types of their values.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
@@ -145,29 +145,6 @@ const KEYS: &[(&str, &str)] = &[
     ("proxies", r#"like {"https-proxy": "http://proxy.example.com:3128"}"#),
 ];
 
-/// The text of a file as editors save it: UTF-8, or after a byte order mark also UTF-16.
-///
-/// # Errors
-/// It has another encoding.
-pub fn decode(bytes: &[u8]) -> Result<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Option<Vec<u16>> = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
-        units.and_then(|units| String::from_utf16(&units).ok()).context("it is not valid UTF-16")
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match std::str::from_utf8(rest) {
-            Ok(text) if text.contains('\0') => bail!("it contains NUL bytes: save it as UTF-8"),
-            Ok(text) => Ok(text.to_owned()),
-            Err(error) => {
-                let line = rest[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                bail!("line {line} is not valid UTF-8: save the file in that encoding")
-            }
-        },
-    }
-}
-
 /// Parses the file. Returns the settings, and the keys that have a value.
 ///
 /// # Errors
@@ -259,17 +236,5 @@ mod tests {
             assert!(error.contains(words), "{text}: {error}");
         }
         assert!(read(" \n").is_ok());
-    }
-
-    #[test]
-    fn files_are_read_as_editors_save_them() {
-        let text = "{\r\n\"labels\": [\"city=Zürich\"]\r\n}\r\n";
-        let marked = format!("\u{feff}{text}");
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        for bytes in [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(read(&decode(&bytes).unwrap()).unwrap().0.labels.unwrap(), ["city=Zürich"]);
-        }
-        assert!(decode(b"{\n\"Z\xfcrich\"").unwrap_err().to_string().contains("line 2 is not valid UTF-8"));
-        assert!(decode(b"{\0}\0").is_err() && decode(b"\xff\xfe{").is_err());
     }
 }

@@ -71,7 +71,7 @@ pub struct Flags {
     /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
-    /// Default log driver of containers: json-file, local, journald, syslog or none [default: json-file]
+    /// Default log driver of containers: json-file, local, journald, syslog, fluentd, gelf or none [default: json-file]
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
     /// Option for the default log driver; may be repeated

@@ -279,6 +279,8 @@ impl Config {
         }
         let verify = tlsverify.unwrap_or_else(|| hosts.iter().any(Host::is_remote));
         let tls = uses_tls.then(|| tls_files(verify, tlscacert, tlscert, tlskey));
+        let log_driver = usual_log_driver(log_driver, log_opts.into_iter().collect())?;
+        warnings.extend(log_driver.warning());
         let labels = pairs("labels", labels)?.into_iter().collect();
         let level = log_level.map_or(Ok("info".into()), |text| level_named(&text))?;
         let live = Live {
@@ -307,7 +309,7 @@ impl Config {
             gossip_port: Some(port("gossip-port", gossip_port, GOSSIP_PORT)?)
                 .filter(|port| *port != GOSSIP_PORT),
             wireguard_port: port("wireguard-port", wireguard_port, WIREGUARD_PORT)?,
-            log_driver: usual_log_driver(log_driver, log_opts.into_iter().collect())?,
+            log_driver,
             generic_resources: generic::resources(&resources)
                 .map_err(|why| refuse("node-generic-resources", why))?,
             shared_namespace: shared_namespace.unwrap_or(false),
@@ -393,8 +395,7 @@ fn pairs(setting: &'static str, texts: Vec<String>) -> Result<Vec<(String, Strin
 /// The default log driver.
 fn usual_log_driver(name: Option<String>, options: BTreeMap<String, String>) -> Result<LogDriver, Refused> {
     let driver = LogDriver { name: name.unwrap_or_else(|| JSON_FILE.to_owned()), options };
-    let named = LogDriver { name: driver.name.clone(), ..LogDriver::default() };
-    named.check().map_err(|why| refuse("log-driver", why))?;
+    driver.check_name().map_err(|why| refuse("log-driver", why))?;
     driver.check().map_err(|why| refuse("log-opts", why))?;
     Ok(driver)
 }
@@ -415,7 +416,7 @@ fn duration(setting: &'static str, text: &str) -> Result<Millis, Refused> {
 /// Entry point for fuzzing the file's parser.
 #[cfg(any(test, fuzzing))]
 pub fn fuzzed(bytes: &[u8]) {
-    if let Ok((file, _)) = file::decode(bytes).and_then(|text| file::read(&text)) {
+    if let Ok((file, _)) = file::read(&String::from_utf8_lossy(bytes)) {
         let _ = Config::merge(Flags::default(), file);
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, io};
 
 use anyhow::{Context, Result, anyhow};
+use proto::parse::text::{Decoded, decode};
 use serde_json::{Map, Value};
 
 use super::{Config, Flags, Live, Refused, file};
@@ -91,19 +92,21 @@ impl Settings {
 fn read(flags: &Flags) -> Result<(Config, Map<String, Value>)> {
     let path = flags.config_file.clone().unwrap_or_else(|| CONFIG_FILE.into());
     let in_file = || format!("configuration file {}", path.display());
-    let text = match std::fs::read(&path) {
-        Ok(bytes) => file::decode(&bytes).with_context(in_file)?,
-        Err(e) if e.kind() == io::ErrorKind::NotFound && flags.config_file.is_none() => String::new(),
+    let bytes = match std::fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(e) if e.kind() == io::ErrorKind::NotFound && flags.config_file.is_none() => Vec::new(),
         Err(e) => return Err(e).with_context(in_file),
     };
+    let Decoded { text, warning } = decode(&bytes).map_err(anyhow::Error::msg).with_context(in_file)?;
     let (file, keys) = file::read(&text).with_context(in_file)?;
-    let config = Config::merge(flags.clone(), file).map_err(|error| {
+    let mut config = Config::merge(flags.clone(), file).map_err(|error| {
         let line = error.downcast_ref::<Refused>().and_then(|refused| file::line(&text, refused.key));
         match line {
             Some(line) => anyhow!("{}: line {line}: {error}", in_file()),
             None => error,
         }
     })?;
+    config.warnings.extend(warning.map(|warning| format!("{}: {warning}", in_file())));
     Ok((config, keys))
 }
 

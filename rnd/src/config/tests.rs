@@ -116,8 +116,8 @@ fn mistakes_are_named() {
     let gpus = Flags { node_generic_resources: vec!["gpu=a".into(), "gpu=b".into()], ..Flags::default() };
     assert_eq!(merge(gpus, "{}").unwrap().generic_resources.0["gpu"].amount(), 2);
     for (file, words) in [
-        (r#"{"log-driver": "gelf"}"#, "log-driver: logging driver \"gelf\" is not available"),
-        (r#"{"log-driver": "local", "log-opts": {"tag": "x"}}"#, "log-opts: unknown log opt"),
+        (r#"{"log-driver": "jsonfile"}"#, "log-driver: logger: no log driver named 'jsonfile'"),
+        (r#"{"log-driver": "local", "log-opts": {"colour": "x"}}"#, "log-opts: unknown log opt"),
     ] {
         let error = merge(Flags::default(), file).unwrap_err();
         assert!(error.to_string().contains(words), "{error}");
