@@ -57,19 +57,13 @@ fn variable(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<Strin
 /// Characters that Docker treats as white space.
 const BLANKS: [char; 2] = [' ', '\t'];
 
-/// Parses the file of an `--env-file` as Docker does: UTF-8, optionally with a byte order mark, one variable per line. Empty
+/// Parses the file of an `--env-file` as Docker does: one variable per line. Empty
 /// lines and lines that start with # are ignored; values are not unquoted. `NAME` alone gets its value from `lookup`, and is
 /// ignored if there is none.
-pub fn environment_file(
-    bytes: &[u8],
-    lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<Vec<String>, String> {
+pub fn environment_file(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
-    for (n, line) in bytes.split(|b| *b == b'\n').enumerate() {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let text = std::str::from_utf8(line).map_err(|_| format!("line {}: not UTF-8", n + 1))?;
-        let text = if n == 0 { text.strip_prefix('\u{feff}').unwrap_or(text) } else { text };
-        let text = text.trim_start();
+    for (n, line) in text.lines().enumerate() {
+        let text = line.trim_start();
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         match (name, value) {
             ("", None) => {}
@@ -101,13 +95,11 @@ mod tests {
 
     #[test]
     fn files_of_variables() {
-        let read =
-            |text: &str| environment_file(text.as_bytes(), &|n| (n == "HOME").then(|| "/root".to_owned()));
+        let read = |text: &str| environment_file(text, &|n| (n == "HOME").then(|| "/root".to_owned()));
         let lines = |list: &[&str]| Ok(list.iter().map(|s| (*s).to_owned()).collect::<Vec<_>>());
         assert_eq!(read("# c\n\nA=1\n  B=2 \n\t#x\nC=a=b\nD=\n"), lines(&["A=1", "B=2 ", "C=a=b", "D="]));
-        assert_eq!(read("\u{feff}A=1\r\nB=\"q\"\r\n"), lines(&["A=1", "B=\"q\""]));
+        assert_eq!(read("A=1\r\nB=\"q\"\r\n"), lines(&["A=1", "B=\"q\""]));
         assert_eq!(read("HOME\nNONE\nA=#x"), lines(&["HOME=/root", "A=#x"]));
-        assert_eq!(read("\u{feff}# c"), lines(&[]));
         for (text, words) in [
             ("A=1\nA B=c", "line 2: variable \"A B\" contains whitespaces"),
             ("A =c", "contains whitespaces"),
@@ -116,7 +108,6 @@ mod tests {
         ] {
             assert!(read(text).is_err_and(|e| e.contains(words)), "{text:?}: {:?}", read(text));
         }
-        assert!(environment_file(b"A=1\nB=\xff", &|_| None).is_err_and(|e| e.contains("line 2: not UTF-8")));
     }
 
     #[test]

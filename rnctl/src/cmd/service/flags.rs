@@ -232,9 +232,9 @@ pub fn variables(
 ) -> Result<Vec<String>, Failure> {
     let mut given = Vec::new();
     for path in files {
-        let bytes =
-            std::fs::read(path).map_err(|e| Failure::local(format!("cannot read --env-file {path}: {e}")))?;
-        let found = keyval::environment_file(&bytes, environment);
+        let text =
+            crate::text_file::read(path).map_err(|why| Failure::local(format!("--env-file: {why}")))?;
+        let found = keyval::environment_file(&text, environment);
         given.extend(found.map_err(|e| Failure::local(format!("--env-file {path}: {e}")))?);
     }
     given.extend(keyval::environment(&env, environment).map_err(Failure::local)?);

@@ -128,10 +128,10 @@ impl CreateArgs {
 fn labels(files: &[String], given: &[(String, String)]) -> Result<BTreeMap<String, String>, Failure> {
     let mut all = BTreeMap::new();
     for path in files {
-        let bytes = std::fs::read(path)
-            .map_err(|e| Failure::local(format!("cannot read --label-file {path}: {e}")))?;
+        let text =
+            crate::text_file::read(path).map_err(|why| Failure::local(format!("--label-file: {why}")))?;
         // A name without `=` has an empty value.
-        let lines = keyval::environment_file(&bytes, &|_| Some(String::new()));
+        let lines = keyval::environment_file(&text, &|_| Some(String::new()));
         let lines = lines.map_err(|e| Failure::local(format!("--label-file {path}: {e}")))?;
         let pairs = lines.iter().filter_map(|line| line.split_once('='));
         all.extend(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
