@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     json::{empty, means_something},
     node::Platform,
-    service::{reach, spec::ServiceSpec},
+    service::{patch::Patch, reach, spec::ServiceSpec},
     time,
 };
 
@@ -35,6 +35,9 @@ pub(crate) struct Written {
     /// Durations in ns, by field.
     #[serde(skip_serializing_if = "empty")]
     spans: BTreeMap<String, i64>,
+    /// All that differs beyond the fields above, which earlier releases read and write too.
+    #[serde(skip_serializing_if = "empty")]
+    rest: Patch,
 }
 
 /// The durations in a spec, by field.
@@ -54,50 +57,74 @@ fn spans(spec: &mut ServiceSpec) -> Vec<(&'static str, &mut i64)> {
 }
 
 impl Written {
-    /// Extracts the details from a client's spec; empty if there are none.
-    pub(crate) fn of(spec: &mut ServiceSpec) -> String {
+    /// Extracts the details from a client's spec.
+    pub(crate) fn of(spec: &mut ServiceSpec) -> Self {
         let is_fine = |nanos: i64| nanos % 1_000_000 != 0;
         let spans = spans(spec).into_iter().filter(|(_, nanos)| is_fine(**nanos));
         let spans = spans.map(|(name, nanos)| (name.to_owned(), *nanos)).collect();
         let task = &spec.task_template;
         let privileges = task.container_spec.as_ref().map(|c| c.privileges.clone()).unwrap_or_default();
-        let written = Self {
+        Self {
             no_window: task.restart_policy.as_ref().is_some_and(|policy| policy.window == Some(0)),
             networks: task.networks.is_empty() && !spec.networks.is_empty(),
             platforms: task.placement.as_ref().map(|p| p.platforms.clone()).unwrap_or_default(),
             privileges: if means_something(&privileges) { privileges } else { Value::Null },
             labels: reach::reworded(&spec.labels, spec.endpoint_spec.as_ref()),
             spans,
-        };
-        if written == Self::default() {
-            String::new()
-        } else {
-            serde_json::to_string(&written).unwrap_or_default()
+            rest: Patch::default(),
         }
+    }
+
+    /// The text to store, empty if there are no details. `plain` is what the model shows for the spec that was `sent`.
+    pub(crate) fn stored(mut self, mut plain: ServiceSpec, sent: &ServiceSpec) -> String {
+        self.clone().restore(&mut plain);
+        let mut sent = json!(sent);
+        if let Some(Value::Object(privileges)) = sent.pointer_mut("/TaskTemplate/ContainerSpec/Privileges") {
+            // Docker always shows these.
+            for (name, unset) in [
+                ("CredentialSpec", Value::Null),
+                ("SELinuxContext", Value::Null),
+                ("NoNewPrivileges", false.into()),
+            ] {
+                privileges.entry(name).or_insert(unset);
+            }
+        }
+        self.rest = Patch::between(&json!(plain), &sent);
+        if self == Self::default() { String::new() } else { json!(self).to_string() }
     }
 
     /// Restores the details in a spec that is shown, as far as their meaning is still the same.
     pub(crate) fn show(text: &str, spec: &mut ServiceSpec) {
-        let Ok(written) = serde_json::from_str::<Self>(text) else { return };
+        let Ok(mut written) = serde_json::from_str::<Self>(text) else { return };
+        let rest = std::mem::take(&mut written.rest);
+        written.restore(spec);
+        let mut shown = json!(spec);
+        rest.apply(&mut shown);
+        if let Ok(patched) = serde_json::from_value(shown) {
+            *spec = patched;
+        }
+    }
+
+    fn restore(self, spec: &mut ServiceSpec) {
         for (name, shown) in spans(spec) {
             let same =
                 |nanos: &&i64| time::rounded(name, **nanos).is_ok_and(|span| time::nanos(span) == *shown);
-            if let Some(nanos) = written.spans.get(name).filter(same) {
+            if let Some(nanos) = self.spans.get(name).filter(same) {
                 *shown = *nanos;
             }
         }
-        if let Some(policy) = spec.task_template.restart_policy.as_mut().filter(|_| written.no_window) {
+        if let Some(policy) = spec.task_template.restart_policy.as_mut().filter(|_| self.no_window) {
             policy.window = policy.window.or(Some(0));
         }
-        reach::as_written(written.labels, &mut spec.labels, spec.endpoint_spec.as_ref());
-        if written.networks {
+        reach::as_written(self.labels, &mut spec.labels, spec.endpoint_spec.as_ref());
+        if self.networks {
             spec.networks.clone_from(&spec.task_template.networks);
         }
         if let Some(placement) = &mut spec.task_template.placement {
-            placement.platforms = written.platforms;
+            placement.platforms = self.platforms;
         }
         if let Some(container) = &mut spec.task_template.container_spec {
-            container.privileges = written.privileges;
+            container.privileges = self.privileges;
         }
     }
 }
@@ -107,7 +134,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use proto::model;
-    use serde_json::json;
 
     use super::*;
 

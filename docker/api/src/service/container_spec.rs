@@ -216,6 +216,14 @@ impl TryFrom<DnsConfig> for model::DnsConfig {
     }
 }
 
+/// A path without a type is a bind mount, as in Docker's services.
+fn mount(mut mount: Mount) -> Result<model::Mount, ApiError> {
+    if mount.kind.is_empty() && mount.source.starts_with('/') {
+        mount.kind = model::MountKind::Bind.to_string();
+    }
+    mount.try_into()
+}
+
 impl TryFrom<ContainerSpec> for model::ContainerSpec {
     type Error = ApiError;
 
@@ -239,7 +247,7 @@ impl TryFrom<ContainerSpec> for model::ContainerSpec {
             domainname: String::new(),
             labels: spec.labels,
             annotations: BTreeMap::new(),
-            mounts: spec.mounts.into_iter().map(model::Mount::try_from).collect::<Result<_, _>>()?,
+            mounts: spec.mounts.into_iter().map(mount).collect::<Result<_, _>>()?,
             stop_signal: spec.stop_signal,
             stop_grace_period: spec.stop_grace_period.map(grace).transpose()?,
             tty: spec.tty,

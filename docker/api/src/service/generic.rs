@@ -50,6 +50,11 @@ impl GenericResource {
         }
     }
 
+    fn named(kind: &str, name: &str) -> Self {
+        let named = Named { kind: kind.into(), value: name.into() };
+        Self { named_resource_spec: Some(named), discrete_resource_spec: None }
+    }
+
     /// In text form: `gpu=a`, `ssd=4`.
     pub fn text(&self) -> String {
         match (&self.named_resource_spec, &self.discrete_resource_spec) {
@@ -66,10 +71,9 @@ pub fn listed(resources: &GenericResources) -> Vec<GenericResource> {
     for (kind, resource) in &resources.0 {
         match resource {
             model::GenericResource::Count(amount) => all.push(GenericResource::count(kind, *amount)),
-            model::GenericResource::Named(names) => all.extend(names.iter().map(|name| GenericResource {
-                named_resource_spec: Some(Named { kind: kind.clone(), value: name.clone() }),
-                discrete_resource_spec: None,
-            })),
+            model::GenericResource::Named(names) => {
+                all.extend(names.iter().map(|name| GenericResource::named(kind, name)))
+            }
         }
     }
     all
@@ -77,22 +81,27 @@ pub fn listed(resources: &GenericResources) -> Vec<GenericResource> {
 
 /// The resources that a task requests.
 pub(crate) fn counts(wanted: &BTreeMap<String, u64>) -> Vec<GenericResource> {
-    wanted.iter().map(|(kind, amount)| GenericResource::count(kind, *amount)).collect()
+    let shown = |(kind, amount): (&String, &u64)| match kind.split_once('=') {
+        Some((kind, name)) => GenericResource::named(kind, name),
+        None => GenericResource::count(kind, *amount),
+    };
+    wanted.iter().map(shown).collect()
 }
 
-/// Reads the resources that a task requests.
+/// Reads the resources that a task requests. One that is requested by name becomes the kind `KIND=NAME`, which no node has:
+/// Docker, too, accepts such a service and places none of its tasks.
 ///
 /// # Errors
-/// A resource is requested by name, twice, or with a negative amount.
+/// A resource is requested twice, or with a negative amount.
 pub(crate) fn wanted(resources: &[GenericResource]) -> Result<BTreeMap<String, u64>, ApiError> {
     let mut wanted = BTreeMap::new();
     for resource in resources {
+        if resource.named_resource_spec.is_some() {
+            wanted.insert(resource.text(), 1);
+            continue;
+        }
         let Some(Discrete { kind, value }) = &resource.discrete_resource_spec else {
-            return Err(ApiError::invalid(format!(
-                "invalid generic-resource request `{}`, Named Generic Resources is not supported for service create or update",
-                resource.text()
-            ))
-            .help("specify a number: the scheduler chooses which ones a task gets"));
+            return Err(ApiError::invalid("a generic resource has neither a name nor an amount"));
         };
         let amount = u64::try_from(*value).ok().filter(|_| !kind.is_empty()).ok_or_else(|| {
             ApiError::invalid(format!("invalid generic-resource request `{kind}={value}`"))
@@ -129,11 +138,12 @@ mod tests {
         let read = |value| wanted(&serde_json::from_value::<Vec<GenericResource>>(value).unwrap());
         let gpus = |n: i64| json!({"DiscreteResourceSpec": {"Kind": "gpu", "Value": n}});
         assert_eq!(read(json!([gpus(2)])), Ok(BTreeMap::from([("gpu".to_owned(), 2)])));
+        let named = json!([gpus(1), {"NamedResourceSpec": {"Kind": "gpu", "Value": "a"}}]);
+        assert_eq!(serde_json::to_value(counts(&read(named.clone()).unwrap())).unwrap(), named);
         for (value, words) in [
             (json!([gpus(1), gpus(2)]), "duplicate"),
             (json!([gpus(-1)]), "`gpu=-1`"),
-            (json!([{}]), "Named Generic Resources"),
-            (json!([{"NamedResourceSpec": {"Kind": "gpu", "Value": "a"}}]), "`gpu=a`"),
+            (json!([{}]), "neither"),
         ] {
             assert!(read(value.clone()).unwrap_err().message.contains(words), "{value}");
         }

@@ -6,6 +6,7 @@ pub mod endpoint;
 pub mod file_reference;
 pub mod generic;
 pub mod mount;
+mod patch;
 pub mod policy;
 pub mod reach;
 pub mod resources;
@@ -166,7 +167,7 @@ pub(crate) fn with_prefix(addr: IpAddr, network: Option<&Network>) -> String {
 ///
 /// Docker has one address per network. On a dual-stack network this is the IPv4 address, and the IPv6 address is in `Rn`.
 pub fn service(service: &model::Service, networks: &BTreeMap<NetworkId, Network>, defaults: bool) -> Service {
-    let spec = if defaults { with_defaults(service.spec.clone()) } else { service.spec.clone() };
+    let spec = ServiceSpec::from(&service.spec);
     let allocation = service.allocation.as_ref();
     let (mut virtual_ips, mut further) = (Vec::new(), Vec::new());
     for vip in allocation.into_iter().flat_map(|a| &a.vips) {
@@ -184,11 +185,11 @@ pub fn service(service: &model::Service, networks: &BTreeMap<NetworkId, Network>
         meta: ObjectMeta::from(&service.meta),
         previous_spec: service.previous_spec.as_deref().map(ServiceSpec::from),
         endpoint: Endpoint {
-            spec: EndpointSpec::from(&spec.endpoint),
+            spec: spec.endpoint_spec.clone().unwrap_or_default(),
             ports: allocation.map(|a| PortConfig::all(&a.ports)).unwrap_or_default(),
             virtual_ips,
         },
-        spec: ServiceSpec::from(&spec),
+        spec: if defaults { with_defaults(spec) } else { spec },
         update_status: service.update_status.as_ref().map(UpdateStatusJson::from),
         job_status: service.spec.mode.is_job().then(|| JobStatus {
             job_iteration: ObjectVersion { index: service.spec_version.0 },

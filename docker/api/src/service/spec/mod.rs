@@ -22,6 +22,7 @@ use crate::{
         resources::{ResourceRequirements, Resources, shares, swap},
     },
     swarm::Driver,
+    time,
 };
 
 /// The definition of a service: the body of `POST /services/create` and `POST /services/{id}/update`.
@@ -328,14 +329,15 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
     type Error = ApiError;
 
     fn try_from(mut spec: ServiceSpec) -> Result<Self, ApiError> {
-        let as_written = Written::of(&mut spec);
+        let written = Written::of(&mut spec);
+        let sent = spec.clone();
         let said = reach::take(&mut spec.labels);
         let mut endpoint: model::EndpointSpec = spec.endpoint_spec.unwrap_or_default().try_into()?;
         reach::apply(&said, &mut endpoint)?;
         if spec.task_template.networks.is_empty() {
             spec.task_template.networks = std::mem::take(&mut spec.networks);
         }
-        Ok(Self {
+        let plain = Self {
             name: spec.name,
             labels: spec.labels,
             task: spec.task_template.try_into()?,
@@ -343,8 +345,9 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
             update: spec.update_config.map(TryInto::try_into).transpose()?,
             rollback: spec.rollback_config.map(TryInto::try_into).transpose()?,
             endpoint,
-            as_written,
-        })
+            as_written: String::new(),
+        };
+        Ok(Self { as_written: written.stored((&plain).into(), &sent), ..plain })
     }
 }
 
@@ -366,13 +369,26 @@ impl From<&model::ServiceSpec> for ServiceSpec {
 }
 
 /// Fills in the defaults for omitted settings (`insertDefaults`).
-pub fn with_defaults(mut spec: model::ServiceSpec) -> model::ServiceSpec {
-    spec.task.restart.get_or_insert_default();
-    if !spec.mode.is_job() {
-        spec.update.get_or_insert_default();
-        spec.rollback.get_or_insert_default();
+pub fn with_defaults(mut spec: ServiceSpec) -> ServiceSpec {
+    let task = &mut spec.task_template;
+    task.resources.get_or_insert_default();
+    task.placement.get_or_insert_default();
+    let usual = RestartPolicy::from(&model::RestartPolicy::default());
+    let restart = task.restart_policy.get_or_insert_with(|| usual.clone());
+    restart.delay = restart.delay.or(usual.delay);
+    if let Some(container) = &mut task.container_spec {
+        container.stop_grace_period.get_or_insert(time::nanos(GRACE));
+        container.dns_config.get_or_insert_default();
     }
-    spec.task.container.stop_grace_period.get_or_insert(GRACE);
+    if spec.mode.replicated_job.is_none() && spec.mode.global_job.is_none() {
+        let usual = UpdateConfig::from(&model::UpdateConfig::default());
+        for config in [&mut spec.update_config, &mut spec.rollback_config] {
+            let config = config.get_or_insert_with(|| usual.clone());
+            if config.monitor == 0 {
+                config.monitor = usual.monitor;
+            }
+        }
+    }
     spec
 }
 
@@ -392,7 +408,12 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
         let options = network.driver_opts.keys().filter(|key| *key != model::OPTION_VIP);
         proto::rules::interface::warnings(&network.target, options)
     });
-    spec.task.placement.preferences.iter().filter(idle).map(warning).chain(of_networks).collect()
+    let named = spec.task.generic_resources.keys().filter(|kind| kind.contains('=')).map(|name| {
+        format!(
+            "generic resource {name} cannot be reserved by its name, so no task will run: ask for a number"
+        )
+    });
+    spec.task.placement.preferences.iter().filter(idle).map(warning).chain(of_networks).chain(named).collect()
 }
 
 /// Default time limit for stopping a task.

@@ -5,6 +5,7 @@ use proto::model::{
     Caller, EndpointMode, FailureAction, Mount, MountKind, PortConfig, PortOptions, Protocol, PublishMode,
     RestartCondition, UpdateOrder,
 };
+use serde_json::json;
 
 use super::*;
 use crate::json::read;
@@ -74,7 +75,7 @@ fn what_is_not_there_is_refused_by_name() {
         (task(r#""Runtime":"attachment""#), "network attachments"),
         (task(r#""Runtime":"wasm""#), "wasm"),
         (task(r#""Resources":{"Limits":{"NanoCPUs":-1}}"#), "NanoCPUs"),
-        (task(r#""Resources":{"Reservations":{"GenericResources":[{}]}}"#), "Named Generic Resources"),
+        (task(r#""Resources":{"Reservations":{"GenericResources":[{}]}}"#), "neither"),
         (
             task(r#""Resources":{"Limits":{"GenericResources":[{"DiscreteResourceSpec":{"Kind":"gpu"}}]}}"#),
             "reserved, not limited",
@@ -109,18 +110,48 @@ fn a_job_has_its_numbers() {
         let wanted = ServiceMode::ReplicatedJob(model::ReplicatedJob { total, concurrent });
         assert_eq!(job(mode).mode, wanted, "{mode}");
     }
-    let global = with_defaults(job(r#"{"GlobalJob":{}}"#));
-    assert_eq!((global.mode, global.update, global.rollback), (ServiceMode::GlobalJob, None, None));
+    let global = with_defaults((&job(r#"{"GlobalJob":{}}"#)).into());
+    assert_eq!((global.update_config, global.rollback_config), (None, None));
 }
 
 #[test]
 fn defaults_are_said_where_they_are_asked_for() {
-    let made = with_defaults(spec(r#"{"TaskTemplate":{"ContainerSpec":{"Image":"x"}}}"#).unwrap());
-    let json = serde_json::to_value(ServiceSpec::from(&made)).unwrap();
+    let made = spec(r#"{"TaskTemplate":{"ContainerSpec":{"Image":"x"},"RestartPolicy":{}}}"#).unwrap();
+    let json = serde_json::to_value(with_defaults((&made).into())).unwrap();
     assert_eq!(json["TaskTemplate"]["RestartPolicy"]["Delay"], 5_000_000_000_i64);
     assert_eq!(json["UpdateConfig"]["Parallelism"], 1);
     assert_eq!(json["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"], 10_000_000_000_i64);
     assert_eq!(invented_name(0), "brave_babbage0");
+}
+
+/// The answers are those of dockerd.
+#[test]
+fn a_spec_is_read_back_as_it_was_sent() {
+    let read_back =
+        |sent: &Value| serde_json::to_value(ServiceSpec::from(&spec(&sent.to_string()).unwrap())).unwrap();
+    let least = json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "x"}}});
+    let mut want = json!({
+        "Name": "web", "Labels": {}, "Mode": {"Replicated": {"Replicas": 1}},
+        "TaskTemplate": {"ContainerSpec": {"Image": "x", "Isolation": "default"}, "ForceUpdate": 0, "Runtime": "container"},
+    });
+    assert_eq!(read_back(&least), want);
+    want["UpdateConfig"] =
+        json!({"Parallelism": 2, "FailureAction": "pause", "MaxFailureRatio": 0.0, "Order": "stop-first"});
+    let task = &mut want["TaskTemplate"];
+    task["Resources"] = json!({"Limits": {"Pids": 9}});
+    task["RestartPolicy"] = json!({"Condition": "any", "MaxAttempts": 0});
+    task["LogDriver"] = json!({});
+    let container = &mut task["ContainerSpec"];
+    container["Healthcheck"] = json!({"Interval": 1_500_000});
+    container["StopGracePeriod"] = json!(5);
+    container["DNSConfig"] = json!({"Nameservers": ["fd00:0::1"]});
+    container["Mounts"] = json!([{"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {}}]);
+    assert_eq!(read_back(&want), want);
+
+    let mut changed = spec(&want.to_string()).unwrap();
+    changed.task.reservations.memory_bytes = 7;
+    let shown = serde_json::to_value(ServiceSpec::from(&changed)).unwrap();
+    assert_eq!(shown["TaskTemplate"]["Resources"]["Reservations"], json!({"MemoryBytes": 7}));
 }
 
 prop_compose! {
