@@ -19,8 +19,8 @@ use node::engine::Engine;
 use proto::{
     error::{ApiError, Kind, Reason},
     model::{
-        Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkDriver, NetworkId,
-        NetworkScope, NodeId, OverlayOptions,
+        BRIDGE_NETWORK, Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network,
+        NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
     },
     pb,
     rules::{self, network::is_gateway},
@@ -99,9 +99,11 @@ impl Networks {
         verbose: bool,
     ) -> Result<NetworkInspect, ApiError> {
         let of_machine = if scope == Some(NetworkScope::Swarm) {
-            // Whoever asks for a network of the swarm wants to use it for a service, which may use `host` too.
+            // Whoever asks for a network of the swarm wants to use it for a service, which may use these too.
             rules::network::not_for_services(key).map_or(Ok(()), Err)?;
-            vec![network::of_machine(HOST_NETWORK, HOST_NETWORK, HOST, "swarm", self.engine.started_at())]
+            [HOST_NETWORK, BRIDGE_NETWORK]
+                .map(|name| network::of_machine(name, name, name, "swarm", self.engine.started_at()))
+                .into()
         } else {
             self.shown_networks().await
         };

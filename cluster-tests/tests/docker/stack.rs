@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Host, docker::CLIENT};
+use cluster_tests::{Cluster, Host, docker::CLIENT, image::IMAGE};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 /// A compose file with two networks, a config, a secret, published ports, and settings for updates and placement.
@@ -13,7 +14,7 @@ services:
   web:
     image: testweb:1
     command: ["sh", "-c", "while true; do sleep 1; done"]
-    environment: {GREETING: "${GREETING:-hi}", EMPTY: ""}
+    environment: {GREETING: "${GREETING:-hi}", EMPTY: "", HOST: a, HOST2: b}
     ports: ["8080:80"]
     networks: {front: {aliases: [www]}, back: }
     configs: [{source: conf, target: /etc/conf, mode: 0440}]
@@ -229,6 +230,101 @@ fn a_published_port_moves_to_another_service() -> Result<()> {
         ensure!(found["Spec"]["EndpointSpec"]["Ports"][0]["PublishedPort"] == 8080, "{found}");
     }
     Ok(())
+}
+
+#[test]
+fn a_deployment_that_is_refused_changes_nothing() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let dir = tempfile::tempdir()?;
+    write(dir.path(), "key", "hush\n")?;
+    let deploy = |text: &str| {
+        // As Windows PowerShell saves it.
+        let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let file = dir.path().join("stack.yml");
+        fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())?;
+        let file = file.display().to_string();
+        let output =
+            host.try_rnctl(&["stack", "deploy", "--prune", "--resolve-image", "never", "-c", &file, "s"])?;
+        anyhow::Ok((output.status.success(), String::from_utf8(output.stderr)?))
+    };
+    let objects = || -> Result<Vec<String>> {
+        let mut all = vec![service(host, "s_a")?["Spec"].to_string()];
+        for kind in ["service", "network", "secret"] {
+            all.push(host.rnctl(&[kind, "ls", "--format", "{{.Name}}"])?);
+        }
+        Ok(all)
+    };
+    let idle = "image: testweb:1, deploy: {replicas: 0}";
+    let good = format!("services:\n  a: {{{idle}}}\n  old: {{{idle}}}\n");
+    ensure!(deploy(&good)? == (true, String::new()));
+    let before = objects()?;
+
+    let (deployed, error) = deploy(&format!(
+        "services:\n  a: {{{idle}, ports: ['80:80'], secrets: [key]}}\n  b: {{{idle}, networks: [back]}}\n  \
+         c: {{{idle}, ports: ['80:80']}}\n  d.e: {{{idle}}}\nnetworks: {{back: }}\nsecrets: {{key: {{file: key}}}}\n"
+    ))?;
+    let says_all = ["service s_c: port 80/tcp", "s_d.e", "nothing was changed"]
+        .iter()
+        .all(|words| error.contains(words));
+    ensure!(!deployed && says_all, "{error}");
+    ensure!(objects()? == before, "{:?}", objects()?);
+
+    let (deployed, warning) = deploy(&format!("{good}networks: {{default: {{internal: true}}}}"))?;
+    ensure!(
+        deployed && warning.contains("s_default") && warning.contains("ignored for: internal."),
+        "{warning}"
+    );
+    Ok(())
+}
+
+#[test]
+fn services_run_on_the_predefined_networks() -> Result<()> {
+    let mut cluster = Cluster::with_image(1)?;
+    let dir = tempfile::tempdir()?;
+    let file = r#"
+services:
+  near:
+    image: testweb:1
+    networks: [bridge, default]
+    ports: ["8080:80"]
+    ulimits: {noFile: 1000}
+    stop_grace_period: 1s
+    deploy: {mode: global, placement: {max_replicas_per_node: 1}, rollback_config: {failure_action: rollback}}
+  own:
+    image: testweb:1
+    networks: [host]
+    ports: [{target: 80, published: 80, mode: host}]
+    stop_grace_period: 1s
+networks: {bridge: {external: true}, host: {external: true}}
+"#;
+    let file = write(dir.path(), "stack.yml", file)?;
+    let host = cluster.manager();
+    host.rnctl(&["stack", "deploy", "--detach=false", "-q", "--resolve-image", "never", "-c", &file, "s"])?;
+    cluster.wait_answers(80)?;
+    cluster.wait_answers(8080)?;
+    let task = cluster.container(host, "s_near")?;
+    ensure!(host.exec(&task, &["sh", "-c", "ulimit -n"])?.trim() == "1000");
+    let on_bridge = |host: &Host, container: &str| {
+        host.rnctl(&["inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", container])
+    };
+    let addr = on_bridge(host, &task)?;
+
+    // The task keeps its address there while the daemon restarts, and containers on the bridge reach it.
+    cluster.hosts[0].stop(Signal::SIGTERM)?;
+    cluster.hosts[0].start()?;
+    let host = cluster.manager();
+    cluster.wait_answers(8080)?;
+    let neighbour = host.rnctl(&["run", "-d", IMAGE])?;
+    ensure!(on_bridge(host, &task)? == addr && on_bridge(host, &neighbour)? != addr);
+    let answer = host.exec(&neighbour, &["wget", "-qO-", &format!("http://{addr}/")])?;
+    ensure!(answer.contains(&on_bridge(host, &neighbour)?), "{answer}");
+
+    cluster.wait_managers(1)?;
+    cluster.update(&["--publish-add", "8081:80", "s_near"])?;
+    cluster.wait_update("s_near", "completed")?;
+    ensure!(cluster.container(host, "s_near")? == task, "the task was replaced");
+    host.rnctl(&["wait", "--converged"]).map(drop)
 }
 
 #[test]

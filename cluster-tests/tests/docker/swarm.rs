@@ -253,9 +253,9 @@ fn networks_are_made_looked_at_and_removed() -> Result<()> {
     )?;
     host.docker_says(&["network", "inspect", "nosuch"], 1, &["nosuch"])?;
     host.docker_says(
-        &["service", "create", "--network", "bridge", IMAGE],
+        &["service", "create", "--network", "none", IMAGE],
         1,
-        &["predefined network bridge cannot be used by services", "leave it out"],
+        &["predefined network none cannot be used by services", "internal overlay"],
     )?;
 
     host.docker(&["service", "create", "-d", "--name", "web", "--network", "app", IMAGE, "/bin/rn-testd"])?;

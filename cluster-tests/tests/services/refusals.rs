@@ -29,6 +29,7 @@ fn swarm_commands_are_refused_without_a_manager() -> Result<()> {
     one.rnctl(&["swarm", "join-token", "--rotate", "-q", "worker"])?;
     two.says(&["swarm", "join", "--token", &token, &manager], &["token"])?;
     two.says(&["swarm", "join", "--token", &token, "10.77.0.1:1"], &["10.77.0.1:1", "refused"])?;
+    two.says(&["swarm", "join", "--token", &token, "[::1]"], &["[::1]:2377", "refused"])?;
     let info = two.rnctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?;
     ensure!(info == "inactive", "refused joins leave nothing behind: {info}");
 
@@ -66,22 +67,6 @@ fn bad_requests_name_object_cause_and_way_out() -> Result<()> {
             vec!["service", "create", "--name", "w2", "--constraint", "node.role=worker", image],
             vec!["node.role=worker"],
         ),
-        (
-            vec!["service", "create", "--name", "w2", "--constraint", "node.foo==x", image],
-            vec!["unknown key node.foo", "node.labels.NAME"],
-        ),
-        (
-            vec!["service", "create", "--name", "w2", "--constraint", "node.role==boss", image],
-            vec!["unknown role boss", "manager and worker"],
-        ),
-        (
-            vec!["service", "create", "--name", "w2", "--constraint", "node.ip!=here", image],
-            vec!["here is neither an address"],
-        ),
-        (
-            vec!["service", "update", "--constraint-add", "node.label.x==y", "web"],
-            vec!["unknown key node.label.x"],
-        ),
         (vec!["service", "create", "--name", "w2", "--nonsense", image], vec!["--nonsense"]),
         (
             vec![
@@ -113,6 +98,10 @@ fn bad_requests_name_object_cause_and_way_out() -> Result<()> {
     }
     let list = host.rnctl(&["service", "ls", "--format", "{{.Name}}"])?;
     ensure!(list == "web", "nothing was half made: {list}");
+    let doubtful =
+        host.try_rnctl(&["service", "update", "-d", "--constraint-add", "node.label.x==y", "web"])?;
+    let warning = String::from_utf8_lossy(&doubtful.stderr);
+    ensure!(doubtful.status.success() && warning.contains("unknown key node.label.x"), "{doubtful:?}");
     Ok(())
 }
 

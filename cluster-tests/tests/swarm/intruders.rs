@@ -15,7 +15,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 39] = [
+const MANAGERS: [&str; 40] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -29,6 +29,7 @@ const MANAGERS: [&str; 39] = [
     "Control/GetNetwork",
     "Control/RemoveNetwork",
     "Control/CreateService",
+    "Control/CheckServices",
     "Control/ListServices",
     "Control/GetService",
     "Control/UpdateService",

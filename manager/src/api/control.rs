@@ -98,6 +98,18 @@ impl Control for Api {
         Ok(Response::new(redact::service(&self.new_service(&attempt, spec).await?)))
     }
 
+    async fn check_services(
+        &self,
+        request: Request<pb::CheckServicesRequest>,
+    ) -> Reply<pb::CheckServicesReply> {
+        let pb::CheckServicesRequest { specs, removed } = request.into_inner();
+        let specs = specs.into_iter().map(ServiceSpec::try_from).collect::<Result<_, _>>()?;
+        let refusals = super::validate::service::together(&*self.fresh().await?, specs, &removed);
+        Ok(Response::new(pb::CheckServicesReply {
+            refusals: refusals.iter().map(ToString::to_string).collect(),
+        }))
+    }
+
     async fn list_services(&self, _: Request<pb::ListServicesRequest>) -> Reply<pb::ListServicesReply> {
         let state = self.fresh().await?;
         let services = state.services.values().map(|s| super::services::entry(&state, s)).collect();

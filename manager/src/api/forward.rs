@@ -409,7 +409,7 @@ fn hops(headers: &http::HeaderMap) -> Hops {
 /// Whether requests with this path change nothing.
 fn only_reads(path: &str) -> bool {
     let method = auth::rpc(path).and_then(|rpc| rpc.strip_prefix("Control/")).unwrap_or_default();
-    method.starts_with("Get") || method.starts_with("List")
+    ["Get", "List", "Check"].iter().any(|verb| method.starts_with(verb))
 }
 
 async fn forward(leader: Channel, request: Request<Body>) -> Response<Body> {

@@ -146,32 +146,20 @@ pub fn all_match(constraints: &[String], node: &Node) -> bool {
 const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.NAME and \
                     engine.labels.NAME";
 
-/// Checks a constraint that a user typed. One that no node could satisfy, or that all would, is refused as a mistake.
-///
-/// # Errors
-/// Two sentences: what is wrong, and what to do.
-pub fn check(text: &str) -> Result<Constraint, (String, String)> {
-    let usage = || "write KEY==VALUE or KEY!=VALUE, for instance node.labels.zone==a".to_owned();
-    let constraint = parse(text).map_err(|why| (why, usage()))?;
-    let Constraint { key, value, .. } = &constraint;
-    match key {
-        Key::Unknown(key) => {
-            Err((format!("constraint {text:?}: unknown key {key}"), format!("the keys are {KEYS}")))
+/// A warning for a valid constraint that no node could satisfy, or that all would. Docker accepts those, but a typing error
+/// should not look like a full cluster.
+pub fn warning(text: &str) -> Option<String> {
+    let Constraint { key, value, .. } = parse(text).ok()?;
+    let is_role = [Role::Manager, Role::Worker].iter().any(|role| role.as_str().eq_ignore_ascii_case(&value));
+    let why = match key {
+        Key::Unknown(key) => format!("unknown key {key}, so no node matches; the keys are {KEYS}"),
+        Key::Ip if value.parse::<IpAddr>().is_err() && value.parse::<IpNet>().is_err() => {
+            format!("{value} is neither an address nor a subnet, so no node matches")
         }
-        Key::Ip if value.parse::<IpAddr>().is_err() && value.parse::<IpNet>().is_err() => Err((
-            format!("constraint {text:?}: {value} is neither an address nor a subnet"),
-            "for instance node.ip==10.1.2.3 or node.ip!=10.1.0.0/16".to_owned(),
-        )),
-        Key::Role
-            if ![Role::Manager, Role::Worker].iter().any(|r| r.as_str().eq_ignore_ascii_case(value)) =>
-        {
-            Err((
-                format!("constraint {text:?}: unknown role {value}"),
-                "the roles are manager and worker".to_owned(),
-            ))
-        }
-        _ => Ok(constraint),
-    }
+        Key::Role if !is_role => format!("unknown role {value}; the roles are manager and worker"),
+        _ => return None,
+    };
+    Some(format!("constraint {text:?}: {why}"))
 }
 
 #[cfg(test)]
@@ -197,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_could_satisfy_is_a_mistake() {
+    fn what_no_node_could_satisfy_gets_a_warning() {
         for good in [
             "node.ID==a",
             "NODE.ROLE!=Worker",
@@ -205,22 +193,14 @@ mod tests {
             "engine.labels.x==y",
             "node.labels.X!=y",
         ] {
-            assert!(check(good).is_ok(), "{good}");
+            assert_eq!(warning(good), None, "{good}");
         }
-        let refused = |text: &str| check(text).unwrap_err();
-        let (what, way_out) = refused("node.foo==x");
-        assert!(
-            what.contains("unknown key node.foo") && way_out.contains("node.labels.NAME"),
-            "{what} {way_out}"
-        );
-        for bad in
-            ["node.labels==x", "node.labels.==x", "labels.zone==x", "node.platform==linux", "hostname!=a"]
-        {
-            assert!(refused(bad).0.contains("unknown key"), "{bad}");
+        let warned = |text: &str| warning(text).unwrap();
+        for bad in ["node.foo==x", "node.labels==x", "node.labels.==x", "labels.zone==x", "hostname!=a"] {
+            assert!(warned(bad).contains("unknown key") && warned(bad).contains("node.labels.NAME"), "{bad}");
         }
-        assert!(refused("node.role==boss").1.contains("manager and worker"));
-        assert!(refused("node.ip==here").0.contains("neither an address nor a subnet"));
-        assert!(refused("node.role=manager").1.contains("KEY==VALUE"));
+        assert!(warned("node.role==boss").contains("manager and worker"));
+        assert!(warned("node.ip==here").contains("neither an address nor a subnet"));
     }
 
     #[test]

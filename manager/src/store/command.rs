@@ -38,7 +38,8 @@ pub struct Proposal {
 /// * 2: the networks and addresses of a container's attachment can be changed.
 /// * 3: two tasks on a node can publish the same port at different addresses.
 /// * 4: a change during an update, such as scaling, does not change to which spec a rollback returns.
-pub const RULES: u32 = 4;
+/// * 5: an update of the cluster that changes nothing is a new version.
+pub const RULES: u32 = 5;
 
 /// An object that can have conditions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -32,7 +32,11 @@ impl State {
 
 /// The version of `apply`'s rules that entries have at a level.
 pub(super) fn rules(level: Level) -> u32 {
-    if level == Level::FIRST { 0 } else { 4 }
+    match level {
+        Level::FIRST => 0,
+        Level::SECRETS => 4,
+        _ => 5,
+    }
 }
 
 /// The command as every manager of `level` applies it in the same way.
@@ -67,6 +71,7 @@ fn without_extras(level: Level, mut command: Command) -> Command {
             description.generic_resources.0.clear();
             description.own_subnets.clear();
         }
+        Command::SetClusterSpec { ref mut spec, .. } if level < Level::NODE_KEYS => spec.force_rotate = 0,
         Command::CreateService(ref mut service) if first => service.spec.as_written.clear(),
         Command::SetServiceSpec { ref mut spec, .. } if first => spec.as_written.clear(),
         _ => {}
@@ -76,8 +81,13 @@ fn without_extras(level: Level, mut command: Command) -> Command {
 
 /// A feature that the command uses, in the plural, and the level that brought it.
 fn feature(command: &Command) -> Option<(&'static str, Level)> {
+    const ON_BRIDGE: (&str, Level) = ("services on the network bridge", Level::NODE_KEYS);
     let of_level_1 = match command {
         Command::Once(_, change) => return feature(change),
+        Command::CreateService(service) if service.spec.task.is_on_default_bridge() => {
+            return Some(ON_BRIDGE);
+        }
+        Command::SetServiceSpec { spec, .. } if spec.task.is_on_default_bridge() => return Some(ON_BRIDGE),
         Command::AddNodeKey { .. } => return Some(("recorded keys of nodes", Level::NODE_KEYS)),
         _ if task_spec(command).is_some_and(has_profiles) => {
             return Some(("seccomp and AppArmor profiles", Level::NODE_KEYS));

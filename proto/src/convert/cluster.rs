@@ -36,6 +36,7 @@ impl From<model::ClusterSpec> for pb::ClusterSpec {
             autolock: m.autolock,
             log_driver: m.log_driver.map(Into::into),
             external_cas: into_all(m.external_cas),
+            force_rotate: m.force_rotate,
         }
     }
 }
@@ -56,6 +57,7 @@ impl From<pb::ClusterSpec> for model::ClusterSpec {
             autolock: p.autolock,
             log_driver: p.log_driver.map(Into::into),
             external_cas: into_all(p.external_cas),
+            force_rotate: p.force_rotate,
         }
     }
 }

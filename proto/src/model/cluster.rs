@@ -40,6 +40,8 @@ pub struct ClusterSpec {
     pub log_driver: Option<LogDriver>,
     /// External CAs that sign the nodes' certificates instead of the managers.
     pub external_cas: Vec<ExternalCa>,
+    /// A number that Docker's clients change to ask for a new root CA.
+    pub force_rotate: u64,
 }
 
 impl ClusterSpec {
@@ -118,6 +120,7 @@ impl Default for ClusterSpec {
             autolock: false,
             log_driver: None,
             external_cas: Vec::new(),
+            force_rotate: 0,
         }
     }
 }

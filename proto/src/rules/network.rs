@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use crate::{
     error::ApiError,
-    model::{BRIDGE_NETWORK, GATEWAY_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkScope, NetworkSpec},
+    model::{GATEWAY_NETWORK, IpamConfig, NO_NETWORK, Network, NetworkScope, NetworkSpec},
 };
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5), in bytes.
@@ -20,21 +20,13 @@ pub fn is_gateway(name: &str) -> bool {
 /// Why a service cannot use a network that every machine has by itself, and what to use instead; none if it can. The message
 /// is complete, because Docker's clients show nothing else.
 pub fn not_for_services(name: &str) -> Option<ApiError> {
-    let (instead, help) = match name {
-        BRIDGE_NETWORK => (
-            "leave it out: tasks can always connect to the outside and publish ports through a bridge on \
-             their node",
-            "for a bridge on each node that connects its tasks: rnctl network create -d bridge --scope swarm \
-             --config-from CONFIG NAME",
-        ),
-        NO_NETWORK => (
-            "use an internal overlay, which has no access to other networks",
-            "rnctl network create -d overlay --internal NAME",
-        ),
-        _ => return None,
-    };
-    let message = format!("the predefined network {name} cannot be used by services: {instead}");
-    Some(ApiError::unsupported(message).help(help))
+    (name == NO_NETWORK).then(|| {
+        ApiError::unsupported(format!(
+            "the predefined network {name} cannot be used by services: use an internal overlay, which has no \
+             access to other networks"
+        ))
+        .help("rnctl network create -d overlay --internal NAME")
+    })
 }
 
 /// Checks that containers started by hand can be connected.

@@ -51,7 +51,7 @@ pub async fn update(State(managers): State<Managers>, query: Params, Json(spec):
         rotate_manager_token: query.flag("rotateManagerToken"),
         // Docker ignores this switch without autolock.
         rotate_unlock_key: query.flag("rotateManagerUnlockKey") && wanted.autolock,
-        rotate_root: spec.rotate_root(),
+        rotate_root: spec.rotate_root(&now.spec),
     };
     managers.control().update_cluster(request).await?;
     Ok(Response::default())

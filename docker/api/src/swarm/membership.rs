@@ -73,11 +73,12 @@ impl TryFrom<InitRequest> for Init {
     fn try_from(request: InitRequest) -> Result<Self, ApiError> {
         let mut spec = request.spec.onto(&ClusterSpec::default())?;
         spec.autolock |= request.auto_lock_managers;
-        let given = request.spec.rotate_root();
+        // A new swarm has a new root anyway, whatever its `ForceRotate` is.
+        let given = request.spec.rotate_root(&spec);
         let given = given.map(|root| GivenRoot { cert_pem: root.cert_pem, key_pem: root.key_pem });
         if given.as_ref().is_some_and(|root| root.cert_pem.is_empty()) {
             return Err(ApiError::invalid("Spec.CAConfig: the certificate of the root CA is missing")
-                .help("add it, or leave out the key and ForceRotate to get a new root CA"));
+                .help("add it, or leave out the key to get a new root CA"));
         }
         // If all external CAs name a root, which cannot be the new swarm's own, use that root.
         let cas = &spec.external_cas;
@@ -211,7 +212,7 @@ mod tests {
         for (body, words) in [
             (r#"{"Spec":{"Name":"other"}}"#, "named \"default\""),
             (r#"{"Spec":{"CAConfig":{"ExternalCAs":[{"Protocol":"acme"}]}}}"#, "acme"),
-            (r#"{"Spec":{"CAConfig":{"ForceRotate":1}}}"#, "CAConfig"),
+            (r#"{"Spec":{"CAConfig":{"SigningCAKey":"k"}}}"#, "CAConfig"),
             (r#"{"Spec":{"Dispatcher":{"HeartbeatPeriod":-1}}}"#, "HeartbeatPeriod"),
             (r#"{"Availability":"sometimes"}"#, "sometimes"),
             (r#"{"DefaultAddrPool":["10.0.0.0/33"]}"#, "from 0 to 32"),

@@ -186,6 +186,7 @@ pub struct TaskDefaults {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Driver {
     /// Its name.
+    #[serde(skip_serializing_if = "empty")]
     pub name: String,
     /// Its options.
     #[serde(skip_serializing_if = "empty")]
@@ -232,6 +233,7 @@ impl From<&ClusterSpec> for SwarmSpec {
             ca_config: CaConfig {
                 node_cert_expiry: time::nanos(spec.cert_expiry),
                 external_cas: spec.external_cas.iter().map(ExternalCa::from).collect(),
+                force_rotate: spec.force_rotate,
                 ..CaConfig::default()
             },
             task_defaults: TaskDefaults { log_driver: spec.log_driver.as_ref().map(Driver::from) },
@@ -266,15 +268,17 @@ impl SwarmSpec {
         set(&mut spec.cert_expiry, (expiry.0 != 0).then_some(expiry));
         let external = self.ca_config.external_cas.iter().cloned().map(model::ExternalCa::try_from);
         spec.external_cas = external.collect::<Result<_, _>>()?;
+        set(&mut spec.force_rotate, given(self.ca_config.force_rotate));
         spec.autolock = self.encryption_config.auto_lock_managers;
         spec.log_driver = self.task_defaults.log_driver.clone().and_then(Driver::into_log_driver);
         Ok(spec)
     }
 
     /// The requested new root CA. The managers do not count rotations, so any number but zero requests one.
-    pub fn rotate_root(&self) -> Option<pb::RotateRoot> {
+    pub fn rotate_root(&self, old: &ClusterSpec) -> Option<pb::RotateRoot> {
         let ca = &self.ca_config;
-        let wanted = ca.force_rotate != 0 || !ca.signing_ca_cert.is_empty() || !ca.signing_ca_key.is_empty();
+        let is_forced = ![0, old.force_rotate].contains(&ca.force_rotate);
+        let wanted = is_forced || !ca.signing_ca_cert.is_empty() || !ca.signing_ca_key.is_empty();
         wanted.then(|| pb::RotateRoot {
             cert_pem: ca.signing_ca_cert.clone(),
             key_pem: ca.signing_ca_key.clone(),

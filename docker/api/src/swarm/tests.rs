@@ -8,10 +8,12 @@ use crate::json::read;
 
 #[test]
 fn a_rotation_is_asked_for_by_a_number_or_a_root() {
-    assert_eq!(SwarmSpec::default().rotate_root(), None);
-    let spec = |ca_config| SwarmSpec { ca_config, ..SwarmSpec::default() };
-    assert!(spec(CaConfig { force_rotate: 3, ..CaConfig::default() }).rotate_root().is_some());
-    let root = spec(CaConfig { signing_ca_cert: "pem".into(), ..CaConfig::default() }).rotate_root().unwrap();
+    let old = ClusterSpec { force_rotate: 2, ..ClusterSpec::default() };
+    let asked = |ca_config| SwarmSpec { ca_config, ..SwarmSpec::default() }.rotate_root(&old);
+    assert_eq!(asked(CaConfig::default()), None);
+    assert_eq!(SwarmSpec::from(&old).rotate_root(&old), None, "as it was read");
+    assert!(asked(CaConfig { force_rotate: 3, ..CaConfig::default() }).is_some());
+    let root = asked(CaConfig { signing_ca_cert: "pem".into(), ..CaConfig::default() }).unwrap();
     assert_eq!(root.cert_pem, "pem");
 }
 

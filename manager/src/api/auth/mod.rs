@@ -53,6 +53,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Control/RemoveNetwork", Manager),
         ("Control/UpdateNetwork", Manager),
         ("Control/CreateService", Manager),
+        ("Control/CheckServices", Manager),
         ("Control/ListServices", Manager),
         ("Control/GetService", Manager),
         ("Control/UpdateService", Manager),

@@ -23,7 +23,9 @@ impl Applying<'_> {
         if spec.name != cluster.spec.name {
             return refuse("the cluster cannot be renamed");
         }
-        self.update(cluster, |c| c.spec = spec.clone());
+        // As in Docker, every update yields a new version, even if nothing changes.
+        let version = if self.rules >= 5 { self.revision } else { cluster.meta.version };
+        self.update(cluster, |c| (c.spec, c.meta.version) = (spec.clone(), version));
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! This node's part of swarm-scoped networks with a local driver. Options and subnets come from the local configuration
 //! network that the network's spec names. The part exists from the first workload to the last. The managers know who is on
-//! the network but assign no addresses there; each node does.
+//! the network but assign no addresses there; each node does. The same goes for tasks on the default bridge.
 
 use std::sync::Arc;
 
@@ -8,10 +8,21 @@ use kernel::{Ns, Scope};
 use network::desired::netns_file;
 use proto::{
     error::ApiError,
-    model::{Endpoint, EndpointSettings, Network, NetworkId, SubnetAddr, Workload, WorkloadId},
+    model::{
+        BRIDGE_NETWORK, Endpoint, EndpointSettings, Network, NetworkId, SubnetAddr, Workload, WorkloadId,
+    },
 };
 
-use super::{LocalNetworks, Networks, Stored, lan, with_subnets};
+use super::{LocalNetworks, Networks, Stored, lan, registry::Registry, with_subnets};
+
+fn wants_default_bridge(workload: &Workload) -> bool {
+    workload.task().is_some_and(|task| task.spec.is_on_default_bridge())
+}
+
+/// The default bridge, if the workload is a task that is to be on it.
+fn default_bridge_of(workload: &Workload, registry: &Registry) -> Option<NetworkId> {
+    Some(wants_default_bridge(workload).then(|| registry.find(BRIDGE_NETWORK))??.id.clone())
+}
 
 impl LocalNetworks {
     /// The workload, completed with addresses that this node has assigned and MACs that plugins have chosen.
@@ -19,7 +30,9 @@ impl LocalNetworks {
         let registry = self.registry();
         let is_part = |e: &Endpoint| registry.networks().get(&e.network).is_some_and(|n| n.spec.swarm_scoped);
         let mac = |e: &Endpoint| self.0.plugins.mac(&e.network, &workload.id);
-        if !workload.endpoints.iter().any(|e| is_part(e) || mac(e).is_some()) {
+        let bridge = default_bridge_of(workload, &registry);
+        let bridge = bridge.filter(|id| workload.endpoints.iter().all(|e| e.network != *id));
+        if bridge.is_none() && !workload.endpoints.iter().any(|e| is_part(e) || mac(e).is_some()) {
             return Arc::clone(workload);
         }
         let mut completed = Workload::clone(workload);
@@ -29,6 +42,13 @@ impl LocalNetworks {
                     registry.addresses_of(&endpoint.network, &workload.id).cloned().unwrap_or_default();
             }
             endpoint.mac = mac(endpoint).or(endpoint.mac);
+        }
+        if let Some(id) = bridge
+            && let Some(addrs) = registry.addresses_of(&id, &workload.id)
+        {
+            let number = completed.endpoints.last().map_or(0, |last| last.number + 1);
+            let endpoint = Endpoint::new(id, number, addrs.clone());
+            completed.endpoints.push(endpoint.without_disabled(workload.spec.disables_ipv6()));
         }
         Arc::new(completed)
     }
@@ -44,7 +64,7 @@ impl LocalNetworks {
         workload: &Arc<Workload>,
         known: &Networks,
     ) -> Result<Vec<NetworkId>, ApiError> {
-        let mut taken = Vec::new();
+        let mut taken = Vec::from_iter(self.assign_on_default_bridge(workload).await?);
         for endpoint in &workload.endpoints {
             let network = known.get(&endpoint.network).filter(|n| n.spec.swarm_scoped);
             let Some(network) = network else { continue };
@@ -58,6 +78,23 @@ impl LocalNetworks {
             }
         }
         Ok(taken)
+    }
+
+    /// Returns the bridge if a task has got new addresses there.
+    async fn assign_on_default_bridge(&self, workload: &Workload) -> Result<Option<NetworkId>, ApiError> {
+        if !wants_default_bridge(workload) {
+            return Ok(None);
+        }
+        let mut stored = self.0.stored.lock().await;
+        let id = stored.default_network().map(|bridge| bridge.id.clone()).ok_or_else(|| {
+            ApiError::not_found(format!("network {BRIDGE_NETWORK} not found: it is disabled on this node"))
+        })?;
+        if self.registry().addresses_of(&id, &workload.id).is_some() {
+            return Ok(None);
+        }
+        self.ready(&mut stored, &id).await?;
+        self.registry().join(&id, &workload.id, &[])?;
+        Ok(Some(id))
     }
 
     async fn assign_on(
@@ -112,6 +149,16 @@ impl LocalNetworks {
 
     /// Releases addresses on swarm-scoped networks, and removes unused parts.
     async fn release_where(&self, leaves: impl Fn(&NetworkId, &WorkloadId) -> bool) {
+        {
+            let mut registry = self.registry();
+            if let Some(id) = registry.find(BRIDGE_NETWORK).map(|bridge| bridge.id.clone()) {
+                // Other containers release theirs themselves.
+                let there = registry.addresses(&id).into_keys();
+                for task in there.filter(|who| matches!(who, WorkloadId::Task(_)) && leaves(&id, who)) {
+                    registry.leave(&id, &task);
+                }
+            }
+        }
         // Usually there are none.
         let has_parts = self.registry().networks().values().any(|n| n.spec.swarm_scoped);
         if !has_parts {
@@ -152,10 +199,13 @@ impl LocalNetworks {
     pub(crate) fn recover_addresses(&self, workloads: &[Arc<Workload>]) {
         let lost: Vec<_> = {
             let registry = self.registry();
-            let on = workloads.iter().flat_map(|w| w.endpoints.iter().map(move |e| (w, &e.network)));
+            let is_part = |id: &NetworkId| registry.networks().get(id).is_some_and(|n| n.spec.swarm_scoped);
+            let on = workloads.iter().flat_map(|w| {
+                let parts = w.endpoints.iter().map(|e| e.network.clone()).filter(is_part);
+                parts.chain(default_bridge_of(w, &registry)).map(move |id| (w, id))
+            });
             let lost = on.filter(|(w, id)| registry.addresses_of(id, &w.id).is_none());
-            let parts = lost.filter_map(|(w, id)| Some((registry.networks().get(id)?.clone(), w)));
-            let parts = parts.filter(|(network, _)| network.spec.swarm_scoped);
+            let parts = lost.filter_map(|(w, id)| Some((registry.networks().get(&id)?.clone(), w)));
             parts.map(|(part, w)| (part, &w.id, Ns::Path(self.0.netns_dir.join(netns_file(w))))).collect()
         };
         if lost.is_empty() {

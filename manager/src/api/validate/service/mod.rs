@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proto::{
     error::ApiError,
     model::{
-        Config, FailureAction, HOST_NETWORK, Network, NetworkAttachmentConfig, ReplicatedJob, Secret,
-        Service, ServiceMode, ServiceSpec, UpdateConfig,
+        Config, EndpointSpec, HOST_NETWORK, Network, NetworkAttachmentConfig, PublishMode, ReplicatedJob,
+        Secret, Service, ServiceId, ServiceMode, ServiceSpec, UpdateConfig,
     },
     rules,
     template::Context,
@@ -55,6 +55,28 @@ pub fn update(state: &State, service: &Service, spec: ServiceSpec) -> Result<Ser
     checked(state, Some(service), spec)
 }
 
+/// Checks services that are deployed together: each is created or, if its name exists, updated. `removed` are ids or names of
+/// services that are removed before. Returns an error for each that would be refused.
+pub fn together(state: &State, specs: Vec<ServiceSpec>, removed: &[String]) -> Vec<ApiError> {
+    let mut after = state.clone();
+    // Ports and addresses may move from one of these services to another.
+    let replaced = specs.iter().filter_map(|spec| state.services.named(&spec.name).cloned());
+    for service in replaced.chain(removed.iter().filter_map(|key| state.find_service(key).ok())) {
+        let mut spec = ServiceSpec { endpoint: EndpointSpec::default(), ..service.spec.clone() };
+        spec.task.networks.clear();
+        after.put(Service::new(service.id.clone(), spec));
+    }
+    let mut deploy = |spec: ServiceSpec| {
+        let service = match state.services.named(&spec.name) {
+            Some(service) => Service::new(service.id.clone(), update(&after, service, spec)?),
+            None => Service::new(ServiceId::random(), create(&after, spec)?),
+        };
+        after.put(service);
+        Ok::<_, ApiError>(())
+    };
+    specs.into_iter().filter_map(|spec| deploy(spec).err()).collect()
+}
+
 fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     let object = format!("service {}", spec.name);
     replicas(&object, spec.mode, own.map(|service| service.spec.mode))?;
@@ -67,13 +89,12 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     rules::resources(&object, &spec.task.limits, &spec.task.reservations)?;
     rules::shares(&object, &spec.task.container.machine.shares, &spec.task.limits)?;
     placement(&object, &spec)?;
+    if spec.mode.is_job() && spec.update.is_some() {
+        return Err(ApiError::invalid(format!("{object}: Jobs may not have an update config"))
+            .help("leave it out: a job runs again whenever its spec changes"));
+    }
     for (what, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         let Some(config) = config else { continue };
-        if spec.mode.is_job() {
-            let article = if what == "update" { "an" } else { "a" };
-            return Err(ApiError::invalid(format!("{object}: Jobs may not have {article} {what} config"))
-                .help("leave it out: a job runs again whenever its spec changes"));
-        }
         update_config(&object, what, config)?;
     }
     if let ServiceMode::ReplicatedJob(ReplicatedJob { total: 1.., concurrent: 0 }) = spec.mode {
@@ -119,8 +140,9 @@ fn replicas(object: &str, mode: ServiceMode, stored: Option<ServiceMode>) -> Res
 fn placement(object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {
     let placement = &spec.task.placement;
     for text in &placement.constraints {
-        if let Err((why, way_out)) = constraint::check(text) {
-            return Err(ApiError::invalid(format!("{object}: invalid {why}")).help(way_out));
+        if let Err(why) = constraint::parse(text) {
+            return Err(ApiError::invalid(format!("{object}: invalid {why}"))
+                .help("write KEY==VALUE or KEY!=VALUE, for instance node.labels.zone==a"));
         }
     }
     for text in &placement.preferences {
@@ -130,12 +152,6 @@ fn placement(object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {
             return Err(ApiError::invalid(format!("{object}: invalid placement preference {text:?}"))
                 .help("write spread=node.labels.NAME or spread=engine.labels.NAME"));
         }
-    }
-    if placement.max_replicas != 0 && spec.mode.is_global() {
-        return Err(ApiError::invalid(format!(
-            "{object}: replicas-max-per-node can only be used with replicated or replicated-job mode"
-        ))
-        .help("leave it out: a global service has one task on each node"));
     }
     Ok(())
 }
@@ -147,19 +163,16 @@ fn update_config(object: &str, what: &str, config: &UpdateConfig) -> Result<(), 
             config.max_failure_ratio
         )));
     }
-    if what == "rollback" && config.failure_action == FailureAction::Rollback {
-        return Err(ApiError::invalid(format!("{object}: a failed rollback cannot be rolled back"))
-            .help("use --rollback-failure-action pause or continue"));
-    }
     Ok(())
 }
 
 /// Replaces names and id prefixes by ids.
 fn networks(state: &State, object: &str, configs: &mut [NetworkAttachmentConfig]) -> Result<(), ApiError> {
     for i in 0..configs.len() {
-        if configs[i].target == HOST_NETWORK {
-            if configs[..i].iter().any(|other| other.target == HOST_NETWORK) {
-                return Err(ApiError::invalid(format!("{object}: network host is given twice")));
+        if configs[i].is_predefined() {
+            let name = &configs[i].target;
+            if configs[..i].iter().any(|other| other.target == *name) {
+                return Err(ApiError::invalid(format!("{object}: network {name} is given twice")));
             }
             continue;
         }
@@ -202,8 +215,8 @@ fn networks(state: &State, object: &str, configs: &mut [NetworkAttachmentConfig]
     Ok(())
 }
 
-/// Checks a service on its nodes' host network. Its tasks cannot be on other networks, and their ports cannot be
-/// published.
+/// Checks a service on its nodes' host network. Its tasks cannot be on other networks, not even that of the
+/// routing mesh.
 fn host_network(state: &State, object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {
     if !spec.task.is_on_host_network() {
         return Ok(());
@@ -219,15 +232,12 @@ fn host_network(state: &State, object: &str, spec: &ServiceSpec) -> Result<(), A
              published ports",
         ));
     }
-    if spec.task.networks.iter().any(|n| !n.aliases.is_empty()) {
-        return Err(ApiError::invalid(format!("{object}: aliases cannot be used with network host")));
-    }
-    if let Some(port) = spec.endpoint.ports.first() {
+    if let Some(port) = spec.endpoint.ports.iter().find(|port| port.mode == PublishMode::Ingress) {
         return Err(ApiError::invalid(format!(
-            "{object}: port {} cannot be published with network host",
+            "{object}: port {} cannot be published through the routing mesh with network host",
             port.target
         ))
-        .help("leave out --publish: the program's ports are already open on its node"));
+        .help("leave it out, or use mode=host: the program's ports are already open on its node"));
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proto::{
     error::Kind,
     model::{
-        ContainerSpec, EndpointSpec, Meta, NetworkId, NetworkSpec, Placement, PortConfig, Resources,
-        Revision, ServiceId, TaskSpec,
+        ContainerSpec, FailureAction, Meta, NetworkId, NetworkSpec, Placement, PortConfig, Resources,
+        Revision, TaskSpec,
     },
 };
 
@@ -96,7 +96,7 @@ fn each_mistake_is_named() {
     assert!(
         messages(|s| s.task.networks = vec![attachment("app"), attachment("app")]).contains("given twice")
     );
-    assert!(messages(|s| s.task.networks = vec![attachment("bridge")]).contains("predefined network bridge"));
+    assert!(messages(|s| s.task.networks = vec![attachment("none")]).contains("predefined network none"));
     assert!(
         messages(|s| s.task.networks = vec![attachment("host"), attachment("host")]).contains("given twice")
     );
@@ -121,17 +121,9 @@ fn each_mistake_is_named() {
     assert!(
         messages(|s| s.task.placement.preferences = vec!["spread=".into()]).contains("placement preference")
     );
-    assert!(
-        messages(|s| {
-            s.mode = ServiceMode::Global;
-            s.task.placement = Placement { max_replicas: 1, ..Placement::default() };
-        })
-        .contains("replicas-max-per-node")
-    );
     let job = |total, concurrent| ServiceMode::ReplicatedJob(ReplicatedJob { total, concurrent });
     for (mode, update, rollback, words) in [
         (job(3, 3), true, false, "Jobs may not have an update config"),
-        (ServiceMode::GlobalJob, false, true, "Jobs may not have a rollback config"),
         (job(3, 0), false, false, "would never complete"),
     ] {
         let config = |wanted: bool| wanted.then(UpdateConfig::default);
@@ -147,13 +139,51 @@ fn each_mistake_is_named() {
         messages(|s| s.update = Some(UpdateConfig { max_failure_ratio: 1.5, ..UpdateConfig::default() }))
             .contains("between 0 and 1")
     );
-    assert!(
-        messages(|s| {
+}
+
+#[test]
+fn what_runs_on_docker_is_accepted() {
+    let changes: [fn(&mut ServiceSpec); 6] = [
+        |s| {
             s.rollback =
-                Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() });
-        })
-        .contains("rolled back")
-    );
+                Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() })
+        },
+        |s| (s.mode, s.rollback) = (ServiceMode::GlobalJob, Some(UpdateConfig::default())),
+        |s| {
+            (s.mode, s.task.placement) =
+                (ServiceMode::Global, Placement { max_replicas: 1, ..Placement::default() })
+        },
+        |s| s.task.placement.constraints = vec!["node.colour==red".into()],
+        |s| s.task.networks = vec![attachment("bridge"), attachment("app")],
+        |s| {
+            s.task.networks =
+                vec![NetworkAttachmentConfig { aliases: vec!["a".into()], ..attachment("host") }];
+            s.endpoint.ports =
+                vec![PortConfig { target: 80, mode: PublishMode::Host, ..PortConfig::default() }];
+        },
+    ];
+    for change in changes {
+        let mut s = spec("web");
+        change(&mut s);
+        create(&existing(), s).unwrap();
+    }
+}
+
+#[test]
+fn services_are_checked_against_each_other_and_without_those_that_go() {
+    let publishing = |name: &str| {
+        let ports = vec![PortConfig { target: 80, published: 8080, ..PortConfig::default() }];
+        ServiceSpec { endpoint: EndpointSpec { ports, ..EndpointSpec::default() }, ..spec(name) }
+    };
+    let mut state = existing();
+    state.put(Service { spec: publishing("old"), ..service("old") });
+    let refusals =
+        |specs: &[ServiceSpec], removed: &[String]| together(&state, specs.to_vec(), removed).len();
+    assert_eq!(refusals(&[publishing("old"), spec("db"), spec("new")], &[]), 0);
+    assert_eq!(refusals(&[publishing("new")], &[]), 1);
+    assert_eq!(refusals(&[publishing("new")], &["old".into()]), 0);
+    assert_eq!(refusals(&[publishing("new"), spec("old")], &[]), 0);
+    assert_eq!(refusals(&[publishing("a"), publishing("b"), spec("old"), spec("c.d")], &[]), 2);
 }
 
 #[test]
