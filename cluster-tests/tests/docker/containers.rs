@@ -65,8 +65,8 @@ fn foreground_run_relays_output_and_exit_code() -> Result<()> {
     host.docker_says(&on_host(&[IMAGE, "/etc/passwd"]), 126, &["permission denied"])?;
     host.docker_says(
         &on_host(&["--storage-opt", "size=1g", IMAGE, "true"]),
-        125,
-        &["HostConfig.StorageOpt is not supported"],
+        0,
+        &["WARNING: StorageOpt is discarded"],
     )?;
     let mounted = on_host(&["--privileged", IMAGE, "mount", "-t", "tmpfs", "none", "/tmp"]);
     host.docker(&mounted)?;

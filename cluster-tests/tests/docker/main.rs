@@ -10,6 +10,7 @@ mod files;
 mod hostile;
 mod http;
 mod images;
+mod lifecycle;
 mod live;
 mod overlays;
 mod rnctl_at_dockerd;

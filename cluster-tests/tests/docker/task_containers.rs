@@ -56,3 +56,55 @@ fn inspect_has_all_options_also_after_the_end_and_a_restart() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn task_is_ended_by_its_container_and_replaced() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let script = "trap 'echo reloaded' HUP; trap 'exit 3' TERM; echo ready; while true; do sleep 0.1; done";
+    host.rnctl(&[
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "web",
+        "--restart-delay",
+        "0s",
+        IMAGE,
+        "sh",
+        "-c",
+        script,
+    ])?;
+    let prints = |task: &str, words: &str| {
+        wait::until(words, wait::LONG, || {
+            ensure!(host.rnctl(&["logs", task])?.contains(words));
+            Ok(())
+        })
+    };
+    let mut ended: Vec<String> = Vec::new();
+    for (verb, code) in [("stop", Some("3")), ("restart", Some("3")), ("kill", Some("137")), ("rm -f", None)]
+    {
+        let task = wait::until("another task runs", wait::LONG, || {
+            cluster.wait_running("web", 1)?;
+            let task = cluster.container(host, "web")?;
+            ensure!(!ended.contains(&task));
+            Ok(task)
+        })?;
+        prints(&task, "ready")?;
+        host.rnctl(&["kill", "-s", "HUP", &task])?;
+        prints(&task, "reloaded")?;
+        host.says(&["rm", &task], &["container is running"])?;
+        host.says(&["rename", &task, "mine"], &["is a task of service web", "service update"])?;
+        host.rnctl(&verb.split(' ').chain([task.as_str()]).collect::<Vec<_>>())?;
+        if let Some(code) = code {
+            ensure!(host.rnctl(&["wait", &task])? == code, "{verb}");
+            host.says(&["start", &task], &["is a task of service web"])?;
+        }
+        ended.push(task);
+    }
+    host.rnctl(&["container", "prune", "-f"])?;
+    let left = host.rnctl(&["ps", "-aq", "--no-trunc"])?;
+    ensure!(ended.iter().all(|task| !left.contains(task)), "{left}");
+    cluster.wait_running("web", 1)?;
+    host.rnctl(&["service", "rm", "web"]).map(drop)
+}

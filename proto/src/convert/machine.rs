@@ -66,6 +66,8 @@ impl From<model::Shares> for pb::Shares {
     fn from(m: model::Shares) -> Self {
         Self {
             cpu_shares: m.cpu_shares,
+            cpu_period: m.cpu_period,
+            cpu_quota: m.cpu_quota,
             cpus: m.cpus,
             memory_nodes: m.memory_nodes,
             memory_reservation: m.memory_reservation,
@@ -81,6 +83,8 @@ impl From<pb::Shares> for model::Shares {
     fn from(p: pb::Shares) -> Self {
         Self {
             cpu_shares: p.cpu_shares,
+            cpu_period: p.cpu_period,
+            cpu_quota: p.cpu_quota,
             cpus: p.cpus,
             memory_nodes: p.memory_nodes,
             memory_reservation: p.memory_reservation,

@@ -112,6 +112,8 @@ fn task_spec() -> TaskSpec {
                     private_cgroups: true,
                 },
                 shares: Shares {
+                    cpu_period: 50_000,
+                    cpu_quota: -1,
                     memory_and_swap: -1,
                     swappiness: Some(0),
                     block_io_weight: 10,

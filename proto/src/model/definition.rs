@@ -266,7 +266,14 @@ impl Definition {
         limits.nano_cpus = update.nano_cpus.unwrap_or(limits.nano_cpus);
         limits.memory_bytes = update.memory_bytes.unwrap_or(limits.memory_bytes);
         limits.pids = update.pids.unwrap_or(limits.pids);
-        wanted.spec.machine.shares = wanted.spec.machine.shares.updated(&update.shares);
+        let shares = &mut wanted.spec.machine.shares;
+        *shares = shares.updated(&update.shares);
+        // Either way to limit CPU time replaces the other.
+        if update.nano_cpus.is_some() {
+            (shares.cpu_period, shares.cpu_quota) = (update.shares.cpu_period, update.shares.cpu_quota);
+        } else if update.shares.cpu_quota != 0 {
+            limits.nano_cpus = 0;
+        }
         if let Some(restart) = update.restart {
             if wanted.auto_remove {
                 return Err(ApiError::invalid(

@@ -134,6 +134,10 @@ impl FromStr for DeviceRule {
 pub struct Shares {
     /// Relative CPU weight; the default is 1024.
     pub cpu_shares: u64,
+    /// Length of the period for its CPU limit, in microseconds.
+    pub cpu_period: u64,
+    /// CPU time per period in microseconds, instead of a number of CPUs; -1 = no limit.
+    pub cpu_quota: i64,
     /// CPUs that it may run on: `0-3,7`.
     pub cpus: String,
     /// NUMA memory nodes that it may use.
@@ -185,6 +189,8 @@ impl Shares {
         }
         Self {
             cpu_shares: or(&change.cpu_shares, &self.cpu_shares),
+            cpu_period: or(&change.cpu_period, &self.cpu_period),
+            cpu_quota: or(&change.cpu_quota, &self.cpu_quota),
             cpus: or(&change.cpus, &self.cpus),
             memory_nodes: or(&change.memory_nodes, &self.memory_nodes),
             memory_reservation: or(&change.memory_reservation, &self.memory_reservation),

@@ -61,6 +61,17 @@ pub fn shares(object: &str, shares: &Shares, limits: &Resources) -> Result<(), A
             return invalid(format!("invalid value {list} for cpuset {what}: write 0-3,7"));
         }
     }
+    if limits.nano_cpus != 0 && shares.cpu_quota != 0 {
+        return invalid("conflicting options: Nano CPUs and CPU Quota cannot both be set".into());
+    }
+    if shares.cpu_period != 0 && !(1_000..=1_000_000).contains(&shares.cpu_period) {
+        return invalid(
+            "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)".into(),
+        );
+    }
+    if (1..1_000).contains(&shares.cpu_quota) {
+        return invalid("CPU cfs quota can not be less than 1ms (i.e. 1000)".into());
+    }
     if let Some(swappiness) = shares.swappiness.filter(|s| *s > 100) {
         return invalid(format!("invalid value: {swappiness}, valid memory swappiness range is 0-100"));
     }
@@ -128,6 +139,9 @@ mod tests {
             (Shares { memory_nodes: "x".into(), ..Shares::default() }, 0, false),
             (Shares { swappiness: Some(101), ..Shares::default() }, 0, false),
             (Shares { memory_reservation: 2 << 20, ..Shares::default() }, 1 << 20, false),
+            (Shares { cpu_quota: -1, cpu_period: 50_000, ..Shares::default() }, 0, true),
+            (Shares { cpu_quota: 5, ..Shares::default() }, 0, false),
+            (Shares { cpu_period: 5, ..Shares::default() }, 0, false),
             (weight(10), 0, true),
             (weight(1001), 0, false),
             (device("/dev/sda", 300), 0, true),

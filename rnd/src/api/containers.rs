@@ -62,7 +62,12 @@ pub async fn create(State(engine): State<Engine>, query: Params, Json(body): Jso
 }
 
 /// `GET /containers/{id}/json`.
-pub async fn inspect(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
+pub async fn inspect(
+    State(engine): State<Engine>,
+    Key(key): Key,
+    Version(version): Version,
+    query: Params,
+) -> Answer {
     let containers = engine.containers();
     let id = containers.resolve(&key)?;
     let mut container = containers.inspect(&id)?;
@@ -70,7 +75,13 @@ pub async fn inspect(State(engine): State<Engine>, Key(key): Key, query: Params)
         container.size = Some(containers.size(&container).await);
     }
     let image = engine.images().config_json(&container.image_id);
-    answer(&inspect::inspect(&container, &containers.paths(&id), image.as_deref()))
+    answer(&inspect::inspect(
+        &container,
+        &containers.paths(&id),
+        image.as_deref(),
+        &engine.execs().of(&id),
+        version,
+    ))
 }
 
 /// `POST /containers/{id}/start`.
@@ -78,7 +89,7 @@ pub async fn start(State(engine): State<Engine>, Key(key): Key, query: Params) -
     if !query.text("checkpoint").is_empty() {
         return Err(ApiError::unsupported("checkpoints are not supported by rn; leave them out").into());
     }
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     if engine.containers().start(&id).await? { done() } else { not_modified() }
 }
 
@@ -93,21 +104,21 @@ fn stop_options(query: &Params) -> Result<StopOptions, ApiError> {
 /// `POST /containers/{id}/stop`.
 pub async fn stop(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
     let how = stop_options(&query)?;
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     if engine.containers().stop(&id, how).await? { done() } else { not_modified() }
 }
 
 /// `POST /containers/{id}/restart`.
 pub async fn restart(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
     let how = stop_options(&query)?;
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     engine.containers().restart(&id, how).await?;
     done()
 }
 
 /// `POST /containers/{id}/kill`.
 pub async fn kill(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     engine.containers().kill(&id, signal(query.text("signal"))?).await?;
     done()
 }
@@ -121,21 +132,21 @@ pub async fn wait(State(engine): State<Engine>, Key(key): Key, query: Params) ->
         "removed" => Until::Removed,
         other => return Err(ApiError::invalid(format!("invalid condition: \"{other}\"")).into()),
     };
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     let ending = engine.containers().ending(&id, until)?;
     json_lines(futures::stream::once(ending).map(|code| Ok::<_, ApiError>(json!({"StatusCode": code}))))
 }
 
 /// `POST /containers/{id}/pause`.
 pub async fn pause(State(engine): State<Engine>, Key(key): Key) -> Answer {
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     engine.containers().set_paused(&id, true).await?;
     done()
 }
 
 /// `POST /containers/{id}/unpause`.
 pub async fn unpause(State(engine): State<Engine>, Key(key): Key) -> Answer {
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     engine.containers().set_paused(&id, false).await?;
     done()
 }
@@ -150,8 +161,9 @@ pub async fn rename(State(engine): State<Engine>, Key(key): Key, query: Params) 
 /// `POST /containers/{id}/update`.
 pub async fn update(State(engine): State<Engine>, Key(key): Key, Json(body): Json<Value>) -> Answer {
     let id = engine.containers().by_hand(&key)?;
-    engine.containers().update(&id, update::read(body)?).await?;
-    answer(&json!({"Warnings": []}))
+    let (update, mut warnings) = update::read(body)?;
+    warnings.extend(engine.containers().update(&id, update).await?);
+    answer(&json!({"Warnings": warnings}))
 }
 
 /// `GET /containers/{id}/stats`: a line each second. Without `stream` only one line, and with `one-shot` that
@@ -186,7 +198,7 @@ pub async fn remove(
             ApiError::invalid("Conflict, cannot remove the default link name of the container").into()
         );
     }
-    let id = engine.containers().by_hand(&key)?;
+    let id = engine.containers().resolve(&key)?;
     let removed = match query.flag("v") {
         true => engine.containers().remove_with_volumes(&id, query.flag("force")).await,
         false => engine.containers().remove(&id, query.flag("force")).await,

@@ -30,6 +30,7 @@ mod table;
 mod terminal;
 mod volumes;
 
+pub use cgroup::support::discard_unsupported;
 pub use config::ShimConfig;
 pub use container::{
     Container, ContainerDetail, ContainerFile, ContainerRecord, ContainerState, NewContainer, TaskRef,

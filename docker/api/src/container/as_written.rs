@@ -7,19 +7,25 @@ use serde_json::{Map, Value, json};
 
 use crate::json::means_something;
 
-/// Fields of `HostConfig`.
-const HOST_CONFIG: [&str; 16] = [
-    "SecurityOpt",
-    "Binds",
-    "Mounts",
-    "Tmpfs",
-    "VolumesFrom",
-    "VolumeDriver",
-    "Annotations",
-    "Isolation",
-    "ContainerIDFile",
-    "ConsoleSize",
-    "PublishAllPorts",
+/// Fields of `HostConfig` that are shown from the model: they change later, or Docker completes them too.
+const DERIVED: [&str; 22] = [
+    "NetworkMode",
+    "Links",
+    "PortBindings",
+    "LogConfig",
+    "RestartPolicy",
+    "Memory",
+    "MemoryReservation",
+    "MemorySwap",
+    "MemorySwappiness",
+    "NanoCpus",
+    "CpuShares",
+    "CpuPeriod",
+    "CpuQuota",
+    "CpusetCpus",
+    "CpusetMems",
+    "PidsLimit",
+    "BlkioWeight",
     "BlkioWeightDevice",
     "BlkioDeviceReadBps",
     "BlkioDeviceWriteBps",
@@ -27,22 +33,32 @@ const HOST_CONFIG: [&str; 16] = [
     "BlkioDeviceWriteIOps",
 ];
 
-/// Fields of the body itself.
-const CONFIG: [&str; 2] = ["ExposedPorts", "Volumes"];
+/// Fields of the body itself that the model does not have.
+const CONFIG: [&str; 5] = ["ArgsEscaped", "MacAddress", "NetworkDisabled", "OnBuild", "Shell"];
 
-fn chosen(fields: Option<&Value>, names: &[&str]) -> Map<String, Value> {
-    let all = fields.and_then(Value::as_object).into_iter().flatten();
-    // `{"80/tcp": {}}` counts, although its value is empty.
-    let says = |value: &Value| means_something(value) || value.as_object().is_some_and(|o| !o.is_empty());
-    all.filter(|(name, value)| names.contains(&name.as_str()) && says(value))
+/// Those to which the image adds.
+const SETS: [&str; 2] = ["ExposedPorts", "Volumes"];
+
+/// Those that are kept even if they are false, since that is not what is shown of older containers.
+const STREAMS: [&str; 3] = ["AttachStdin", "AttachStdout", "AttachStderr"];
+
+fn chosen(fields: &Value, is_kept: impl Fn(&str) -> bool) -> Map<String, Value> {
+    // `{"80/tcp": {}}` counts, although its value is empty, and an empty list is not null.
+    let says = |value: &Value| {
+        means_something(value) || value.is_array() || value.as_object().is_some_and(|o| !o.is_empty())
+    };
+    let all = fields.as_object().into_iter().flatten();
+    all.filter(|(name, value)| is_kept(name) && says(value))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }
 
 /// The part of the body of `POST /containers/create` that is stored.
 pub(crate) fn of(body: &Value) -> String {
-    let mut kept = chosen(Some(body), &CONFIG);
-    let mut host = chosen(body.get("HostConfig"), &HOST_CONFIG);
+    let mut kept = chosen(body, |name| CONFIG.contains(&name) || SETS.contains(&name));
+    kept.extend(STREAMS.map(|name| (name.to_owned(), (body[name] == true).into())));
+    let mut host = chosen(&body["HostConfig"], |name| !DERIVED.contains(&name));
+    host.retain(|_, value| value.as_str().is_none_or(|mode| !mode.starts_with(OF_CONTAINER)));
     // Docker shows the default network by its name, and another container by its id.
     match body["HostConfig"]["NetworkMode"].as_str() {
         None => {}
@@ -69,6 +85,28 @@ impl AsWritten {
         // `Binds` are among the model's mounts; do not show them twice.
         fields.insert("Mounts".into(), json!([]));
         fields.extend(written["HostConfig"].as_object().cloned().unwrap_or_default());
+    }
+
+    /// Replaces the fields of `Config`.
+    pub(crate) fn config(&self, fields: &mut Map<String, Value>) {
+        let written = self.0.iter().filter_map(Value::as_object).flatten();
+        let own =
+            written.filter(|(name, _)| CONFIG.contains(&name.as_str()) || STREAMS.contains(&name.as_str()));
+        fields.extend(own.map(|(name, value)| (name.clone(), value.clone())));
+    }
+
+    /// The options of the entry in `Binds` with this target, such as `ro,z`.
+    pub(crate) fn bind_mode(&self, target: &str) -> Option<&str> {
+        let binds = self.0.as_ref()?["HostConfig"]["Binds"].as_array()?;
+        binds.iter().find_map(|bind| match bind.as_str()?.split(':').collect::<Vec<_>>()[..] {
+            [_, at, mode] if at == target => Some(mode),
+            _ => None,
+        })
+    }
+
+    /// Whether a mount is one of `Tmpfs`, which Docker does not list among the others.
+    pub(crate) fn is_tmpfs(&self, target: &str) -> bool {
+        self.0.as_ref().is_some_and(|written| written["HostConfig"]["Tmpfs"].get(target).is_some())
     }
 
     /// The keys of `ExposedPorts` or `Volumes`.

@@ -1,6 +1,4 @@
 //! The body of `POST /containers/create`. Clients write it, and [`crate::container::create`] reads it.
-//!
-//! Some fields are only used when talking to other daemons. The daemon refuses these by name before it reads the rest.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +32,9 @@ pub struct ContainerConfig {
     /// MAC on its first network, for clients up to API version 1.43.
     #[serde(skip_serializing_if = "empty")]
     pub mac_address: String,
+    /// Whether it has no network, whatever else is said.
+    #[serde(skip_serializing_if = "empty")]
+    pub network_disabled: bool,
     /// Whether it has a terminal.
     #[serde(skip_serializing_if = "empty")]
     pub tty: bool,

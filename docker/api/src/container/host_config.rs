@@ -21,9 +21,6 @@ use crate::{
 /// Docker's default size of `/dev/shm`.
 const SHM_BYTES: u64 = 64 << 20;
 
-/// The kernel's default period for CPU limits, in microseconds.
-const PERIOD: u64 = 100_000;
-
 /// Settings that concern the host.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -343,6 +340,8 @@ pub(crate) fn read(host: &HostConfig) -> Result<MachineAccess, ApiError> {
 pub(crate) fn shares(host: &HostConfig) -> Result<Shares, ApiError> {
     Ok(Shares {
         cpu_shares: amount("CpuShares", host.cpu_shares)?,
+        cpu_period: amount("CpuPeriod", host.cpu_period)?,
+        cpu_quota: host.cpu_quota,
         cpus: host.cpuset_cpus.clone(),
         memory_nodes: host.cpuset_mems.clone(),
         memory_reservation: amount("MemoryReservation", host.memory_reservation)?,
@@ -375,38 +374,6 @@ fn block_devices(host: &HostConfig) -> Vec<BlockDeviceLimits> {
     found.into_iter().map(|(path, limits)| BlockDeviceLimits { path: path.to_owned(), ..limits }).collect()
 }
 
-/// The CPU limit in billionths of a processor; 0 for none. Clients set it directly, or as CPU time (`CpuQuota`) per period.
-///
-/// # Errors
-/// Both are set, or a value is not valid.
-pub(crate) fn nano_cpus(host: &HostConfig) -> Result<u64, ApiError> {
-    let HostConfig { nano_cpus, cpu_quota: quota, cpu_period: period, .. } = *host;
-    for (said, name) in [(period, "Period"), (quota, "Quota")] {
-        if nano_cpus != 0 && said != 0 {
-            return Err(ApiError::invalid(format!(
-                "Conflicting options: Nano CPUs and CPU {name} cannot both be set"
-            )));
-        }
-    }
-    if period != 0 && !(1_000..=1_000_000).contains(&period) {
-        return Err(ApiError::invalid(
-            "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)",
-        ));
-    }
-    if (1..1_000).contains(&quota) {
-        return Err(ApiError::invalid("CPU cfs quota can not be less than 1ms (i.e. 1000)"));
-    }
-    match u64::try_from(quota) {
-        Ok(0) => amount("NanoCpus", nano_cpus),
-        Ok(quota) => {
-            let period = if period == 0 { PERIOD } else { period.unsigned_abs() };
-            Ok(quota.saturating_mul(1_000_000_000) / period)
-        }
-        // Docker uses -1 for no limit.
-        Err(_) => Ok(0),
-    }
-}
-
 /// Namespaces of the host, and of other containers, that the container joins.
 type Namespaces = (BTreeSet<MachineNamespace>, BTreeMap<MachineNamespace, String>);
 
@@ -414,8 +381,9 @@ fn namespaces(host: &HostConfig) -> Result<Namespaces, ApiError> {
     let (mut shared, mut joined) = (BTreeSet::new(), BTreeMap::new());
     for (field, mode, usual, namespace) in [
         ("PidMode", &host.pid_mode, &[""][..], Some(MachineNamespace::Pid)),
-        // Whoever may create containers may join any namespace, so `shareable` and `private` are the same.
-        ("IpcMode", &host.ipc_mode, &["", "private", "shareable"], Some(MachineNamespace::Ipc)),
+        // Whoever may create containers may join any namespace, so `shareable` and `private` are the same. `none` would
+        // only leave out /dev/shm.
+        ("IpcMode", &host.ipc_mode, &["", "private", "shareable", "none"], Some(MachineNamespace::Ipc)),
         ("UTSMode", &host.uts_mode, &[""], Some(MachineNamespace::Uts)),
         ("CgroupnsMode", &host.cgroupns_mode, &["", "private"], Some(MachineNamespace::Cgroup)),
         // Containers always use the host's user ids.
@@ -505,9 +473,8 @@ pub(super) fn show(container: &ContainerView, written: &AsWritten) -> Value {
 fn empty_host_config() -> Map<String, Value> {
     fields_of(json!({
         "ContainerIDFile": "", "VolumeDriver": "", "VolumesFrom": null, "Cgroup": "", "Links": null, "PublishAllPorts": false,
-        "UsernsMode": "", "Runtime": "runc", "Isolation": "", "CgroupParent": "", "CpuPeriod": 0, "CpuQuota": 0,
-        "BlkioWeightDevice": null, "BlkioDeviceReadBps": null, "BlkioDeviceWriteBps": null, "BlkioDeviceReadIOps": null,
-        "BlkioDeviceWriteIOps": null,
+        "UsernsMode": "", "Runtime": "runc", "Isolation": "", "CgroupParent": "", "CpuCount": 0, "CpuPercent": 0,
+        "CpuRealtimePeriod": 0, "CpuRealtimeRuntime": 0, "IOMaximumBandwidth": 0, "IOMaximumIOps": 0,
         "DeviceRequests": null, "OomKillDisable": false, "ConsoleSize": [0, 0],
     }))
 }
@@ -527,6 +494,10 @@ fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
     });
     let rules: Vec<String> = access.device_rules.iter().map(ToString::to_string).collect();
     let or_null = |is_empty: bool, list: Value| if is_empty { Value::Null } else { list };
+    let per_device = |name: &str, limit: fn(&BlockDeviceLimits) -> u64| -> Vec<Value> {
+        let limited = shares.block_devices.iter().filter(|device| limit(device) != 0);
+        limited.map(|device| json!({"Path": device.path, name: limit(device)})).collect()
+    };
     fields_of(json!({
         "Privileged": access.privileged,
         "PidMode": mode(MachineNamespace::Pid, ""),
@@ -538,12 +509,19 @@ fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
         "ShmSize": if access.shm_bytes == 0 { SHM_BYTES } else { access.shm_bytes },
         "OomScoreAdj": access.oom_score_adj,
         "CpuShares": shares.cpu_shares,
+        "CpuPeriod": shares.cpu_period,
+        "CpuQuota": shares.cpu_quota,
         "CpusetCpus": shares.cpus,
         "CpusetMems": shares.memory_nodes,
         "MemoryReservation": shares.memory_reservation,
         "MemorySwap": shares.memory_and_swap_limit(memory),
         "MemorySwappiness": shares.swappiness,
         "BlkioWeight": shares.block_io_weight,
+        "BlkioWeightDevice": per_device("Weight", |device| device.weight.into()),
+        "BlkioDeviceReadBps": per_device("Rate", |device| device.read_bps),
+        "BlkioDeviceWriteBps": per_device("Rate", |device| device.write_bps),
+        "BlkioDeviceReadIOps": per_device("Rate", |device| device.read_iops),
+        "BlkioDeviceWriteIOps": per_device("Rate", |device| device.write_iops),
     }))
 }
 
@@ -564,7 +542,9 @@ mod tests {
             "Devices": [{"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "rw"}],
             "DeviceCgroupRules": ["c 7:128 rwm"], "ShmSize": 134_217_728,
             "OomScoreAdj": 5, "CpuShares": 512, "CpusetCpus": "0,1", "CpusetMems": "0", "MemoryReservation": 4096,
-            "MemorySwap": -1, "MemorySwappiness": 40, "BlkioWeight": 300,
+            "MemorySwap": -1, "MemorySwappiness": 40, "BlkioWeight": 300, "CpuPeriod": 50_000, "CpuQuota": -1,
+            "BlkioWeightDevice": [{"Path": "/dev/a", "Weight": 20}], "BlkioDeviceReadBps": [{"Path": "/dev/b", "Rate": 1}],
+            "BlkioDeviceWriteBps": [], "BlkioDeviceReadIOps": [], "BlkioDeviceWriteIOps": [],
         });
         assert_eq!(Value::Object(show_access(&read(&host(asked.clone())).unwrap(), 1 << 29)), asked);
         assert_eq!(
@@ -583,28 +563,6 @@ mod tests {
         );
         let usual = host(json!({"IpcMode": "shareable", "MemorySwappiness": -1, "UsernsMode": "host"}));
         assert_eq!(read(&usual).unwrap(), MachineAccess::default());
-    }
-
-    #[test]
-    fn processors_are_said_in_two_ways() {
-        for (fields, expected) in [
-            (json!({"NanoCpus": 500_000_000}), 500_000_000),
-            (json!({"CpuQuota": 150_000}), 1_500_000_000),
-            (json!({"CpuQuota": 25_000, "CpuPeriod": 50_000}), 500_000_000),
-            (json!({"CpuQuota": -1, "CpuPeriod": 50_000}), 0),
-            (json!({"CpuPeriod": 50_000}), 0),
-        ] {
-            assert_eq!(nano_cpus(&host(fields.clone())).unwrap(), expected, "{fields}");
-        }
-        for (fields, words) in [
-            (json!({"NanoCpus": 5, "CpuQuota": 5_000}), "Nano CPUs and CPU Quota"),
-            (json!({"CpuQuota": 5_000, "CpuPeriod": 5}), "CPU cfs period"),
-            (json!({"CpuQuota": 5}), "CPU cfs quota"),
-            (json!({"NanoCpus": -1}), "HostConfig.NanoCpus"),
-        ] {
-            let error = nano_cpus(&host(fields.clone())).unwrap_err();
-            assert!(error.message.contains(words), "{fields}: {error}");
-        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use proto::model::{
-    self, BRIDGE_NETWORK, Check, ContainerPaths, ContainerRun, ContainerView, HealthReport, RunState,
+    self, BRIDGE_NETWORK, Check, ContainerPaths, ContainerRun, ContainerView, ExecId, HealthReport, RunState,
 };
 use serde_json::{Map, Value, json};
 
@@ -12,12 +12,22 @@ use super::{
     port_key,
 };
 use crate::{
+    request::version::ApiVersion,
     service::container_spec::HealthConfig,
     time::{rfc3339, rfc3339_nanos},
 };
 
+/// Since this version, a container's short id is among its `DNSNames`, and no longer an alias.
+const PLAIN_ALIASES: ApiVersion = ApiVersion::minor(45);
+
 /// The whole answer. `image` is the configuration of its image as JSON, unless that was removed by force.
-pub fn inspect(container: &ContainerView, paths: &ContainerPaths, image: Option<&str>) -> Value {
+pub fn inspect(
+    container: &ContainerView,
+    paths: &ContainerPaths,
+    image: Option<&str>,
+    execs: &[ExecId],
+    version: ApiVersion,
+) -> Value {
     let ContainerView { definition, run, .. } = container;
     let image: Value = image.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     let image = &image["config"];
@@ -43,7 +53,7 @@ pub fn inspect(container: &ContainerView, paths: &ContainerPaths, image: Option<
         "MountLabel": "",
         "ProcessLabel": "",
         "AppArmorProfile": run.apparmor_profile,
-        "ExecIDs": null,
+        "ExecIDs": (!execs.is_empty()).then_some(execs),
         "HostConfig": null,
         "GraphDriver": {"Name": "overlayfs", "Data": {"UpperDir": paths.upper.to_string_lossy()}},
         "Mounts": null,
@@ -56,7 +66,7 @@ pub fn inspect(container: &ContainerView, paths: &ContainerPaths, image: Option<
         ("HostConfig", host_config::show(container, &written)),
         ("Mounts", mounts(container).into()),
         ("Config", config(container, image, &written)),
-        ("NetworkSettings", network_settings(container)),
+        ("NetworkSettings", network_settings(container, version)),
     ] {
         whole[key] = part;
     }
@@ -121,6 +131,7 @@ fn words(spec: &model::ContainerSpec, image: &Value) -> (Vec<String>, Vec<String
     match (spec.command.is_empty(), spec.args.is_empty()) {
         (true, true) => (texts(&image["Entrypoint"]), texts(&image["Cmd"])),
         (true, false) => (texts(&image["Entrypoint"]), spec.args.clone()),
+        (false, _) if spec.command == [""] => (Vec::new(), spec.args.clone()),
         (false, _) => (spec.command.clone(), spec.args.clone()),
     }
 }
@@ -162,6 +173,7 @@ fn config(container: &ContainerView, image: &Value, written: &AsWritten) -> Valu
         "Labels": own.labels,
     });
     let Some(fields) = config.as_object_mut() else { return config };
+    written.config(fields);
     let exposed = definition.exposed.iter().chain(&container.run.ports);
     let mut ports: Map<String, Value> = exposed.map(|p| (port_key(p), json!({}))).collect();
     ports.extend(image["ExposedPorts"].as_object().cloned().unwrap_or_default());
@@ -190,7 +202,7 @@ fn config(container: &ContainerView, image: &Value, written: &AsWritten) -> Valu
     config
 }
 
-fn network_settings(container: &ContainerView) -> Value {
+fn network_settings(container: &ContainerView, version: ApiVersion) -> Value {
     let mut ports = Map::new();
     for port in &container.run.ports {
         let number = port.published.to_string();
@@ -203,7 +215,11 @@ fn network_settings(container: &ContainerView) -> Value {
             none => *none = bound.into(),
         }
     }
-    let networks = networks(container);
+    let (mut networks, id) = (networks(container), &container.definition.id);
+    for endpoint in networks.values_mut().filter(|e| version < PLAIN_ALIASES && !e["DNSNames"].is_null()) {
+        let others = texts(&endpoint["Aliases"]).into_iter().filter(|alias| alias != id.short());
+        endpoint["Aliases"] = others.chain([id.short().to_owned()]).collect();
+    }
     // These fields are older than user-defined networks: they show the endpoint on the default bridge.
     let first = |key: &str, other: Value| match networks.get(BRIDGE_NETWORK).map(|bridge| &bridge[key]) {
         Some(value) => value.clone(),
@@ -211,7 +227,7 @@ fn network_settings(container: &ContainerView) -> Value {
     };
     let mut settings = json!({
         "Bridge": "",
-        "SandboxID": "",
+        "SandboxID": or_empty(container.run.pid.map(|_| id)),
         "SandboxKey": or_empty(container.run.netns.as_ref().map(|path| path.display())),
         "Ports": null,
         "HairpinMode": false,

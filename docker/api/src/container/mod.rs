@@ -6,9 +6,9 @@ pub mod bind;
 pub mod config;
 pub mod create;
 pub mod detach_keys;
-pub(crate) mod fields;
 pub mod frames;
 pub mod host_config;
+mod ignored;
 pub mod inspect;
 pub mod log_line;
 pub(crate) mod security;
@@ -26,6 +26,7 @@ use proto::{
 };
 use serde_json::{Map, Value, json};
 
+use self::as_written::AsWritten;
 use crate::{request::filters::Filters, time};
 
 /// Filters of `GET /containers/json`.
@@ -114,12 +115,14 @@ pub fn summary(c: &ContainerView, now: Timestamp) -> Value {
 
 /// The mounts that its user or image asked for.
 fn mounts(container: &ContainerView) -> Vec<Value> {
-    let shown = container.mounts.iter().map(|mount| {
+    let written =
+        AsWritten::read(if container.mounts.is_empty() { "" } else { &container.definition.as_written });
+    let shown = container.mounts.iter().filter(|mount| !written.is_tmpfs(&mount.target)).map(|mount| {
         let mut shown = json!({
             "Type": mount.kind,
             "Source": mount.source.to_string_lossy(),
             "Destination": mount.target,
-            "Mode": "",
+            "Mode": written.bind_mode(&mount.target).unwrap_or_default(),
             "RW": !mount.read_only,
             "Propagation": match mount.kind {
                 MountKind::Bind if mount.is_shared => "rshared",

@@ -3,54 +3,30 @@
 use proto::{error::ApiError, model::DefinitionUpdate};
 use serde_json::Value;
 
-use crate::{
-    container::{
-        fields::refuse_others,
-        host_config::{self, HostConfig},
-    },
-    json::misfit,
+use super::{
+    host_config::{self, HostConfig, amount},
+    ignored,
 };
+use crate::json;
 
-/// Supported fields.
-const READ: [&str; 13] = [
-    "Memory",
-    "NanoCpus",
-    "CpuQuota",
-    "CpuPeriod",
-    "PidsLimit",
-    "RestartPolicy",
-    "CpuShares",
-    "CpusetCpus",
-    "CpusetMems",
-    "MemoryReservation",
-    "MemorySwap",
-    "MemorySwappiness",
-    "BlkioWeight",
-];
-
-/// Reads the body. A value of 0 means unchanged, with two exceptions: for the number of processes, 0 and -1 mean no limit,
-/// and a `CpuQuota` of -1 means no CPU limit.
+/// Reads the body, and returns warnings too. A value of 0 means unchanged, except for the number of processes, where 0 and
+/// -1 mean no limit. As in Docker, members that are no limits are ignored.
 ///
 /// # Errors
-/// Names the field that has a wrong type or value, or is not supported.
-pub fn read(body: Value) -> Result<DefinitionUpdate, ApiError> {
-    refuse_others("", Some(&body), &READ)?;
-    // Here, 0 is not the same as absent.
-    let pids = body.get("PidsLimit").is_some();
-    let body: HostConfig = serde_path_to_error::deserialize(body).map_err(misfit)?;
-    let amount = |name: &str, value: i64| match u64::try_from(value) {
-        Ok(0) => Ok(None),
-        Ok(value) => Ok(Some(value)),
-        Err(_) => Err(ApiError::invalid(format!("invalid {name}: {value}: it cannot be negative"))),
-    };
-    let nano_cpus = host_config::nano_cpus(&body)?;
-    Ok(DefinitionUpdate {
-        nano_cpus: (nano_cpus != 0 || body.cpu_quota < 0).then_some(nano_cpus),
-        memory_bytes: amount("Memory", body.memory)?,
-        pids: pids.then(|| u64::try_from(body.pids_limit).unwrap_or_default()),
+/// Names the field that has a wrong type or value.
+pub fn read(body: Value) -> Result<(DefinitionUpdate, Vec<String>), ApiError> {
+    let (has_pids, warnings) = (body.get("PidsLimit").is_some(), ignored::warnings(&body));
+    let body: HostConfig = json::typed(body)?;
+    let changed =
+        |name: &str, value: i64| amount(name, value).map(|value| Some(value).filter(|value| *value != 0));
+    let update = DefinitionUpdate {
+        nano_cpus: changed("NanoCpus", body.nano_cpus)?,
+        memory_bytes: changed("Memory", body.memory)?,
+        pids: has_pids.then(|| u64::try_from(body.pids_limit).unwrap_or_default()),
         shares: host_config::shares(&body)?,
         restart: Some(body.restart_policy.rule()?).filter(|_| !body.restart_policy.name.is_empty()),
-    })
+    };
+    Ok((update, warnings))
 }
 
 #[cfg(test)]
@@ -63,6 +39,7 @@ mod tests {
 
     #[test]
     fn what_is_not_said_stays() {
+        let read = |body| read(body).map(|(update, _)| update);
         let body = json!({"BlkioWeight": 0, "CpuShares": 0, "Memory": 0, "MemorySwap": 0, "NanoCpus": 0, "CpusetCpus": "",
             "RestartPolicy": {"Name": "", "MaximumRetryCount": 0}});
         assert_eq!(read(body).unwrap(), DefinitionUpdate::default());
@@ -72,16 +49,10 @@ mod tests {
         assert_eq!(change.restart.unwrap().to_string(), "on-failure:2");
         assert_eq!(read(json!({"CpuShares": 3})).unwrap().shares.cpu_shares, 3);
         assert_eq!(read(json!({"BlkioWeight": 5})).unwrap().shares.block_io_weight, 5);
-        let processors = |body| read(body).unwrap().nano_cpus;
-        assert_eq!(processors(json!({"CpuQuota": 50_000})), Some(500_000_000));
-        assert_eq!(processors(json!({"CpuQuota": -1})), Some(0));
+        assert_eq!(read(json!({"CpuQuota": -1})).unwrap().shares.cpu_quota, -1);
         for (body, words) in [
-            (
-                json!({"BlkioDeviceReadBps": [{"Path": "/dev/a", "Rate": 1}]}),
-                "BlkioDeviceReadBps is not supported",
-            ),
             (json!({"CpuShares": -5}), "CpuShares"),
-            (json!({"Memory": -1}), "invalid Memory"),
+            (json!({"Memory": -1}), "HostConfig.Memory"),
             (json!({"Memory": "x"}), "Memory"),
             (json!({"RestartPolicy": {"Name": "always", "MaximumRetryCount": 2}}), "maximum retry count"),
         ] {

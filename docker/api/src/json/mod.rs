@@ -23,11 +23,16 @@ pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
         return Err(ApiError::invalid("invalid JSON: an object is expected"));
     }
     drop_nulls(&mut value);
-    serde_path_to_error::deserialize(fold::Folded(value)).map_err(misfit)
+    typed(value)
+}
+
+/// The same for a body that [`read`] has left as it was.
+pub(crate) fn typed<T: DeserializeOwned>(body: Value) -> Result<T, ApiError> {
+    serde_path_to_error::deserialize(fold::Folded(body)).map_err(misfit)
 }
 
 /// The error for a value of the wrong type.
-pub(crate) fn misfit<E: Display>(error: serde_path_to_error::Error<E>) -> ApiError {
+fn misfit<E: Display>(error: serde_path_to_error::Error<E>) -> ApiError {
     ApiError::invalid(format!("invalid JSON: {}: {}", error.path(), error.inner()))
 }
 

@@ -8,28 +8,9 @@ use proto::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{
-    container::{
-        config::Endpoint,
-        fields::{ENDPOINT, refuse_others},
-    },
-    json::misfit,
-};
+use crate::{container::config::Endpoint, json};
 
 impl Endpoint {
-    /// Refuses unsupported fields.
-    ///
-    /// # Errors
-    /// Names the field, with `at` as prefix.
-    pub(crate) fn check(at: &str, endpoint: &Value) -> Result<(), ApiError> {
-        refuse_others(at, Some(endpoint), &ENDPOINT)?;
-        refuse_others(
-            &format!("{at}IPAMConfig."),
-            endpoint.get("IPAMConfig"),
-            &["IPv4Address", "IPv6Address", "LinkLocalIPs"],
-        )
-    }
-
     /// The settings of this endpoint on a network.
     ///
     /// # Errors
@@ -63,12 +44,9 @@ impl Connect {
     /// Reads the body.
     ///
     /// # Errors
-    /// The container is missing, or a field has a wrong type or is not supported; names the field.
+    /// The container is missing, or a field has a wrong type; names the field.
     pub fn read(body: Value) -> Result<Self, ApiError> {
-        if let Some(endpoint) = body.get("EndpointConfig") {
-            Endpoint::check("EndpointConfig.", endpoint)?;
-        }
-        let connect: Self = serde_path_to_error::deserialize(body).map_err(misfit)?;
+        let connect: Self = json::typed(body)?;
         check(&connect.container)?;
         Ok(connect)
     }
@@ -106,7 +84,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::json;
 
     fn read(body: &str) -> Result<Connect, ApiError> {
         Connect::read(json::read(body.as_bytes())?)
@@ -130,10 +107,6 @@ mod tests {
             (r#"{"Container":7}"#, "Container: invalid type"),
             (r#"{"Container":"a","EndpointConfig":{"Aliases":"x"}}"#, "EndpointConfig.Aliases: invalid type"),
             (r#"{"Container":"a","EndpointConfig":{"Links":"b"}}"#, "EndpointConfig.Links: invalid type"),
-            (
-                r#"{"Container":"a","EndpointConfig":{"IPAMConfig":{"MTU":1400}}}"#,
-                "EndpointConfig.IPAMConfig.MTU is not supported",
-            ),
         ] {
             let error = read(body).unwrap_err();
             assert!(error.message.contains(words), "{body}: {error}");

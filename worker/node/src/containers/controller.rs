@@ -4,12 +4,12 @@
 use std::{collections::BTreeSet, future::pending, net::IpAddr, sync::Arc, time::Duration};
 
 use proto::{
-    error::{ApiError, Reason},
+    error::ApiError,
     exit_code,
     model::{
         AttachmentId, BRIDGE_NETWORK, ContainerId, ContainerInterface, ContainerSpec, Definition,
-        DefinitionUpdate, Endpoint, EndpointSettings, NetworkId, Owner, StartFailure, TaskState, TaskStatus,
-        Workload, restart_delay,
+        DefinitionUpdate, Endpoint, EndpointSettings, NetworkId, Owner, RunState, StartFailure, TaskState,
+        TaskStatus, Workload, restart_delay,
     },
 };
 use runtime::{Container, ContainerState, HostsEdit, NameServers, Runtime, RuntimeError};
@@ -19,9 +19,9 @@ use tokio::{
 };
 
 use super::{
-    ContainerStatus, Containers, Rejoin, StopOptions, SwarmAccess, SwarmServices,
+    ContainerStatus, Containers, Exits, Rejoin, StopOptions, SwarmAccess, SwarmServices,
     attach::{AttachProgress, NetworkAttach},
-    is_alive, links,
+    is_alive, links, not_removable, not_running,
     run::{Run, ended, of_container, released, running, workload},
     store::Definitions,
 };
@@ -88,6 +88,7 @@ pub(super) struct ContainerController {
     /// The spec of that start.
     spec: ContainerSpec,
     last: Option<TaskStatus>,
+    exits: Exits,
     starters: Vec<Answer>,
     /// Callers of a stop, each with what it is told once the container has ended.
     stoppers: Vec<(Answer, Result<(), ApiError>)>,
@@ -112,6 +113,8 @@ impl ContainerController {
             workload: None,
             status: None,
             active: false,
+            up: false,
+            exits: Exits::default(),
             restarting: false,
             idle: true,
             unsaved: None,
@@ -127,6 +130,7 @@ impl ContainerController {
             attaching: None,
             spec: ContainerSpec::default(),
             last: None,
+            exits: Exits::default(),
             starters: Vec::new(),
             stoppers: Vec::new(),
             restarters: Vec::new(),
@@ -223,6 +227,8 @@ impl ContainerController {
             workload: self.run.as_ref().map(|run| run.workload.clone()),
             status: self.last.clone(),
             active: self.is_active(),
+            up: self.run.as_ref().is_some_and(|run| run.up),
+            exits: self.exits,
             restarting: self.starts_again(),
             idle: self.is_idle(),
             unsaved: self.saved().err().map(|error| error.message),
@@ -280,6 +286,7 @@ impl ContainerController {
                 let _ = answer.send(Err(ApiError::unavailable("this machine is shutting down")));
             }
             ContainerCommand::Start(answer) => {
+                self.catch_up().await;
                 self.restarting = false;
                 if self.run.as_ref().is_some_and(|run| run.up) {
                     let _ = answer.send(match self.runtime().is_paused(&self.definition.id) {
@@ -331,6 +338,17 @@ impl ContainerController {
         }
     }
 
+    /// Users see a program's end as soon as the runtime does, and may act on it before its supervisor has reported.
+    async fn catch_up(&mut self) {
+        let has_ended = self.runtime_container().is_some_and(|c| !is_alive(&c.state));
+        while let Some(run) = self.run.as_mut().filter(|run| run.up && has_ended) {
+            let Ok(Some((status, failure))) = timeout(REMOVAL_TIMEOUT, run.statuses.recv()).await else {
+                return;
+            };
+            self.on_status(status, failure);
+        }
+    }
+
     async fn stop_unwatched(&self, how: StopOptions) -> Result<(), ApiError> {
         let Some(Container { record, state, .. }) = self.runtime_container() else { return Ok(()) };
         if !is_alive(&state) {
@@ -342,18 +360,24 @@ impl ContainerController {
     }
 
     async fn kill(&mut self, signal: i32) -> Result<(), ApiError> {
-        let alive = self.runtime_container().filter(|c| matches!(c.state, ContainerState::Running { .. }));
-        let Some(container) = alive else {
-            return Err(ApiError::conflict(format!(
-                "Cannot kill container: {}: container is not running",
-                self.definition.name
-            )));
-        };
+        let name = &self.definition.name;
+        let Container { record, state, .. } = self.runtime_container().ok_or_else(|| not_running(name))?;
         // As in Docker: a signal that stops it also prevents a restart.
-        let stops = signal == libc::SIGKILL || signal == container.record.stop_signal;
+        let stops = signal == libc::SIGKILL || signal == record.stop_signal;
+        if !matches!(state, ContainerState::Running { .. }) {
+            let code = if let ContainerState::Exited(end) = state { end.code } else { 0 };
+            if !self.seen.borrow().is_between_runs(code) {
+                return Err(not_running(name));
+            }
+            if stops {
+                self.stop(StopOptions { signal: Some(signal), grace: None }, "was killed");
+            }
+            return Ok(());
+        }
         if stops {
             self.definition.stopped = true;
             self.save();
+            self.publish_status();
         }
         self.runtime().signal(&self.definition.id, signal).await?;
         if stops { self.stop_saved() } else { Ok(()) }
@@ -468,6 +492,9 @@ impl ContainerController {
         let stoppers = std::mem::take(&mut self.stoppers);
         let reported = run.reported();
         let restarters = std::mem::take(&mut self.restarters);
+        self.conclude(&run, status, failure);
+        // Whoever gets the answer may inspect it next.
+        self.publish_status();
         let (containers, id) = (self.containers.clone(), self.definition.id.clone());
         tokio::spawn(async move {
             reported.await;
@@ -476,6 +503,10 @@ impl ContainerController {
             }
             start_for(containers, id, restarters).await;
         });
+    }
+
+    /// Records how a run has ended, and plans the next one.
+    fn conclude(&mut self, run: &Run, status: &TaskStatus, failure: Option<ApiError>) {
         // A program that has ended was started, however briefly.
         if run.up || status.exit_code.is_some() {
             self.definition.failure = None;
@@ -488,7 +519,9 @@ impl ContainerController {
         }
         self.answer_starters(&Ok(()));
         let Definition { restart, restarts, stopped, .. } = self.definition;
-        if restart.after_exit(status.exit_code.unwrap_or_default(), restarts, stopped) {
+        let code = status.exit_code.unwrap_or_default();
+        self.exits.add(code);
+        if restart.after_exit(code, restarts, stopped) {
             self.delay = restart_delay(self.delay, run.began.elapsed());
             self.restart_at = Some(Instant::now() + self.delay);
         }
@@ -510,6 +543,7 @@ impl ContainerController {
         tracing::warn!(container = %self.definition.name, error = %error, "the container does not start");
         self.leave_networks();
         let code = exit_code::of(&error);
+        self.exits.add(code);
         self.definition.failure = Some(StartFailure { message: error.to_string(), exit_code: code });
         let (state, err) = (TaskState::Rejected, error.message.clone());
         self.last = Some(TaskStatus { state, err, exit_code: Some(code), ..TaskStatus::default() });
@@ -940,19 +974,16 @@ impl ContainerController {
 
     /// Removes the container and its files. If it runs, only with `force`.
     async fn remove(&mut self, force: bool) -> Result<(), ApiError> {
+        self.catch_up().await;
         let alive = self.runtime_container().is_some_and(|c| is_alive(&c.state));
         let running = alive || self.is_active();
         if !force && (running || self.starts_again()) {
-            let how = if running { "running" } else { "restarting" };
-            return Err(ApiError::conflict(format!(
-                "cannot remove container {:?}: container is {how}: stop the container before removing or force remove",
-                self.definition.name
-            ))
-            .because(if running { Reason::ContainerRunning } else { Reason::ContainerRestarting })
-            .help(format!(
-                "stop it (rnctl stop {0}), or remove it anyway: rnctl rm -f {0}",
-                self.definition.name
-            )));
+            let state = match running {
+                true if self.runtime().is_paused(&self.definition.id) => RunState::Paused,
+                true => RunState::Running,
+                false => RunState::Restarting,
+            };
+            return Err(not_removable(&self.definition.name, state));
         }
         (self.definition.stopped, self.restart_at) = (true, None);
         self.cancel("was removed");

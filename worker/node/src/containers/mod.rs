@@ -1,9 +1,10 @@
-//! The containers of this machine. Those of tasks can be looked at; those started by hand can be controlled
-//! too.
+//! The containers of this machine: those started by hand, and those of tasks, which users can end but not
+//! change.
 //!
 //! * [`Containers`]: the operations. `creation`: completes a new definition. `view`: what users see of a
 //!   container.
 //! * `store`: definitions on disk. `controller`: the life of one container. `run`: a single start of it.
+//! * `of_task`: the operations on a task's container.
 //! * `attach`: the swarm's networks. `shared_network`: that of another container. `links`: `--link`.
 //! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a
 //!   task in the managers' state, which is deleted once this node reports it as ended.
@@ -17,6 +18,7 @@ mod controller;
 mod creation;
 mod links;
 mod names;
+mod of_task;
 mod own_network;
 mod run;
 mod shared_network;
@@ -31,15 +33,15 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, stream};
+use futures::{FutureExt, Stream, future::BoxFuture, stream};
 use gossip::Gossip;
 use network::assigned::Assigned;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{
         ContainerId, ContainerPaths, ContainerUsage, ContainerView, CreateOptions, Definition,
-        DefinitionUpdate, EndpointSettings, NetworkId, PortConfig, RunState, Task, TaskId, TaskStatus,
-        Workload,
+        DefinitionUpdate, EndpointSettings, NetworkId, PortConfig, Resources, RunState, Shares, Task, TaskId,
+        TaskStatus, Workload,
     },
     rules::definition::check_name,
 };
@@ -65,6 +67,7 @@ use crate::{
 use attach::{attachment_request, change_attachment, undo_change};
 use cni::CniContainers;
 use controller::{Answer, ContainerCommand, ContainerController};
+use of_task::TaskContainer;
 use store::Definitions;
 use view::Viewer;
 
@@ -157,12 +160,42 @@ pub struct ContainerStatus {
     pub status: Option<TaskStatus>,
     /// It runs, or is starting.
     pub active: bool,
+    /// The program of this run has started.
+    pub up: bool,
     /// It has ended and will be restarted automatically.
     pub restarting: bool,
+    /// Its runs that have ended or failed since the daemon's start.
+    pub exits: Exits,
     /// Nothing will happen until a user asks for it.
     pub idle: bool,
     /// Why its last change is not on disk yet.
     pub unsaved: Option<String>,
+}
+
+/// A count of a container's ends, by which a waiter notices one even if the next run has begun.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Exits {
+    count: u64,
+    last_code: i32,
+}
+
+impl Exits {
+    fn add(&mut self, code: i32) {
+        *self = Self { count: self.count + 1, last_code: code };
+    }
+}
+
+impl ContainerStatus {
+    /// Whether a container whose program does not run is between two automatic starts. `code` is that of its
+    /// last run, of whose end the controller may not have heard yet.
+    fn is_between_runs(&self, code: i32) -> bool {
+        let Definition { restart, restarts, stopped, .. } = self.definition;
+        match (self.active, self.up) {
+            (false, _) => self.restarting,
+            (true, true) => restart.after_exit(code, restarts, stopped),
+            (true, false) => restarts > 0,
+        }
+    }
 }
 
 /// The networks that containers can have.
@@ -285,7 +318,8 @@ impl Containers {
     /// The definition is not valid, the image is missing, the name is taken, or the disk is full.
     pub fn create(&self, mut definition: Definition, options: CreateOptions) -> Result<Created, ApiError> {
         creation::complete(self, &mut definition, &options)?;
-        let warnings = creation::discarded_ports(&definition, &self.0.networks).into_iter().collect();
+        let mut warnings = discarded_limits(definition.limits, definition.spec.machine.shares.clone());
+        warnings.extend(creation::discarded_ports(&definition, &self.0.networks));
         let mut naming = locked(&self.0.naming);
         if definition.name.is_empty() {
             definition.name = names::free(|name| naming.contains_key(name) || self.holder(name).is_some());
@@ -404,19 +438,17 @@ impl Containers {
         Ok(self.find(key).map_or_else(|| self.0.runtime.find(key), Ok)?)
     }
 
-    /// Finds a container that users may control.
+    /// Finds a container whose options users may change.
     ///
     /// # Errors
     /// There is none, or it belongs to a task.
     pub fn by_hand(&self, key: &str) -> Result<ContainerId, ApiError> {
-        if let Some(id) = self.find(key) {
-            return Ok(id);
-        }
-        Err(ApiError::precondition(format!(
-            "container {} is a task of a service, and the managers would replace it",
-            self.0.runtime.find(key)?.short()
-        ))
-        .help("change the service instead: rnctl service scale, update or rm"))
+        let id = self.resolve(key)?;
+        self.of_task(&id).map_or(Ok(id), |task| Err(task.belongs_to_service()))
+    }
+
+    fn of_task(&self, id: &ContainerId) -> Option<TaskContainer> {
+        TaskContainer::of(&self.0.runtime, id)
     }
 
     fn find(&self, key: &str) -> Option<ContainerId> {
@@ -448,6 +480,9 @@ impl Containers {
         if self.0.runtime.is_running(id) && !self.0.runtime.is_paused(id) {
             return Ok(false);
         }
+        if let Some(task) = self.of_task(id) {
+            return Err(task.belongs_to_service());
+        }
         self.start_by(id, ContainerCommand::Start).await.map(|()| true)
     }
 
@@ -474,7 +509,11 @@ impl Containers {
         if self.status(id).ok().is_none_or(|status| status.idle) && !self.0.runtime.is_running(id) {
             return Ok(false);
         }
-        self.send(id, |reply| ContainerCommand::Stop(how, reply)).await?.map(|()| true)
+        match self.of_task(id) {
+            Some(task) => task.stop(how).await?,
+            None => self.send(id, |reply| ContainerCommand::Stop(how, reply)).await??,
+        }
+        Ok(true)
     }
 
     /// The machine goes down: stops all containers at once, and starts none any more. They do not count as
@@ -491,11 +530,19 @@ impl Containers {
         futures::future::join_all(ids.iter().map(stop)).await;
     }
 
-    /// Stops a container if it runs, and starts it. `--rm` does not remove it in between.
+    /// Stops a container if it runs, and starts it. `--rm` does not remove it in between. A task's container is
+    /// only stopped: the managers start its successor.
     ///
     /// # Errors
     /// Why it does not run.
     pub async fn restart(&self, id: &ContainerId, how: StopOptions) -> Result<(), ApiError> {
+        if let Some(task) = self.of_task(id) {
+            return if self.0.runtime.is_running(id) {
+                task.stop(how).await
+            } else {
+                Err(task.belongs_to_service())
+            };
+        }
         self.start_by(id, |reply| ContainerCommand::Restart(how, reply)).await?;
         self.0.runtime.container_event(id, "restart", &[]);
         Ok(())
@@ -507,7 +554,10 @@ impl Containers {
     /// It does not run.
     pub async fn kill(&self, id: &ContainerId, signal: i32) -> Result<(), ApiError> {
         let ending = (signal == libc::SIGKILL).then(|| self.ending(id, Until::NotRunning)).transpose()?;
-        self.send(id, |reply| ContainerCommand::Kill(signal, reply)).await??;
+        match self.of_task(id) {
+            Some(task) => task.kill(signal).await?,
+            None => self.send(id, |reply| ContainerCommand::Kill(signal, reply)).await??,
+        }
         if let Some(ending) = ending {
             let _ = timeout(CHANGE_TIMEOUT, ending).await;
         }
@@ -533,7 +583,10 @@ impl Containers {
     /// # Errors
     /// It runs, or something could not be removed.
     pub async fn remove(&self, id: &ContainerId, force: bool) -> Result<(), ApiError> {
-        self.send(id, |reply| ContainerCommand::Remove(force, reply)).await?
+        match self.of_task(id) {
+            Some(task) => task.remove(force).await,
+            None => self.send(id, |reply| ContainerCommand::Remove(force, reply)).await?,
+        }
     }
 
     /// Like [`Containers::remove`], and removes its anonymous volumes too.
@@ -544,11 +597,12 @@ impl Containers {
         Ok(())
     }
 
-    /// Removes the selected containers that do not run, except those of tasks. Returns them and the bytes
-    /// freed.
+    /// Removes the selected containers that do not run. Returns them and the bytes freed.
     pub async fn prune(&self, select: impl Fn(&Definition) -> bool) -> (Vec<ContainerId>, u64) {
         let mut all = self.list(false).await;
-        all.retain(|c| c.task.is_none() && !c.run.state.is_active() && select(&c.definition));
+        // A task that waits for its turn in an update has a container that was not started yet.
+        let is_spent = |c: &ContainerView| c.task.is_none() || c.run.state == RunState::Exited;
+        all.retain(|c| is_spent(c) && !c.run.state.is_active() && select(&c.definition));
         let (mut removed, mut freed) = (Vec::new(), 0);
         for container in all {
             let (written, _) = self.size(&container).await;
@@ -598,14 +652,15 @@ impl Containers {
         Ok(())
     }
 
-    /// Changes limits and restart policy. Limits of a running container change at once.
+    /// Changes limits and restart policy. Limits of a running container change at once. Returns warnings.
     ///
     /// # Errors
     /// A value is invalid, or refused by the kernel. Nothing is changed then.
-    pub async fn update(&self, id: &ContainerId, update: DefinitionUpdate) -> Result<(), ApiError> {
+    pub async fn update(&self, id: &ContainerId, update: DefinitionUpdate) -> Result<Vec<String>, ApiError> {
+        let shares = update.shares.clone();
         self.send(id, |reply| ContainerCommand::Update(update, reply)).await??;
         self.0.runtime.container_event(id, "update", &[]);
-        Ok(())
+        Ok(discarded_limits(self.status(id)?.definition.limits, shares))
     }
 
     /// Connects a container to a network, at once if it runs.
@@ -684,37 +739,35 @@ impl Containers {
     ///
     /// # Errors
     /// There is no such container.
-    pub fn ending(
-        &self,
-        id: &ContainerId,
-        until: Until,
-    ) -> Result<impl Future<Output = i32> + Send + 'static + use<>, ApiError> {
+    pub fn ending(&self, id: &ContainerId, until: Until) -> Result<BoxFuture<'static, i32>, ApiError> {
+        if let Some(task) = self.of_task(id) {
+            return Ok(task.ending(until)?.boxed());
+        }
         let mut seen = self.watch(id).ok_or_else(|| no_such(id))?;
         let first = seen.borrow_and_update().clone();
         let (runtime, id) = (self.0.runtime.clone(), id.clone());
-        Ok(async move {
+        Ok(Box::pin(async move {
             let mut last = first.clone();
             let mut began = !first.idle;
-            let again = loop {
-                let ended = last.idle && last.status.is_some();
+            loop {
                 // As in Docker, an exit counts even if the container is restarted at once.
-                let again = ends(&last) > ends(&first);
+                let exited = last.exits != first.exits;
                 let over = match until {
-                    Until::NotRunning => last.idle || again,
-                    Until::NextExit if again => true,
-                    Until::NextExit => ended && (began || last.status != first.status),
+                    Until::NotRunning | Until::NextExit if exited => return last.exits.last_code,
+                    Until::NotRunning => last.idle,
+                    Until::NextExit => last.idle && began,
                     // With `--rm` it is removed as soon as nobody watches it.
-                    Until::Removed => ended && last.definition.auto_remove,
+                    Until::Removed => last.idle && last.status.is_some() && last.definition.auto_remove,
                 };
                 if over {
-                    break again;
+                    break;
                 }
                 if seen.changed().await.is_err() {
-                    return code(&last, false);
+                    return code(&last);
                 }
                 last = seen.borrow_and_update().clone();
                 began |= !last.idle;
-            };
+            }
             drop(seen);
             if until == Until::Removed
                 && let Ok(mut state) = runtime.watch(&id)
@@ -723,8 +776,8 @@ impl Containers {
                 let removed = async { while state.changed().await.is_ok() {} };
                 let _ = timeout(CHANGE_TIMEOUT, removed).await;
             }
-            code(&last, again)
-        })
+            code(&last)
+        }))
     }
 
     /// A container whose namespace another one is to join. Waits a moment if it is about to run.
@@ -873,6 +926,11 @@ fn add_exposed(ports: &mut Vec<PortConfig>, exposed: impl IntoIterator<Item = Po
     }
 }
 
+/// A warning for each limit that this machine cannot enforce. The definition keeps it, since clients compare.
+fn discarded_limits(mut limits: Resources, mut shares: Shares) -> Vec<String> {
+    runtime::discard_unsupported(&mut limits, &mut shares)
+}
+
 fn is_alive(state: &ContainerState) -> bool {
     state.pid().is_some()
 }
@@ -894,16 +952,27 @@ fn no_such(id: &ContainerId) -> ApiError {
     ApiError::not_found(format!("No such container: {id}"))
 }
 
-/// How often it has ended and was, or will be, restarted automatically. A restart is counted when it begins.
-fn ends(seen: &ContainerStatus) -> u32 {
-    seen.definition.restarts + u32::from(seen.restarting)
+fn not_running(name: &str) -> ApiError {
+    ApiError::conflict(format!("Cannot kill container: {name}: container is not running"))
 }
 
-/// Its exit code; `again` if it is being restarted. A container that was removed while running counts as
-/// killed.
-fn code(seen: &ContainerStatus, again: bool) -> i32 {
+/// The error if a container in this state is to be removed without force.
+fn not_removable(name: &str, state: RunState) -> ApiError {
+    let (why, reason) = match state {
+        RunState::Paused => ("paused and must be unpaused first".to_owned(), Reason::ContainerRunning),
+        RunState::Restarting => (format!("restarting: {STOP_FIRST}"), Reason::ContainerRestarting),
+        _ => (format!("running: {STOP_FIRST}"), Reason::ContainerRunning),
+    };
+    ApiError::conflict(format!("cannot remove container {name:?}: container is {why}"))
+        .because(reason)
+        .help(format!("stop it (rnctl stop {name}), or remove it anyway: rnctl rm -f {name}"))
+}
+
+const STOP_FIRST: &str = "stop the container before removing or force remove";
+
+/// Its exit code. A container that was removed while running counts as killed.
+fn code(seen: &ContainerStatus) -> i32 {
     match &seen.status {
-        Some(status) if again => status.exit_code.unwrap_or_default(),
         _ if !seen.idle => 128 + libc::SIGKILL,
         Some(status) => status.exit_code.unwrap_or_default(),
         None => 0,

@@ -14,9 +14,10 @@ use shim_wire::cgroup::{Hierarchy, hierarchies};
 
 mod block_io;
 mod shares;
+pub mod support;
 pub mod usage;
 
-/// Length of the period for CPU limits, in microseconds, as in Docker.
+/// Default length of the period for CPU limits, in microseconds, as in Docker.
 const PERIOD: u64 = 100_000;
 /// Freezing waits for the slowest system call of the container.
 const FREEZE_TRIES: u32 = 1000;
@@ -167,14 +168,14 @@ impl Group {
             Some(place) => shares::memory(&place, limits.memory_bytes, shares)?,
             None => none("memory", limits.memory_bytes)?,
         }
-        let quota = quota(limits.nano_cpus);
+        let (quota, period) = cpu_time(limits, shares);
         match self.place("cpu", "cpu.max") {
             Some(ControllerDir::V1(dir)) => {
-                write(&dir.join("cpu.cfs_period_us"), &PERIOD.to_string())?;
+                write(&dir.join("cpu.cfs_period_us"), &period.to_string())?;
                 write(&dir.join("cpu.cfs_quota_us"), &or(quota, "-1"))?;
             }
             Some(ControllerDir::V2(dir)) => {
-                write(&dir.join("cpu.max"), &format!("{} {PERIOD}", or(quota, "max")))?
+                write(&dir.join("cpu.max"), &format!("{} {period}", or(quota, "max")))?
             }
             None => none("cpu", quota)?,
         }
@@ -211,9 +212,14 @@ fn none(controller: &str, wanted: u64) -> io::Result<()> {
     }
 }
 
-/// Microseconds of CPU time per period; 0 means no limit.
-fn quota(nano_cpus: u64) -> u64 {
-    if nano_cpus == 0 { 0 } else { (nano_cpus / (1_000_000_000 / PERIOD)).max(1_000) }
+/// The CPU time per period, 0 for no limit, and the period, in microseconds.
+fn cpu_time(limits: &Resources, shares: &Shares) -> (u64, u64) {
+    let period = if shares.cpu_period == 0 { PERIOD } else { shares.cpu_period };
+    let quota = match limits.nano_cpus {
+        0 => u64::try_from(shares.cpu_quota).unwrap_or_default(),
+        nano_cpus => (nano_cpus.saturating_mul(period) / 1_000_000_000).max(1_000),
+    };
+    (quota, period)
 }
 
 #[cfg(test)]
@@ -258,6 +264,9 @@ mod tests {
         assert_eq!(file("memory.limit_in_bytes"), "67108864");
         assert_eq!((file("cpu.cfs_quota_us"), file("cpu.cfs_period_us")), ("150000".into(), "100000".into()));
         assert_eq!(file("pids.max"), "max");
+        let half = Shares { cpu_period: 50_000, cpu_quota: 25_000, ..Shares::default() };
+        assert_eq!(cpu_time(&Resources::default(), &half), (25_000, 50_000));
+        assert_eq!(cpu_time(&limits, &Shares { cpu_quota: 0, ..half }), (75_000, 50_000));
         for name in ["memory.max", "cpu.max", "cgroup.freeze"] {
             fs::write(dir.path().join(name), "").unwrap();
         }

@@ -36,7 +36,7 @@ use self::binary::ShimBinary;
 use crate::{
     Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HostsEdit, Images,
     LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
-    cgroup::{self, Group},
+    cgroup::{self, Group, support::discard_unsupported},
     forward::Forwarding,
     logs::{self, LogFiles},
     prepare::{self, RECORD_FILE},
@@ -267,6 +267,9 @@ impl ShimRuntime {
     /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
     async fn launch(&self, mut config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
         let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
+        for warning in discard_unsupported(&mut config.limits, &mut config.spec.machine.shares) {
+            tracing::warn!(container = %config.name, "{warning}");
+        }
         let joined = self.table.joined(&config.spec.machine)?;
         let (files, limits, shares) =
             (config.files.clone(), config.limits, config.spec.machine.shares.clone());
@@ -687,8 +690,9 @@ impl Runtime for ShimRuntime {
         Ok(())
     }
 
-    async fn limit(&self, id: &ContainerId, limits: Resources, shares: &Shares) -> Result<()> {
-        let ((record, state), shares) = (self.table.record(id)?, shares.clone());
+    async fn limit(&self, id: &ContainerId, mut limits: Resources, shares: &Shares) -> Result<()> {
+        let ((record, state), mut shares) = (self.table.record(id)?, shares.clone());
+        discard_unsupported(&mut limits, &mut shares);
         if state.pid().is_none() {
             // The limits apply from its next start.
             return Ok(());

@@ -1,7 +1,4 @@
 //! Reads the request to create a container.
-//!
-//! Clients send all fields that they know, most of them empty. An unsupported field may be empty or have its default value;
-//! otherwise the request is refused and the error names the field.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -20,10 +17,10 @@ use crate::{
         as_written,
         bind::{bind, tmpfs},
         config::{ContainerConfig, Endpoint},
-        fields::{CONFIG, HOST_CONFIG, refuse_others},
         host_config::{self, PortBinding},
+        ignored,
     },
-    json::misfit,
+    json,
     service::container_spec::{HealthConfig, isolation},
 };
 
@@ -43,15 +40,9 @@ pub struct ContainerCreateRequest {
 /// # Errors
 /// Names the field that has a wrong type or value, or is not supported.
 pub fn read(body: Value, name: &str) -> Result<ContainerCreateRequest, ApiError> {
-    refuse_others("", Some(&body), &CONFIG)?;
-    refuse_others("HostConfig.", body.get("HostConfig"), &HOST_CONFIG)?;
-    let endpoints = body.pointer("/NetworkingConfig/EndpointsConfig").and_then(Value::as_object);
-    for (network, endpoint) in endpoints.into_iter().flatten() {
-        Endpoint::check(&format!("NetworkingConfig.EndpointsConfig.{network}."), endpoint)?;
-    }
-    let as_written = as_written::of(&body);
-    let config: ContainerConfig = serde_path_to_error::deserialize(body).map_err(misfit)?;
-    let mut wanted = config.wanted(name)?;
+    let (as_written, warnings) = (as_written::of(&body), ignored::warnings(&body["HostConfig"]));
+    let mut wanted = json::typed::<ContainerConfig>(body)?.wanted(name)?;
+    wanted.warnings.extend(warnings);
     wanted.definition.as_written = as_written;
     Ok(wanted)
 }
@@ -59,7 +50,8 @@ pub fn read(body: Value, name: &str) -> Result<ContainerCreateRequest, ApiError>
 impl ContainerConfig {
     fn wanted(self, name: &str) -> Result<ContainerCreateRequest, ApiError> {
         let host = self.host_config;
-        let (machine, nano_cpus) = (host_config::read(&host)?, host_config::nano_cpus(&host)?);
+        ignored::check(&host)?;
+        let machine = host_config::read(&host)?;
         let ports = ports(&host.port_bindings)?;
         let exposed = self.exposed_ports.keys().map(|text| exposed(text)).collect::<Result<_, _>>()?;
         let mut mounts: Vec<model::Mount> = host.binds.iter().map(|b| bind(b)).collect::<Result<_, _>>()?;
@@ -102,7 +94,10 @@ impl ContainerConfig {
             driver.check()?;
         }
         let healthcheck = self.healthcheck.filter(|h| *h != HealthConfig::default());
-        let mut networks = endpoints(&host.network_mode, self.networking_config.endpoints_config);
+        let mut networks = match self.network_disabled {
+            true => endpoints(NO_NETWORK, BTreeMap::new()),
+            false => endpoints(&host.network_mode, self.networking_config.endpoints_config),
+        };
         let of_container = host.network_mode.starts_with("container:") || host.network_mode == "container";
         if of_container && host.publish_all_ports {
             return Err(ApiError::invalid(
@@ -160,7 +155,7 @@ impl ContainerConfig {
             machine,
         };
         let limits = model::Resources {
-            nano_cpus,
+            nano_cpus: host_config::amount("NanoCpus", host.nano_cpus)?,
             memory_bytes: host_config::amount("Memory", host.memory)?,
             // Docker uses -1 for no limit.
             pids: host_config::amount("PidsLimit", host.pids_limit.max(0))?,

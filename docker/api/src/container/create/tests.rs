@@ -75,16 +75,14 @@ fn what_is_asked_for_is_read() {
     assert_eq!(spec.mounts[3].options["tmpfs-size"], "1048576");
     assert!(["tmpfs-exec", "tmpfs-uid"].iter().all(|key| spec.mounts[3].options.contains_key(*key)));
     assert_eq!((spec.stop_grace_period, spec.init, spec.tty), (Some(Millis::UNLIMITED), Some(true), true));
+    assert_eq!(spec.machine.shares.cpu_quota, 50_000);
     assert_eq!(spec.hosts, ["1.2.3.4 x"]);
     assert_eq!(spec.healthcheck.unwrap().interval, Millis::secs(5));
     assert_eq!(definition.ports.len(), 2, "one for each family");
     let exposed: Vec<_> = definition.exposed.iter().map(|p| (p.target, p.published)).collect();
     assert_eq!(exposed, [(53, 0), (80, 0)]);
     assert_eq!(definition.restart.to_string(), "on-failure:3");
-    assert_eq!(
-        definition.limits,
-        model::Resources { memory_bytes: 4096, nano_cpus: 500_000_000, ..model::Resources::default() }
-    );
+    assert_eq!(definition.limits, model::Resources { memory_bytes: 4096, ..model::Resources::default() });
     let networks: Vec<_> =
         definition.networks.iter().map(|n| (n.network.as_str(), n.addrs.len(), n.aliases.len())).collect();
     assert_eq!(networks, [("app", 1, 1), ("more", 0, 0)]);
@@ -152,26 +150,30 @@ fn ports_keep_their_addresses() {
 }
 
 #[test]
+fn harmless_fields_are_taken_and_those_of_docker_with_a_warning() {
+    let body = json!({
+        "image": "img", "ArgsEscaped": true, "NewThing": 7, "NetworkDisabled": true,
+        "HostConfig": {"OomKillDisable": true, "CgroupParent": "", "IpcMode": "none"},
+    });
+    let ContainerCreateRequest { definition, warnings, .. } = wanted(body).unwrap();
+    assert!(definition.is_isolated() && definition.spec.image == "img");
+    assert!(matches!(&warnings[..], [one] if one.starts_with("OomKillDisable is discarded")), "{warnings:?}");
+}
+
+#[test]
 fn what_is_not_there_is_refused_by_name() {
     for (pointer, value, words) in [
-        (
-            "/HostConfig/CgroupParent",
-            json!("/a"),
-            "HostConfig.CgroupParent is not supported by rn; leave it out",
-        ),
-        ("/HostConfig/OomKillDisable", json!(true), "OomKillDisable is not supported"),
         ("/HostConfig/VolumesFrom", json!(["db:x"]), "invalid mode for volumes-from"),
         ("/HostConfig/Runtime", json!("runsc"), "rn's own runtime"),
-        ("/HostConfig/StorageOpt", json!({"size": "1g"}), "--tmpfs"),
+        ("/HostConfig/DeviceRequests", json!([{"Count": -1}]), "--device"),
         ("/HostConfig/Devices", json!([{"PathOnHost": 7}]), "HostConfig.Devices"),
-        ("/HostConfig/IpcMode", json!("none"), "HostConfig.IpcMode"),
+        ("/HostConfig/IpcMode", json!("nosuch"), "HostConfig.IpcMode"),
         ("/HostConfig/Isolation", json!("hyperv"), "isolation"),
         (
             "/HostConfig/LogConfig",
             json!({"Type": "asdf"}),
             "logger: no log driver named 'asdf' is registered",
         ),
-        ("/HostConfig/NewThing", json!(7), "HostConfig.NewThing"),
         ("/ExposedPorts", json!({"0/tcp": {}}), "1 to 65535"),
         ("/HostConfig/Binds", json!(["a:/b:q"]), "invalid mode: q"),
         ("/HostConfig/Binds", json!(["a:b"]), "absolute"),

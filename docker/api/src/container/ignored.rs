@@ -1,0 +1,58 @@
+//! The members of `HostConfig` that rn does not act on. Most are taken with a warning. Members that Docker does not have are
+//! ignored in silence, as by dockerd.
+
+use proto::error::ApiError;
+use serde_json::Value;
+
+use super::host_config::HostConfig;
+use crate::json::means_something;
+
+const OBSOLETE: &str = "current kernels count their own memory towards Memory";
+const WINDOWS: &str = "it is for Windows";
+const REALTIME: &str = "real-time scheduling only needs the capability SYS_NICE and the ulimit rtprio";
+
+/// Names, and why they have no effect.
+const WITHOUT_EFFECT: [(&str, &str); 12] = [
+    ("Cgroup", "each container has a cgroup of its own"),
+    ("CgroupParent", "containers have their cgroups below rn's own"),
+    ("CpuCount", WINDOWS),
+    ("CpuPercent", WINDOWS),
+    ("CpuRealtimePeriod", REALTIME),
+    ("CpuRealtimeRuntime", REALTIME),
+    ("IOMaximumBandwidth", WINDOWS),
+    ("IOMaximumIOps", WINDOWS),
+    ("KernelMemory", OBSOLETE),
+    ("KernelMemoryTCP", OBSOLETE),
+    ("OomKillDisable", "cgroup v2 has no such setting; OomScoreAdj -1000 protects a container"),
+    (
+        "StorageOpt",
+        "containers share the space of the data root; a tmpfs can have a size (--tmpfs /data:size=1g)",
+    ),
+];
+
+/// The names of runc, whose work rn's own runtime does.
+const RUNTIMES: [&str; 5] = ["", "rn-shim", "runc", "io.containerd.runc.v2", "crun"];
+
+/// A warning for each member that is set and has no effect.
+pub(super) fn warnings(host_config: &Value) -> Vec<String> {
+    let set = WITHOUT_EFFECT.iter().filter(|(name, _)| means_something(&host_config[name]));
+    set.map(|(name, why)| format!("{name} is discarded: {why}")).collect()
+}
+
+/// Refuses what a container cannot do without: another runtime is chosen for its isolation or its devices.
+pub(super) fn check(host: &HostConfig) -> Result<(), ApiError> {
+    if !RUNTIMES.contains(&host.runtime.as_str()) {
+        let runtime = &host.runtime;
+        return Err(ApiError::unsupported(format!(
+            "unknown or invalid runtime name: {runtime}; containers are run by rn's own runtime, which does what \
+             runc does: leave it out"
+        )));
+    }
+    if !host.device_requests.is_empty() {
+        return Err(ApiError::unsupported(
+            "HostConfig.DeviceRequests is not supported by rn; GPU vendors' hooks are not run: add the devices \
+             themselves (--device /dev/dri), and mount their libraries",
+        ));
+    }
+    Ok(())
+}
