@@ -60,6 +60,8 @@ pub enum Reason {
     ProgramCannotRun,
     /// A container or an exec did not start, and its program is not to blame.
     StartFailed,
+    /// The container's log driver keeps nothing.
+    NoLog,
     /// A reason of a later release.
     #[serde(other)]
     Unknown,

@@ -30,7 +30,8 @@ pub fn status(error: &ApiError) -> u16 {
         // As in Docker's `daemon/cluster/errors.go`.
         _ if error.is(Reason::Membership) || error.is(Reason::Locked) => 503,
         _ if error.is(Reason::NotLocked) => 409,
-        // Docker has no status for unsupported features.
+        _ if error.is(Reason::NoLog) => 501,
+        // Docker has no status for other unsupported features.
         Kind::Invalid | Kind::Precondition | Kind::Unsupported => 400,
         Kind::Denied | Kind::Removed => 403,
         Kind::NotFound => 404,

@@ -82,6 +82,8 @@ pub struct CreateOptions {
     pub publish_all: bool,
     /// Containers whose mounts it gets too, each with whether they become read-only.
     pub volumes_from: Vec<(String, bool)>,
+    /// The driver of its anonymous volumes; empty = `local`.
+    pub volume_driver: String,
     /// Rows and columns of its terminal at the first start.
     pub console_size: Option<(u16, u16)>,
 }

@@ -90,6 +90,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         paused: count(counts.paused),
         images: count(counts.images),
         network_plugins: network_plugins(context),
+        volume_plugins: context.engine.volumes().plugins(),
         insecure_registries: live.insecure_registries.clone(),
         registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),
         http_proxy: proxy(&live.proxies.http),

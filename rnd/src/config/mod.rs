@@ -396,7 +396,7 @@ fn pairs(setting: &'static str, texts: Vec<String>) -> Result<Vec<(String, Strin
 fn usual_log_driver(name: Option<String>, options: BTreeMap<String, String>) -> Result<LogDriver, Refused> {
     let driver = LogDriver { name: name.unwrap_or_else(|| JSON_FILE.to_owned()), options };
     driver.check_name().map_err(|why| refuse("log-driver", why))?;
-    driver.check().map_err(|why| refuse("log-opts", why))?;
+    driver.check_complete().map_err(|why| refuse("log-opts", why))?;
     Ok(driver)
 }
 

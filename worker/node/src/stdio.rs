@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::BoxStream};
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{ContainerId, NO_LOG},
     pb,
 };
@@ -47,7 +47,8 @@ impl Stdio {
         };
         if has_none {
             return Err(ApiError::unsupported("configured logging driver does not support reading")
-                .help("use rnctl attach, or create the container with another --log-driver"));
+                .help("use rnctl attach, or create the container with another --log-driver")
+                .because(Reason::NoLog));
         }
         Ok(())
     }

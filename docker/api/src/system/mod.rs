@@ -328,6 +328,8 @@ pub struct Facts {
     pub images: u32,
     /// Plugins that provide local networks.
     pub network_plugins: Vec<String>,
+    /// Volume plugins that have answered.
+    pub volume_plugins: Vec<String>,
     /// Registries that may be used without TLS or with any certificate.
     pub insecure_registries: Vec<String>,
     /// Mirrors of Docker Hub, as URLs.
@@ -381,7 +383,7 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         images: facts.images,
         driver: "overlayfs".into(),
         plugins: PluginsInfo {
-            volume: words(&["local"]),
+            volume: [words(&["local"]), facts.volume_plugins].concat(),
             network: DRIVERS.iter().map(|row| row.name.to_owned()).chain(facts.network_plugins).collect(),
             authorization: Vec::new(),
             log: words(&LOG_DRIVERS),

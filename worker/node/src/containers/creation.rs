@@ -46,7 +46,12 @@ pub(super) fn complete(
     log_driver.check_name().and_then(|()| log_driver.check_complete())?;
     // Only now, because clients answer this error by pulling the image.
     let image = image?;
-    name_anonymous(&definition.id, &mut definition.spec.mounts, &image.document.config, "");
+    name_anonymous(
+        &definition.id,
+        &mut definition.spec.mounts,
+        &image.document.config,
+        &options.volume_driver,
+    );
     definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
     definition.created_at = Timestamp::now();
     resolve_references(containers, definition)

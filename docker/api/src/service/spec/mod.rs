@@ -413,7 +413,9 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
             "generic resource {name} cannot be reserved by its name, so no task will run: ask for a number"
         )
     });
-    spec.task.placement.preferences.iter().filter(idle).map(warning).chain(of_networks).chain(named).collect()
+    let log_driver = spec.task.container.log_driver.as_ref().and_then(model::LogDriver::warning);
+    let preferences = spec.task.placement.preferences.iter().filter(idle).map(warning);
+    preferences.chain(of_networks).chain(named).chain(log_driver).collect()
 }
 
 /// Default time limit for stopping a task.
