@@ -63,6 +63,7 @@ pub mod pty;
 pub mod registry;
 pub mod repository;
 pub mod shutdown;
+pub mod stand_in;
 pub mod stray;
 pub mod translated;
 pub mod updates;

@@ -1,4 +1,4 @@
-//! An image registry: Debian's docker-registry in a namespace, with plain HTTP.
+//! An image registry: Debian's docker-registry in a namespace.
 
 use std::{
     fs,
@@ -45,22 +45,38 @@ pub fn digest(bytes: &[u8]) -> String {
     format!("sha256:{hex}")
 }
 
+/// The manifest of an image with one empty layer, its configuration and the layer.
+pub fn empty_image() -> [Vec<u8>; 3] {
+    let layer = vec![0; 1024];
+    let config = json!({"os": "linux", "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]}});
+    let config = config.to_string().into_bytes();
+    let describe = |blob: &[u8]| json!({"mediaType": "x", "digest": digest(blob), "size": blob.len()});
+    let manifest = json!({"schemaVersion": 2, "config": describe(&config), "layers": [describe(&layer)]});
+    [manifest.to_string().into_bytes(), config, layer]
+}
+
 impl Registry {
     /// Starts a registry at `addr` in the namespace. Its files are in `dir`. With `auth`, it requires the credentials of [`USER`].
     pub fn start(ns: &Namespace, addr: SocketAddr, dir: &Path, auth: bool) -> Result<Self> {
-        fs::create_dir_all(dir.join("data"))?;
-        let mut config = json!({
-            "version": "0.1",
-            "storage": {"filesystem": {"rootdirectory": dir.join("data")}},
-            "http": {"addr": addr.to_string()},
-            "log": {"level": "warn"},
-        });
+        let mut config = json!({});
         if auth {
+            fs::create_dir_all(dir)?;
             let file = dir.join("htpasswd");
             run(Command::new("htpasswd").args(["-Bbc"]).arg(&file).args([USER.0, USER.1]))
                 .context("package apache2-utils")?;
             config["auth"] = json!({"htpasswd": {"realm": "test", "path": file}});
         }
+        Self::configured(ns, addr, dir, config)
+    }
+
+    /// The same with further settings, such as TLS or a token service. [`Registry::push`] does not work with those two.
+    pub fn configured(ns: &Namespace, addr: SocketAddr, dir: &Path, mut config: Value) -> Result<Self> {
+        fs::create_dir_all(dir.join("data"))?;
+        config["version"] = "0.1".into();
+        config["storage"] = json!({"filesystem": {"rootdirectory": dir.join("data")}});
+        config["http"]["addr"] = addr.to_string().into();
+        config["log"] = json!({"level": "warn"});
+        let auth = config["auth"]["htpasswd"].is_object();
         // JSON is valid YAML.
         fs::write(dir.join("config.yml"), config.to_string())?;
         let mut registry = Self { addr, ns: ns.path(), dir: dir.to_owned(), auth, process: None };
@@ -81,7 +97,9 @@ impl Registry {
             .spawn()
             .context("package docker-registry")?;
         self.process = Some(child);
-        wait::until("the registry answers", wait::SHORT, || self.ask("GET", "/v2/", "", &[]).map(drop))
+        wait::until("the registry listens", wait::SHORT, || {
+            Ok(ns.enter(|| TcpStream::connect(self.addr).map(drop))??)
+        })
     }
 
     /// Stops the registry. Its images are kept.

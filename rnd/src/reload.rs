@@ -13,8 +13,8 @@ use crate::{
     swarm::Swarm,
 };
 
-/// Directory with CA certificates of registries, like `/etc/docker/certs.d`.
-const CERTS: &str = "/etc/rn/certs.d";
+/// Directories with the certificates for registries.
+const CERTS: [&str; 2] = ["/etc/rn/certs.d", "/etc/docker/certs.d"];
 
 /// Changes the log filter.
 pub type LogFilter = Box<dyn Fn(&str) + Send + Sync>;
@@ -41,7 +41,7 @@ pub fn registries(live: &Live) -> RegistryConfig {
     RegistryConfig {
         insecure: live.insecure_registries.clone(),
         mirrors: live.registry_mirrors.clone(),
-        certs_dir: CERTS.into(),
+        certs_dirs: CERTS.map(Into::into).into(),
         proxies: live.proxies.clone(),
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, docker::CLIENT, image::IMAGE};
 
 #[test]
-fn build_runs_stages_reuses_the_last_and_explains_failures() -> Result<()> {
+fn build_runs_stages_reuses_them_and_explains_failures() -> Result<()> {
     if skip::unless(&[CLIENT]) {
         return Ok(());
     }
@@ -19,7 +19,7 @@ fn build_runs_stages_reuses_the_last_and_explains_failures() -> Result<()> {
 
     write(&format!("ARG A\nRUN echo $A >/a\nFROM {IMAGE}\nCOPY --from=0 /a /b"))?;
     ensure!(host.docker(&build)?.ends_with("Successfully tagged app:latest"));
-    ensure!(host.docker(&build)?.matches("Using cache").count() == 1, "only the last stage is cached");
+    ensure!(host.docker(&build)?.matches("Using cache").count() == 2, "both stages are cached");
     ensure!(host.docker(&["run", "--rm", "--network", "none", "app", "cat", "/b"])? == "given");
     write("RUN exit 3")?;
     host.docker_says(&build, 3, &["returned a non-zero code: 3"])?;

@@ -114,7 +114,7 @@ fn amiss(method: &str, path: &str, (status, body): &(u16, String)) -> Option<Str
         || serde_json::from_str::<Value>(body)
             .is_ok_and(|b| b["message"].as_str().is_some_and(|m| !m.is_empty()));
     // An unreachable registry is not the client's error.
-    let away = *status == 503 && path.starts_with("/distribution/") && body.contains("cannot be reached");
+    let away = *status == 500 && body.contains("cannot be reached");
     let good = (400..500).contains(status) || member || away;
     (!good || !said).then(|| format!("{method} {path}: {status} {}", body.trim()))
 }

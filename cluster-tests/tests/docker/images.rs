@@ -27,11 +27,16 @@ fn a_saved_image_is_the_same_when_it_is_loaded() -> Result<()> {
     host.docker(&["save", "-o", &file, IMAGE, "second:name"])?;
     let mut tar = tar::Archive::new(fs::File::open(&file)?);
     let names = tar.entries()?.map(|e| Ok(e?.path()?.display().to_string())).collect::<Result<Vec<_>>>()?;
-    ensure!(names.iter().filter(|n| n.ends_with("/layer.tar")).count() == 1, "{names:?}");
+    ensure!(
+        names.iter().filter(|n| n.starts_with("blobs/sha256/") && n.len() == 77).count() == 3,
+        "{names:?}"
+    );
+    ensure!(names.ends_with(&["index.json", "manifest.json", "oci-layout"].map(String::from)), "{names:?}");
     let said = other.docker(&["load", "-i", &file])?;
     ensure!(said.contains("Loaded image: testweb:1") && said.contains("Loaded image: second:name"), "{said}");
     ensure!(id(other, IMAGE)? == image && id(other, "second:name")? == image, "the same id");
     ensure!(other.docker(&["run", "--rm", "--network", "none", IMAGE, "echo", "hi"])? == "hi");
+    ensure!(other.docker(&["image", "inspect", "--format", "{{.RepoDigests}}", IMAGE])? == "[]");
     // An image that was loaded can be saved again, and the archive is identical. An image saved by its id has no name.
     let again = other.dir().join("again.tar").display().to_string();
     other.docker(&["save", "-o", &again, IMAGE, "second:name"])?;
@@ -40,7 +45,6 @@ fn a_saved_image_is_the_same_when_it_is_loaded() -> Result<()> {
     other.docker(&["rmi", IMAGE, "second:name"])?;
     ensure!(other.docker(&["load", "-i", &again])?.contains(&format!("Loaded image ID: {image}")));
     host.docker_says(&["save", "-o", &file, "none:1"], 1, &["No such image: none:1"])?;
-    host.docker_says(&["search", "x"], 1, &["rn cannot search for images"])?;
     // The disk space that this needs.
     let records: u64 = fs::read_dir(host.data_root().join("images/tars"))?
         .map(|entry| Ok(entry?.metadata()?.len()))

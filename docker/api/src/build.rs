@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
 use proto::{
     error::ApiError,
     model::{BuildOptions, BuildProgress, RegistryAuth},
@@ -14,7 +13,7 @@ use crate::{
     container::create,
     image::{
         self,
-        auth::{AuthConfig, BASE64},
+        auth::{self, AuthConfig},
     },
     request::query::Query,
 };
@@ -58,25 +57,30 @@ fn host_config(query: &Query) -> Result<Value, ApiError> {
     }))
 }
 
+/// The error for BuildKit's clients. The way out is part of the message, since they show nothing else.
+pub fn no_buildkit() -> ApiError {
+    ApiError::unsupported(
+        "rn has no BuildKit: set DOCKER_BUILDKIT=0 for docker build and docker compose, or use rnctl build",
+    )
+}
+
 /// Reads the query and the header [`REGISTRIES`].
 ///
 /// # Errors
 /// Names the parameter that is not valid or not supported.
 pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
-    if query.text("version") == "2" {
-        return Err(ApiError::unsupported("rn has no BuildKit").help(
-            "use DOCKER_BUILDKIT=0 docker build; or docker buildx create, and load the image that it \
-                 builds",
-        ));
+    match query.text("version") {
+        "" | "1" => {}
+        "2" => return Err(no_buildkit()),
+        other => return Err(ApiError::invalid(format!("invalid version {other:?}"))),
     }
-    for (name, instead) in [
-        ("remote", "send the files as the build context"),
-        ("squash", "leave it out"),
-        ("outputs", "to export the built image: docker save"),
-    ] {
-        if query.flag(name) {
-            return Err(ApiError::unsupported(format!("{name} is not supported by rn; {instead}")));
-        }
+    if query.flag("squash") {
+        return Err(ApiError::invalid("squash is only supported with experimental mode").help("leave it out"));
+    }
+    if !in_json::<Vec<Value>>(query, "outputs")?.is_empty() {
+        return Err(ApiError::unsupported(
+            "outputs require BuildKit; to export the built image: docker save",
+        ));
     }
     if !matches!(query.text("isolation"), "" | "default") {
         return Err(ApiError::invalid("invalid isolation: linux only supports 'default'"));
@@ -87,6 +91,7 @@ pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
     });
     Ok(BuildOptions {
         names: non_empty(query.texts("t")),
+        remote: query.text("remote").to_owned(),
         dockerfile: query.text("dockerfile").to_owned(),
         target: query.text("target").to_owned(),
         args: in_json(query, "buildargs")?,
@@ -96,7 +101,7 @@ pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
         cache_from: in_json(query, "cachefrom")?,
         pull: query.flag("pull"),
         platform: query.text("platform").to_owned(),
-        credentials: registries(header)?,
+        credentials: registries(header),
     })
 }
 
@@ -128,17 +133,8 @@ pub fn progress(progress: BuildProgress, quiet: bool) -> Vec<Value> {
 }
 
 /// Parses the header: credentials by registry.
-///
-/// # Errors
-/// The header is not valid.
-pub fn registries(text: &str) -> Result<BTreeMap<String, RegistryAuth>, ApiError> {
-    if text.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let wrong = |error: &str| ApiError::invalid(format!("invalid {REGISTRIES} header: {error}"));
-    let decoded = BASE64.decode(text).map_err(|error| wrong(&error.to_string()))?;
-    let all: BTreeMap<String, AuthConfig> =
-        crate::json::read(&decoded).map_err(|error| wrong(&error.message))?;
+fn registries(text: &str) -> BTreeMap<String, RegistryAuth> {
+    let all: BTreeMap<String, AuthConfig> = auth::decode(text);
     // If the value has no address, use the key.
     let named = all.into_iter().map(|(address, auth)| {
         let auth = AuthConfig {
@@ -147,7 +143,7 @@ pub fn registries(text: &str) -> Result<BTreeMap<String, RegistryAuth>, ApiError
         };
         (auth.registry().to_owned(), auth.into())
     });
-    Ok(named.collect())
+    named.collect()
 }
 
 #[cfg(test)]
@@ -155,7 +151,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use base64::engine::general_purpose;
+    use base64::{Engine, engine::general_purpose};
 
     fn read(query: &[(&str, &str)]) -> Result<BuildOptions, ApiError> {
         let query = query.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -182,13 +178,9 @@ mod tests {
         let spec = &request.container.spec;
         assert!(spec.hosts[0].contains("1.2.3.4"));
         assert_eq!((spec.machine.shares.cpu_shares, spec.ulimits[0].name.as_str()), (512, "nofile"));
-        for bad in [
-            ("version", "2"),
-            ("remote", "https://x"),
-            ("buildargs", "x"),
-            ("shmsize", "x"),
-            ("cgroupparent", "x"),
-        ] {
+        for bad in
+            [("version", "2"), ("squash", "1"), ("buildargs", "x"), ("shmsize", "x"), ("cgroupparent", "x")]
+        {
             assert!(read(&[bad]).is_err(), "{bad:?}");
         }
     }
@@ -196,7 +188,7 @@ mod tests {
     #[test]
     fn credentials_are_found_by_their_registry() {
         let text = general_purpose::URL_SAFE.encode(br#"{"reg:5000":{"username":"a","password":"b"}}"#);
-        assert_eq!(registries(&text).unwrap()["reg:5000"].username, "a");
-        assert!(registries("").unwrap().is_empty() && registries("%").is_err());
+        assert_eq!(registries(&text)["reg:5000"].username, "a");
+        assert!(["", "%", "bnVsbA=="].iter().all(|text| registries(text).is_empty()), "the last is null");
     }
 }

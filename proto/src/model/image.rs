@@ -22,6 +22,15 @@ pub struct ImageView {
     pub config_json: String,
 }
 
+/// A token takes the place of the password, and its kind that of the user's name, as with Docker's credential helpers. So
+/// managers of all releases can store and pass it on.
+impl RegistryAuth {
+    /// The user of a token for the registry's token service.
+    pub const IDENTITY_TOKEN: &str = "<token>";
+    /// The user of a token for the registry itself.
+    pub const REGISTRY_TOKEN: &str = "<bearer>";
+}
+
 /// Progress of a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PullProgress {
@@ -64,6 +73,8 @@ pub enum PushProgress {
 pub struct BuildOptions {
     /// Names for the image.
     pub names: Vec<String>,
+    /// Address of a Git repository, an archive or a Dockerfile to use as the context; empty if the client sends one.
+    pub remote: String,
     /// Path of the Dockerfile in the context; empty for `Dockerfile`.
     pub dockerfile: String,
     /// The last stage to build; empty for all.

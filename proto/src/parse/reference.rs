@@ -4,13 +4,8 @@ use std::{fmt, str::FromStr};
 
 /// Text that is not a valid image name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid reference format: {text:?}{why}")]
-pub struct InvalidReference {
-    /// The given text.
-    text: String,
-    /// The reason, if known, preceded by a separator.
-    why: String,
-}
+#[error("invalid reference format: {0}")]
+pub struct InvalidReference(String);
 
 /// The registry of names that do not include one.
 pub const DEFAULT_REGISTRY: &str = "docker.io";
@@ -152,18 +147,19 @@ impl FromStr for Reference {
         });
         // The short form of an image on Docker Hub must not look like one on another registry.
         if hub.is_some() && short.split_once('/').is_some_and(|(first, _)| is_host(first)) {
-            let why = ": the name of a repository on docker.io cannot begin with a host name".to_owned();
-            return Err(InvalidReference { text: text.to_owned(), why });
+            let why = "the name of a repository on docker.io cannot begin with a host name";
+            return Err(InvalidReference(format!("{text:?}: {why}")));
         }
         if short.len() > 255 || !name_ok || !tag_ok || !digest_ok {
             let repository = match short.split_once('/') {
-                Some((first, rest)) if is_host(first) => rest,
-                _ => short,
+                Some((first, rest)) if is_host(first) => rest.to_owned(),
+                Some(_) => short.to_owned(),
+                None => format!("library/{short}"),
             };
-            let upper = repository.bytes().any(|byte| byte.is_ascii_uppercase());
-            let why =
-                if upper { format!(": repository name ({short}) must be lowercase") } else { String::new() };
-            return Err(InvalidReference { text: text.to_owned(), why });
+            return Err(InvalidReference(match repository.bytes().any(|byte| byte.is_ascii_uppercase()) {
+                true => format!("repository name ({repository}) must be lowercase"),
+                false => format!("{text:?}"),
+            }));
         }
         Ok(Self { name: short.to_owned(), tag: tag.map(str::to_owned), digest: digest.map(str::to_owned) })
     }
@@ -202,7 +198,7 @@ mod tests {
             assert!(text.parse::<Reference>().is_err(), "{text}");
         }
         let error = "UPPER:1".parse::<Reference>().unwrap_err().to_string();
-        assert!(error.contains("repository name (UPPER) must be lowercase"), "{error}");
+        assert!(error.contains("repository name (library/UPPER) must be lowercase"), "{error}");
     }
 
     proptest::proptest! {

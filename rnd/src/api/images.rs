@@ -1,6 +1,6 @@
 //! Images: local ones, archives, registries, commits and builds.
 
-use ::image::{ImportOptions, Loaded, PruneFilter, Resolved};
+use ::image::{ImportOptions, Loaded, PruneFilter, RemoveOptions, Resolved};
 use axum::{body::Body, extract::State, response::IntoResponse};
 use docker_api::{
     build,
@@ -9,6 +9,7 @@ use docker_api::{
         self,
         distribution::{self, Descriptor, DistributionInspect},
         push,
+        search::{Search, SearchResult},
     },
 };
 use futures::{Stream, StreamExt, stream};
@@ -21,9 +22,9 @@ use proto::error::ApiError;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, instead,
+    Answer,
     request::{Key, Params, Version, credentials, whole, with_archive},
-    respond::{self, Refusal, TAR, json, json_lines, json_with},
+    respond::{self, TAR, json, json_lines, json_with},
 };
 
 /// Sends progress as lines of JSON. Clients expect errors among them.
@@ -74,12 +75,14 @@ pub async fn to_one(
 ) -> Answer {
     let tagged = |name| image::name(name, query.text("tag"));
     match rest.rsplit_once('/') {
+        // As in Docker.
+        Some((_, "tag")) if query.text("repo").is_empty() => Ok(StatusCode::OK.into_response()),
         Some((key, "tag")) => {
             engine.images().tag(key, &tagged(query.text("repo")))?;
             Ok(StatusCode::CREATED.into_response())
         }
         Some((name, "push")) => {
-            progress(engine.images().push(&tagged(name), credentials(&headers)?)?, push::progress)
+            progress(engine.images().push(&tagged(name), credentials(&headers))?, push::progress)
         }
         _ => Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
     }
@@ -87,7 +90,8 @@ pub async fn to_one(
 
 /// `DELETE /images/{name}`.
 pub async fn remove(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
-    let removed = engine.images().remove(key, query.flag("force")).await?;
+    let options = RemoveOptions { force: query.flag("force"), keep_parents: query.flag("noprune") };
+    let removed = engine.images().remove(key, options).await?;
     json(&image::removed(&removed.untagged, &removed.deleted))
 }
 
@@ -117,15 +121,11 @@ pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
 pub async fn create(State(engine): State<Engine>, query: Params, headers: HeaderMap, body: Body) -> Answer {
     match (query.text("fromImage"), query.text("fromSrc")) {
         ("", "") => Err(ApiError::invalid("fromImage or fromSrc is required").into()),
-        ("", "-") => import(&engine, &query, body).await,
-        ("", source) => Err(ApiError::unsupported(format!(
-            "rn cannot import from {source:?}; download it yourself and import the file (fromSrc=-)"
-        ))
-        .into()),
+        ("", _) => import(&engine, &query, body).await,
         (from, _) => {
             let name = image::name(from, query.text("tag"));
             let mut pulling =
-                engine.images().pull(&name, credentials(&headers)?, query.text("platform")).await?;
+                engine.images().pull(&name, credentials(&headers), query.text("platform")).await?;
             // An error before the first message becomes the HTTP status; a later one is the last line.
             let first = pulling.next().await.transpose()?;
             progress(stream::iter(first.map(Ok)).chain(pulling), image::progress)
@@ -138,8 +138,13 @@ async fn import(engine: &Engine, query: &Params, body: Body) -> Answer {
         reference: image::name(query.text("repo"), query.text("tag")),
         message: query.text("message").to_owned(),
         changes: query.texts("changes").map(str::to_owned).collect(),
+        platform: Some(platform(query.text("platform"))?),
     };
-    let id = with_archive(body, |tar| engine.images().import(tar, options, query.text("platform"))).await?;
+    let id = match query.text("fromSrc") {
+        "-" => with_archive(body, |tar| engine.images().import(tar, options)).await?,
+        address if address.contains("://") => engine.images().import_from(address, options).await?,
+        address => engine.images().import_from(&format!("http://{address}"), options).await?,
+    };
     json_lines(stream::iter([Ok(json!({ "status": id }))]))
 }
 
@@ -181,12 +186,13 @@ pub async fn save(State(engine): State<Engine>, query: Params) -> Answer {
 }
 
 /// `GET /images/search`.
-pub async fn no_search() -> Refusal {
-    instead(
-        "rn cannot search for images",
-        "see https://hub.docker.com, or list the content of your registry: GET /v2/_catalog",
-    )
-    .into()
+pub async fn search(State(engine): State<Engine>, query: Params, headers: HeaderMap) -> Answer {
+    let search = Search::read(&query)?;
+    let found = engine.images().search(search.term, search.limit, credentials(&headers)).await?;
+    let shown = found.into_iter().map(|::image::SearchResult { name, description, stars, is_official }| {
+        SearchResult { star_count: stars, is_official, name, is_automated: false, description }
+    });
+    json(&shown.filter(|result| search.admits(result)).collect::<Vec<_>>())
 }
 
 /// `GET /distribution/{name}/json`; the name may contain slashes.
@@ -195,7 +201,7 @@ pub async fn in_registry(State(engine): State<Engine>, Key(rest): Key, headers: 
         return Err(ApiError::not_found(PAGE_NOT_FOUND).into());
     };
     let Resolved { media_type, digest, size, platforms, .. } =
-        engine.images().resolve(name, credentials(&headers)?).await?;
+        engine.images().resolve(name, credentials(&headers)).await?;
     let platforms = platforms.iter().map(|p| distribution::platform(&p.to_string())).collect();
     json(&DistributionInspect { descriptor: Descriptor { media_type, digest, size }, platforms })
 }

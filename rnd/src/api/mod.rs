@@ -9,6 +9,7 @@
 //! network. It forwards them to the leader if necessary.
 
 mod archive;
+mod buildkit;
 mod cni;
 mod connection;
 mod containers;

@@ -107,10 +107,15 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
 }
 
 /// The credentials for a registry that a request has.
-pub fn credentials(headers: &HeaderMap) -> Result<Option<RegistryAuth>, ApiError> {
-    let Some(value) = headers.get(auth::HEADER) else { return Ok(None) };
-    let text = value.to_str().map_err(|_| ApiError::invalid(format!("invalid {} header", auth::HEADER)))?;
-    Ok(auth::header(text)?.map(RegistryAuth::from))
+pub fn credentials(headers: &HeaderMap) -> Option<RegistryAuth> {
+    auth::header(headers.get(auth::HEADER)?.to_str().ok()?).map(RegistryAuth::from)
+}
+
+/// The same for a service. As in Docker they are for its image, whatever registry they name. They are stored with that
+/// image's registry, so that no later image leads them to another.
+pub fn credentials_for(image: &str, headers: &HeaderMap) -> Option<RegistryAuth> {
+    let server = image.parse::<proto::parse::Reference>().ok()?.registry().to_owned();
+    credentials(headers).map(|auth| RegistryAuth { server, ..auth })
 }
 
 /// Streams a body to `work`, which reads it on another thread.

@@ -17,8 +17,8 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, cni, containers, converged, exec, files, images, info, logs, networks, nodes, respond::Refusal,
-    services, streams, swarm, system, tasks, volumes,
+    archive, buildkit, cni, containers, converged, exec, files, images, info, logs, networks, nodes,
+    respond::Refusal, services, streams, swarm, system, tasks, volumes,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -36,8 +36,8 @@ pub fn router(state: Swarm) -> Router {
         .route("/build", post(images::build))
         .route("/build/prune", post(system::prune_builds))
         .route("/commit", post(images::commit))
-        .route("/session", post(system::no_session))
-        .route("/grpc", post(system::no_session))
+        .route("/session", post(buildkit::refuse))
+        .route("/grpc", post(buildkit::refuse))
         .route("/swarm", get(swarm::inspect))
         .route("/swarm/init", post(swarm::init))
         .route("/swarm/join", post(swarm::join))
@@ -104,7 +104,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/images/load", post(images::load))
         .route("/images/prune", post(images::prune))
         .route("/images/get", get(images::save))
-        .route("/images/search", get(images::no_search))
+        .route("/images/search", get(images::search))
         .route("/images/{*rest}", get(images::of_one).post(images::to_one).delete(images::remove))
         .route("/volumes", get(volumes::list))
         .route("/volumes/create", post(volumes::create))

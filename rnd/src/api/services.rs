@@ -10,7 +10,7 @@ use proto::{error::ApiError, model, pb};
 
 use super::{
     Answer,
-    request::{Json, Key, Params, credentials},
+    request::{Json, Key, Params, credentials_for},
     respond::{json, json_with},
 };
 use crate::managers::Managers;
@@ -44,7 +44,7 @@ pub async fn create(
     Json(spec): Json<ServiceSpec>,
 ) -> Answer {
     let mut spec = model::ServiceSpec::try_from(spec)?;
-    spec.task.container.pull_auth = credentials(&headers)?;
+    spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
     if spec.name.is_empty() {
         spec.name = spec::invented_name(rand::random());
     }
@@ -83,7 +83,7 @@ pub async fn update(
         None
     } else {
         let mut spec = model::ServiceSpec::try_from(spec)?;
-        spec.task.container.pull_auth = credentials(&headers)?;
+        spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
         warnings = spec::warnings(&spec);
         Some((&spec).into())
     };

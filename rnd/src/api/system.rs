@@ -84,8 +84,10 @@ pub async fn events(State(engine): State<Engine>, query: Params) -> Answer {
 
 /// `POST /auth`: checks credentials with a registry.
 pub async fn auth(State(engine): State<Engine>, Json(auth): Json<AuthConfig>) -> Answer {
-    match engine.images().login(auth.check()?.into()).await {
-        Ok(()) => json(&AuthStatus { status: "Login Succeeded".into(), identity_token: String::new() }),
+    match engine.images().login(auth.into()).await {
+        Ok(token) => {
+            json(&AuthStatus { status: "Login Succeeded".into(), identity_token: token.unwrap_or_default() })
+        }
         Err(error) if error.kind == Kind::Denied => {
             respond::json_with(StatusCode::UNAUTHORIZED, &docker_api::error::body(&error))
         }
@@ -116,15 +118,6 @@ pub async fn no_plugins(Key(path): Key) -> Refusal {
 /// `POST /build/prune`, which `docker system prune` also calls: there is no build cache.
 pub async fn prune_builds() -> Answer {
     json(&serde_json::json!({"CachesDeleted": null, "SpaceReclaimed": 0}))
-}
-
-/// `POST /session` and `POST /grpc`: for BuildKit.
-pub async fn no_session() -> Refusal {
-    instead(
-        "rn has no BuildKit",
-        "use DOCKER_BUILDKIT=0 docker build; or docker buildx create, and load the image that it builds",
-    )
-    .into()
 }
 
 /// `GET /containers/{id}/attach/ws`.

@@ -6,6 +6,8 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use proto::model::{Healthcheck, Millis};
 use serde::{Deserialize, Serialize};
 
+use crate::Platform;
+
 /// Default settings for containers of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -95,6 +97,9 @@ pub struct ImageDocument {
     pub created: String,
     /// `amd64`, …
     pub architecture: String,
+    /// `v7`, …
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub variant: String,
     /// `linux`.
     pub os: String,
     /// Default settings for containers.
@@ -199,6 +204,16 @@ impl ImageDocument {
             rootfs: RootfsDigests { kind: "layers".to_owned(), diff_ids: Vec::new() },
             ..Self::default()
         }
+    }
+
+    /// Sets what its programs are for.
+    pub fn set_platform(&mut self, platform: &Platform) {
+        Platform { architecture: self.architecture, os: self.os, variant: self.variant } = platform.clone();
+    }
+
+    /// Whether its programs are for this platform, of any variant.
+    pub fn is_for(&self, platform: &Platform) -> bool {
+        self.os == platform.os && self.architecture == platform.architecture
     }
 
     /// Adds a build step to the history, and its layer if it made one.

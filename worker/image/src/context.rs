@@ -3,12 +3,12 @@
 
 use std::{
     fs::File,
-    io::{self, Read, Write},
+    io::{self, Read, Seek, Write},
     os::{
         fd::AsRawFd,
         unix::{
             ffi::OsStrExt,
-            fs::{MetadataExt, PermissionsExt},
+            fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
         },
     },
     path::{Path, PathBuf},
@@ -53,11 +53,45 @@ impl Found {
 impl BuildContext {
     /// Unpacks a tar, compressed or not, into a new directory in `below`. Blocks.
     pub fn open(archive: impl Read, below: &Path) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("context-").tempdir_in(below);
-        let dir = dir.map_err(ImageError::io("create a directory in", below))?;
-        let tree = Tree::new(dir.path()).map_err(ImageError::io("open", dir.path()))?;
-        let extracted = tree.extract(Path::new("/"), archive, ExtractOptions::default());
+        let context = Self::of_dir(Self::new_dir(below)?, "")?;
+        let extracted = context.0.tree.extract(Path::new("/"), archive, ExtractOptions::default());
         extracted.map_err(|error| ImageError::BadArchive(error.to_string()))?;
+        Ok(context)
+    }
+
+    /// A context of one downloaded file, which only its owner may read, as in Docker. Blocks.
+    pub fn of_file(mut file: File, name: &str, below: &Path) -> Result<Self> {
+        let dir = Self::new_dir(below)?;
+        let path = dir.path().join(name);
+        let mut write = || {
+            let mut copy = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+            io::copy(&mut file, &mut copy)?;
+            copy.set_modified(file.metadata()?.modified()?)
+        };
+        write().map_err(ImageError::io("write", &path))?;
+        Self::of_dir(dir, "")
+    }
+
+    /// A downloaded context: a tar or, if it is none, the Dockerfile. Blocks.
+    pub fn of_download(mut file: File, below: &Path) -> Result<Self> {
+        let is_tar = decompressed_tar(&file).is_ok();
+        file.rewind().map_err(ImageError::io("read a file in", below))?;
+        if is_tar { Self::open(file, below) } else { Self::of_file(file, "Dockerfile", below) }
+    }
+
+    /// A directory to fill for [`BuildContext::of_dir`].
+    pub fn new_dir(below: &Path) -> Result<TempDir> {
+        let dir = tempfile::Builder::new().prefix("context-").tempdir_in(below);
+        dir.map_err(ImageError::io("create a directory in", below))
+    }
+
+    /// The files below `subdir`, which must not lead out of `dir`.
+    pub fn of_dir(dir: TempDir, subdir: &str) -> Result<Self> {
+        let real = |path: &Path| path.canonicalize().ok();
+        let root = real(&dir.path().join(subdir.trim_start_matches('/')))
+            .filter(|root| root.is_dir() && real(dir.path()).is_some_and(|dir| root.starts_with(dir)))
+            .ok_or_else(|| ImageError::Invalid(format!("the build context has no directory {subdir:?}")))?;
+        let tree = Tree::new(&root).map_err(ImageError::io("open", &root))?;
         Ok(Self(Arc::new(Inner { tree, _dir: dir })))
     }
 
@@ -77,18 +111,27 @@ impl BuildContext {
 
     /// The files that match a path or a pattern with `*`, `?` and `[…]`, in order.
     pub fn find(&self, pattern: &str) -> Vec<Found> {
+        self.matching(pattern).into_iter().filter_map(|path| self.follow(path)).collect()
+    }
+
+    /// Whether a link matches whose target is not in the context.
+    pub fn has_broken_link(&self, pattern: &str) -> bool {
+        let exists = |path: &PathBuf| self.0.tree.place(path).and_then(|place| place.metadata()).is_ok();
+        self.matching(pattern).into_iter().filter(exists).any(|path| self.follow(path).is_none())
+    }
+
+    fn follow(&self, path: PathBuf) -> Option<Found> {
+        let there = self.0.tree.open(&path, libc::O_PATH).and_then(|file| file.metadata()).ok()?;
+        Some(Found { path, is_dir: there.is_dir() })
+    }
+
+    fn matching(&self, pattern: &str) -> Vec<PathBuf> {
         let mut found = vec![PathBuf::from("/")];
         for word in TreePath::of(pattern).path.iter().skip(1) {
             let word = word.to_string_lossy().into_owned();
             found = found.iter().flat_map(|dir| self.below(dir, &word)).collect();
         }
         found
-            .into_iter()
-            .filter_map(|path| {
-                let there = self.0.tree.open(&path, libc::O_PATH).and_then(|file| file.metadata()).ok()?;
-                Some(Found { path, is_dir: there.is_dir() })
-            })
-            .collect()
     }
 
     fn below(&self, dir: &Path, word: &str) -> Vec<PathBuf> {
@@ -117,7 +160,10 @@ impl BuildContext {
             found.iter().rev().map(|found| (found.path.clone(), found.name())).collect();
         while let Some((path, name)) = left.pop() {
             let place = self.0.tree.place(&path)?;
-            let there = place.metadata()?;
+            // A link that is named itself is followed when it is copied.
+            let is_named = !name.contains('/');
+            let there =
+                if is_named { self.0.tree.open(&path, libc::O_PATH)?.metadata() } else { place.metadata() }?;
             let kind = there.mode() & !0o7777;
             digest.update(format!("{name}\0{kind:o} {:o}\0", there.permissions().mode() & 0o7777).as_bytes());
             if there.is_symlink() {
@@ -127,7 +173,7 @@ impl BuildContext {
                 left.extend(names.map(|file| (path.join(&file), format!("{name}/{file}"))));
             } else if there.is_file() {
                 digest.update(&there.len().to_le_bytes());
-                let (mut file, mut buffer) = (place.open_file()?, vec![0; 64 << 10]);
+                let (mut file, mut buffer) = (self.0.tree.open_file(&path)?, vec![0; 64 << 10]);
                 while let n @ 1.. = file.read(&mut buffer)? {
                     digest.update(buffer.get(..n).unwrap_or_default());
                 }

@@ -61,18 +61,29 @@ impl ImageStore {
         self.hold(document.rootfs.diff_ids.iter().cloned().chain([id.to_owned()]))
     }
 
+    /// The image with these layers whose build has ended with this step.
+    pub fn built_image(&self, key: &str, layers: &[String]) -> Option<String> {
+        let index = self.index();
+        let ended = index.images.iter().filter(|(_, (file, document))| {
+            file.steps.last().is_some_and(|step| step.key == key) && document.rootfs.diff_ids == layers
+        });
+        ended.max_by_key(|(_, (file, _))| file.created_at).map(|(id, _)| id.clone())
+    }
+
     /// Looks for this step in the build cache, or only in that of `images` (ids). Returns the layers up to that step, which
     /// are kept as long as the [`ImagePin`] lives.
     pub fn built(&self, key: &str, images: Option<&[String]>) -> Option<(Vec<String>, ImagePin)> {
         let layers = {
             let index = self.index();
-            index.images.iter().find_map(|(id, (file, document))| {
+            let found = index.images.iter().filter_map(|(id, (file, document))| {
                 if images.is_some_and(|images| !images.contains(id)) {
                     return None;
                 }
                 let step = file.steps.iter().find(|step| step.key == key)?;
-                document.rootfs.diff_ids.get(..step.layers).map(<[String]>::to_vec)
-            })?
+                Some((file.created_at, document.rootfs.diff_ids.get(..step.layers)?))
+            });
+            // The newest, so that a build without the cache renews it.
+            found.max()?.1.to_vec()
         };
         let pin = self.hold(layers.clone());
         // One may have been removed before we held it.

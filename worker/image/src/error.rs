@@ -21,13 +21,16 @@ pub enum ImageError {
         /// Why its registry could not provide it; empty if none was asked.
         why: String,
     },
+    /// A web server does not have a file; the message is complete.
+    #[error("{0}")]
+    NotFound(String),
     /// The request is not valid.
     #[error("{0}")]
     Invalid(String),
     /// It is still in use; the message is complete.
     #[error("{0}")]
     Conflict(String),
-    /// The registry did not answer as expected; the message is complete.
+    /// A registry or a web server did not answer as expected; the message is complete.
     #[error("{message}")]
     Registry {
         /// What is wrong.
@@ -82,11 +85,11 @@ impl From<ImageError> for ApiError {
                 "to list this node's images: rnctl images; to get this one: rnctl pull {image}, rnctl load \
                  -i archive.tar, or rnctl import rootfs.tar {image}"
             )),
-ImageError::Registry { denied: true, .. } => ApiError::denied(message),
-ImageError::Registry { denied: false, .. } => ApiError::unavailable(message),
-ImageError::Invalid(_) | ImageError::BadArchive(_) | ImageError::BadImage(_) => ApiError::invalid(message),
-ImageError::Conflict(_) => ApiError::conflict(message),
-ImageError::Io { .. } => ApiError::internal(message),
-}
+            ImageError::Registry { denied: true, .. } => ApiError::denied(message),
+            ImageError::Registry { denied: false, .. } | ImageError::Io { .. } => ApiError::internal(message),
+            ImageError::Invalid(_) | ImageError::BadArchive(_) | ImageError::BadImage(_) => ApiError::invalid(message),
+            ImageError::Conflict(_) => ApiError::conflict(message),
+            ImageError::NotFound(_) => ApiError::not_found(message),
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use proto::{model::Timestamp, parse::Reference};
 
-use crate::{ImageConfig, ImageDocument, ImageStore, Result, changes, digest_of, index::ImageFile};
+use crate::{ImageConfig, ImageDocument, ImageStore, Platform, Result, changes, digest_of, index::ImageFile};
 
 /// Options of an import.
 #[derive(Debug, Clone, Default)]
@@ -15,6 +15,8 @@ pub struct ImportOptions {
     pub message: String,
     /// Dockerfile instructions to apply: CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, STOPSIGNAL, USER, VOLUME, WORKDIR.
     pub changes: Vec<String>,
+    /// What its programs are for; `None` for this machine.
+    pub platform: Option<Platform>,
 }
 
 impl ImageStore {
@@ -30,7 +32,10 @@ impl ImageStore {
         }
         let unpacked = self.unpack(archive)?;
         let layer = &unpacked.layer;
-        let document = ImageDocument::of_layer(config, &layer.diff_id, &options.message);
+        let mut document = ImageDocument::of_layer(config, &layer.diff_id, &options.message);
+        if let Some(platform) = &options.platform {
+            document.set_platform(platform);
+        }
         let text = document.to_json();
         let id = digest_of(text.as_bytes());
         let file = ImageFile {

@@ -42,9 +42,10 @@ pub use error::{ImageError, Result};
 pub use import::ImportOptions;
 pub use layers::{ImagePin, UnusedLayers};
 pub use registry::{
-    Credentials, Mirror, Platform, Progress, Proxies, Pulled, Pushed, Registries, RegistryConfig, Resolved,
+    Credentials, Download, Mirror, Platform, Progress, Proxies, Pulled, Pushed, Registries, RegistryConfig,
+    Resolved, SearchResult,
 };
-pub use remove::{PruneFilter, Removed, Users};
+pub use remove::{PruneFilter, RemoveOptions, Removed, Users};
 pub use save::{Selection, is_repository};
 pub use space::UnpackLimit;
 pub use store::{Image, ImageStore};

@@ -12,6 +12,10 @@ pub const ACCEPTED: &[&str] = &[
     "application/vnd.docker.distribution.manifest.v2+json",
 ];
 
+/// What is taken for an architecture if it stands alone.
+const ARCHITECTURES: [&str; 11] =
+    ["386", "aarch64", "amd64", "arm", "arm64", "loong64", "ppc64le", "riscv64", "s390x", "x86-64", "x86_64"];
+
 /// A reference to a blob or a manifest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -42,7 +46,7 @@ pub struct Platform {
 
 impl Platform {
     /// Parses `os/arch[/variant]`. Other names of an architecture become the usual one, and the variant that each machine of
-    /// it has is left out, as in most images.
+    /// it has is left out, as in most images. Either `os` or `arch` alone will do.
     pub fn parse(text: &str) -> Result<Self> {
         let mut parts = text.split('/');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -62,6 +66,8 @@ impl Platform {
                     variant: variant.to_owned(),
                 })
             }
+            (Some("linux"), None, ..) => Ok(Self::own()),
+            (Some(arch), None, ..) if ARCHITECTURES.contains(&arch) => Self::parse(&format!("linux/{arch}")),
             _ => Err(ImageError::Invalid(format!("{text:?} is not a platform: os/arch[/variant]"))),
         }
     }
@@ -222,7 +228,8 @@ mod tests {
             assert_eq!(wanted.to_string(), "linux/arm64");
             assert!(["", "v8"].iter().all(|variant| select(&[entry(variant)], &wanted).is_ok()));
         }
-        assert_eq!(Platform::parse("linux/x86_64").unwrap().to_string(), "linux/amd64");
+        assert_eq!(Platform::parse("x86_64").unwrap().to_string(), "linux/amd64");
+        assert!(Platform::parse("nope").is_err());
     }
 
     #[test]

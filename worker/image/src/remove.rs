@@ -20,6 +20,15 @@ pub struct Users {
     pub ended: BTreeMap<String, Vec<String>>,
 }
 
+/// How an image is removed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RemoveOptions {
+    /// Even if it has several names, or a container that has ended.
+    pub force: bool,
+    /// Keep the images without a name from which it was built.
+    pub keep_parents: bool,
+}
+
 /// The result of a removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Removed {
@@ -53,18 +62,49 @@ fn short(id: &str) -> &str {
 impl ImageStore {
     /// Removes a name, and the image with its last name. An id removes all names of one repository, or with `force` of all
     /// repositories. The caller deletes the layers and adds their size.
-    pub fn remove(&self, key: &str, force: bool, users: &Users) -> Result<(Removed, UnusedLayers)> {
+    pub fn remove(
+        &self,
+        key: &str,
+        options: RemoveOptions,
+        users: &Users,
+    ) -> Result<(Removed, UnusedLayers)> {
+        let RemoveOptions { force, keep_parents } = options;
         let mut removed = Removed::default();
         {
             let mut index = self.change();
             let id = index.find(key).ok_or_else(|| ImageError::no_such_image(key))?;
+            let parent = parent_of(&index, &id);
             match named(&index, key, &id) {
                 Some(name) => self.remove_name(&mut index, &id, &name, force, users, &mut removed)?,
                 None => self.remove_id(&mut index, &id, force, users, &mut removed)?,
             }
+            if !keep_parents {
+                self.remove_parents(&mut index, parent, users, &mut removed)?;
+            }
         }
         let moved = self.remove_unused_layers(users, &mut removed)?;
         Ok((removed, moved))
+    }
+
+    /// Removes an image and its ancestors, up to the first that has a name, a child or a container.
+    fn remove_parents(
+        &self,
+        index: &mut Index,
+        mut parent: Option<String>,
+        users: &Users,
+        removed: &mut Removed,
+    ) -> Result<()> {
+        while let Some(id) = parent
+            && index.names(&id).next().is_none()
+            && !index.images.values().any(|(_, document)| document.parent == id)
+            && self.user(users, &id).is_none()
+        {
+            parent = parent_of(index, &id);
+            index.delete(&self.root, &id)?;
+            removed.images.push(id.clone());
+            removed.deleted.push(id);
+        }
+        Ok(())
     }
 
     fn remove_name(
@@ -185,6 +225,12 @@ impl ImageStore {
             .or_else(|| first(&users.ended))
             .or_else(|| self.held.has(id).then(|| "that is being created".to_owned()))
     }
+}
+
+/// The image from which this one was built, if it is here.
+fn parent_of(index: &Index, id: &str) -> Option<String> {
+    let (_, document) = index.images.get(id)?;
+    index.images.contains_key(&document.parent).then(|| document.parent.clone())
 }
 
 /// The name that `key` stands for; `None` if it is an id.

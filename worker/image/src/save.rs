@@ -6,11 +6,11 @@ use std::{
 };
 
 use proto::parse::Reference;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
-    Image, ImageError, ImagePin, ImageStore, Result, digest::hex_of, stream::Digesting, tar_record::Rebuilt,
-    tree::pack::Writer,
+    Image, ImageError, ImagePin, ImageStore, Result, digest::hex_of, digest_of, stream::Digesting,
+    tar_record::Rebuilt, tree::pack::Writer,
 };
 
 /// The images for an archive, and the names that they will have after loading.
@@ -112,41 +112,84 @@ impl ImageStore {
         Ok(selection)
     }
 
-    /// Writes the archive. Blocks.
+    /// Writes the archive as Docker does since version 25: an OCI layout, with a `manifest.json` for older readers. Blocks.
     pub fn save(&self, selection: &Selection, out: impl Write) -> io::Result<()> {
-        let mut tar = Writer::new(out);
-        let mut written = BTreeSet::new();
-        let mut manifest = Vec::new();
-        let file_of = |diff_id: &str| format!("{}/layer.tar", hex_of(diff_id));
+        let mut layout = Layout { tar: Writer::new(out), written: BTreeSet::new() };
+        layout.tar.directory("blobs", 0)?;
+        layout.tar.directory("blobs/sha256", 0)?;
+        let (mut index, mut saved) = (Vec::new(), Vec::new());
         for (image, tags) in &selection.images {
-            let at = image.created_at / 1000;
             let diff_ids = &image.document.rootfs.diff_ids;
-            for diff_id in diff_ids.iter().filter(|id| written.insert((*id).clone())) {
-                let (size, mut layer) =
-                    self.layer_tar(diff_id).map_err(|e| io::Error::other(e.to_string()))?;
-                tar.directory(hex_of(diff_id), at)?;
-                tar.file(&file_of(diff_id), size, at, &mut layer)?;
-                // Also read the end, where the digest is checked.
-                io::copy(&mut layer, &mut io::sink())?;
+            let mut layers = Vec::new();
+            for diff_id in diff_ids {
+                let (size, layer) = self.layer_tar(diff_id).map_err(|e| io::Error::other(e.to_string()))?;
+                layers.push(layout.blob("layer.v1.tar", diff_id, size, layer)?);
             }
-            let config = format!("{}.json", hex_of(&image.id));
-            let len = u64::try_from(image.config_json.len()).unwrap_or(u64::MAX);
-            if written.insert(config.clone()) {
-                tar.file(&config, len, at, &mut image.config_json.as_bytes())?;
-            }
-            let layers: Vec<String> = diff_ids.iter().map(|id| file_of(id)).collect();
+            let config = layout.text("config.v1+json", &image.config_json)?;
+            let manifest = json!({
+                "schemaVersion": 2, "mediaType": media_type("manifest.v1+json"), "config": config, "layers": layers,
+            });
+            index.extend(named(layout.text("manifest.v1+json", &manifest.to_string())?, tags));
+            let layers: Vec<String> = diff_ids.iter().map(|id| blob_path(id)).collect();
             let tags = if tags.is_empty() { json!(null) } else { json!(tags) };
-            manifest.push(json!({"Config": config, "RepoTags": tags, "Layers": layers}));
+            saved.push(json!({"Config": blob_path(&image.id), "RepoTags": tags, "Layers": layers}));
         }
-        let manifest = serde_json::to_vec(&manifest)?;
-        tar.file(
-            "manifest.json",
-            u64::try_from(manifest.len()).unwrap_or(u64::MAX),
-            0,
-            &mut manifest.as_slice(),
-        )?;
-        tar.finish().map(drop)
+        let index = json!({"schemaVersion": 2, "mediaType": media_type("index.v1+json"), "manifests": index});
+        let version = json!({"imageLayoutVersion": "1.0.0"});
+        for (name, content) in
+            [("index.json", index), ("manifest.json", saved.into()), ("oci-layout", version)]
+        {
+            let text = content.to_string();
+            layout.tar.file(name, text.len() as u64, 0, &mut text.as_bytes())?;
+        }
+        layout.tar.finish().map(drop)
     }
+}
+
+/// An OCI layout that is being written.
+struct Layout<W> {
+    tar: Writer<W>,
+    written: BTreeSet<String>,
+}
+
+impl<W: Write> Layout<W> {
+    /// Adds a blob unless it is there, and returns its descriptor.
+    fn blob(&mut self, kind: &str, digest: &str, size: u64, mut content: impl Read) -> io::Result<Value> {
+        if self.written.insert(digest.to_owned()) {
+            self.tar.file(&blob_path(digest), size, 0, &mut content)?;
+            // Also read the end, where a layer's digest is checked.
+            io::copy(&mut content, &mut io::sink())?;
+        }
+        Ok(json!({"mediaType": media_type(kind), "digest": digest, "size": size}))
+    }
+
+    fn text(&mut self, kind: &str, text: &str) -> io::Result<Value> {
+        self.blob(kind, &digest_of(text.as_bytes()), text.len() as u64, text.as_bytes())
+    }
+}
+
+fn media_type(kind: &str) -> String {
+    format!("application/vnd.oci.image.{kind}")
+}
+
+fn blob_path(digest: &str) -> String {
+    format!("blobs/sha256/{}", hex_of(digest))
+}
+
+/// An image's entries in the index: one for each tag, or one without a name.
+fn named(descriptor: Value, tags: &[String]) -> Vec<Value> {
+    if tags.is_empty() {
+        return vec![descriptor];
+    }
+    let entry = |name: Reference| {
+        let mut entry = descriptor.clone();
+        entry["annotations"] = json!({
+            "io.containerd.image.name": name.at(name.registry()).tagged(),
+            "org.opencontainers.image.ref.name": name.tag(),
+        });
+        entry
+    };
+    tags.iter().filter_map(|tag| tag.parse().ok()).map(entry).collect()
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use crate::{ImageError, Result, digest::hex};
 /// How many pieces of an archive are buffered for the receiver.
 const QUEUED_PIECES: usize = 16;
 const PIECE_BYTES: usize = 64 << 10;
+/// A file says how much memory it takes to decompress it. Those of `xz -9` take 65 MiB.
+const MAX_XZ_MEMORY_KIB: u32 = 256 << 10;
 
 /// An archive, piece by piece.
 pub type Pieces = mpsc::Receiver<io::Result<Bytes>>;
@@ -116,17 +118,24 @@ impl<R: Read> Read for Digesting<R> {
     }
 }
 
-/// Decompresses gzip and zstd; other data is passed unchanged.
+/// Decompresses gzip, zstd, xz and bzip2; other data is passed unchanged.
 pub fn decompressed<'a>(mut input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut magic = Vec::new();
-    input.by_ref().take(4).read_to_end(&mut magic)?;
-    let gzip = magic.starts_with(&[0x1f, 0x8b]);
-    // pzstd starts with a skippable frame.
-    let zstd = matches!(magic.as_slice(), [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]);
-    let input = BufReader::with_capacity(64 << 10, io::Cursor::new(magic).chain(input));
-    Ok(match (gzip, zstd) {
-        (true, _) => Box::new(flate2::read::MultiGzDecoder::new(input)),
-        (_, true) => Box::new(zstd::stream::read::Decoder::with_buffer(input)?),
+    input.by_ref().take(10).read_to_end(&mut magic)?;
+    let input = BufReader::with_capacity(64 << 10, io::Cursor::new(magic.clone()).chain(input));
+    Ok(match magic.as_slice() {
+        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input)),
+        // pzstd starts with a skippable frame.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            Box::new(zstd::stream::read::Decoder::with_buffer(input)?)
+        }
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
+            Box::new(lzma_rust2::XzReader::new_mem_limit(input, true, MAX_XZ_MEMORY_KIB))
+        }
+        // With the mark of the first block, since a tar begins with a file's name, which may begin with BZh.
+        [b'B', b'Z', b'h', _, block @ ..] if block == b"1AY&SY" => {
+            Box::new(bzip2::bufread::MultiBzDecoder::new(input))
+        }
         _ => Box::new(input),
     })
 }

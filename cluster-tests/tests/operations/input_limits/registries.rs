@@ -2,82 +2,21 @@
 
 use std::{
     fs,
-    io::{self, BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
     process::Command,
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
-    thread,
 };
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Host, lan::run, registry::digest};
+use cluster_tests::{
+    Cluster,
+    lan::run,
+    registry::{digest, empty_image},
+    stand_in::{answer, challenge, endless, serve},
+};
 use serde_json::json;
-
-struct Request {
-    /// `GET /v2/`
-    line: String,
-    authorization: Option<String>,
-}
-
-struct Answer {
-    /// The status, and more lines of the header.
-    head: String,
-    /// None if it has no end.
-    body: Option<Vec<u8>>,
-}
-
-fn answer(head: &str, body: impl Into<Vec<u8>>) -> Answer {
-    Answer { head: head.into(), body: Some(body.into()) }
-}
-
-fn endless(head: &str) -> Answer {
-    Answer { head: head.into(), body: None }
-}
-
-fn challenge(realm: SocketAddr) -> Answer {
-    answer(&format!("401 No\r\nWWW-Authenticate: Bearer realm=\"http://{realm}/token\",service=\"here\""), "")
-}
-
-/// Serves until the test ends. `answers` is also given the server's own address.
-fn serve(
-    host: &Host,
-    answers: impl Fn(&Request, SocketAddr) -> Answer + Send + Sync + 'static,
-) -> Result<SocketAddr> {
-    let listener = host.ns.enter(|| TcpListener::bind("127.0.0.1:0"))??;
-    let (addr, answers) = (listener.local_addr()?, Arc::new(answers));
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let answers = answers.clone();
-            thread::spawn(move || exchange(&stream, |request| answers(request, addr)));
-        }
-    });
-    Ok(addr)
-}
-
-fn exchange(mut stream: &TcpStream, answers: impl Fn(&Request) -> Answer) -> io::Result<()> {
-    let mut reader = BufReader::new(stream);
-    // The daemon tries TLS first.
-    if reader.fill_buf()?.first() == Some(&0x16) {
-        return Ok(());
-    }
-    let head: Vec<String> =
-        reader.by_ref().lines().map_while(Result::ok).take_while(|l| !l.is_empty()).collect();
-    let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
-    let length = header("content-length: ").and_then(|n| n.parse().ok()).unwrap_or(0);
-    io::copy(&mut reader.take(length), &mut io::sink())?;
-    let line = head.first().cloned().unwrap_or_default().replace(" HTTP/1.1", "");
-    let Answer { head, body } = answers(&Request { line, authorization: header("authorization: ") });
-    write!(stream, "HTTP/1.1 {head}\r\nConnection: close\r\n\r\n")?;
-    match body {
-        Some(body) => stream.write_all(&body),
-        None => loop {
-            stream.write_all(&[b'x'; 1 << 16])?;
-        },
-    }
-}
 
 /// A daemon that may take 512 MiB more than it has.
 fn capped() -> Result<Cluster> {
@@ -91,16 +30,6 @@ fn capped() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The manifest of an image with one empty layer, its configuration and the layer.
-fn image() -> [Vec<u8>; 3] {
-    let layer = vec![0; 1024];
-    let config = json!({"os": "linux", "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]}});
-    let config = config.to_string().into_bytes();
-    let describe = |blob: &[u8]| json!({"mediaType": "x", "digest": digest(blob), "size": blob.len()});
-    let manifest = json!({"schemaVersion": 2, "config": describe(&config), "layers": [describe(&layer)]});
-    [manifest.to_string().into_bytes(), config, layer]
-}
-
 #[test]
 fn endless_answers_are_refused() -> Result<()> {
     let cluster = capped()?;
@@ -110,7 +39,7 @@ fn endless_answers_are_refused() -> Result<()> {
         ["manifest", ..] | ["tags", "tags", _] => endless("200 OK"),
         ["error", ..] => endless("500 Sorry"),
         ["circle", ..] => endless("307 Elsewhere\r\nLocation: /v2/circle/manifests/1"),
-        ["config", "manifests", _] => answer("200 OK", image()[0].clone()),
+        ["config", "manifests", _] => answer("200 OK", empty_image()[0].clone()),
         ["config", "blobs", _] => endless("200 OK"),
         ["pages", "tags", page] => {
             let tags: Vec<String> =
@@ -149,7 +78,7 @@ fn tokens_are_renewed_and_shown_to_the_registry_alone() -> Result<()> {
     let seen = stored.clone();
     let storage = serve(host, move |request, _| {
         seen.lock().unwrap().push(request.authorization.clone());
-        let blob = image().into_iter().find(|blob| request.line.ends_with(&digest(blob)));
+        let blob = empty_image().into_iter().find(|blob| request.line.ends_with(&digest(blob)));
         blob.map_or_else(|| answer("201 Created", ""), |blob| answer("200 OK", blob))
     })?;
     let scopes = Arc::new(Mutex::new(Vec::new()));
@@ -166,7 +95,7 @@ fn tokens_are_renewed_and_shown_to_the_registry_alone() -> Result<()> {
         // Each token is good for one request.
         serial.fetch_add(1, Ordering::SeqCst);
         match request.line.split_once(" /v2/web/") {
-            Some(("GET", "manifests/1")) => answer("200 OK", image()[0].clone()),
+            Some(("GET", "manifests/1")) => answer("200 OK", empty_image()[0].clone()),
             Some(("GET", blob)) => answer(&format!("307 Elsewhere\r\nLocation: http://{storage}/{blob}"), ""),
             Some(("POST", _)) => {
                 answer(&format!("202 Accepted\r\nLocation: http://{storage}/upload?a=b"), "")

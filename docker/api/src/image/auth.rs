@@ -5,8 +5,10 @@ use base64::{
     alphabet::URL_SAFE,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use proto::error::ApiError;
-use serde::{Deserialize, Serialize};
+use proto::model::RegistryAuth;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::json::empty;
 
 /// The header with the credentials.
 pub const HEADER: &str = "X-Registry-Auth";
@@ -15,7 +17,7 @@ pub const HEADER: &str = "X-Registry-Auth";
 const DOCKER_HUB: &str = "docker.io";
 
 /// Accepts base64 with and without padding, since clients send both.
-pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
+const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
@@ -30,9 +32,11 @@ pub struct AuthConfig {
     pub password: String,
     /// The registry; empty for Docker Hub.
     pub serveraddress: String,
-    /// A token instead of a password. Not supported.
+    /// A token for the registry's token service, in place of the password.
+    #[serde(skip_serializing_if = "empty")]
     pub identitytoken: String,
-    /// A token for one registry. Not supported.
+    /// A token for the registry itself.
+    #[serde(skip_serializing_if = "empty")]
     pub registrytoken: String,
 }
 
@@ -43,69 +47,61 @@ impl std::fmt::Debug for AuthConfig {
     }
 }
 
-/// Parses the header; `None` if it has no user name.
-///
-/// # Errors
-/// It is not base64 of JSON, or has a token instead of a password.
-pub fn header(text: &str) -> Result<Option<AuthConfig>, ApiError> {
-    let bad = |why: &str| ApiError::invalid(format!("invalid {HEADER} header: {why}"));
-    if text.is_empty() {
-        return Ok(None);
+/// Parses a header. As in Docker, one that cannot be read counts as empty: clients send `null` and worse.
+pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str) -> T {
+    BASE64.decode(text).ok().and_then(|json| crate::json::read(&json).ok()).unwrap_or_default()
+}
+
+/// The text of a header with credentials.
+pub fn encode(credentials: &impl Serialize) -> String {
+    BASE64.encode(serde_json::to_vec(credentials).unwrap_or_default())
+}
+
+/// Parses the header [`HEADER`]; `None` if it has no credentials.
+pub fn header(text: &str) -> Option<AuthConfig> {
+    Some(decode(text)).filter(|auth: &AuthConfig| !auth.is_empty())
+}
+
+/// The registry (`host[:port]`) in an address as users and programs write it.
+pub fn registry(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    match address.split('/').next().unwrap_or_default() {
+        "" | "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
+        host => host,
     }
-    let decoded = BASE64.decode(text).map_err(|error| bad(&error.to_string()))?;
-    if decoded.iter().all(u8::is_ascii_whitespace) {
-        return Ok(None);
-    }
-    let auth: AuthConfig = crate::json::read(&decoded).map_err(|error| bad(&error.message))?;
-    if auth.username.is_empty()
-        && auth.password.is_empty()
-        && auth.identitytoken.is_empty()
-        && auth.registrytoken.is_empty()
-    {
-        return Ok(None);
-    }
-    auth.check().map(Some)
 }
 
 impl AuthConfig {
-    /// Checks that these credentials are of a supported kind.
-    ///
-    /// # Errors
-    /// They contain a token.
-    pub fn check(self) -> Result<Self, ApiError> {
-        if !self.identitytoken.is_empty() || !self.registrytoken.is_empty() {
-            return Err(ApiError::unsupported("registry credentials: tokens are not supported")
-                .help("log in with a user name and a password"));
-        }
-        Ok(self)
+    /// Whether it has neither a user nor a token.
+    pub fn is_empty(&self) -> bool {
+        self.username.is_empty() && self.identitytoken.is_empty() && self.registrytoken.is_empty()
     }
 
     /// The registry's host, with its port if it has one.
     pub fn registry(&self) -> &str {
-        let address = self.serveraddress.as_str();
-        let address =
-            address.strip_prefix("https://").or_else(|| address.strip_prefix("http://")).unwrap_or(address);
-        match address.split('/').next().unwrap_or_default() {
-            "" | "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
-            host => host,
-        }
+        registry(&self.serveraddress)
     }
 }
 
-/// Conversion for the managers.
-impl From<AuthConfig> for proto::model::RegistryAuth {
+impl From<AuthConfig> for RegistryAuth {
     fn from(auth: AuthConfig) -> Self {
-        Self { server: auth.registry().to_owned(), username: auth.username, password: auth.password }
+        let server = auth.registry().to_owned();
+        let (username, password) = match auth {
+            _ if !auth.registrytoken.is_empty() => (Self::REGISTRY_TOKEN.to_owned(), auth.registrytoken),
+            _ if !auth.identitytoken.is_empty() => (Self::IDENTITY_TOKEN.to_owned(), auth.identitytoken),
+            _ => (auth.username, auth.password),
+        };
+        Self { server, username, password }
     }
 }
 
 /// The answer to `POST /auth`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct AuthStatus {
     /// A message for the user.
     pub status: String,
-    /// Always empty: we do not issue tokens.
+    /// What the registry has issued to be stored in place of the password, or empty.
     pub identity_token: String,
 }
 
@@ -120,16 +116,14 @@ mod tests {
         let json = br#"{"username":"a","password":"b","serveraddress":"https://reg.example:5000/v1/"}"#;
         let text = base64::engine::general_purpose::URL_SAFE.encode(json);
         for text in [text.as_str(), text.trim_end_matches('=')] {
-            let auth = header(text).unwrap().unwrap();
+            let auth = header(text).unwrap();
             assert_eq!((auth.username.as_str(), auth.registry()), ("a", "reg.example:5000"));
         }
-        assert_eq!(header("").unwrap(), None);
-        assert_eq!(header("e30=").unwrap(), None, "an empty object");
-        for bad in ["%", "eA==", "bnVsbA=="] {
-            assert!(header(bad).is_err(), "{bad}");
+        for empty in ["", "e30=", "%", "eA==", "bnVsbA=="] {
+            assert_eq!(header(empty), None, "{empty}");
         }
-        let token = base64::engine::general_purpose::URL_SAFE.encode(br#"{"identitytoken":"x"}"#);
-        assert!(header(&token).is_err());
+        let token = AuthConfig { identitytoken: "x".into(), ..AuthConfig::default() };
+        assert_eq!(header(&encode(&token)), Some(token));
     }
 
     #[test]

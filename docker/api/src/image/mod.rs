@@ -3,6 +3,7 @@
 pub mod auth;
 pub mod distribution;
 pub mod push;
+pub mod search;
 
 use std::collections::BTreeMap;
 
@@ -42,16 +43,17 @@ pub fn summary(image: &ImageView, version: ApiVersion) -> Value {
         true => vec![none.to_owned()],
         false => list.to_vec(),
     };
+    let document = document(image);
     json!({
         "Id": image.id,
-        "ParentId": "",
+        "ParentId": document["parent"].as_str().unwrap_or_default(),
         "RepoTags": or_none(&image.tags, "<none>:<none>"),
         "RepoDigests": or_none(&image.digests, "<none>@<none>"),
         "Created": image.created_at / 1000,
         "Size": image.size,
         "VirtualSize": image.size,
         "SharedSize": -1,
-        "Labels": labels(&document(image)),
+        "Labels": Some(labels(&document)).filter(|labels| !labels.is_empty()),
         "Containers": -1,
     })
 }
@@ -166,12 +168,15 @@ pub fn removed(untagged: &[String], deleted: &[String]) -> Vec<Value> {
     untagged.chain(deleted.iter().map(|id| json!({ "Deleted": id }))).collect()
 }
 
-/// Combines `fromImage` (or `repo`) and `tag` to a name; `tag` may be a digest.
-pub fn name(repository: &str, tag: &str) -> String {
+/// Combines `fromImage` (or `repo`) and `tag` to a name; `tag` may be a digest, and replaces one that the name has.
+pub fn name(given: &str, tag: &str) -> String {
+    let (named, digest) = given.split_at(given.find('@').unwrap_or(given.len()));
+    let repository =
+        named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(named, |(name, _)| name);
     match tag {
-        "" => repository.to_owned(),
+        "" => given.to_owned(),
         digest if digest.contains(':') => format!("{repository}@{digest}"),
-        tag => format!("{repository}:{tag}"),
+        tag => format!("{repository}:{tag}{digest}"),
     }
 }
 
@@ -269,6 +274,7 @@ mod tests {
             (name("a", "1"), name("a", "sha256:1"), name("a", "")),
             ("a:1".into(), "a@sha256:1".into(), "a".into())
         );
+        assert_eq!((name("r:5/a:2", "1"), name("r:5/a", "1")), ("r:5/a:1".into(), "r:5/a:1".into()));
         assert_eq!(inspect(&image())["Config"]["Cmd"], json!(["x"]));
     }
 }

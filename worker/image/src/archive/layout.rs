@@ -86,11 +86,14 @@ fn follow(spool: &Spool, top: &Descriptor, platform: &Platform) -> Result<Entry>
         match Manifest::parse(spool.text(&spool.blob(&digest)?)?.as_bytes())? {
             Manifest::Index(list) => digest = select(&list, platform)?.digest.clone(),
             Manifest::Image { config, layers } => {
+                // `save` makes up such a manifest; no registry knows its digest.
+                let is_made_up =
+                    spool.has("manifest.json") && layers.iter().all(|l| l.media_type.ends_with(".tar"));
                 return Ok(Entry {
                     config: spool.blob(&config.digest)?,
                     layers: layers.iter().map(|layer| spool.blob(&layer.digest)).collect::<Result<_>>()?,
                     names: names(top),
-                    digest: Some(top.digest.clone()),
+                    digest: (!is_made_up).then(|| top.digest.clone()),
                 });
             }
         }

@@ -4,147 +4,109 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
-use super::{Failure, Session};
+use super::{Client, Failure};
 use crate::{
-    ImageError, Result, archive::MAX_TEXT, digest::hex_of, manifest::Descriptor, space::Space,
+    ImageError, Result, UnpackLimit, archive::MAX_TEXT, digest::hex_of, manifest::Descriptor, space::Space,
     stream::Digesting,
 };
 
-/// As dockerd's `max-download-attempts`.
-const ATTEMPTS: u32 = 5;
-/// Pause before the second attempt; doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-
-/// Why an attempt failed.
-enum Stop {
-    Registry(Failure),
-    Disk(ImageError),
-    Content(String),
+/// The download of a blob into a directory, which may have a part of it already.
+pub struct BlobDownload<'a> {
+    pub client: &'a Client,
+    pub descriptor: &'a Descriptor,
+    pub dir: PathBuf,
+    pub limit: UnpackLimit,
 }
 
-impl Session {
-    /// Downloads a small blob into memory and verifies it.
-    pub(super) async fn small_blob(&self, descriptor: &Descriptor, partial: &Path) -> Result<Vec<u8>> {
-        if descriptor.size > MAX_TEXT {
+impl BlobDownload<'_> {
+    /// Returns a small blob's verified content.
+    pub async fn into_memory(self) -> Result<Vec<u8>> {
+        if self.descriptor.size > MAX_TEXT {
             return Err(ImageError::BadImage(format!(
                 "a configuration of {} bytes, and at most {MAX_TEXT} are read",
-                descriptor.size
+                self.descriptor.size
             )));
         }
-        let path = self.blob(descriptor, partial, &|_| {}).await?;
+        let path = self.into_file(&|_| {}).await?;
         let content = fs::read(&path).map_err(ImageError::io("read", &path));
         let _ = fs::remove_file(&path);
         content
     }
 
-    /// Downloads a blob into the directory `partial` and returns the complete, verified file. `seen` is called with the
-    /// number of bytes received so far.
-    pub(super) async fn blob(
-        &self,
-        descriptor: &Descriptor,
-        partial: &Path,
-        seen: &(dyn Fn(u64) + Send + Sync),
-    ) -> Result<PathBuf> {
-        let hex = hex_of(&descriptor.digest);
+    /// Returns the complete, verified file. `seen` is called with the number of bytes received so far.
+    pub async fn into_file(self, seen: &(dyn Fn(u64) + Send + Sync)) -> Result<PathBuf> {
+        let hex = hex_of(&self.descriptor.digest);
         if hex.len() != 64 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(ImageError::BadImage(format!("{:?} is not a sha256 digest", descriptor.digest)));
+            return Err(ImageError::BadImage(format!("{:?} is not a sha256 digest", self.descriptor.digest)));
         }
-        let path = partial.join(hex);
-        let mut pause = FIRST_PAUSE;
-        for attempt in 1.. {
-            let stop = match self.attempt(descriptor, &path, seen).await {
-                Ok(()) => return Ok(path),
-                Err(stop) => stop,
-            };
-            let (error, again) = match stop {
-                Stop::Registry(error) => {
-                    let passing = error.is_passing();
-                    (self.explain(error), passing)
-                }
-                Stop::Disk(error) => (error, false),
-                Stop::Content(why) => {
-                    // The data is wrong; start again from nothing.
-                    let _ = fs::remove_file(&path);
-                    let message =
-                        format!("registry {}: blob {}: {why}", self.image.registry(), descriptor.digest);
-                    (ImageError::Registry { message, denied: false }, true)
-                }
-            };
-            if !again || attempt >= ATTEMPTS {
-                return Err(error);
-            }
-            tracing::info!(image = %self.image, digest = %descriptor.digest, %error, "pulled again in {pause:?}");
-            tokio::time::sleep(pause).await;
-            pause *= 2;
-        }
-        Err(ImageError::BadImage("no attempt was made".to_owned()))
+        let path = self.dir.join(hex);
+        self.client.retrying(|| self.attempt(&path, seen)).await?;
+        Ok(path)
     }
 
     async fn attempt(
         &self,
-        descriptor: &Descriptor,
         path: &Path,
         seen: &(dyn Fn(u64) + Send + Sync),
-    ) -> std::result::Result<(), Stop> {
-        let disk = |error: io::Error| Stop::Disk(ImageError::io("write", path)(error));
+    ) -> std::result::Result<(), Failure> {
+        let disk = |error: io::Error| ImageError::io("write", path)(error);
         let mut have = fs::metadata(path).map_or(0, |there| there.len());
-        if have > descriptor.size {
+        if have > self.descriptor.size {
             fs::remove_file(path).map_err(disk)?;
             have = 0;
         }
-        if have < descriptor.size {
-            self.download(descriptor, path, have, seen).await?;
+        if have < self.descriptor.size {
+            self.download(path, have, seen).await?;
         }
-        let (checked, wanted) = (path.to_owned(), descriptor.digest.clone());
+        let checked = path.to_owned();
         let digest = tokio::task::spawn_blocking(move || digest_of_file(&checked)).await;
-        match digest {
-            Ok(Ok(digest)) if digest == wanted => Ok(()),
-            Ok(Ok(digest)) => Err(Stop::Content(format!("its content has digest {digest}"))),
-            Ok(Err(error)) => Err(disk(error)),
-            Err(error) => Err(disk(io::Error::other(error))),
+        match digest.map_err(io::Error::other).flatten().map_err(disk)? {
+            digest if digest == self.descriptor.digest => Ok(()),
+            digest => Err(self.discard(path, &format!("its content has digest {digest}"))),
         }
+    }
+
+    /// The data is wrong; the next attempt starts from nothing.
+    fn discard(&self, path: &Path, why: &str) -> Failure {
+        let _ = fs::remove_file(path);
+        Failure::Interrupted(format!("blob {}: {why}", self.descriptor.digest))
     }
 
     /// Downloads what comes after the first `have` bytes, or everything if the registry cannot do that.
     async fn download(
         &self,
-        descriptor: &Descriptor,
         path: &Path,
         have: u64,
         seen: &(dyn Fn(u64) + Send + Sync),
-    ) -> std::result::Result<(), Stop> {
-        let disk = |error: io::Error| Stop::Disk(ImageError::io("write", path)(error));
-        let (mut response, from) =
-            self.client.blob(&descriptor.digest, have).await.map_err(Stop::Registry)?;
+    ) -> std::result::Result<(), Failure> {
+        let disk = |error: io::Error| ImageError::io("write", path)(error);
+        let size = self.descriptor.size;
+        let (mut response, from) = self.client.blob(&self.descriptor.digest, have).await?;
         // The size that a registry announces, or sends, cannot be trusted.
-        let space = Space::of(path.parent().unwrap_or(Path::new("/")), self.limit).map_err(Stop::Disk)?;
-        space.allow(descriptor.size - from).map_err(disk)?;
+        let space = Space::of(&self.dir, self.limit)?;
+        space.allow(size - from).map_err(disk)?;
         let mut file = OpenOptions::new().create(true).append(true).open(path).map_err(disk)?;
         file.set_len(from).map_err(disk)?;
         let mut arrived = from;
         loop {
             let chunk = match response.chunk().await {
                 Ok(Some(chunk)) => chunk,
-                Err(error) if arrived < descriptor.size => {
-                    return Err(Stop::Registry(Failure::interrupted(error)));
-                }
+                Err(error) if arrived < size => return Err(Failure::interrupted(error)),
                 Ok(None) | Err(_) => break,
             };
             arrived += u64::try_from(chunk.len()).unwrap_or_default();
-            if arrived > descriptor.size {
-                return Err(Stop::Content(format!("it is longer than {} bytes", descriptor.size)));
+            if arrived > size {
+                return Err(self.discard(path, &format!("it is longer than {size} bytes")));
             }
             // Other layers are downloaded at the same time; together they may need more than each was allowed.
             space.look(arrived - from).map_err(disk)?;
             file.write_all(&chunk).map_err(disk)?;
             seen(arrived);
         }
-        if arrived < descriptor.size {
-            let short = format!("the download ended after {arrived} of {} bytes", descriptor.size);
-            return Err(Stop::Registry(Failure::Interrupted(short)));
+        if arrived < size {
+            return Err(Failure::Interrupted(format!("the download ended after {arrived} of {size} bytes")));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use proto::parse::Reference;
 
-use super::host_of;
+use super::{Credentials, Registries, host_of};
 use crate::ImageError;
 
 /// A mirror of Docker Hub.
@@ -51,18 +51,56 @@ impl fmt::Display for Mirror {
     }
 }
 
+/// A registry or a mirror that may have an image.
+pub(super) struct Source {
+    /// The image's name there.
+    pub image: Reference,
+    pub credentials: Option<Credentials>,
+    pub is_mirror: bool,
+}
+
+impl Registries {
+    /// Asks the image's mirrors, then its registry, until one has the answer. dockerd sends the credentials for Docker Hub
+    /// to all mirrors; here only those get them that refuse to work without.
+    pub(super) async fn ask_in_turn<T, F>(
+        &self,
+        image: &Reference,
+        credentials: Option<&Credentials>,
+        ask: impl Fn(Source) -> F,
+    ) -> crate::Result<T>
+    where
+        F: Future<Output = crate::Result<T>>,
+    {
+        let mut failures = Failures::default();
+        for mirrored in self.config().mirrored(image) {
+            let source = |credentials| Source { image: mirrored.clone(), credentials, is_mirror: true };
+            let mut answer = ask(source(None)).await;
+            if credentials.is_some() && matches!(answer, Err(ImageError::Registry { denied: true, .. })) {
+                answer = ask(source(credentials.cloned())).await;
+            }
+            match answer {
+                // If the disk is full, asking another registry does not help.
+                Err(error) if !matches!(error, ImageError::Io { .. }) => failures.add(&mirrored, &error),
+                answer => return answer,
+            }
+        }
+        let source = Source { image: image.clone(), credentials: credentials.cloned(), is_mirror: false };
+        ask(source).await.map_err(|error| failures.beside(error))
+    }
+}
+
 /// The mirrors that failed to provide an image, each with the reason.
 #[derive(Debug, Default)]
-pub(super) struct Failures(Vec<String>);
+struct Failures(Vec<String>);
 
 impl Failures {
     /// `image` is the image's name on the mirror.
-    pub(super) fn add(&mut self, image: &Reference, error: &ImageError) {
+    fn add(&mut self, image: &Reference, error: &ImageError) {
         let mirror = image.registry();
         let why = match error {
-            // Its advice to log in would not help, as mirrors get no credentials.
+            // Its advice to log in there would not help.
             ImageError::Registry { denied: true, .. } => {
-                "it requires credentials, which rn does not send to mirrors".to_owned()
+                "access denied; mirrors get the credentials for Docker Hub".to_owned()
             }
             error => error.to_string(),
         };
@@ -71,7 +109,7 @@ impl Failures {
     }
 
     /// Adds the failures of the mirrors to the error of the registry itself.
-    pub(super) fn beside(self, error: ImageError) -> ImageError {
+    fn beside(self, error: ImageError) -> ImageError {
         let before = self.0.concat();
         match error {
             ImageError::Registry { message, denied } => {
@@ -132,7 +170,7 @@ mod tests {
         assert_eq!(
             failures.beside(missing).to_string(),
             "No such image: web: manifest unknown; mirror a.lan: refused; \
-             mirror b.lan: it requires credentials, which rn does not send to mirrors"
+             mirror b.lan: access denied; mirrors get the credentials for Docker Hub"
         );
         assert_eq!(Failures::default().beside(refused(false)).to_string(), "refused");
     }

@@ -2,11 +2,10 @@
 //!
 //! The first part of an image's name is its registry. Connections use TLS. Plain HTTP, and certificates that cannot be
 //! verified, are accepted only on loopback addresses and for `insecure-registries`, as in dockerd. For images of Docker Hub,
-//! the mirrors (`registry-mirrors`) are asked first; they never get the credentials for Docker Hub.
+//! the mirrors (`registry-mirrors`) are asked first.
 
 use std::{
     collections::BTreeMap,
-    fs,
     net::IpAddr,
     path::PathBuf,
     sync::{Arc, PoisonError},
@@ -16,34 +15,39 @@ use std::{
 use concurrency::KeyedLocks;
 use ipnet::IpNet;
 use proto::parse::{Reference, reference::DEFAULT_REGISTRY};
-use reqwest::{Certificate, NoProxy, Proxy};
 
 use self::{
     client::{Access, Client},
     failure::Failure,
+    mirror::Source,
+    retry::Patience,
 };
-use crate::{ImageError, ImageStore, Result, UnpackLimit, manifest};
+use crate::{ImageError, ImageStore, Result, manifest};
 
+mod answer;
+mod auth;
 mod blob;
 mod client;
+mod connection;
+mod download;
 mod failure;
 mod mirror;
 mod proxy;
 mod pull;
 mod push;
+mod retry;
+mod tls;
 
 pub use super::manifest::Platform;
+pub use auth::Credentials;
+pub use download::Download;
 pub use mirror::Mirror;
 pub use proxy::Proxies;
 pub use pull::{Progress, Pulled};
 pub use push::Pushed;
 
-/// Time limit for connecting, including the DNS look-up.
-const CONNECT: Duration = Duration::from_secs(5);
-/// Time limit without any data.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a request about a manifest.
-const QUESTION: Duration = Duration::from_secs(20);
+/// Time limit for a question about a name, which may take requests to three hosts.
+const QUESTION: Duration = Duration::from_secs(45);
 /// Limit on the tags of a repository, whose pages might never end.
 const MAX_TAGS: usize = 100_000;
 
@@ -54,24 +58,29 @@ pub struct RegistryConfig {
     pub insecure: Vec<String>,
     /// Mirrors of Docker Hub, in the order in which they are asked.
     pub mirrors: Vec<Mirror>,
-    /// Directory with CA certificates: `<directory>/<registry>/*.crt`.
-    pub certs_dir: PathBuf,
+    /// Directories like `/etc/docker/certs.d`, with the certificates for each registry in a directory of its name.
+    pub certs_dirs: Vec<PathBuf>,
     /// HTTP proxies.
     pub proxies: Proxies,
 }
 
 impl RegistryConfig {
-    /// Whether plain HTTP is allowed for this registry.
+    /// Whether plain HTTP is allowed for this registry, whatever its name resolves to.
     pub fn is_insecure(&self, registry: &str) -> bool {
         let host = host_of(registry);
-        let addr: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
+        let is_named = |entry: &String| {
+            let entry = entry.split_once("://").map_or(entry.as_str(), |(_, rest)| rest);
+            entry == registry || entry == host
+        };
         host == "localhost"
-            || addr.is_some_and(|addr| addr.is_loopback())
-            || self.insecure.iter().any(|entry| match entry.parse::<IpNet>() {
-                Ok(net) => addr.is_some_and(|addr| net.contains(&addr)),
-                Err(_) => entry == registry || entry == host,
-            })
+            || host.trim_matches(['[', ']']).parse().is_ok_and(|addr| self.is_insecure_address(addr))
+            || self.insecure.iter().any(is_named)
             || self.mirrors.iter().any(|mirror| mirror.is_plain && mirror.registry == registry)
+    }
+
+    fn is_insecure_address(&self, addr: IpAddr) -> bool {
+        let mut subnets = self.insecure.iter().filter_map(|entry| entry.parse::<IpNet>().ok());
+        addr.is_loopback() || subnets.any(|subnet| subnet.contains(&addr))
     }
 
     /// The names of a Docker Hub image on each mirror.
@@ -89,21 +98,6 @@ fn host_of(registry: &str) -> &str {
     }
 }
 
-/// User name and password.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
-    /// User name.
-    pub username: String,
-    /// Password, or a token instead of it.
-    pub password: String,
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("username", &self.username).finish_non_exhaustive()
-    }
-}
-
 /// What a registry says about an image name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
@@ -115,6 +109,19 @@ pub struct Resolved {
     pub size: u64,
     /// The platforms for which the image is available.
     pub platforms: Vec<Platform>,
+}
+
+/// A repository that a registry has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SearchResult {
+    /// Its name.
+    pub name: String,
+    /// A line about it.
+    pub description: String,
+    /// How many users have marked it.
+    pub stars: u64,
+    /// Whether the registry itself maintains it.
+    pub is_official: bool,
 }
 
 /// The client for registries, with the store for pulled images.
@@ -130,21 +137,11 @@ pub struct Registries {
     blobs: std::sync::Mutex<BTreeMap<String, LayerDescriptor>>,
 }
 
-/// A layer in the form that registries have.
+/// A layer as registries have it: compressed by gzip, the only way that Docker's manifest format allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LayerDescriptor {
-    media_type: String,
     digest: String,
     size: u64,
-}
-
-/// A session with a registry about one image.
-struct Session {
-    client: Client,
-    /// The image.
-    image: Reference,
-    /// Maximum size of a blob.
-    limit: UnpackLimit,
 }
 
 impl Registries {
@@ -165,27 +162,20 @@ impl Registries {
 
     /// Asks the registry for the digest of a name. `service create` pins the image to it.
     pub async fn resolve(&self, image: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
-        let mut failures = mirror::Failures::default();
-        for mirrored in self.config().mirrored(image) {
-            match self.resolve_there(&mirrored, None).await {
-                Ok(resolved) => return Ok(resolved),
-                Err(error) => failures.add(&mirrored, &error),
-            }
-        }
-        self.resolve_there(image, credentials).await.map_err(|error| failures.beside(error))
+        self.ask_in_turn(image, credentials, |source| self.resolve_at(source)).await
     }
 
-    async fn resolve_there(&self, image: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
+    async fn resolve_at(&self, source: Source) -> Result<Resolved> {
         let asking = async {
-            let session = self.open(image, credentials, Access::Pull).await?;
-            let (bytes, digest) = session.manifest(image).await?;
+            let client = self.open(&source, Patience::SHORT).await?;
+            let (bytes, digest) = client.manifest(&source.image).await?;
             let platforms = match manifest::Manifest::parse(&bytes)? {
                 manifest::Manifest::Index(list) => {
                     list.into_iter().filter_map(|d| d.platform).filter(|p| p.os != "unknown").collect()
                 }
                 // For a single-platform image, the platform is in its configuration.
                 manifest::Manifest::Image { config, .. } => {
-                    let text = self.configuration(&session, &config).await?;
+                    let text = self.configuration(&client, &config).await?;
                     serde_json::from_slice::<Platform>(&text)
                         .into_iter()
                         .filter(|p| !p.os.is_empty())
@@ -195,34 +185,20 @@ impl Registries {
             let size = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
             Ok(Resolved { digest, media_type: manifest::media_type(&bytes), size, platforms })
         };
-        in_time(image, asking).await
+        in_time(&source.image, asking).await
     }
 
     /// All images of a repository, by their tags. The tag of `image` does not matter.
     pub async fn tags(&self, image: &Reference, credentials: Option<&Credentials>) -> Result<Vec<Reference>> {
-        let mut failures = mirror::Failures::default();
-        for mirrored in self.config().mirrored(image) {
-            match self.tags_there(&mirrored, image, None).await {
-                Ok(tags) => return Ok(tags),
-                Err(error) => failures.add(&mirrored, &error),
-            }
-        }
-        self.tags_there(image, image, credentials).await.map_err(|error| failures.beside(error))
+        self.ask_in_turn(image, credentials, |source| self.tags_at(source, image)).await
     }
 
-    /// The same, from the registry or mirror that has the repository under the name `there`.
-    async fn tags_there(
-        &self,
-        there: &Reference,
-        image: &Reference,
-        credentials: Option<&Credentials>,
-    ) -> Result<Vec<Reference>> {
+    async fn tags_at(&self, source: Source, image: &Reference) -> Result<Vec<Reference>> {
         let asking = async {
-            let session = self.open(there, credentials, Access::Pull).await?;
+            let client = self.open(&source, Patience::SHORT).await?;
             let (mut tags, mut last) = (BTreeMap::<String, Reference>::new(), None::<String>);
             loop {
-                let page =
-                    session.client.tags(last.as_deref()).await.map_err(|error| session.explain(error))?;
+                let page = client.tags(last.as_deref()).await?;
                 last = page.last().cloned();
                 let known = tags.len();
                 for tag in page {
@@ -230,7 +206,7 @@ impl Registries {
                     tags.insert(tag, named);
                     if tags.len() > MAX_TAGS {
                         let why = format!("it lists more than {MAX_TAGS} tags; pull them by name");
-                        return Err(session.explain(Failure::Invalid(why)));
+                        return Err(client.explain(Failure::Invalid(why)));
                     }
                 }
                 // The end, or a registry that sends all tags each time.
@@ -239,92 +215,46 @@ impl Registries {
                 }
             }
         };
-        in_time(there, asking).await
+        in_time(&source.image, asking).await
     }
 
-    /// Checks credentials with a registry.
-    pub async fn login(&self, registry: &str, credentials: &Credentials) -> Result<()> {
-        // The image need not exist. The registry's answer still shows whether it accepts the credentials.
-        let image: Reference = match registry {
-            "" | DEFAULT_REGISTRY => "rn/login-check".parse()?,
-            registry => format!("{registry}/rn/login-check").parse()?,
-        };
-        let session = self.open(&image, Some(credentials), Access::Pull).await?;
-        match session.client.manifest(&image).await {
-            Err(error) if error.is_unauthorized() => Err(ImageError::Registry {
-                message: format!(
-                    "login attempt to {}://{}/v2/ failed with status: 401 Unauthorized",
-                    session.client.scheme(),
-                    image.registry()
-                ),
-                denied: true,
-            }),
-            Err(Failure::Refused { status, .. }) if status.is_client_error() => Ok(()),
-            Err(error) => Err(session.explain(error)),
-            Ok(_) => Ok(()),
-        }
+    /// Checks credentials with a registry. Returns the identity token, if it issues one to use in place of the password.
+    pub async fn login(&self, registry: &str, credentials: Option<&Credentials>) -> Result<Option<String>> {
+        let access = Access::Login(checked(registry)?);
+        Client::open(&self.config(), access, credentials, Patience::SHORT).await?.login().await
     }
 
-    /// Finds out whether the registry uses TLS, and authenticates.
-    async fn open(
+    /// Searches Docker Hub, or the registry that the term begins with, for at most `limit` repositories.
+    pub async fn search(
         &self,
-        image: &Reference,
+        term: &str,
+        limit: u32,
         credentials: Option<&Credentials>,
-        access: Access,
-    ) -> Result<Session> {
-        let opening = async {
-            let http = self.http(image.registry(), Some(IDLE_TIMEOUT))?;
-            let open = |scheme| Client::open(http.clone(), scheme, image, credentials, access);
-            match open("https").await {
-                // No TLS there: try plain HTTP, if allowed.
-                Err(Failure::Connection(_)) if self.config().is_insecure(image.registry()) => {
-                    open("http").await
-                }
-                opened => opened,
-            }
+    ) -> Result<Vec<SearchResult>> {
+        let (registry, term) = match term.split_once('/') {
+            Some(("library", rest)) => (DEFAULT_REGISTRY, rest),
+            Some(("index.docker.io", rest)) => (DEFAULT_REGISTRY, rest),
+            Some((first, rest)) if first == "localhost" || first.contains(['.', ':']) => (first, rest),
+            _ => (DEFAULT_REGISTRY, term),
         };
-        let client = opening.await.map_err(|error| error.explain(image, credentials, access))?;
-        Ok(Session { client, image: image.clone(), limit: self.store.limit })
+        let access = Access::Search(checked(registry)?);
+        Client::open(&self.config(), access, credentials, Patience::SHORT).await?.search(term, limit).await
     }
 
-    fn http(&self, registry: &str, silence: Option<Duration>) -> reqwest::Result<reqwest::Client> {
-        // The HTTP client uses the process-wide crypto provider. We set the same one everywhere, so it is no error if it is
-        // set already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let config = self.config();
-        let mut builder = reqwest::Client::builder()
-            .danger_accept_invalid_certs(config.is_insecure(registry))
-            .tls_certs_merge(self.authorities(registry)?)
-            .connect_timeout(CONNECT)
-            .user_agent(concat!("rn/", env!("CARGO_PKG_VERSION")));
-        if let Some(silence) = silence {
-            builder = builder.read_timeout(silence);
-        }
-        let Proxies { http, https, .. } = &config.proxies;
-        for proxy in https.iter().map(Proxy::https).chain(http.iter().map(Proxy::http)) {
-            builder = builder.proxy(proxy?.no_proxy(NoProxy::from_string(&config.proxies.exceptions())));
-        }
-        builder.build()
-    }
-
-    fn authorities(&self, registry: &str) -> reqwest::Result<Vec<Certificate>> {
-        let dir = self.config().certs_dir.join(registry);
-        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        entries
-            .filter(|entry| entry.path().extension().is_some_and(|e| e == "crt"))
-            .filter_map(|entry| fs::read(entry.path()).ok())
-            .map(|pem| Certificate::from_pem(&pem))
-            .collect()
+    /// A client for pulling. A mirror is not waited for: there are others to ask.
+    async fn open(&self, source: &Source, patience: Patience) -> Result<Client> {
+        let patience = if source.is_mirror { Patience::SHORT } else { patience };
+        let access = Access::Pull(source.image.clone());
+        Client::open(&self.config(), access, source.credentials.as_ref(), patience).await
     }
 }
 
-impl Session {
-    async fn manifest(&self, image: &Reference) -> Result<(Vec<u8>, String)> {
-        self.client.manifest(image).await.map_err(|error| self.explain(error))
-    }
-
-    fn explain(&self, error: Failure) -> ImageError {
-        error.explain(&self.image, self.client.credentials.as_ref(), self.client.access)
+/// A registry's name becomes part of addresses and paths.
+fn checked(registry: &str) -> Result<String> {
+    let is_plain = registry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte));
+    match is_plain && !registry.starts_with('.') && !host_of(registry).is_empty() {
+        true => Ok(registry.to_owned()),
+        false => Err(ImageError::Invalid(format!("{registry:?} is not a registry: write HOST[:PORT]"))),
     }
 }
 
@@ -346,7 +276,7 @@ mod tests {
         let config = RegistryConfig {
             insecure: vec![
                 "reg.lan:5000".into(),
-                "old.lan".into(),
+                "http://old.lan".into(),
                 "10.77.0.0/16".into(),
                 "fd77::/64".into(),
             ],
@@ -375,11 +305,5 @@ mod tests {
         ] {
             assert!(!config.is_insecure(no), "{no}");
         }
-    }
-
-    #[test]
-    fn a_password_is_not_printed() {
-        let text = format!("{:?}", Credentials { username: "me".into(), password: "secret".into() });
-        assert!(text.contains("me") && !text.contains("secret"), "{text}");
     }
 }

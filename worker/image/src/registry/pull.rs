@@ -10,7 +10,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use proto::{model::LayerStep, parse::Reference};
 use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 
-use super::{Access, Credentials, LayerDescriptor, Platform, Registries, Session, mirror::Failures};
+use super::{
+    Client, Credentials, LayerDescriptor, Patience, Platform, Registries, Source, blob::BlobDownload,
+};
 use crate::{
     ImageError, Result, archive,
     digest::hex_of,
@@ -92,42 +94,31 @@ impl Registries {
     ) -> Result<Pulled> {
         // Not only after a success: they may be what fills the disk.
         self.forget_old_partials();
-        let mut failures = Failures::default();
-        for mirrored in self.config().mirrored(image) {
-            match self.pull_as(&mirrored, image, None, platform, progress).await {
-                // If the disk is full, asking another registry does not help.
-                Err(error) if !matches!(error, ImageError::Io { .. }) => failures.add(&mirrored, &error),
-                result => return result,
-            }
-        }
-        let pulled = self.pull_as(image, image, credentials, platform, progress).await;
-        pulled.map_err(|error| failures.beside(error))
+        self.ask_in_turn(image, credentials, |source| self.pull_from(source, image, platform, progress)).await
     }
 
-    /// Pulls an image that the registry, or a mirror, has under the name `there`.
-    async fn pull_as(
+    async fn pull_from(
         &self,
-        there: &Reference,
+        source: Source,
         image: &Reference,
-        credentials: Option<&Credentials>,
         platform: &Platform,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Pulled> {
         let before = self.store.resolve(&image.to_string()).ok().map(|image| image.id);
-        let session = self.open(there, credentials, Access::Pull).await?;
-        let (bytes, digest) = session.manifest(there).await?;
+        let client = &self.open(&source, Patience::LONG).await?;
+        let (bytes, digest) = client.manifest(&source.image).await?;
         let what = image.digest().or(image.tag()).unwrap_or("latest").to_owned();
         progress(Progress::Started { what, from: image.repository() });
         let mut manifest = Manifest::parse(&bytes)?;
         if let Manifest::Index(list) = &manifest {
             let chosen = select(list, platform)?.digest.clone();
-            let (bytes, _) = session.manifest(&there.canonical(&chosen)).await?;
+            let (bytes, _) = client.manifest(&source.image.canonical(&chosen)).await?;
             manifest = Manifest::parse(&bytes)?;
         }
         let Manifest::Image { config, layers } = manifest else {
             return Err(ImageError::BadImage(format!("{image}: an index within an index")));
         };
-        let config = String::from_utf8(self.configuration(&session, &config).await?)
+        let config = String::from_utf8(self.configuration(client, &config).await?)
             .map_err(|_| ImageError::BadImage("the image's configuration is not UTF-8".to_owned()))?;
         let document = archive::read_document(&config)?;
         let diff_ids = document.rootfs.diff_ids.clone();
@@ -143,7 +134,6 @@ impl Registries {
         for layer in &layers {
             progress(Progress::Layer { id: short(layer), step: LayerStep::Waiting });
         }
-        let session = &session;
         // A layer that occurs twice is downloaded once. If one blob claims to be two different layers, unpacking the second
         // finds out.
         let mut seen = BTreeSet::new();
@@ -152,7 +142,7 @@ impl Registries {
         stream::iter(distinct)
             .map(Ok)
             .try_for_each_concurrent(CONCURRENT, |(layer, diff_id)| async move {
-                self.layer(session, layer, diff_id, progress).await
+                self.layer(client, layer, diff_id, progress).await
             })
             .await?;
         progress(Progress::Digest(digest.clone()));
@@ -171,18 +161,13 @@ impl Registries {
 
     async fn layer(
         &self,
-        session: &Session,
+        client: &Client,
         layer: Descriptor,
         diff_id: String,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<()> {
         let id = short(&layer);
         let tell = |step| progress(Progress::Layer { id: id.clone(), step });
-        let blob = LayerDescriptor {
-            media_type: layer.media_type.clone(),
-            digest: layer.digest.clone(),
-            size: layer.size,
-        };
         if self.store.has_layer(&diff_id) {
             tell(LayerStep::Exists);
             return Ok(());
@@ -190,10 +175,10 @@ impl Registries {
         // Another pull may be downloading the same blob.
         let _mine = self.lock_blob(&layer.digest).await;
         if !self.store.has_layer(&diff_id) {
-            let partial = self.store.root.join("partial");
             let total = layer.size;
-            let path = session
-                .blob(&layer, &partial, &|current| tell(LayerStep::Downloading { current, total }))
+            let path = self
+                .blob(client, &layer)
+                .into_file(&|current| tell(LayerStep::Downloading { current, total }))
                 .await?;
             tell(LayerStep::Downloaded);
             let (store, id) = (self.store.clone(), diff_id.clone());
@@ -207,16 +192,22 @@ impl Registries {
             unpacked
                 .await
                 .map_err(|e| ImageError::io("run", "a blocking task".as_ref())(std::io::Error::other(e)))??;
-            self.remember(&diff_id, blob);
+            if layer.media_type.ends_with("gzip") {
+                self.remember(&diff_id, LayerDescriptor { digest: layer.digest.clone(), size: layer.size });
+            }
         }
         tell(LayerStep::Complete);
         Ok(())
     }
 
     /// Downloads an image's configuration.
-    pub(super) async fn configuration(&self, session: &Session, config: &Descriptor) -> Result<Vec<u8>> {
+    pub(super) async fn configuration(&self, client: &Client, config: &Descriptor) -> Result<Vec<u8>> {
         let _mine = self.lock_blob(&config.digest).await;
-        session.small_blob(config, &self.store.root.join("partial")).await
+        self.blob(client, config).into_memory().await
+    }
+
+    fn blob<'a>(&self, client: &'a Client, descriptor: &'a Descriptor) -> BlobDownload<'a> {
+        BlobDownload { client, descriptor, dir: self.store.root.join("partial"), limit: self.store.limit }
     }
 
     async fn lock_blob(&self, digest: &str) -> OwnedMutexGuard<()> {

@@ -3,16 +3,17 @@
 use std::{
     fs::File,
     io::{self, Write},
-    sync::PoisonError,
+    os::unix::fs::FileExt,
+    sync::{Arc, PoisonError},
 };
 
 use flate2::{Compression, write::GzEncoder};
 use futures::stream;
 use proto::{model::PushStep, parse::Reference};
 use serde_json::json;
-use tokio::{io::AsyncReadExt, sync::watch, task::spawn_blocking};
+use tokio::{sync::watch, task::spawn_blocking};
 
-use super::{Access, Credentials, LayerDescriptor, Registries, Session};
+use super::{Access, Client, Credentials, LayerDescriptor, Patience, Registries};
 use crate::{
     Image, ImageError, Result,
     digest::{hex, hex_of},
@@ -75,56 +76,51 @@ impl Registries {
         for diff_id in &image.document.rootfs.diff_ids {
             progress(short(diff_id), PushStep::Preparing);
         }
-        let session = self.open(name, credentials, Access::Push).await?;
+        let client =
+            Client::open(&self.config(), Access::Push(name.clone()), credentials, Patience::LONG).await?;
         let mut layers = Vec::new();
         for (n, diff_id) in image.document.rootfs.diff_ids.iter().enumerate() {
             let again = image.document.rootfs.diff_ids.iter().take(n).position(|earlier| earlier == diff_id);
             let layer = match again.and_then(|at| layers.get(at).cloned()) {
                 Some(known) => known,
-                None => self.push_layer(&session, diff_id, progress).await?,
+                None => self.push_layer(&client, diff_id, progress).await?,
             };
             layers.push(layer);
         }
-        let pushed = session.push_manifest(&image, &layers).await?;
+        let pushed = push_manifest(&client, name, &image, &layers).await?;
         self.store.name_by_digest(&image.id, name, &pushed.digest)?;
         Ok(pushed)
     }
 
     async fn push_layer(
         &self,
-        session: &Session,
+        client: &Client,
         diff_id: &str,
         progress: &(dyn Fn(String, PushStep) + Send + Sync),
     ) -> Result<LayerDescriptor> {
         let tell = |step| progress(short(diff_id), step);
         let known = self.blobs.lock().unwrap_or_else(PoisonError::into_inner).get(diff_id).cloned();
         if let Some(known) = known
-            && session.has_blob(&known.digest).await?
+            && client.has_blob(&known.digest).await?
         {
             tell(PushStep::Exists);
             return Ok(known);
         }
         let (file, layer) = self.compressed(diff_id).await?;
         self.remember(diff_id, layer.clone());
-        if session.has_blob(&layer.digest).await? {
+        if client.has_blob(&layer.digest).await? {
             tell(PushStep::Exists);
             return Ok(layer);
         }
-        // A registry answers only when it has all of the layer, so the time without an answer is not limited; a broken
-        // connection still ends it.
-        let untimed =
-            self.http(session.image.registry(), None).map_err(|error| session.explain(error.into()))?;
-        let total = layer.size;
+        let (file, total) = (Arc::new(file), layer.size);
         let (sent, mut seen) = watch::channel(0);
         {
-            let sending = session.push_blob(&untimed, file, &layer, sent);
+            let content = || body(file.clone(), sent.clone());
+            let sending = client.put_blob(&layer.digest, total, &content);
             tokio::pin!(sending);
             loop {
                 tokio::select! {
-                    done = &mut sending => {
-                        done?;
-                        break;
-                    }
+                    done = &mut sending => break done?,
                     Ok(()) = seen.changed() => {
                         let current = *seen.borrow_and_update();
                         tell(PushStep::Pushing { current, total });
@@ -159,7 +155,7 @@ impl Registries {
                 gzip.finish().and_then(|out| out.into_inner().map_err(io::IntoInnerError::into_error));
             let counted = counted.map_err(failed)?;
             let digest = format!("sha256:{}", hex(counted.digest.finish().as_ref()));
-            let layer = LayerDescriptor { media_type: LAYER.to_owned(), digest, size: counted.size };
+            let layer = LayerDescriptor { digest, size: counted.size };
             Ok((file, layer))
         };
         spawn_blocking(compress)
@@ -168,63 +164,42 @@ impl Registries {
     }
 }
 
-impl Session {
-    async fn has_blob(&self, digest: &str) -> Result<bool> {
-        self.client.has_blob(digest).await.map_err(|error| self.explain(error))
-    }
-
-    async fn push_blob(
-        &self,
-        http: &reqwest::Client,
-        file: File,
-        layer: &LayerDescriptor,
-        sent: watch::Sender<u64>,
-    ) -> Result<()> {
-        use std::io::Seek;
-        let mut file = file;
-        let failed = |error: io::Error| ImageError::Io {
-            what: "read a compressed layer".to_owned(),
-            cause: error.to_string(),
-        };
-        file.rewind().map_err(failed)?;
-        let pieces = stream::try_unfold(
-            (tokio::fs::File::from_std(file), sent, 0),
-            |(mut file, sent, at)| async move {
-                let mut piece = vec![0; PIECE];
-                let len = file.read(&mut piece).await?;
-                if len == 0 {
-                    return io::Result::Ok(None);
-                }
-                piece.truncate(len);
-                let at = at + u64::try_from(len).unwrap_or_default();
-                sent.send_replace(at);
-                Ok(Some((bytes::Bytes::from(piece), (file, sent, at))))
-            },
-        );
-        let pushed =
-            self.client.put_blob(Some(http), &layer.digest, layer.size, reqwest::Body::wrap_stream(pieces));
-        pushed.await.map_err(|error| self.explain(error))
-    }
-
-    async fn push_manifest(&self, image: &Image, layers: &[LayerDescriptor]) -> Result<Pushed> {
-        let explain = |error| self.explain(error);
-        if !self.has_blob(&image.id).await? {
-            let (size, config) = (image.config_json.len() as u64, image.config_json.clone());
-            self.client.put_blob(None, &image.id, size, config.into()).await.map_err(explain)?;
+/// A file from its beginning. It is read by position: the body of a failed attempt may still be reading too.
+fn body(file: Arc<File>, sent: watch::Sender<u64>) -> reqwest::Body {
+    reqwest::Body::wrap_stream(stream::try_unfold(0, move |at: u64| {
+        let (file, sent) = (file.clone(), sent.clone());
+        async move {
+            let mut piece = vec![0; PIECE];
+            let len = concurrency::blocking(|| file.read_at(&mut piece, at))?;
+            piece.truncate(len);
+            let at = at + len as u64;
+            sent.send_replace(at);
+            io::Result::Ok((len > 0).then(|| (bytes::Bytes::from(piece), at)))
         }
-        let one =
-            |l: &LayerDescriptor| json!({"mediaType": l.media_type, "size": l.size, "digest": l.digest});
-        let manifest = json!({
-            "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": {"mediaType": CONFIG, "size": image.config_json.len(), "digest": image.id},
-            "layers": layers.iter().map(one).collect::<Vec<_>>(),
-        });
-        let text = serde_json::to_vec_pretty(&manifest).unwrap_or_default();
-        let (digest, size) = (digest_of(&text), u64::try_from(text.len()).unwrap_or(u64::MAX));
-        self.client.put_manifest(&self.image, MANIFEST, text).await.map_err(explain)?;
-        Ok(Pushed { digest, size })
+    }))
+}
+
+async fn push_manifest(
+    client: &Client,
+    name: &Reference,
+    image: &Image,
+    layers: &[LayerDescriptor],
+) -> Result<Pushed> {
+    let config = &image.config_json;
+    if !client.has_blob(&image.id).await? {
+        client.put_blob(&image.id, config.len() as u64, &|| config.clone().into()).await?;
     }
+    let one =
+        |layer: &LayerDescriptor| json!({"mediaType": LAYER, "size": layer.size, "digest": layer.digest});
+    let manifest = json!({
+        "schemaVersion": 2,
+        "mediaType": MANIFEST,
+        "config": {"mediaType": CONFIG, "size": config.len(), "digest": image.id},
+        "layers": layers.iter().map(one).collect::<Vec<_>>(),
+    });
+    let text = serde_json::to_vec_pretty(&manifest).unwrap_or_default();
+    client.put_manifest(name, MANIFEST, &text).await?;
+    Ok(Pushed { digest: digest_of(&text), size: text.len() as u64 })
 }
 
 fn short(diff_id: &str) -> String {

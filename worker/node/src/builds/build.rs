@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use concurrency::blocking;
 use futures::StreamExt;
-use image::{BuildContext, Chunks, Found, Image, ImageDocument, ImagePin, Platform, digest_of};
+use image::{
+    BuildContext, Chunks, Credentials, Download, Found, Image, ImageDocument, ImagePin, Platform,
+    RemoveOptions, digest_of,
+};
 use proto::{
     error::ApiError,
     model::{BuildOptions, BuildProgress, ContainerId, ContainerSpec, CreateOptions, Definition},
@@ -21,22 +24,41 @@ use super::{
 };
 use crate::{
     containers::{Containers, Until},
-    images::{Images, credentials_for, reference},
+    images::{Images, platform, reference},
     internal,
 };
 
 /// Variables that commands get without an `ARG`, if the client sets them.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
+const WILDCARDS: [char; 3] = ['*', '?', '['];
+
+/// A file or directory to copy.
+struct Source {
+    context: BuildContext,
+    found: Found,
+    /// Whether it is unpacked if it is an archive.
+    unpacks: bool,
+}
+
 /// What to copy, and where.
 struct Copy {
-    context: BuildContext,
-    found: Vec<Found>,
+    sources: Vec<Source>,
     to: String,
-    /// Whether archives are unpacked.
-    unpacks: bool,
     /// Owner of the files: `user[:group]`; empty = root.
     owner: String,
+}
+
+impl Copy {
+    /// Identifies the sources for the cache.
+    fn digest(&self) -> std::io::Result<String> {
+        let each =
+            self.sources.iter().map(|source| source.context.digest(std::slice::from_ref(&source.found)));
+        Ok(match each.collect::<std::io::Result<Vec<_>>>()?.as_slice() {
+            [one] => one.clone(),
+            several => digest_of(several.concat().as_bytes()).replace("sha256:", "multi:"),
+        })
+    }
 }
 
 pub(super) struct Build {
@@ -44,6 +66,8 @@ pub(super) struct Build {
     pub containers: Containers,
     pub images: Images,
     pub options: BuildOptions,
+    /// `None` if the client names none: then any image that is here will do.
+    pub platform: Option<Platform>,
     pub names: Vec<Reference>,
     pub context: BuildContext,
     pub out: mpsc::Sender<BuildProgress>,
@@ -74,7 +98,7 @@ impl Build {
 
     async fn image(&self, instructions: &[Instruction]) -> Result<()> {
         let mut stages: Vec<Stage> = Vec::new();
-        let mut arguments: BTreeMap<String, String> = BTreeMap::new();
+        let mut arguments = platform_arguments(&self.platform.clone().unwrap_or_else(Platform::own));
         let total = instructions.len() + usize::from(!self.options.labels.is_empty());
         for (number, instruction) in (1..).zip(instructions) {
             let is_next = instruction.word == "FROM";
@@ -83,24 +107,22 @@ impl Build {
             }
             self.print(&format!("Step {number}/{total} : {}\n", instruction.text)).await?;
             if is_next {
+                // As in Docker, earlier stages become images without a name, which later builds use as their cache.
+                if let Some(ended) = stages.last_mut() {
+                    self.store(ended, &[])?;
+                }
                 let stage = self.begin(instruction, &arguments, &stages).await?;
                 self.print_key(&stage).await?;
                 stages.push(stage);
                 self.triggers(&mut stages).await?;
             } else if !stages.is_empty() {
                 self.step(instruction, &mut stages).await?;
-            } else if instruction.word == "ARG" {
+            } else {
                 let declared = self.declared(instruction, &|name| arguments.get(name).cloned())?;
                 arguments.extend(declared.into_iter().filter_map(|(name, value)| Some((name, value?))));
-            } else {
-                return Err("no build stage in current context".to_owned().into());
             }
         }
-        let at = stages.len().wrapping_sub(1);
         let mut stage = stages.pop().ok_or_else(|| "no build stage in current context".to_owned())?;
-        if !self.options.target.is_empty() && !self.is_target(&stage, at) {
-            return Err(format!("failed to reach build target {} in Dockerfile", self.options.target).into());
-        }
         if !self.options.labels.is_empty() {
             let labels = self.options.labels.iter().map(|(name, value)| expand::pair(name, value));
             let text = format!("LABEL {}", labels.collect::<Vec<_>>().join(" "));
@@ -182,7 +204,7 @@ impl Build {
 
     /// Whether an earlier build has executed all steps up to this one. Its layers are reused then.
     async fn use_cache(&self, stage: &mut Stage) -> Result<bool> {
-        if self.options.no_cache || !stage.is_cached {
+        if !stage.is_cached {
             return Ok(false);
         }
         let found = self.runtime.images.store.built(&stage.key, self.sources.as_deref());
@@ -194,13 +216,23 @@ impl Build {
         Ok(true)
     }
 
-    async fn finish(&self, stage: Stage) -> Result<()> {
+    /// Makes an image of a stage that has ended, and returns its id. If there is one already, it gets the names: tools replace
+    /// containers whose image has another id.
+    fn store(&self, stage: &mut Stage, names: &[Reference]) -> Result<String> {
         let store = &self.runtime.images.store;
-        let id = blocking(|| match stage.unchanged {
-            // Nothing has to be stored for a stage that is still its base image.
-            Some(id) => self.names.iter().try_for_each(|name| store.tag(&id, &name.to_string())).map(|()| id),
-            None => store.put(stage.document, stage.steps, &self.names),
+        let cached =
+            || store.built_image(&stage.key, &stage.document.rootfs.diff_ids).filter(|_| stage.is_cached);
+        let id = blocking(|| match stage.unchanged.clone().or_else(cached) {
+            Some(id) => names.iter().try_for_each(|name| store.tag(&id, &name.to_string())).map(|()| id),
+            None => store.put(stage.document.clone(), stage.steps.clone(), names),
         })?;
+        stage.pins.push(store.keep(&id, &stage.document));
+        stage.unchanged = Some(id.clone());
+        Ok(id)
+    }
+
+    async fn finish(&self, mut stage: Stage) -> Result<()> {
+        let id = self.store(&mut stage, &self.names)?;
         let names: Vec<_> = self.names.iter().map(Reference::tagged).collect();
         names.iter().for_each(|name| self.images.publish("tag", &id, name));
         self.send(BuildProgress::Built(id, names)).await
@@ -214,13 +246,19 @@ impl Build {
         stages: &[Stage],
     ) -> Result<Stage> {
         instruction.check_flags(&["platform"])?;
-        let words = expand::words(&instruction.rest, &|name| arguments.get(name).cloned())?;
+        let lookup = |name: &str| arguments.get(name).cloned();
+        let words = expand::words(&instruction.rest, &lookup)?;
+        let platform =
+            match expand::whole(instruction.flag("platform").unwrap_or_default(), &lookup)?.as_str() {
+                "" => self.platform.clone(),
+                text => Some(platform(text)?),
+            };
         let (from, name) = match words.as_slice() {
             [from] => (from, String::new()),
             [from, word, name] if word.eq_ignore_ascii_case("as") => (from, name.clone()),
             _ => return Err("FROM requires either one or three arguments".to_owned().into()),
         };
-        let stage = Stage {
+        let mut stage = Stage {
             name,
             document: ImageDocument::scratch(),
             unchanged: None,
@@ -229,15 +267,14 @@ impl Build {
             outer: arguments.clone(),
             key: digest_of(b"scratch"),
             steps: Vec::new(),
-            is_cached: true,
+            is_cached: !self.options.no_cache,
             has_command: false,
         };
         if let Some(before) = stages.iter().rev().find(|before| before.name.eq_ignore_ascii_case(from)) {
-            let images = &self.runtime.images.store;
+            let parent = before.unchanged.clone().unwrap_or_default();
             return Ok(Stage {
-                document: before.document.clone(),
+                document: ImageDocument { parent, ..before.document.clone() },
                 unchanged: before.unchanged.clone(),
-                pins: vec![images.keep("", &before.document)],
                 key: before.key.clone(),
                 steps: before.steps.clone(),
                 is_cached: before.is_cached,
@@ -245,26 +282,32 @@ impl Build {
             });
         }
         if from == "scratch" {
+            if let Some(platform) = platform {
+                stage.document.set_platform(&platform);
+                stage.advance(&platform.to_string());
+            }
             return Ok(stage);
         }
-        let image = self.image_named(from).await?;
+        let image = self.image_named(from, platform).await?;
         let pin = self.runtime.images.store.keep(&image.id, &image.document);
         let document = ImageDocument { parent: image.id.clone(), ..image.document };
         Ok(Stage { document, key: image.id.clone(), unchanged: Some(image.id), pins: vec![pin], ..stage })
     }
 
     /// An image, pulled if it is missing or if the client asks for it.
-    async fn image_named(&self, name: &str) -> Result<Image> {
+    async fn image_named(&self, name: &str, platform: Option<Platform>) -> Result<Image> {
         let images = &self.runtime.images.store;
         if !self.options.pull
             && let Ok(image) = images.resolve(name)
+            && platform.as_ref().is_none_or(|platform| image.document.is_for(platform))
         {
             return Ok(image);
         }
         let reference = reference(name)?;
         let auth = self.options.credentials.get(reference.registry()).cloned();
-        let credentials = credentials_for(&reference, auth);
-        let mut pulling = self.images.pull_each(vec![reference], credentials, Platform::own());
+        let credentials = auth.and_then(Credentials::new);
+        let mut pulling =
+            self.images.pull_each(vec![reference], credentials, platform.unwrap_or_else(Platform::own));
         while let Some(progress) = pulling.next().await {
             self.send(BuildProgress::Pull(progress?)).await?;
         }
@@ -322,7 +365,9 @@ impl Build {
     }
 
     async fn remove_interim(&self, id: &str) {
-        if let Err(error) = self.runtime.images.remove(id, true).await {
+        if let Err(error) =
+            self.runtime.images.remove(id, RemoveOptions { force: true, keep_parents: true }).await
+        {
             tracing::warn!(%error, image = id, "cannot remove an intermediate image of a build");
         }
     }
@@ -370,47 +415,59 @@ impl Build {
 
     async fn copy(&self, stage: &mut Stage, instruction: &Instruction, before: &[Stage]) -> Result<()> {
         let word = &instruction.word;
-        instruction.check_flags(if word == "COPY" { &["from", "chown"] } else { &["chown"] })?;
+        // `--link` only lets BuildKit reuse a layer more often.
+        instruction.check_flags(if word == "COPY" {
+            &["from", "chown", "link"]
+        } else {
+            &["chown", "link"]
+        })?;
         let lookup = |name: &str| stage.variable(name);
         let mut words = match instruction.list() {
-            Some(words) => words,
-            None => expand::words(&instruction.rest, &lookup)?,
-        };
+            Some(words) => words.iter().map(|word| expand::whole(word, &lookup)).collect(),
+            None => expand::words(&instruction.rest, &lookup),
+        }?;
         let Some(to) = words.pop().filter(|_| !words.is_empty()) else {
             return Err(format!("{word} requires at least two arguments, but only one was provided").into());
         };
-        if let Some(address) = words.iter().find(|w| w.starts_with("http://") || w.starts_with("https://")) {
-            return Err(format!(
-                "{word} failed: {address}: rn does not download files; put the file into the build context"
-            )
-            .into());
-        }
-        let context = match instruction.flag("from") {
-            Some(from) => self.files_of(from, &words, before).await?,
-            None => self.context.clone(),
-        };
-        let mut found = Vec::new();
-        for source in &words {
-            // Files of another stage or image were extracted under the last component of their path.
-            let source = if instruction.flag("from").is_some() { file_name(source) } else { source };
-            let here = blocking(|| context.find(source));
-            if here.is_empty() {
+        let mut sources = Vec::new();
+        for path in &words {
+            let is_address = path.starts_with("http://") || path.starts_with("https://");
+            let (context, pattern) = match instruction.flag("from") {
+                _ if is_address && word == "COPY" => {
+                    return Err("COPY failed: source can't be a URL for COPY".to_owned().into());
+                }
+                _ if is_address => (self.download(path, &to).await?, "*".to_owned()),
+                Some(from) => self.files_of(from, path, before).await?,
+                None => (self.context.clone(), path.clone()),
+            };
+            let found = blocking(|| context.find(&pattern));
+            // A pattern may match nothing if others do.
+            if found.is_empty() && !path.contains(WILDCARDS) {
                 return Err(format!(
-                    "{word} failed: file not found in build context or excluded by .dockerignore: stat {source}: file does not exist"
+                    "{word} failed: file not found in build context or excluded by .dockerignore: stat {path}: file does not exist"
                 )
                 .into());
             }
-            found.extend(here);
+            let unpacks = word == "ADD" && !is_address;
+            sources.extend(found.into_iter().map(|found| Source {
+                context: context.clone(),
+                found,
+                unpacks,
+            }));
         }
-        if found.len() > 1 && !to.ends_with('/') {
+        let to = absolute(stage, &to);
+        if sources.is_empty() {
+            return Err(format!("{word} failed: no source files were specified").into());
+        }
+        if sources.len() > 1 && !to.ends_with('/') {
             return Err(format!(
                 "When using {word} with more than one source file, the destination must be a directory and end with a /"
             )
             .into());
         }
         let owner = expand::whole(instruction.flag("chown").unwrap_or_default(), &lookup)?;
-        let copy = Copy { context, found, to: absolute(stage, &to), unpacks: word == "ADD", owner };
-        let digest = blocking(|| copy.context.digest(&copy.found)).map_err(internal)?;
+        let copy = Copy { sources, to, owner };
+        let digest = blocking(|| copy.digest()).map_err(internal)?;
         stage.advance(&format!("{word} {digest} {} {}", copy.owner, copy.to));
         let text = format!("/bin/sh -c #(nop) {word} {digest} in {} ", copy.to);
         let layer = match self.use_cache(stage).await? {
@@ -425,27 +482,46 @@ impl Build {
         self.print_key(stage).await
     }
 
-    /// Files of another stage or image, as a build context.
-    async fn files_of(&self, from: &str, paths: &[String], before: &[Stage]) -> Result<BuildContext> {
+    /// A file of a web server, as a build context.
+    async fn download(&self, address: &str, to: &str) -> Result<BuildContext> {
+        let images = &self.runtime.images;
+        let downloaded = images.registries.download(address).await;
+        let Download { file, name } = downloaded.map_err(|error| format!("ADD failed: {error}"))?;
+        if name.is_empty() && to.ends_with('/') {
+            return Err(format!("ADD failed: cannot determine filename for source {address}").into());
+        }
+        let name = if name.is_empty() { "__unnamed__" } else { &name };
+        Ok(blocking(|| BuildContext::of_file(file, name, &images.store.new_dir()))?)
+    }
+
+    /// Files of another stage or image as a build context, and what `path` is in it.
+    async fn files_of(&self, from: &str, path: &str, before: &[Stage]) -> Result<(BuildContext, String)> {
         let runtime = &self.runtime;
         let by_number = from.parse::<usize>().ok().and_then(|n| before.get(n));
         let stage = before.iter().rev().find(|stage| stage.name.eq_ignore_ascii_case(from)).or(by_number);
         let id = ContainerId::random();
         let (image, interim) = match stage {
             Some(stage) => (self.interim_image(stage, &id)?, true),
-            None => (self.image_named(from).await?.id, false),
+            None => (self.image_named(from, self.platform.clone()).await?.id, false),
         };
         let spec = ContainerSpec { image: image.clone(), ..ContainerSpec::default() };
+        // With wildcards, all of the directory before the first one is needed.
+        let wild = path.find(WILDCARDS).map(|at| path[..at].rfind('/').map_or(0, |slash| slash + 1));
+        let (fixed, rest) = path.split_at(wild.unwrap_or(path.len()));
+        let part = |path| {
+            let (id, spec) = (&id, &spec);
+            async move {
+                let (_, pieces) = runtime.files.read(id, Some(spec), path).await?;
+                Result::Ok(runtime.images.context(Chunks::from(pieces)).await?)
+            }
+        };
         let read = async {
-            let [path] = paths else {
-                return Err("in rn, COPY --from takes only one source; write one instruction for each"
-                    .to_owned()
-                    .into());
-            };
-            let path = path.trim_end_matches('/');
-            let (_, pieces) =
-                runtime.files.read(&id, Some(&spec), if path.is_empty() { "/" } else { path }).await?;
-            Ok(runtime.images.context(Chunks::from(pieces)).await?)
+            let (context, pattern) = (part(fixed).await?, format!("{}/{rest}", file_name(fixed)));
+            match blocking(|| context.has_broken_link(&pattern)) {
+                // It may lead anywhere.
+                true => Ok((part("/").await?, path.to_owned())),
+                false => Ok((context, pattern)),
+            }
         };
         let read = read.await;
         runtime.files.discard(&id).await;
@@ -465,15 +541,15 @@ impl Build {
                 who => blocking(|| runtime.images.user_in(&image, who))?,
             };
             let into_dir = copy.to.ends_with('/') || runtime.files.is_dir(&id, &spec, &copy.to).await?;
-            for found in &copy.found {
+            for Source { context, found, unpacks } in &copy.sources {
                 let (parent, name) = copy.to.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
-                if let Some(archive) = blocking(|| copy.context.archive(found)).filter(|_| copy.unpacks) {
+                if let Some(archive) = blocking(|| context.archive(found)).filter(|_| *unpacks) {
                     runtime.files.put_into(&id, &spec, &copy.to, archive, None).await?;
                 } else if found.is_dir || into_dir {
-                    let archive = copy.context.pack(found, &found.name())?;
+                    let archive = context.pack(found, &found.name())?;
                     runtime.files.put_into(&id, &spec, &copy.to, archive, Some(owner)).await?;
                 } else {
-                    let archive = copy.context.pack(found, name)?;
+                    let archive = context.pack(found, name)?;
                     runtime.files.put_into(&id, &spec, parent, archive, Some(owner)).await?;
                 }
             }
@@ -484,6 +560,21 @@ impl Build {
         self.remove_interim(&image).await;
         layer
     }
+}
+
+/// The variables that BuildKit defines before the first stage. Dockerfiles choose their downloads by them.
+fn platform_arguments(target: &Platform) -> BTreeMap<String, String> {
+    let variables = |(role, platform): (&str, Platform)| {
+        let whole = platform.to_string();
+        [
+            ("PLATFORM", whole),
+            ("OS", platform.os),
+            ("ARCH", platform.architecture),
+            ("VARIANT", platform.variant),
+        ]
+        .map(|(name, value)| (format!("{role}{name}"), value))
+    };
+    [("BUILD", Platform::own()), ("TARGET", target.clone())].into_iter().flat_map(variables).collect()
 }
 
 fn is_proxy(name: &str) -> bool {

@@ -54,10 +54,10 @@ impl Instruction {
         let mut names = self.flags.iter().map(|(name, _)| name.as_str());
         match names.find(|name| !known.contains(name)) {
             None => Ok(()),
-            Some(name @ ("mount" | "network" | "security" | "link" | "parents" | "exclude" | "checksum")) => {
-                Err(ApiError::unsupported(format!("the --{name} option requires BuildKit"))
-                    .help("rn has no BuildKit: leave it out"))
-            }
+            Some(
+                name @ ("mount" | "network" | "security" | "chmod" | "parents" | "exclude" | "checksum"),
+            ) => Err(ApiError::unsupported(format!("the --{name} option requires BuildKit"))
+                .help("rn has no BuildKit: leave it out")),
             Some(name) => Err(ApiError::invalid(format!("unknown flag: --{name}"))),
         }
     }
@@ -96,11 +96,11 @@ pub fn instruction(line: &str) -> Result<Instruction, String> {
 /// Parses a whole file.
 ///
 /// # Errors
-/// The file is empty, or a line is not valid; names the line.
+/// A line is not valid; names the line.
 pub fn parse(text: &str) -> Result<Vec<Instruction>, ApiError> {
     let mut escape = '\\';
     let (mut all, mut open, mut directives) = (Vec::new(), None::<(usize, String)>, true);
-    for (number, line) in (1..).zip(text.lines()) {
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         let trimmed = line.trim();
         if let Some(comment) = trimmed.strip_prefix('#') {
             let directive = comment.split_once('=').filter(|_| directives);
@@ -140,14 +140,11 @@ pub fn parse(text: &str) -> Result<Vec<Instruction>, ApiError> {
     if let Some((begin, whole)) = open {
         all.push(instruction(whole.trim()).map_err(|why| wrong(begin, &why))?);
     }
-    if all.is_empty() {
-        return Err(ApiError::invalid("the Dockerfile cannot be empty"));
-    }
     Ok(all)
 }
 
 fn wrong(line: usize, why: &str) -> ApiError {
-    ApiError::invalid(format!("dockerfile parse error line {line}: {why}"))
+    ApiError::invalid(format!("dockerfile parse error on line {line}: {why}"))
 }
 
 #[cfg(test)]
@@ -180,11 +177,9 @@ mod tests {
 
     #[test]
     fn errors_name_their_line() {
-        for (text, words) in [
-            ("", "cannot be empty"),
-            ("FROM x\nFOO y", "line 2: unknown instruction: FOO"),
-            ("FROM x\n\nRUN", "line 3: RUN requires"),
-        ] {
+        for (text, words) in
+            [("FROM x\nFOO y", "line 2: unknown instruction: FOO"), ("FROM x\n\nRUN", "line 3: RUN requires")]
+        {
             assert!(parse(text).unwrap_err().message.contains(words), "{text}");
         }
     }

@@ -1,16 +1,17 @@
 //! Builds images like Docker's classic builder (without BuildKit). Each step that changes files adds a layer;
 //! it is skipped if an earlier build has had the same steps up to it.
 //!
-//! `dockerfile`, `expand` and `ignore` parse, `stage` holds the image so far, and `build` executes.
+//! `dockerfile` and `expand` parse, `git` fetches a context, `stage` holds the image so far, and `build` executes.
 
 mod build;
 mod dockerfile;
 mod expand;
 mod failure;
-mod ignore;
+mod git;
 mod stage;
 
 use concurrency::blocking;
+use dockerignore::Patterns;
 use image::{BuildContext, Chunks};
 use proto::{
     error::ApiError,
@@ -19,8 +20,8 @@ use proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::{build::Build, dockerfile::Instruction};
-use crate::images::{Images, check_own_platform, reference};
+use self::{build::Build, dockerfile::Instruction, git::Repository};
+use crate::images::{Images, platform, reference};
 
 /// Messages buffered for the client, for which a build then waits.
 const PROGRESS_BUFFER: usize = 64;
@@ -38,40 +39,78 @@ impl Builds {
         context: Chunks,
         options: BuildOptions,
     ) -> Result<ReceiverStream<BuildProgress>, ApiError> {
-        check_own_platform("a build", &options.platform)?;
+        let platform =
+            Some(options.platform.as_str()).filter(|text| !text.is_empty()).map(platform).transpose()?;
         let names = options.names.iter().map(|name| reference(name)).collect::<Result<_, _>>()?;
         let images = self.images.clone();
         let Images { runtime, containers } = images.clone();
-        let context = runtime.images.context(context).await?;
+        let context = match options.remote.as_str() {
+            "" => runtime.images.context(context).await?,
+            remote => {
+                drop(context);
+                self.remote_context(remote).await?
+            }
+        };
         let instructions = blocking(|| read_dockerfile(&context, &options.dockerfile))?;
+        check_stages(&instructions, &options.target)?;
         let sources = options.cache_from.iter().filter_map(|name| runtime.images.store.id_of(name)).collect();
         let sources = Some(sources).filter(|_| !options.cache_from.is_empty());
         let (out, progress) = mpsc::channel(PROGRESS_BUFFER);
-        let build = Build { runtime, containers, images, options, names, context, out, sources };
+        let build = Build { runtime, containers, images, options, platform, names, context, out, sources };
         tokio::spawn(build.run(instructions));
         Ok(progress.into())
     }
-}
 
-fn read_dockerfile(context: &BuildContext, file: &str) -> Result<Vec<Instruction>, ApiError> {
-    let file = if file.is_empty() { "Dockerfile" } else { file };
-    let text = context
-        .text(file)
-        .map_err(|_| ApiError::invalid(format!("Cannot locate specified Dockerfile: {file}")))?;
-    // Clients always send these two files.
-    if let Ok(patterns) = context.text(".dockerignore") {
-        for sent in [".dockerignore", file] {
-            if ignore::is_ignored(&patterns, sent) {
-                context.remove(sent);
-            }
+    async fn remote_context(&self, remote: &str) -> Result<BuildContext, ApiError> {
+        let images = &self.images.runtime.images;
+        let below = images.store.new_dir();
+        if let Some(repository) = Repository::parse(remote) {
+            return repository.context(&below).await;
         }
+        let file = images.registries.download(remote).await?.file;
+        Ok(blocking(|| BuildContext::of_download(file, &below))?)
     }
-    dockerfile::parse(&text)
 }
 
-/// Parses the bytes as a Dockerfile, for the fuzz target and a short test.
+fn read_dockerfile(context: &BuildContext, named: &str) -> Result<Vec<Instruction>, ApiError> {
+    let candidates =
+        if matches!(named, "" | "Dockerfile") { ["Dockerfile", "dockerfile"] } else { [named; 2] };
+    let found = candidates.into_iter().find_map(|file| Some((file, context.text(file).ok()?)));
+    let (file, text) = found
+        .ok_or_else(|| ApiError::invalid(format!("Cannot locate specified Dockerfile: {}", candidates[0])))?;
+    // Clients leave out what is ignored, except for these two files.
+    if let Some(patterns) =
+        context.text(dockerignore::FILE).ok().and_then(|text| text.parse::<Patterns>().ok())
+    {
+        let sent = [dockerignore::FILE, file].map(dockerignore::clean);
+        sent.iter().filter(|path| patterns.excludes(path)).for_each(|path| context.remove(path));
+    }
+    match dockerfile::parse(&text)? {
+        none if none.is_empty() => Err(ApiError::invalid(format!("the Dockerfile ({file}) cannot be empty"))),
+        instructions => Ok(instructions),
+    }
+}
+
+/// Finds before the first step what would only show after the last.
+fn check_stages(instructions: &[Instruction], target: &str) -> Result<(), ApiError> {
+    if instructions.iter().find(|first| first.word != "ARG").is_none_or(|first| first.word != "FROM") {
+        return Err(ApiError::invalid("no build stage in current context"));
+    }
+    let mut stages = instructions.iter().filter(|instruction| instruction.word == "FROM").enumerate();
+    let is_target = |(number, from): (usize, &Instruction)| {
+        let name = from.rest.split_whitespace().nth(2).unwrap_or_default();
+        name.eq_ignore_ascii_case(target) || target.parse() == Ok(number)
+    };
+    match target.is_empty() || stages.any(is_target) {
+        true => Ok(()),
+        false => Err(ApiError::invalid(format!("target stage {target:?} could not be found"))),
+    }
+}
+
+/// Parses the bytes as a Dockerfile and as `.dockerignore`, for the fuzz target and a short test.
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(bytes: &[u8]) {
+    let _ = String::from_utf8_lossy(bytes).parse().map(|patterns: Patterns| patterns.excludes("a/b"));
     for instruction in dockerfile::parse(&String::from_utf8_lossy(bytes)).into_iter().flatten() {
         let _ = expand::words(&instruction.rest, &|name: &str| Some(name.to_owned()));
     }

@@ -2,15 +2,15 @@
 
 mod commit;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, io::Read, sync::Arc};
 
 use concurrency::blocking;
 use image::{
     Chunks, Credentials, Image, ImageError, ImportOptions, Loaded, Pieces, Platform, Progress, PruneFilter,
-    Pushed, RegistryConfig, Removed, Resolved, is_repository,
+    Pushed, RegistryConfig, RemoveOptions, Removed, Resolved, SearchResult, is_repository,
 };
 use proto::{
-    error::ApiError,
+    error::{ApiError, Kind},
     model::{ContainerId, Event, EventKind, ImageView, PullProgress, PushProgress, RegistryAuth},
     parse::Reference,
 };
@@ -67,16 +67,21 @@ impl Images {
 
     /// Adds a name to an image.
     pub fn tag(&self, key: &str, name: &str) -> Result<(), ApiError> {
+        if reference(name)?.name() == "sha256" {
+            return Err(ApiError::invalid(
+                "refusing to create an ambiguous tag using digest algorithm as name",
+            ));
+        }
         blocking(|| self.runtime.images.store.tag(key, name))?;
         self.publish_named("tag", name);
         Ok(())
     }
 
     /// Removes an image, or one of its names. Completes even if the caller stops waiting.
-    pub async fn remove(&self, key: String, force: bool) -> Result<Removed, ApiError> {
+    pub async fn remove(&self, key: String, options: RemoveOptions) -> Result<Removed, ApiError> {
         let this = self.clone();
         let removal = tokio::spawn(async move {
-            Ok(this.runtime.images.remove(&key, force).await.inspect(|r| this.publish_removed(r))?)
+            Ok(this.runtime.images.remove(&key, options).await.inspect(|r| this.publish_removed(r))?)
         });
         removal.await.map_err(internal)?
     }
@@ -111,15 +116,18 @@ impl Images {
     /// Makes an image of a root file system and returns its id.
     pub async fn import(
         &self,
-        archive: Chunks,
+        archive: impl Read + Send + 'static,
         options: ImportOptions,
-        platform: &str,
     ) -> Result<String, ApiError> {
-        check_own_platform("an import", platform)?;
         let name = options.reference.clone();
         let id = self.runtime.images.import(archive, options).await?;
         self.publish("import", &id, &name);
         Ok(id)
+    }
+
+    /// The same for an archive on a web server.
+    pub async fn import_from(&self, address: &str, options: ImportOptions) -> Result<String, ApiError> {
+        self.import(self.runtime.images.registries.download(address).await?.file, options).await
     }
 
     /// Loads what [`Images::save`] or `docker save` has written.
@@ -147,9 +155,11 @@ impl Images {
         platform: &str,
     ) -> Result<Transfer<PullProgress>, ApiError> {
         let name = reference(name)?;
-        let credentials = credentials_for(&name, auth);
+        let credentials = auth.and_then(Credentials::new);
         let names = match name.is_name_only() {
-            true => self.runtime.images.registries.tags(&name, credentials.as_ref()).await?,
+            true => {
+                self.runtime.images.registries.tags(&name, credentials.as_ref()).await.map_err(not_pulled)?
+            }
             false => vec![name],
         };
         Ok(self.pull_each(names, credentials, self::platform(platform)?))
@@ -174,7 +184,7 @@ impl Images {
             for image in names {
                 let pulling =
                     this.runtime.images.registries.pull(&image, credentials.as_ref(), &platform, &report);
-                let (pulled, name) = (pulling.await?, image.to_string());
+                let (pulled, name) = (pulling.await.map_err(not_pulled)?, image.to_string());
                 this.publish("pull", &name, image.name());
                 let _ = out
                     .send(Ok(PullProgress::Done { digest: pulled.digest, newer: pulled.newer, name }))
@@ -201,14 +211,14 @@ impl Images {
                     .collect::<Result<_, _>>()?
             }
         };
-        if names.is_empty() || names.iter().any(|name| store.id_of(&name.tagged()).is_none()) {
-            return Err(ApiError::not_found(format!(
-                "An image does not exist locally with the tag: {repository}"
-            )));
-        }
-        let (this, credentials) = (self.clone(), auth.map(credentials));
+        let is_missing = names.is_empty() || names.iter().any(|name| store.id_of(&name.tagged()).is_none());
+        let (this, credentials) = (self.clone(), auth.and_then(Credentials::new));
         Ok(transfer(async move |out| {
+            let missing = format!("An image does not exist locally with the tag: {repository}");
             let _ = out.send(Ok(PushProgress::Started { repository })).await;
+            if is_missing {
+                return Err(ApiError::not_found(missing));
+            }
             let report = |id, step| _ = out.try_send(Ok(PushProgress::Layer { id, step }));
             for name in names {
                 let pushed = this.runtime.images.registries.push(&name, credentials.as_ref(), &report).await;
@@ -232,14 +242,29 @@ impl Images {
                 "image {name} was loaded on this node and is not from a registry"
             )));
         }
-        let credentials = credentials_for(&reference, auth);
-        Ok(self.runtime.images.registries.resolve(&reference, credentials.as_ref()).await?)
+        let credentials = auth.and_then(Credentials::new);
+        let resolved = self.runtime.images.registries.resolve(&reference, credentials.as_ref()).await;
+        resolved.map_err(|error| match error {
+            ImageError::NoSuchImage { why, .. } => ApiError::not_found(why),
+            error => error.into(),
+        })
     }
 
-    /// Checks credentials with their registry.
-    pub async fn login(&self, auth: RegistryAuth) -> Result<(), ApiError> {
+    /// Checks credentials with their registry. Returns the identity token, if it issues one.
+    pub async fn login(&self, auth: RegistryAuth) -> Result<Option<String>, ApiError> {
         let server = auth.server.clone();
-        Ok(self.runtime.images.registries.login(&server, &credentials(auth)).await?)
+        Ok(self.runtime.images.registries.login(&server, Credentials::new(auth).as_ref()).await?)
+    }
+
+    /// Searches Docker Hub, or the registry that the term begins with.
+    pub async fn search(
+        &self,
+        term: &str,
+        limit: u32,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Vec<SearchResult>, ApiError> {
+        let credentials = auth.and_then(Credentials::new);
+        Ok(self.runtime.images.registries.search(term, limit, credentials.as_ref()).await?)
     }
 
     /// Applies new settings to later pulls and pushes.
@@ -297,18 +322,13 @@ pub fn platform(text: &str) -> Result<Platform, ApiError> {
     if text.is_empty() { Ok(Platform::own()) } else { Ok(Platform::parse(text)?) }
 }
 
-pub(crate) fn check_own_platform(operation: &str, text: &str) -> Result<(), ApiError> {
-    if platform(text)? == Platform::own() {
-        return Ok(());
+/// As in Docker, an image that is denied is not found: registries do not tell the two apart.
+fn not_pulled(error: ImageError) -> ApiError {
+    match error {
+        ImageError::NoSuchImage { image, why } => {
+            ApiError::not_found(format!("manifest for {image} not found: {why}"))
+        }
+        ImageError::Registry { denied: true, .. } => ApiError { kind: Kind::NotFound, ..error.into() },
+        error => error.into(),
     }
-    Err(ApiError::unsupported(format!("{operation} for {text} is not supported by rn; leave it out")))
-}
-
-fn credentials(auth: RegistryAuth) -> Credentials {
-    Credentials { username: auth.username, password: auth.password }
-}
-
-/// The credentials, if they are for the image's registry.
-pub(crate) fn credentials_for(image: &Reference, auth: Option<RegistryAuth>) -> Option<Credentials> {
-    auth.filter(|auth| !auth.username.is_empty() && auth.server == image.registry()).map(credentials)
 }

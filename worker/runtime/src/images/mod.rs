@@ -5,7 +5,7 @@ use std::{io::Read, sync::Arc};
 use concurrency::blocking;
 use image::{
     BuildContext, Credentials, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded, Pieces,
-    Platform, Progress, PruneFilter, Registries, Removed, UnusedLayers, Users,
+    Platform, Progress, PruneFilter, Registries, RemoveOptions, Removed, UnusedLayers, Users,
 };
 use proto::{
     model::{Event, EventKind},
@@ -81,9 +81,9 @@ impl Images {
     }
 
     /// Removes a name, and the image with its last name. An error if a container uses the image.
-    pub async fn remove(&self, key: &str, force: bool) -> Result<Removed> {
+    pub async fn remove(&self, key: &str, options: RemoveOptions) -> Result<Removed> {
         let key = key.to_owned();
-        self.remove_with(move |store, users| store.remove(&key, force, users)).await
+        self.remove_with(move |store, users| store.remove(&key, options, users)).await
     }
 
     /// Removes unused images that match the filter.

@@ -2,13 +2,15 @@
 
 use std::{fs, io::Write, os::unix::fs::MetadataExt};
 
-use image::{ImageError, Platform, PruneFilter};
+use image::{ImageError, Platform, PruneFilter, RemoveOptions};
 use runtime::{Runtime, RuntimeError};
 
 use crate::{
     lab::{Lab, busybox_tar, chunks, skip},
     words,
 };
+
+pub const FORCE: RemoveOptions = RemoveOptions { force: true, keep_parents: false };
 
 /// The SHA-256 digest of these bytes, as `sha256:…`.
 pub fn digest(bytes: &[u8]) -> String {
@@ -237,14 +239,14 @@ async fn image_in_use_is_kept() {
             assert!(error.to_string().contains(word), "{word:?} in {error}");
         }
     };
-    let removed = lab.runtime.images.remove("one:latest", false).await.unwrap();
+    let removed = lab.runtime.images.remove("one:latest", RemoveOptions::default()).await.unwrap();
     assert_eq!((removed.untagged, removed.deleted), (words(&["one:latest"]), vec![]));
     says(
-        lab.runtime.images.remove("one:1", false).await,
+        lab.runtime.images.remove("one:1", RemoveOptions::default()).await,
         &["conflict: unable to remove repository reference \"one:1\" (must force)", short, &one.id[7..19]],
     );
     says(
-        lab.runtime.images.remove(&one.id, true).await,
+        lab.runtime.images.remove(&one.id, FORCE).await,
         &[
             "conflict: unable to delete",
             "(cannot be forced) - image is being used by running container",
@@ -252,7 +254,7 @@ async fn image_in_use_is_kept() {
         ],
     );
     // Two images have no name, and one of them is not used by a container.
-    let forced = lab.runtime.images.remove("one:1", true).await.unwrap();
+    let forced = lab.runtime.images.remove("one:1", FORCE).await.unwrap();
     assert_eq!((forced.untagged, forced.deleted), (words(&["one:1"]), vec![]));
     let pruned = lab.runtime.images.prune(PruneFilter::default()).await.unwrap();
     assert_eq!((pruned.images.len(), fs::read_dir(&layers).unwrap().count()), (1, 2), "{pruned:?}");
@@ -265,7 +267,10 @@ async fn image_in_use_is_kept() {
 
     // Images of stopped containers can be removed by force. Labels, age and names exclude images from pruning.
     lab.runtime.stop(&id, 9, std::time::Duration::ZERO).await.unwrap();
-    says(lab.runtime.images.remove(&one.id, false).await, &["(must be forced)", "stopped container", short]);
+    says(
+        lab.runtime.images.remove(&one.id, RemoveOptions::default()).await,
+        &["(must be forced)", "stopped container", short],
+    );
     lab.runtime.delete(&id, false).await.unwrap();
     let labels = |text: &str| vec![(text.to_owned(), None)];
     for spared in [
@@ -294,7 +299,7 @@ async fn bad_archives_leave_nothing() {
         return;
     }
     let lab = Lab::new().await;
-    lab.runtime.images.remove("busybox", true).await.unwrap();
+    lab.runtime.images.remove("busybox", FORCE).await.unwrap();
     let good = layer(&[Entry::File("a", "b")]);
     let with = |manifest: &str, config: Vec<u8>, content: &[u8]| {
         archive(
@@ -315,7 +320,7 @@ async fn bad_archives_leave_nothing() {
     let cases: Vec<(Vec<u8>, &str)> = vec![
         (b"not a tar at all".repeat(100), "not a tar, but text"),
         (gzip(&b"not a tar at all".repeat(100)), "not a tar, but text"),
-        (b"\xfd7zXZ\0".repeat(100), "xz -d"),
+        (b"\x04\x22\x4d\x18".repeat(200), "lz4 -d"),
         (b"\x7fELF\x02\x01".repeat(100), "a program (ELF)"),
         (Vec::new(), "empty"),
         (archive(&[("root/file".into(), b"x".to_vec())], &[]), "rnctl import"),
@@ -336,7 +341,7 @@ async fn bad_archives_leave_nothing() {
     }
     // Files in the archive that do not belong to the image may be malformed.
     assert_eq!(lab.runtime.images.load(chunks(damaged), Platform::own()).await.unwrap().len(), 1);
-    lab.runtime.images.remove("x:1", true).await.unwrap();
+    lab.runtime.images.remove("x:1", FORCE).await.unwrap();
     let images = lab.config.data_root.join("images");
     for name in ["layers", "images", "new"] {
         assert_eq!(fs::read_dir(images.join(name)).unwrap().count(), 0, "{name}");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use image::{ImageError, ImportOptions, PruneFilter};
+use image::{ImageError, ImportOptions, PruneFilter, RemoveOptions};
 use runtime::{ExecConfig, Runtime, RuntimeError, ShimRuntime};
 
 use crate::{
@@ -40,13 +40,13 @@ async fn images_come_and_go() {
     assert_eq!(lab.log(&id).await, "hi\n");
 
     assert!(matches!(
-        lab.runtime.images.remove("other:1", false).await,
+        lab.runtime.images.remove("other:1", RemoveOptions::default()).await,
         Err(RuntimeError::Image(ImageError::Conflict(_)))
     ));
     lab.runtime.delete(&id, false).await.unwrap();
-    let removed = lab.runtime.images.remove("other:1", false).await.unwrap();
+    let removed = lab.runtime.images.remove("other:1", RemoveOptions::default()).await.unwrap();
     assert_eq!((removed.untagged, removed.deleted), (words(&["other:1"]), vec![other]));
-    let removed = lab.runtime.images.remove("busybox", false).await.unwrap();
+    let removed = lab.runtime.images.remove("busybox", RemoveOptions::default()).await.unwrap();
     assert_eq!(removed.deleted.len(), 2, "the image and its layer");
     assert_eq!(fs::read_dir(lab.runtime.images.store.layers_dir()).unwrap().count(), 0);
 
@@ -63,7 +63,7 @@ async fn images_come_and_go() {
     lab.runtime.images.import(chunks(evil.into_inner().unwrap()), ImportOptions::default()).await.unwrap();
     assert!(!std::path::Path::new("/tmp/rn-escaped").exists(), "the archive led out");
     let evil = lab.runtime.images.store.list();
-    lab.runtime.images.remove(&evil[0].id, false).await.unwrap();
+    lab.runtime.images.remove(&evil[0].id, RemoveOptions::default()).await.unwrap();
     let mut cut = busybox_tar();
     cut.truncate(700_000);
     for bytes in [b"not a tar at all".repeat(100), Vec::new(), cut] {

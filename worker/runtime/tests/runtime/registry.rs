@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    archives::{config, digest, gzip, top_layer},
+    archives::{FORCE, config, digest, gzip, top_layer},
     lab::{Lab, busybox_tar, skip},
     words,
 };
@@ -243,7 +243,7 @@ async fn a_pull_survives_what_registries_do() {
 
     // Wrong content is detected. It is requested again, but not without a limit.
     for (lies, fine) in [(1, true), (9, false)] {
-        lab.runtime.images.remove(&format!("{addr}/web:1"), true).await.unwrap();
+        lab.runtime.images.remove(&format!("{addr}/web:1"), FORCE).await.unwrap();
         served.lock().unwrap().moods.insert(top_digest.clone(), Mood::Lies(lies));
         let result = registries.pull(&name, None, &Platform::own(), &hear).await;
         assert_eq!(result.is_ok(), fine, "{result:?}");

@@ -1,0 +1,34 @@
+//! What BuildKit's clients are told.
+
+use axum::{body::Body, response::Response};
+use http::{HeaderValue, Request, StatusCode, header};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+
+use super::Answer;
+
+/// `POST /grpc` and `POST /session`.
+///
+/// If the upgrade to HTTP/2 is refused, buildx does not show why: it starts BuildKit in a container, and builds an image
+/// that never arrives here. So the upgrade succeeds, and each call fails with the way out, which buildx prints first.
+pub async fn refuse(mut request: Request<Body>) -> Answer {
+    if request.uri().path() != "/grpc" || !request.headers().contains_key(header::UPGRADE) {
+        return Err(docker_api::build::no_buildkit().into());
+    }
+    tokio::spawn(fail_calls(hyper::upgrade::on(&mut request)));
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("h2c"));
+    Ok(response)
+}
+
+/// Ends when the client disconnects.
+async fn fail_calls(upgrading: OnUpgrade) -> Option<()> {
+    let mut connection = h2::server::handshake(TokioIo::new(upgrading.await.ok()?)).await.ok()?;
+    loop {
+        let (_, mut respond) = connection.accept().await?.ok()?;
+        let status = tonic::Status::unimplemented(docker_api::build::no_buildkit().message);
+        let _ = respond.send_response(status.into_http::<()>(), true);
+    }
+}
