@@ -158,6 +158,8 @@ pub enum Command {
     Logs(container::LogsArgs),
     /// Show details of containers, images, services, networks, nodes or tasks as JSON
     Inspect(inspect::InspectArgs),
+    /// Build an image from a Dockerfile
+    Build(Box<image::BuildArgs>),
     /// Create an image from an archive of a root file system
     Import(image::ImportArgs),
     /// List this machine's images
@@ -176,6 +178,8 @@ pub enum Command {
     Pull(image::PullArgs),
     /// Give an image another tag
     Tag(image::TagArgs),
+    /// Search a registry for images
+    Search(image::SearchArgs),
     /// Log in to a registry and store the credentials
     Login(login::LoginArgs),
     /// Remove the stored credentials for a registry

@@ -67,6 +67,20 @@ pub fn path() -> Option<PathBuf> {
     Some(dir.join("config.json"))
 }
 
+/// Whether `--config` was given.
+pub fn is_dir_given() -> bool {
+    DIR.get().is_some()
+}
+
+/// The file of Docker's client: `$DOCKER_CONFIG/config.json`, or `~/.docker/config.json`.
+pub fn dockers_path() -> Option<PathBuf> {
+    let dir = match std::env::var_os("DOCKER_CONFIG").filter(|dir| !dir.is_empty()) {
+        Some(dir) => PathBuf::from(dir),
+        None => PathBuf::from(std::env::var_os("HOME")?).join(".docker"),
+    };
+    Some(dir.join("config.json"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

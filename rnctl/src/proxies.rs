@@ -1,10 +1,10 @@
 //! Proxies for containers, from `proxies` in the client's configuration; new containers get them as environment variables.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::output::error_line;
+use crate::{config, output::error_line};
 
 /// Proxy URLs, and the hosts for which no proxy is used.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Deserialize)]
@@ -42,21 +42,12 @@ impl Proxies {
 
 /// The proxies for containers of this daemon: from rnctl's configuration or, if that has no `proxies`, from Docker's.
 pub fn of_daemon(own: Option<&ByDaemon>, host: &str) -> Proxies {
-    let dockers = || dockers_config().map(|path| read_dockers(&path)).unwrap_or_default();
+    let dockers = || config::dockers_path().map(|path| read_dockers(&path)).unwrap_or_default();
     pick(&own.cloned().unwrap_or_else(dockers), host)
 }
 
 fn pick(all: &ByDaemon, host: &str) -> Proxies {
     all.get(host).or_else(|| all.get("default")).cloned().unwrap_or_default()
-}
-
-/// The path: `$DOCKER_CONFIG/config.json`, or `~/.docker/config.json`.
-fn dockers_config() -> Option<PathBuf> {
-    let dir = match std::env::var_os("DOCKER_CONFIG") {
-        Some(dir) => PathBuf::from(dir),
-        None => PathBuf::from(std::env::var_os("HOME")?).join(".docker"),
-    };
-    Some(dir.join("config.json"))
 }
 
 /// If the file cannot be read, this is only a warning, as for rnctl's own.

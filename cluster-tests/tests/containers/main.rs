@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod build;
 mod cni;
 mod commands;
 mod flags;
@@ -10,5 +11,6 @@ mod images;
 mod log_drivers;
 mod logs;
 mod networking;
+mod registries;
 mod standalone;
 mod storage;

@@ -3,16 +3,14 @@
 use std::io::{IsTerminal, Read, Write};
 
 use clap::Args;
-use docker_api::image::auth::{AuthConfig, AuthStatus};
+use docker_api::image::auth::{self, AuthConfig, AuthStatus};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
-use proto::model::RegistryAuth;
 
 use crate::{
     api::Client,
     credentials::{Credentials, key},
     exit::Failure,
     output::{self, error_line},
-    parse::image::DEFAULT_REGISTRY,
 };
 
 /// Flags of `login`.
@@ -38,16 +36,6 @@ pub struct LogoutArgs {
     server: Option<String>,
 }
 
-/// Normalises a registry to `host[:port]`, without scheme and path.
-fn server(given: Option<&str>) -> String {
-    let text = given.unwrap_or(DEFAULT_REGISTRY);
-    let host = text.split_once("://").map_or(text, |(_, rest)| rest);
-    match host.split('/').next().unwrap_or(host) {
-        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
-        host => host.to_owned(),
-    }
-}
-
 /// Runs `login`: the daemon checks the credentials with the registry; they are stored here.
 pub async fn login(rn: &Client, args: LoginArgs) -> Result<(), Failure> {
     if args.password.is_some() {
@@ -56,9 +44,19 @@ pub async fn login(rn: &Client, args: LoginArgs) -> Result<(), Failure> {
     if args.password_stdin && args.username.is_none() {
         return Err(Failure::local("Must provide --username with --password-stdin"));
     }
-    let server = server(args.server.as_deref());
+    let server = auth::registry(args.server.as_deref().unwrap_or_default());
     let mut credentials = Credentials::load()?;
-    let known = credentials.get(&server);
+    let known = credentials.get(server);
+    if let Some(known) = known.as_ref().filter(|_| args.username.is_none() && args.password.is_none()) {
+        error_line("Authenticating with existing credentials...");
+        match rn.post(&["auth"]).body(known).json::<AuthStatus>().await {
+            Ok(answer) => {
+                output::line(&answer.status);
+                return Ok(());
+            }
+            Err(failure) => error_line(&failure.to_string()),
+        }
+    }
     let username = match args.username {
         Some(name) => name,
         None => {
@@ -84,27 +82,22 @@ pub async fn login(rn: &Client, args: LoginArgs) -> Result<(), Failure> {
     if username.is_empty() || password.is_empty() {
         return Err(Failure::local("Error: Username and password are both required"));
     }
-    let auth = RegistryAuth { server, username, password };
-    let asked = AuthConfig {
-        username: auth.username.clone(),
-        password: auth.password.clone(),
-        serveraddress: key(&auth.server),
-        ..AuthConfig::default()
-    };
-    let status = rn.post(&["auth"]).body(&asked).json::<AuthStatus>().await?.status;
-    credentials.put(&auth)?;
-    error_line(&format!(
-        "WARNING! Your password will be stored unencrypted in {}.",
-        credentials.path().display()
-    ));
+    let mut auth = AuthConfig { username, password, serveraddress: key(server), ..AuthConfig::default() };
+    let AuthStatus { status, identity_token } = rn.post(&["auth"]).body(&auth).json().await?;
+    if !identity_token.is_empty() {
+        (auth.password, auth.identitytoken) = (String::new(), identity_token);
+    }
+    if let Some(path) = credentials.put(&auth)? {
+        error_line(&format!("WARNING! Your credentials are stored unencrypted in {}.", path.display()));
+    }
     output::line(&status);
     Ok(())
 }
 
 /// Runs `logout`.
 pub fn logout(args: &LogoutArgs) -> Result<(), Failure> {
-    let server = server(args.server.as_deref());
-    if Credentials::load()?.remove(&server)? {
+    let server = auth::registry(args.server.as_deref().unwrap_or_default());
+    if Credentials::load()?.remove(server)? {
         output::line(&format!("Removing login credentials for {server}"));
     } else {
         output::line(&format!("Not logged in to {server}"));
@@ -135,21 +128,4 @@ fn ask(prompt: &str, echo: bool) -> Result<String, Failure> {
     }
     read.map_err(|e| failed(e.to_string()))?;
     Ok(line.trim().to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::server;
-
-    #[test]
-    fn servers_are_hosts() {
-        for (given, want) in [
-            (None, "docker.io"),
-            (Some("https://index.docker.io/v1/"), "docker.io"),
-            (Some("http://localhost:5000"), "localhost:5000"),
-            (Some("reg.example/team"), "reg.example"),
-        ] {
-            assert_eq!(server(given), want);
-        }
-    }
 }

@@ -72,6 +72,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Wait(args) => wait::run(&connect().await?, args).await,
         Command::Events(args) => events::run(&connect().await?, args).await,
         Command::Info(args) => system::info(&connect().await?, args).await,
+        Command::Search(args) => image::search(&connect().await?, args).await,
         Command::Login(args) => login::login(&connect().await?, args).await,
 
         Command::Container(command) => container(command).await,
@@ -100,6 +101,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 
         Command::Image(command) => image(command).await,
         Command::Images(args) => image(Image::Ls(args)).await,
+        Command::Build(args) => image(Image::Build(args)).await,
         Command::Import(args) => image(Image::Import(args)).await,
         Command::Rmi(args) => image(Image::Rm(args)).await,
         Command::Load(args) => image(Image::Load(args)).await,

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use bytes::Bytes;
 use clap::Args;
 use futures::{Stream, StreamExt};
 use serde_json::Value;
@@ -25,7 +26,7 @@ use crate::{
   rnctl import rootfs.tar hello:1
   tar -C rootfs -c . | rnctl import -c 'CMD [\"/bin/httpd\", \"-f\"]' - hello:1")]
 pub struct ImportArgs {
-    /// The archive, a tar that may be compressed with gzip, or '-' for standard input
+    /// The archive, a tar that may be compressed with gzip, zstd, xz or bzip2: a file, a URL, or '-' for standard input
     file: String,
     /// Name for the image; without one it only has an id
     #[arg(value_name = "NAME[:TAG]", default_value = "", hide_default_value = true)]
@@ -36,6 +37,9 @@ pub struct ImportArgs {
     /// Commit message
     #[arg(short, long, default_value = "", hide_default_value = true)]
     message: String,
+    /// Platform of the image: os/arch[/variant] [default: this machine's]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    platform: String,
 }
 
 /// Flags of `load`.
@@ -44,7 +48,7 @@ pub struct ImportArgs {
   docker save web:1 db:2 | rnctl load
   rnctl load -i images.tar.gz")]
 pub struct LoadArgs {
-    /// The archive, a tar that may be compressed with gzip or zstd [default: standard input]
+    /// The archive, a tar that may be compressed with gzip, zstd, xz or bzip2 [default: standard input]
     #[arg(short, long, value_name = "FILE")]
     input: Option<String>,
     /// Print only the names
@@ -80,11 +84,19 @@ async fn open(file: &str) -> Result<Box<dyn AsyncRead + Send + Unpin>, Failure> 
     Ok(Box::new(opened.map_err(|e| Failure::local(format!("cannot read {file}: {e}")))?))
 }
 
-/// Sends a file as the body of a request. If reading it fails, that is the reported error, and the daemon does not take the
-/// archive for complete.
-async fn send(request: Request<'_>, file: &str) -> Result<Response, Failure> {
+async fn send_file(request: Request<'_>, file: &str) -> Result<Response, Failure> {
+    send(request, bytes_of(open(file).await?), file).await
+}
+
+/// Sends an archive as the body of a request. If reading it fails, that is the reported error, and the daemon does not take
+/// the archive for complete.
+pub(super) async fn send(
+    request: Request<'_>,
+    bytes: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    file: &str,
+) -> Result<Response, Failure> {
     let broken = Arc::new(Mutex::new(None));
-    let bytes = noting(bytes_of(open(file).await?), broken.clone());
+    let bytes = noting(bytes, broken.clone());
     let answer = request.stream(TAR, bytes).send().await;
     let why: Option<String> = broken.lock().unwrap_or_else(PoisonError::into_inner).take();
     match why {
@@ -106,16 +118,16 @@ fn noting<T>(
 
 /// `import`.
 pub async fn import(rn: &Client, args: ImportArgs) -> Result<(), Failure> {
-    if args.file.contains("://") {
-        return Err(Failure::local(format!("cannot import {}: only files and '-' are supported", args.file))
-            .with_help(format!("download it first: curl -L {} | rnctl import - NAME[:TAG]", args.file)));
-    }
-    let mut request = rn.post(&["images", "create"]).query("fromSrc", "-");
+    let is_remote = args.file.starts_with("http://") || args.file.starts_with("https://");
+    let mut request =
+        rn.post(&["images", "create"]).query("fromSrc", if is_remote { &args.file } else { "-" });
+    request = request.text("platform", &args.platform);
     request = request.text("repo", &args.reference).text("message", &args.message);
     for change in &args.change {
         request = request.query("changes", change);
     }
-    let mut lines = send(request, &args.file).await?.lines::<Value>();
+    let answer = if is_remote { request.send().await } else { send_file(request, &args.file).await };
+    let mut lines = answer?.lines::<Value>();
     while let Some(line) = lines.next().await? {
         progress::check(&line)?;
         output::line(line["status"].as_str().unwrap_or_default());
@@ -130,7 +142,7 @@ pub async fn load(rn: &Client, args: LoadArgs) -> Result<(), Failure> {
         return Err(Failure::local("requested load from stdin, but stdin is empty"));
     }
     let request = rn.post(&["images", "load"]).query("quiet", 1).text("platform", &args.platform);
-    let mut lines = send(request, file).await?.lines::<Value>();
+    let mut lines = send_file(request, file).await?.lines::<Value>();
     while let Some(line) = lines.next().await? {
         progress::check(&line)?;
         let text = line["stream"].as_str().unwrap_or_default();

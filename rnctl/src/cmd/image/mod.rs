@@ -1,18 +1,22 @@
 //! Images of this machine.
 
 mod archive;
+mod build;
 mod history;
 mod progress;
 mod prune;
 mod pull;
+mod search;
 
 use clap::{Args, Subcommand};
 use proto::model::Timestamp;
 use serde_json::Value;
 
 pub use archive::{ImportArgs, LoadArgs, SaveArgs, import, load, save};
+pub use build::BuildArgs;
 pub use history::{HistoryArgs, history};
 pub use pull::{ContentTrustFlags, PullArgs, PushArgs, pull, pull_quietly, push};
+pub use search::{SearchArgs, search};
 
 use super::args::{InspectArgs, names};
 use crate::{
@@ -40,6 +44,8 @@ pub enum Command {
     /// Show details of images
     #[command(mut_args(names("IMAGE", "Images, by name or id")))]
     Inspect(InspectArgs),
+    /// Build an image from a Dockerfile
+    Build(Box<BuildArgs>),
     /// Create an image from an archive of a root file system
     Import(ImportArgs),
     /// Load images from an archive written by docker save, or in OCI format
@@ -84,7 +90,7 @@ pub struct RemoveArgs {
     /// Remove an image even if a container uses it
     #[arg(short, long)]
     force: bool,
-    /// Keep untagged images from which it was built; rnd always does
+    /// Keep untagged images from which it was built
     #[arg(long)]
     no_prune: bool,
     /// Images, by name or id
@@ -99,6 +105,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Inspect(args) => {
             args.print(async |key| rn.get(&["images", key, "json"]).object().await).await
         }
+        Command::Build(args) => build::build(rn, *args).await,
         Command::Import(args) => import(rn, args).await,
         Command::Load(args) => load(rn, args).await,
         Command::Pull(args) => pull(rn, args).await,

@@ -1,14 +1,15 @@
 //! `pull` and `push`.
 
-use base64::{Engine, engine::general_purpose::URL_SAFE};
+use std::sync::Once;
+
 use clap::Args;
-use docker_api::image::auth::AuthConfig;
+use docker_api::image::auth::{self, AuthConfig};
 use serde_json::Value;
 
 use super::progress::{self, Display};
 use crate::{
     api::{Client, JsonLines},
-    credentials::Credentials,
+    credentials::{self, HEADER as AUTH},
     exit::Failure,
     output::{self, error_line},
     parse::image::{DEFAULT_REGISTRY, registry},
@@ -18,7 +19,7 @@ use crate::{
 /// Docker's flag for pulling images without verifying their signatures, which rn never does.
 #[derive(Debug, Args)]
 pub struct ContentTrustFlags {
-    /// For compatibility with Docker; only true is accepted, because signatures are never verified
+    /// For compatibility with Docker; as there since version 29, signatures are never verified
     #[arg(long = "disable-content-trust", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
           require_equals = true, hide = true, value_parser = unverified)]
     _unverified: Option<bool>,
@@ -28,7 +29,12 @@ fn unverified(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "t" | "true" => Ok(true),
         "0" | "f" | "false" => {
-            Err("signatures are not verified: name the image by its digest (NAME@sha256:…)".into())
+            static WARNED: Once = Once::new();
+            // The command line may be parsed twice.
+            WARNED.call_once(|| {
+                error_line("WARNING: signatures are not verified; to pin an image, name it by its digest (NAME@sha256:…)");
+            });
+            Ok(false)
         }
         _ => Err("write true or false".into()),
     }
@@ -69,23 +75,9 @@ pub struct PushArgs {
     _trust: ContentTrustFlags,
 }
 
-/// The header for credentials, in lower case as in the crate `http`.
-const AUTH: &str = "x-registry-auth";
-
-/// The stored credentials for an image's registry in the header's format; empty ones if there are none.
+/// The header's value for an image. Older versions of dockerd require one for a push, even if it is empty.
 fn auth(image: &str) -> Result<String, Failure> {
-    let known = Credentials::load()?.get(registry(image));
-    let auth = known.map(|auth| AuthConfig {
-        username: auth.username,
-        password: auth.password,
-        serveraddress: auth.server,
-        ..AuthConfig::default()
-    });
-    let text = match auth {
-        Some(auth) => serde_json::to_vec(&auth).map_err(|e| Failure::local(e.to_string()))?,
-        None => b"{}".to_vec(),
-    };
-    Ok(URL_SAFE.encode(text))
+    Ok(credentials::for_image(image)?.unwrap_or_else(|| auth::encode(&AuthConfig::default())))
 }
 
 /// Whether a name has a tag or a digest.

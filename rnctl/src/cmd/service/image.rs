@@ -1,16 +1,15 @@
 //! Determines the digest of a service's image, and the credentials for pulling it.
 
-use base64::{Engine, engine::general_purpose::URL_SAFE};
 use clap::{Args, ValueEnum};
 use proto::parse::reference::Reference;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+pub use crate::credentials::{HEADER as AUTH, for_image as credentials};
 use crate::{
     api::Client,
-    credentials::Credentials,
     exit::Failure,
     output::error_line,
-    parse::image::{registry, tagged, without_digest},
+    parse::image::{tagged, without_digest},
 };
 
 /// When the registry is asked for the digest.
@@ -72,22 +71,6 @@ impl ImageFlags {
     pub fn asks_again(&self) -> bool {
         self.with_registry_auth || (!self.no_resolve_image && self.resolve_image == Resolve::Always)
     }
-}
-
-/// The header for credentials.
-pub const AUTH: &str = "x-registry-auth";
-
-/// The user's credentials for an image's registry in the header's format.
-///
-/// # Errors
-/// The file with the credentials cannot be read.
-pub fn credentials(image: &str) -> Result<Option<String>, Failure> {
-    let registry = registry(image);
-    let found = Credentials::load()?.get(registry);
-    Ok(found.map(|auth| {
-        let auth = json!({"username": auth.username, "password": auth.password, "serveraddress": registry});
-        URL_SAFE.encode(auth.to_string())
-    }))
 }
 
 /// The image with its current digest, so that all nodes run the same one. `None` if it does not come from a registry, or,
