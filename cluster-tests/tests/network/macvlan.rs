@@ -147,6 +147,11 @@ fn running_containers_come_and_go_and_modes_are_what_they_say() -> Result<()> {
         ensure!(client.pings(host, "shell", &outside));
         let routes = ask("exec shell ip route")?;
         ensure!(routes.contains("default via 172.17.0.1"), "whose network names a router: {routes}");
+        let alone = ask(&format!("run --rm --network lan {IMAGE} ip route"))?;
+        ensure!(
+            alone.contains("default via 10.77.0.1 "),
+            "the first address is taken for the router: {alone}"
+        );
         ask("network disconnect lan shell")?;
         ensure!(!ask("exec shell ip addr")?.contains("10.77.0."));
 

@@ -170,13 +170,13 @@ impl Network {
         self.allocation.iter().flat_map(|a| &a.subnets).find(|s| s.subnet.contains(&addr))
     }
 
-    /// The gateway for an address. On a parent device's segment it is the router that the user chose. None if the interface
-    /// itself routes (ipvlan L3).
+    /// The gateway for an address. On a parent device's segment it is the router that the user chose, else the first
+    /// address. None if the interface itself routes (ipvlan L3).
     pub fn gateway_of(&self, addr: IpAddr) -> Option<IpAddr> {
         let subnet = self.subnet_of(addr)?;
         match self.spec.driver.routing() {
             Routing::Segment => Some(self.next_hop(subnet)),
-            Routing::Router => self.spec.chosen_gateway(&subnet.subnet).filter(|_| !self.spec.internal),
+            Routing::Router => Some(subnet.gateway).filter(|router| !self.spec.internal && *router != addr),
             Routing::Interface => None,
         }
     }

@@ -20,12 +20,17 @@ fn hop(network: &Network, endpoint: &Endpoint, addr: IpAddr) -> Option<IpAddr> {
     }
 }
 
-/// Whether a network provides a default route for a family. On a parent device's segment that requires a router, which the
-/// user may not have given.
+/// Whether a network is known to have a router for a family. On a parent device's segment one is only assumed, unless the
+/// user has named it.
 fn has_default(network: &Network, endpoint: &Endpoint, v4: bool) -> bool {
     let addr = endpoint.addrs.iter().map(|a| a.addr).find(|a| a.is_ipv4() == v4);
-    network.spec.driver.routing() == Routing::Interface
-        || addr.is_some_and(|a| hop(network, endpoint, a).is_some())
+    match network.spec.driver.routing() {
+        Routing::Interface => true,
+        Routing::Router => {
+            addr.and_then(|a| network.spec.chosen_gateway(&network.subnet_of(a)?.subnet)).is_some()
+        }
+        Routing::Segment => addr.is_some_and(|a| hop(network, endpoint, a).is_some()),
+    }
 }
 
 /// The local network, with the workload's endpoint, that provides the default route of a family. In this order: the highest
