@@ -59,12 +59,6 @@ fn invalid_options_are_refused_at_creation() -> Result<()> {
             vec!["nope", "doesn't exist", "node inspect"],
         ),
         (vec!["node", "ls", "--filter", "role=boss"], vec!["role=boss", "manager"]),
-        (vec!["network", "create", "-d", "overlay", "--opt", "colour=red", "y"], vec!["colour", "not known"]),
-        (vec!["network", "create", "-d", "overlay", "--ipam-opt", "a=b", "y"], vec!["\"a\"", "--ipam-opt"]),
-        (
-            vec!["service", "create", "--network", "name=app,driver-opt=a=b", IMAGE],
-            vec!["option \"a\" for network app"],
-        ),
         (vec!["wait", "--timeout", "5s", "x"], vec!["--timeout", "cannot be used"]),
     ] {
         host.says(&args, &words)?;

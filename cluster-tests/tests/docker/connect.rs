@@ -25,7 +25,6 @@ fn a_container_is_put_on_networks_and_taken_off_them_at_rest_and_running() -> Re
 
     let error = "Error response from daemon";
     for (args, words) in [
-        (["connect", "front", "one"], "endpoint with name one already exists in network front"),
         (["connect", "nosuch", "one"], "network nosuch not found"),
         (["connect", "front", "nosuch"], "No such container: nosuch"),
         (["connect", "closed", "one"], "not manually attachable"),
@@ -40,6 +39,8 @@ fn a_container_is_put_on_networks_and_taken_off_them_at_rest_and_running() -> Re
     let addresses = host.docker(&["exec", "one", "ip", "-4", "addr"])?;
     ensure!(addresses.contains("10.9.1.77/24") && addresses.contains("10.9.2."), "{addresses}");
     host.docker_says(&["network", "connect", "closed", "one"], 1, &[error])?;
+    let words = "endpoint with name one already exists in network front";
+    host.docker_says(&["network", "connect", "front", "one"], 1, &[words])?;
     worker.docker(&["run", "-d", "--name", "two", "--network", "front", IMAGE, "sleep", "1000"])?;
     // It takes a moment until a node knows the containers of another one.
     let finds = |container: &str, name: &str, addr: &str| {

@@ -268,7 +268,6 @@ fn a_container_without_a_network_has_its_loopback_interface() -> Result<()> {
         )? == "none none"
     );
     ensure!(host.docker(&["ps", "-q", "--no-trunc", "--filter", "network=none"])?.len() == 64);
-    host.docker_says(&["run", "--network", "none", "-p", "80", IMAGE], 125, &["without a network"])?;
     // The container survives a restart of the daemon, can be restarted itself, and leaves nothing behind when it is removed.
     cluster.hosts[0].stop(Signal::SIGKILL)?;
     cluster.hosts[0].start()?;

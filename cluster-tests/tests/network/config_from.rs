@@ -143,11 +143,6 @@ fn each_node_has_a_bridge_of_its_own_for_a_service() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     for client in Client::all() {
         let (one, two) = (cluster.manager(), &cluster.hosts[1]);
-        client.fails(
-            one,
-            "network create --scope swarm --subnet 10.92.0.0/24 back",
-            "from a configuration network on each node",
-        )?;
         client.run(one, "network create -d bridge --scope swarm --config-from back-config back")?;
         client.run(two, "network create --config-only --subnet 10.92.0.0/24 back-config")?;
         // A task on a node without this configuration network is rejected, with the reason.

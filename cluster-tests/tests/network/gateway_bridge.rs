@@ -37,7 +37,7 @@ fn a_bridge_made_by_hand_is_the_swarms_and_is_kept() -> Result<()> {
         let options = ["--opt", &icc, "--opt", "com.docker.network.bridge.name=way_out", "rn_gwbridge"];
         host.rnctl(&[&create[..], &options].concat())?;
         host.says(&[&create[..], &["rn_gwbridge"]].concat(), &["rn_gwbridge already exists"])?;
-        host.says(&[&create[..], &["docker_gwbridge"]].concat(), &["docker_gwbridge", "rn_gwbridge"])?;
+        host.says(&[&create[..], &["docker_gwbridge"]].concat(), &["rn_gwbridge already exists"])?;
     }
     cluster.form(1)?;
     cluster.import()?;
@@ -99,6 +99,9 @@ fn without_masquerade_tasks_are_seen_by_their_own_addresses() -> Result<()> {
         host.says(&[&["network", "create"][..], more, &["rn_gwbridge"]].concat(), words)?;
         host.rnctl(&["network", "create", "--subnet", "10.11.0.0/16", "--opt", &plain, "rn_gwbridge"])?;
     }
+    // Docker's name does as well.
+    host.rnctl(&["network", "rm", "docker_gwbridge"])?;
+    host.rnctl(&["network", "create", "--subnet", "10.11.0.0/16", "--opt", &plain, "docker_gwbridge"])?;
     cluster.form(1)?;
     host.rnctl(&["network", "create", "-d", "overlay", "app"])?;
     cluster.service(&["--name", "web", "--network", "app"])?;

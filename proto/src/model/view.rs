@@ -107,6 +107,8 @@ pub struct ContainerNetwork {
     pub name: String,
     /// The network's id.
     pub id: Option<NetworkId>,
+    /// The endpoint's id, by which the network lists it.
+    pub endpoint: String,
     /// At most one per family.
     pub addrs: Vec<SubnetAddr>,
     /// At most one per family.

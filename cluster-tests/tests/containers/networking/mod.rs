@@ -1,5 +1,6 @@
 //! Names, addresses and files that a container's network gives it, with `rnctl` and with `docker`.
 
+mod as_sent;
 mod files;
 mod host;
 mod interfaces;

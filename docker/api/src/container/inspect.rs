@@ -235,7 +235,7 @@ fn network_settings(container: &ContainerView, version: ApiVersion) -> Value {
         "LinkLocalIPv6PrefixLen": 0,
         "SecondaryIPAddresses": null,
         "SecondaryIPv6Addresses": null,
-        "EndpointID": "",
+        "EndpointID": first("EndpointID", json!("")),
         "Gateway": first("Gateway", json!("")),
         "GlobalIPv6Address": first("GlobalIPv6Address", json!("")),
         "GlobalIPv6PrefixLen": first("GlobalIPv6PrefixLen", json!(0)),

@@ -175,7 +175,7 @@ fn networks(container: &ContainerView) -> Map<String, Value> {
             "GwPriority": settings.gateway_priority,
             "Aliases": null_or_list(&settings.aliases),
             "DNSNames": if has_names { names.collect() } else { Value::Null },
-            "MacAddress": or_empty(n.mac), "NetworkID": or_empty(n.id.as_ref()), "EndpointID": "",
+            "MacAddress": or_empty(n.mac), "NetworkID": or_empty(n.id.as_ref()), "EndpointID": n.endpoint,
             "Gateway": v4_gateway, "IPAddress": v4, "IPPrefixLen": v4_length,
             "IPv6Gateway": v6_gateway, "GlobalIPv6Address": v6, "GlobalIPv6PrefixLen": v6_length,
         });

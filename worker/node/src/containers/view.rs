@@ -5,12 +5,13 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use network::{assigned::Assigned, reconciler::Status};
 use proto::model::{
     BRIDGE_NETWORK, ContainerNetwork, ContainerRun, ContainerSpec, ContainerView, Definition, Endpoint,
-    EndpointSettings, HOST_NETWORK, LogDriver, PublishMode, RunState, Timestamp, Workload, WorkloadId,
+    EndpointSettings, HOST_NETWORK, LogDriver, NetworkScope, PublishMode, RunState, TaskId, Timestamp,
+    Workload, WorkloadId,
 };
 use runtime::{Container, ContainerRecord, ContainerState, Runtime};
 
 use super::{ContainerStatus, Containers, add_exposed};
-use crate::tasks::expanded_spec;
+use crate::{plugins::endpoint_id, tasks::expanded_spec};
 
 pub(super) struct Viewer<'a> {
     containers: &'a Containers,
@@ -95,7 +96,9 @@ impl<'a> Viewer<'a> {
             let network = local.find(key).or_else(of_swarm);
             let mut endpoints = workload.iter().flat_map(|workload| &workload.endpoints);
             let found = match network.as_ref().and_then(|n| endpoints.find(|e| e.network == n.id)) {
-                Some(endpoint) => self.connected(endpoint),
+                Some(endpoint) => {
+                    self.connected(endpoint, status.definition.id.as_str(), status.definition.task.as_ref())
+                }
                 None => ContainerNetwork {
                     name: network.map_or_else(|| key.clone(), |n| n.spec.name.clone()),
                     mac: settings.mac,
@@ -123,16 +126,20 @@ impl<'a> Viewer<'a> {
         definition.spec = ContainerSpec { env, pull_auth: None, ..spec };
         definition.limits = workload.limits;
         definition.ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
-        (definition, workload.endpoints.iter().map(|endpoint| self.connected(endpoint)).collect())
+        let connected = |endpoint| self.connected(endpoint, record.id.as_str(), Some(&task.id));
+        (definition, workload.endpoints.iter().map(connected).collect())
     }
 
-    fn connected(&self, endpoint: &Endpoint) -> ContainerNetwork {
+    /// On the swarm's networks, an endpoint has the id of the `task` that holds its addresses.
+    fn connected(&self, endpoint: &Endpoint, container: &str, task: Option<&TaskId>) -> ContainerNetwork {
         let id = &endpoint.network;
         // For networks that each node sets up by itself, this node knows more than the managers.
         let network = self.containers.0.networks.get(id).or_else(|| self.assigned.networks.get(id).cloned());
         let network = network.as_deref();
         let has_own_mac = network.is_none_or(|network| network.spec.driver.has_own_macs());
+        let task = task.filter(|_| network.is_none_or(|network| network.spec.scope() == NetworkScope::Swarm));
         ContainerNetwork {
+            endpoint: task.map_or_else(|| endpoint_id(id, container), ToString::to_string),
             name: network.map(|network| network.spec.name.clone()).unwrap_or_default(),
             id: Some(id.clone()),
             addrs: endpoint.addrs.clone(),
