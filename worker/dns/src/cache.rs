@@ -15,6 +15,28 @@ const LONGEST: Duration = Duration::from_secs(3600);
 /// Longest time to keep a negative answer (RFC 2308 section 5 allows hours, but names in a cluster change quickly).
 const LONGEST_NEGATIVE: Duration = Duration::from_secs(30);
 
+/// The bits of a question that change its answer (RFC 4035 section 3.2, RFC 6840 section 5.7).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Dnssec {
+    /// DO: the client wants signatures.
+    pub records: bool,
+    /// AD: it wants to know whether the server has validated the answer.
+    pub authentic_data: bool,
+    /// CD: it validates by itself, so the server must not hold anything back.
+    pub checking_disabled: bool,
+}
+
+impl Dnssec {
+    /// The bits of a request.
+    pub fn of(request: &Message) -> Self {
+        Self {
+            records: request.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok),
+            authentic_data: request.metadata.authentic_data,
+            checking_disabled: request.metadata.checking_disabled,
+        }
+    }
+}
+
 /// Identifies a question.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Key {
@@ -24,6 +46,8 @@ pub struct Key {
     pub kind: RecordType,
     /// Record class.
     pub class: DNSClass,
+    /// What it asks of DNSSEC.
+    pub dnssec: Dnssec,
     /// The servers that were asked, since containers with their own servers may get other answers.
     pub servers: Vec<std::net::SocketAddr>,
     /// The network namespace from which they were asked, if not the host's. The same address may be another server there.

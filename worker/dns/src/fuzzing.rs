@@ -12,7 +12,7 @@ use network::services::{Addresses, NetworkTable, ServiceTable};
 
 use super::{
     answer::{self, Answer},
-    cache::{Cache, Key},
+    cache::{Cache, Dnssec, Key},
     upstream,
 };
 
@@ -55,6 +55,7 @@ pub fn answer(bytes: &[u8]) {
         name: answer::key(asked.name()),
         kind: asked.query_type(),
         class: asked.query_class(),
+        dnssec: Dnssec::of(&request),
         servers: Vec::new(),
         inside: None,
     };
@@ -62,6 +63,11 @@ pub fn answer(bytes: &[u8]) {
     cache.put(key.clone(), &found, now);
     let _ = cache.get(&key, now + Duration::from_secs(3));
     sent(&request, &upstream::dressed(&request, found));
+}
+
+/// The host's resolv.conf.
+pub fn resolv_conf(bytes: &[u8]) {
+    let _ = super::resolv_conf::ResolvConf::parse(&String::from_utf8_lossy(bytes));
 }
 
 /// An answer over UDP must be a valid message and not longer than allowed.
@@ -104,5 +110,10 @@ mod tests {
         let request = asking("example.com.", RecordType::A);
         let data = (0..60u8).map(|n| RData::A(rdata::A([192, 0, 2, n].into()))).collect();
         smoke::smoke([answer::records(&request, data).to_vec().unwrap()], 3000, answer);
+    }
+
+    #[test]
+    fn any_resolv_conf_is_read() {
+        smoke::smoke([b"nameserver fe80::1%7\noptions timeout:1 attempts:2\n".to_vec()], 1000, resolv_conf);
     }
 }

@@ -7,10 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a server that did not answer is asked last. Then one question tries it in its usual place.
-const PENALTY: Duration = Duration::from_secs(10);
+/// How often a server that did not answer gets a copy of a question, to find out whether it is back.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// Servers that were not asked for this long are forgotten.
-const MEMORY: Duration = Duration::from_secs(60);
+const MEMORY: Duration = Duration::from_secs(3600);
 
 /// A server's address, and the network namespace from which it is asked, if not the host's.
 pub type Server = (SocketAddr, Option<PathBuf>);
@@ -27,21 +27,21 @@ pub struct Health(HashMap<Server, Last>);
 
 impl Health {
     /// The order in which to ask these servers: those that do not answer come last, otherwise as given.
-    pub fn order(&mut self, servers: Vec<Server>, now: Instant) -> Vec<Server> {
-        let (mut order, last): (Vec<_>, Vec<_>) =
-            servers.into_iter().partition(|server| self.is_trusted(server, now));
-        order.extend(last);
-        order
+    pub fn order(&self, mut servers: Vec<Server>) -> Vec<Server> {
+        servers.sort_by_key(|server| self.answered(server) == Some(false));
+        servers
     }
 
-    fn is_trusted(&mut self, server: &Server, now: Instant) -> bool {
-        let Some(last) = self.0.get_mut(server).filter(|last| !last.answered) else { return true };
-        let again = now.saturating_duration_since(last.at) >= PENALTY;
-        if again {
-            // Only this question tries it. The others do not wait for the result.
-            last.at = now;
-        }
-        again
+    /// Whether a server has answered when it was asked last; none if it never was.
+    pub fn answered(&self, server: &Server) -> Option<bool> {
+        self.0.get(server).map(|last| last.answered)
+    }
+
+    /// Whether it is time to try a silent server again. It then is not for the next questions.
+    pub fn is_due(&mut self, server: &Server, now: Instant) -> bool {
+        let is_due =
+            |last: &&mut Last| !last.answered && now.saturating_duration_since(last.at) >= PROBE_EVERY;
+        self.0.get_mut(server).filter(is_due).map(|last| last.at = now).is_some()
     }
 
     /// Notes whether a server has answered a question that was sent at `sent`.
@@ -65,17 +65,19 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_server_is_asked_last_until_one_question_tries_it_again() {
+    fn a_silent_server_is_asked_last_until_it_answers() {
         let (mut health, start) = (Health::default(), Instant::now());
         let usual = vec![server(1), server(2)];
-        let changed = vec![server(2), server(1)];
         health.note(server(1), false, start, start);
-        assert_eq!(health.order(usual.clone(), start), changed);
-        let later = start + PENALTY;
-        assert_eq!(health.order(usual.clone(), later), usual, "tried again");
-        assert_eq!(health.order(usual.clone(), later), changed, "by one question only");
+        assert!(!health.is_due(&server(1), start));
+        let later = start + PROBE_EVERY;
+        assert!(
+            health.is_due(&server(1), later) && !health.is_due(&server(1), later),
+            "one question tries it"
+        );
+        assert_eq!(health.order(usual.clone()), [server(2), server(1)], "and does not wait for it");
         health.note(server(1), true, later, later);
-        assert_eq!(health.order(usual.clone(), later), usual, "it is back");
+        assert_eq!(health.order(usual.clone()), usual, "it is back");
     }
 
     #[test]
@@ -84,7 +86,7 @@ mod tests {
         let usual = vec![server(1), server(2)];
         health.note(server(2), false, now, now);
         health.note(server(1), false, now, now);
-        assert_eq!(health.order(usual.clone(), now), usual);
+        assert_eq!(health.order(usual.clone()), usual);
     }
 
     #[test]
@@ -94,7 +96,7 @@ mod tests {
         let second = Duration::from_secs(1);
         health.note(server(1), true, sent + second, sent + second);
         health.note(server(1), false, sent, sent + 4 * second);
-        assert_eq!(health.order(usual.clone(), sent + 4 * second), usual);
+        assert_eq!(health.order(usual.clone()), usual);
     }
 
     #[test]
@@ -102,6 +104,6 @@ mod tests {
         let (mut health, now) = (Health::default(), Instant::now());
         health.note((server(1).0, Some("/netns/a".into())), false, now, now);
         let usual = vec![server(1), server(2)];
-        assert_eq!(health.order(usual.clone(), now), usual);
+        assert_eq!(health.order(usual.clone()), usual);
     }
 }

@@ -20,6 +20,7 @@ pub mod fuzzing;
 mod health;
 mod hold;
 pub mod links;
+mod resolv_conf;
 pub mod server;
 pub mod upstream;
 

@@ -36,8 +36,8 @@ pub const ADDR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Idle timeout of TCP clients (RFC 7766 section 6.2.3).
 const IDLE: Duration = Duration::from_secs(10);
-/// Timeout of upstream servers for single-label names. So a mistyped container name fails quickly, even if no server is
-/// reachable.
+/// Timeout for single-label names while no upstream server is known to answer. So a mistyped container name fails quickly on
+/// a machine without a way out.
 const SHORT: Duration = Duration::from_millis(300);
 /// Concurrent TCP clients per sandbox.
 const TCP_CLIENTS: usize = 32;
@@ -305,8 +305,12 @@ impl Service {
         if !answer::is_short(request) {
             return asked.await;
         }
-        match tokio::time::timeout(SHORT, asked).await {
-            Ok(reply) if reply.metadata.response_code != ResponseCode::ServFail => reply,
+        let reply = match self.forwarder.is_reachable(&servers, inside) {
+            true => Some(asked.await),
+            false => tokio::time::timeout(SHORT, asked).await.ok(),
+        };
+        match reply {
+            Some(reply) if reply.metadata.response_code != ResponseCode::ServFail => reply,
             _ => answer::reply(request, ResponseCode::NXDomain),
         }
     }

@@ -10,7 +10,7 @@ use hickory_proto::{
 use network::services::{Addresses, ServedPort, ServiceTable};
 use proto::model::NetworkId;
 
-use super::TTL;
+use super::{TTL, cache::Dnssec};
 
 /// What to do with a question.
 #[derive(Debug, Clone, PartialEq)]
@@ -107,6 +107,7 @@ pub fn reply(request: &Message, code: ResponseCode) -> Message {
     reply.metadata.message_type = MessageType::Response;
     reply.metadata.recursion_desired = request.metadata.recursion_desired;
     reply.metadata.recursion_available = true;
+    reply.metadata.checking_disabled = request.metadata.checking_disabled;
     reply.metadata.response_code = code;
     reply.queries.clone_from(&request.queries);
     reply
@@ -174,8 +175,9 @@ fn encode(request: &Message, reply: &Message, limit: u16) -> Option<Vec<u8>> {
         bytes.push(0);
         bytes.extend_from_slice(&OPT_TYPE);
         bytes.extend_from_slice(&DATAGRAM.to_be_bytes());
-        // Upper bits of the response code, EDNS version 0, no flags, no options.
-        bytes.extend_from_slice(&[reply.metadata.response_code.high(), 0, 0, 0, 0, 0]);
+        // Upper bits of the response code, EDNS version 0, the request's DO bit (RFC 3225 section 3), no options.
+        let flags = u8::from(Dnssec::of(request).records) << 7;
+        bytes.extend_from_slice(&[reply.metadata.response_code.high(), 0, flags, 0, 0, 0]);
         let additional = bytes.get_mut(10..12)?;
         let count = u16::from_be_bytes(additional.try_into().ok()?);
         additional.copy_from_slice(&count.checked_add(1)?.to_be_bytes());

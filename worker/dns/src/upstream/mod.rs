@@ -4,7 +4,7 @@
 use std::{
     collections::HashMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
@@ -23,8 +23,9 @@ use tokio::{
 
 use super::{
     answer::{self, key},
-    cache::{Cache, Key},
-    health::Health,
+    cache::{Cache, Dnssec, Key},
+    health::{Health, Server},
+    resolv_conf::{ResolvConf, SERVERS},
 };
 
 /// Settings for forwarding.
@@ -32,8 +33,10 @@ use super::{
 pub struct UpstreamConfig {
     /// The host's resolv.conf, which is read again when it changes.
     pub resolv_conf: PathBuf,
-    /// Timeout per server.
+    /// Timeout per server, unless that file has one.
     pub timeout: Duration,
+    /// How often a server that does not answer is asked, unless that file says so.
+    pub attempts: u8,
     /// Concurrent questions of all sandboxes. Beyond that they are refused.
     pub concurrent: usize,
     /// Concurrent questions per sandbox. Beyond that they wait.
@@ -45,11 +48,12 @@ pub struct UpstreamConfig {
 }
 
 impl Default for UpstreamConfig {
-    /// Like Docker's resolver: 4 s per server, 1,024 concurrent questions.
+    /// Timeout and attempts of the C library, and as many concurrent questions as Docker's resolver.
     fn default() -> Self {
         Self {
             resolv_conf: "/etc/resolv.conf".into(),
-            timeout: Duration::from_secs(4),
+            timeout: Duration::from_secs(5),
+            attempts: 2,
             concurrent: 1024,
             per_client: 64,
             waiting: 1024,
@@ -58,8 +62,6 @@ impl Default for UpstreamConfig {
     }
 }
 
-/// Maximum number of servers to ask, in order.
-const SERVERS: usize = 3;
 /// How long a question waits until fewer of its sandbox are being asked. Resolvers ask again after 5 s.
 const WAIT: Duration = Duration::from_secs(5);
 /// UDP payload size that we advertise to upstream servers (DNS flag day 2020).
@@ -122,6 +124,18 @@ impl Default for Client {
 type Permits = Arc<[OwnedSemaphorePermit; 3]>;
 type Flight = Shared<BoxFuture<'static, Option<Arc<Message>>>>;
 
+/// A question for upstream servers.
+#[derive(Clone)]
+struct Question {
+    query: Query,
+    dnssec: Dnssec,
+    /// From where it is asked; none = from the host's network.
+    inside: Option<Inside>,
+    /// How long to wait for a server.
+    timeout: Duration,
+    attempts: u8,
+}
+
 /// Forwards questions for all sandboxes of the node.
 pub struct Forwarder {
     config: UpstreamConfig,
@@ -167,11 +181,8 @@ impl Forwarder {
     ) -> Message {
         let refuse = |code| answer::reply(request, code);
         let Ok(query) = answer::question(request) else { return refuse(ResponseCode::FormErr) };
-        let servers: Vec<SocketAddr> = if servers.is_empty() {
-            self.host_servers()
-        } else {
-            servers.iter().copied().take(SERVERS).collect()
-        };
+        let conf = self.conf(servers);
+        let (servers, dnssec) = (conf.servers, Dnssec::of(request));
         if servers.is_empty() {
             return refuse(ResponseCode::ServFail);
         }
@@ -179,7 +190,8 @@ impl Forwarder {
             name: key(query.name()),
             kind: query.query_type(),
             class: query.query_class(),
-            servers: servers.clone(),
+            dnssec,
+            servers,
             inside: inside.map(|inside| inside.netns.clone()),
         };
         if let Some(found) = locked(&self.cache).get(&key, Instant::now()) {
@@ -196,30 +208,37 @@ impl Forwarder {
         let Ok(slot) = self.slots.clone().try_acquire_owned() else { return refuse(ResponseCode::Refused) };
         // Kept until both this future and the request that it starts have ended, whichever takes longer.
         let permits = Arc::new([pending, share, slot]);
-        let flight = self.flight(key, query.clone(), servers, inside.cloned(), permits.clone());
-        match flight.await {
+        let question = Question {
+            query: query.clone(),
+            dnssec,
+            inside: inside.cloned(),
+            // Containers have the host's options too, so the next server has to answer before their own timeout ends.
+            timeout: conf.timeout.unwrap_or(self.config.timeout) * 4 / 5,
+            attempts: conf.attempts.unwrap_or(self.config.attempts),
+        };
+        match self.flight(key, question, permits.clone()).await {
             Some(found) => dressed(request, (*found).clone()),
             None => refuse(ResponseCode::ServFail),
         }
     }
 
+    /// Whether one of these servers is known to answer. The arguments are those of [`Self::ask`].
+    pub fn is_reachable(&self, servers: &[SocketAddr], inside: Option<&Inside>) -> bool {
+        let (servers, health) = (self.conf(servers).servers, locked(&self.health));
+        let netns = inside.map(|inside| &inside.netns);
+        servers.into_iter().any(|addr| health.answered(&(addr, netns.cloned())) == Some(true))
+    }
+
     /// Joins a pending request for the same question, or starts one. It runs in a task of its own, so it completes even if
     /// all clients have gone, and keeps its permits until then.
-    fn flight(
-        self: &Arc<Self>,
-        key: Key,
-        query: Query,
-        servers: Vec<SocketAddr>,
-        inside: Option<Inside>,
-        permits: Permits,
-    ) -> Flight {
+    fn flight(self: &Arc<Self>, key: Key, question: Question, permits: Permits) -> Flight {
         let mut flights = locked(&self.flights);
         if let Some(flight) = flights.get(&key) {
             return flight.clone();
         }
         let (me, of) = (Arc::clone(self), key.clone());
         let task = tokio::spawn(async move {
-            let found = me.ask_servers(&query, &servers, inside.as_ref()).await.map(Arc::new);
+            let found = me.ask_servers(&of, &question).await.map(Arc::new);
             if let Some(found) = &found {
                 locked(&me.cache).put(of.clone(), found, Instant::now());
             }
@@ -232,69 +251,58 @@ impl Forwarder {
         flight
     }
 
-    async fn ask_servers(
-        &self,
-        query: &Query,
-        servers: &[SocketAddr],
-        inside: Option<&Inside>,
-    ) -> Option<Message> {
-        let netns = inside.map(|inside| &inside.netns);
-        let servers = servers.iter().map(|server| (*server, netns.cloned())).collect();
-        let order = locked(&self.health).order(servers, Instant::now());
-        let mut last = None;
-        for server in order {
-            let (addr, sent) = (server.0, Instant::now());
-            let result = tokio::time::timeout(self.config.timeout, ask_one(addr, inside, query))
-                .await
-                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            locked(&self.health).note(server, result.is_ok(), sent, Instant::now());
-            match result {
-                Ok(reply) => match reply.metadata.response_code {
-                    // Another server may succeed.
-                    ResponseCode::ServFail | ResponseCode::Refused => last = Some(reply),
-                    _ => return Some(reply),
-                },
-                Err(error) => tracing::debug!(server = %addr, %error, "upstream"),
+    async fn ask_servers(self: &Arc<Self>, key: &Key, question: &Question) -> Option<Message> {
+        let servers = key.servers.iter().map(|server| (*server, key.inside.clone())).collect();
+        let mut left = locked(&self.health).order(servers);
+        // No client waits to find out whether a silent server is back.
+        for server in left.iter().skip(1).filter(|server| locked(&self.health).is_due(server, Instant::now()))
+        {
+            let (me, server, question) = (Arc::clone(self), server.clone(), question.clone());
+            tokio::spawn(async move { me.ask_server(&server, &question).await });
+        }
+        let mut failure = None;
+        for _ in 0..question.attempts {
+            for server in std::mem::take(&mut left) {
+                match self.ask_server(&server, question).await {
+                    Ok(reply) => match reply.metadata.response_code {
+                        // Another server may succeed.
+                        ResponseCode::ServFail | ResponseCode::Refused => failure = Some(reply),
+                        _ => return Some(reply),
+                    },
+                    // A datagram may have been lost.
+                    Err(error) if error.kind() == io::ErrorKind::TimedOut => left.push(server),
+                    Err(_) => {}
+                }
+            }
+            if failure.is_some() {
+                break;
             }
         }
-        last
+        failure
     }
 
-    fn host_servers(&self) -> Vec<SocketAddr> {
+    async fn ask_server(&self, server: &Server, question: &Question) -> io::Result<Message> {
+        let (addr, sent) = (server.0, Instant::now());
+        let result = tokio::time::timeout(question.timeout, ask_one(addr, question)).await;
+        let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        locked(&self.health).note(server.clone(), result.is_ok(), sent, Instant::now());
+        result.inspect_err(|error| tracing::debug!(server = %addr, %error, "upstream"))
+    }
+
+    /// The host's resolv.conf, with these servers instead of its own if there are any.
+    fn conf(&self, servers: &[SocketAddr]) -> ResolvConf {
         let mut host = locked(&self.host);
         let modified = std::fs::metadata(&self.config.resolv_conf).and_then(|m| m.modified()).ok();
         if modified != host.modified || modified.is_none() {
             let text = std::fs::read_to_string(&self.config.resolv_conf).unwrap_or_default();
             *host = HostConfig { modified, text };
         }
-        name_servers(&host.text)
+        let mut conf = ResolvConf::parse(&host.text);
+        if !servers.is_empty() {
+            conf.servers = servers.iter().copied().take(SERVERS).collect();
+        }
+        conf
     }
-}
-
-/// The servers in a resolv.conf (resolv.conf(5)), without our own address, which would cause a loop.
-pub fn name_servers(text: &str) -> Vec<SocketAddr> {
-    text.lines()
-        .filter_map(|line| {
-            let mut words = line.split_whitespace();
-            if words.next() != Some("nameserver") {
-                return None;
-            }
-            let word = words.next()?;
-            let (addr, scope) = word.split_once('%').map_or((word, 0), |(addr, zone)| (addr, scope_id(zone)));
-            Some(match addr.parse::<IpAddr>().ok()? {
-                IpAddr::V4(addr) => SocketAddr::from((addr, 53)),
-                IpAddr::V6(addr) => SocketAddrV6::new(addr, 53, 0, scope).into(),
-            })
-        })
-        .filter(|server| server.ip() != IpAddr::V4(super::server::ADDR))
-        .take(SERVERS)
-        .collect()
-}
-
-/// The index of a link-local address' interface, which is given by name or as a number (RFC 4007 section 11.2). 0 if there is
-/// no such interface.
-fn scope_id(zone: &str) -> u32 {
-    nix::net::if_::if_nametoindex(zone).ok().or_else(|| zone.parse().ok()).unwrap_or(0)
 }
 
 /// Turns an upstream server's message into the reply to this client.
@@ -307,25 +315,23 @@ pub(super) fn dressed(request: &Message, mut found: Message) -> Message {
 }
 
 /// Asks one server, and again without EDNS if it may not know that (RFC 6891 section 6.2.2).
-async fn ask_one(server: SocketAddr, inside: Option<&Inside>, query: &Query) -> io::Result<Message> {
-    let reply = exchange(server, inside, query, true).await?;
-    if is_rejection(&reply) { exchange(server, inside, query, false).await } else { Ok(reply) }
+async fn ask_one(server: SocketAddr, question: &Question) -> io::Result<Message> {
+    let reply = exchange(server, question, true).await?;
+    if is_rejection(&reply) { exchange(server, question, false).await } else { Ok(reply) }
 }
 
 /// Sends a question by UDP from a new socket with a random port, and by TCP if the answer was truncated.
-async fn exchange(
-    server: SocketAddr,
-    inside: Option<&Inside>,
-    query: &Query,
-    with_edns: bool,
-) -> io::Result<Message> {
+async fn exchange(server: SocketAddr, question: &Question, with_edns: bool) -> io::Result<Message> {
+    let (query, inside) = (&question.query, question.inside.as_ref());
     let mut message = Message::query();
     message.metadata.id = rand::random();
     message.metadata.recursion_desired = true;
+    message.metadata.authentic_data = question.dnssec.authentic_data;
+    message.metadata.checking_disabled = question.dnssec.checking_disabled;
     message.add_query(query.clone());
     if with_edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(PAYLOAD);
+        edns.set_max_payload(PAYLOAD).set_dnssec_ok(question.dnssec.records);
         message.set_edns(edns);
     }
     let bytes = message.to_vec().map_err(io::Error::other)?;

@@ -61,7 +61,9 @@ fn request(name: &str) -> Message {
 fn forwarder() -> Arc<Forwarder> {
     Arc::new(Forwarder::new(UpstreamConfig {
         // Long enough for a busy machine. A test with a server that does not answer takes this long.
-        timeout: Duration::from_secs(2),
+        timeout: Duration::from_millis(2500),
+        attempts: 1,
+        resolv_conf: "/nonexistent".into(),
         ..UpstreamConfig::default()
     }))
 }
@@ -220,10 +222,67 @@ async fn servers_of_another_network_are_asked_from_there() {
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
 }
 
-#[test]
-fn resolv_conf_is_read_as_the_resolver_does() {
-    let text = "# c\nsearch a\nnameserver 127.0.0.11\nnameserver 10.0.0.1\nnameserver x\nnameserver fe80::1%lo\n\
-                nameserver fe80::2%7\n";
-    let servers = ["10.0.0.1:53", "[fe80::1%1]:53", "[fe80::2%7]:53"];
-    assert_eq!(name_servers(text), servers.map(|server| server.parse::<SocketAddr>().unwrap()));
+#[tokio::test]
+async fn dnssec_bits_reach_the_server_and_have_answers_of_their_own() {
+    const SIGNATURE: &[u8] = b"\x00\x01\x0d\x02 and so on";
+    let (addr, asked) = server(|r, _| {
+        let bits = Dnssec::of(r);
+        let mut reply = address(r, u8::from(bits.checking_disabled));
+        reply.metadata.authentic_data = bits.authentic_data;
+        let data = RData::Unknown { code: RecordType::RRSIG, rdata: rdata::NULL::with(SIGNATURE.to_vec()) };
+        reply.answers.extend(bits.records.then(|| Record::from_rdata(r.queries[0].name().clone(), 60, data)));
+        vec![reply]
+    })
+    .await;
+    let forwarder = forwarder();
+    for bits in (0..16u8).map(|n| Dnssec {
+        records: n & 1 != 0,
+        authentic_data: n & 2 != 0,
+        checking_disabled: n & 4 != 0,
+    }) {
+        let (mut request, mut edns) = (request("example.com."), Edns::new());
+        edns.set_dnssec_ok(bits.records);
+        request.set_edns(edns);
+        request.metadata.authentic_data = bits.authentic_data;
+        request.metadata.checking_disabled = bits.checking_disabled;
+        let reply = forwarder.ask(&Client::default(), &[addr], None, &request).await;
+        let sent = answer::encode_udp(&request, &reply).unwrap();
+        assert_eq!(sent.windows(SIGNATURE.len()).any(|part| part == SIGNATURE), bits.records);
+        let reply = Message::from_vec(&sent).unwrap();
+        assert_eq!(Dnssec::of(&reply), bits);
+        assert_eq!(first(&reply), format!("192.0.2.{}", u8::from(bits.checking_disabled)));
+    }
+    assert_eq!(asked.load(Ordering::SeqCst), 8, "the second time, each is in the cache");
+}
+
+#[tokio::test]
+async fn the_hosts_timeout_and_attempts_count() {
+    let resolv_conf = std::env::temp_dir().join(format!("rn-resolv-{}.conf", std::process::id()));
+    std::fs::write(&resolv_conf, "options timeout:1 attempts:3\n").unwrap();
+    let config = UpstreamConfig {
+        resolv_conf: resolv_conf.clone(),
+        timeout: Duration::from_secs(3600),
+        ..UpstreamConfig::default()
+    };
+    let (silent, asked) = server(|_, _| vec![]).await;
+    let reply = Arc::new(Forwarder::new(config))
+        .ask(&Client::default(), &[silent], None, &request("example.com."))
+        .await;
+    std::fs::remove_file(resolv_conf).unwrap();
+    assert_eq!((reply.metadata.response_code, asked.load(Ordering::SeqCst)), (ResponseCode::ServFail, 3));
+}
+
+#[tokio::test]
+async fn a_silent_server_that_is_back_is_found_without_being_waited_for() {
+    let (first_server, _) = server(|r, _| vec![address(r, 1)]).await;
+    let (second, _) = server(|r, _| vec![address(r, 2)]).await;
+    let (forwarder, client, servers) = (forwarder(), Client::default(), [first_server, second]);
+    let before = Instant::now().checked_sub(Duration::from_secs(20)).unwrap();
+    locked(&forwarder.health).note((first_server, None), false, before, before);
+    assert!(!forwarder.is_reachable(&servers, None));
+    assert_eq!(first(&forwarder.ask(&client, &servers, None, &request("a.example.")).await), "192.0.2.2");
+    while !forwarder.is_reachable(&[first_server], None) {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(first(&forwarder.ask(&client, &servers, None, &request("b.example.")).await), "192.0.2.1");
 }
