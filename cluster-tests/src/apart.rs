@@ -52,6 +52,18 @@ impl Apart {
         Ok(made)
     }
 
+    /// Replaces packages by those of a later release of Debian. Their dependencies have to be among them.
+    ///
+    /// # Errors
+    /// A package cannot be downloaded.
+    pub fn upgrade(&self, suite: &str, packages: &[&str]) -> Result<()> {
+        let dir = target_dir()?.join("apart").join(suite);
+        let script = repository::path("deploy/scripts/unpack.sh");
+        run(Command::new(script).env("SUITE", suite).arg(&dir).args(packages))?;
+        run(Command::new("cp").args(["-a", "--remove-destination"]).arg(dir.join(".")).arg(self.root()))
+            .map(drop)
+    }
+
     /// The directory that the package's programs see as `/`.
     pub fn root(&self) -> PathBuf {
         self.dir.as_ref().map(|dir| dir.path().join("root")).unwrap_or_default()

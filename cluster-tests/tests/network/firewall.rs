@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Write,
     net::{IpAddr, SocketAddr},
     process::Stdio,
     time::{Duration, Instant},
@@ -18,6 +19,8 @@ use cluster_tests::{
     wait,
 };
 use nix::sys::signal::Signal;
+
+use crate::hosts::{converged, has_failed, sh};
 
 fn warnings(host: &Host) -> Result<String> {
     host.rnctl(&["info", "--format", "{{json .Warnings}}"])
@@ -235,6 +238,87 @@ fn bears(cluster: &Cluster, what: &str) -> Result<()> {
     Ok(())
 }
 
+/// A host whose `FORWARD` ends as in Oracle Cloud's images, and whose administrator keeps rules in `DOCKER-USER`.
+fn beside_iptables(kind: &str) -> Result<()> {
+    let programs = [format!("iptables-{kind}"), format!("ip6tables-{kind}")];
+    if skip::unless(&[skip::Need::Tool { program: &programs[0], package: "iptables" }]) {
+        return Ok(());
+    }
+    let (cluster, _outside) = one_machine(&[])?;
+    publish(&cluster, "web")?;
+    let host = cluster.manager();
+    let both = |script: &str| sh(&host.ns, &format!("for t in {}; do {script}; done", programs.join(" ")));
+    let stranger = Namespace::new("stranger")?;
+    cluster.lan.plug(&stranger)?;
+    let stranger_is_out = |what: &str| {
+        for addr in host.at(8080) {
+            wait::until(what, wait::SHORT, || {
+                ensure!(is_open(&stranger.path(), addr).is_err(), "the stranger at {addr}");
+                Ok(())
+            })?;
+        }
+        bears(&cluster, what)
+    };
+    // Scripts count on the chain, in whichever kind of iptables the machine prefers.
+    sh(&host.ns, "iptables -S DOCKER-USER; ip6tables -S DOCKER-USER")?;
+    both("$t -S DOCKER-USER || $t -N DOCKER-USER")?;
+    for (program, friend) in programs.iter().zip([true, false].map(|v4| cluster.client_port.addr(v4))) {
+        sh(&host.ns, &format!("{program} -I DOCKER-USER -i eth0 ! -s {friend} -j REJECT"))?;
+    }
+    stranger_is_out("DOCKER-USER alone")?;
+
+    both("$t -A FORWARD -j REJECT")?;
+    let ours = || both("$t -S FORWARD | grep -c rn: || true");
+    let ours_are = |counts: &str| {
+        wait::until("our rules are as they should be", wait::SHORT, || {
+            ensure!(ours()? == counts, "{}", both("$t -S")?);
+            Ok(())
+        })
+    };
+    ours_are("3\n3")?;
+    stranger_is_out("a last rule that rejects")?;
+    // As netfilter-persistent does. Rules for another set of bridges then replace ours, and do not pile up.
+    both("$t-save | $t-restore")?;
+    Client::Rnctl.run(host, "network create more")?;
+    ours_are("5\n5")?;
+    stranger_is_out("saved and restored")?;
+
+    both("$t -F; $t -P FORWARD DROP")?;
+    bears(&cluster, "flushed, with a policy that drops")?;
+    host.at(8080).into_iter().try_for_each(|addr| is_open(&stranger.path(), addr))?;
+    both("$t -P FORWARD ACCEPT")?;
+    ours_are("0\n0")
+}
+
+#[test]
+fn rules_of_iptables_are_passed_except_those_in_docker_user() -> Result<()> {
+    beside_iptables("nft")
+}
+
+#[test]
+fn rules_of_iptables_legacy_are_passed_except_those_in_docker_user() -> Result<()> {
+    beside_iptables("legacy")
+}
+
+#[test]
+fn a_firewall_that_cannot_be_opened_is_a_condition_of_the_node() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    // The table lasts as long as its program.
+    let mut owner = host.ns.command("nft").arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
+    let mut input = owner.stdin.take().context("no input")?;
+    writeln!(
+        input,
+        "add table inet wall {{ flags owner; chain c {{ type filter hook forward priority 0; policy drop; }}; }}"
+    )?;
+    has_failed(&cluster, host, "inet wall c")?;
+    let warnings = warnings(host)?;
+    ensure!(warnings.contains("inet wall c") && !warnings.contains("has added"), "{warnings}");
+    drop(input);
+    owner.wait()?;
+    converged(&cluster)
+}
+
 #[test]
 #[ignore = "installs another firewall: cargo test --workspace --test network -- --ignored firewall::"]
 fn beside_dockers_own_daemon() -> Result<()> {
@@ -315,4 +399,78 @@ fn beside_firewalld() -> Result<()> {
     bears(&cluster, "firewalld, reloaded")?;
     drop(firewalld);
     probe::get_from(&cluster.client.path(), host.at(8080)[0], "/").map(drop)
+}
+
+/// Debian 13's firewalld, which lets nobody else change its table.
+#[test]
+#[ignore = "installs another firewall: cargo test --workspace --test network -- --ignored firewall::"]
+fn beside_a_firewalld_that_owns_its_table() -> Result<()> {
+    if without("firewalld", "usr/sbin/firewalld") {
+        return Ok(());
+    }
+    let (mut cluster, _outside) = one_machine(&[])?;
+    publish(&cluster, "web")?;
+    let apart = Apart::new(&cluster.manager().ns, "firewalld")?;
+    let packages = "firewalld python3-firewall python3-nftables libnftables1 libnftnl11 libxtables12 libc6";
+    apart.upgrade("trixie", &packages.split(' ').collect::<Vec<_>>())?;
+    fs::create_dir_all(apart.root().join("run/dbus"))?;
+    let bus = format!("unix:path={}", apart.root().join("run/dbus/system_bus_socket").display());
+    let _bus = Running::start(&mut apart.command("dbus-daemon --system --nofork --nopidfile"), None)?;
+    let start = || -> Result<Running> {
+        let firewalld = Running::start(&mut apart.command("firewalld --nofork --nopid"), None)?;
+        wait::until("firewalld runs", wait::LONG, || apart.run("firewall-cmd --state"))?;
+        Ok(firewalld)
+    };
+    let members = |zone: &str| -> Result<String> {
+        let output = run(&mut apart.command(&format!("firewall-cmd --zone={zone} --list-interfaces")))?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let firewalld = start()?;
+    ensure!(nft(cluster.manager(), "list table inet firewalld")?.contains("flags owner"));
+    ensure!(goes_out(&cluster, "web").is_err(), "this daemon does not know the bus");
+    wait::until("it says so", wait::SHORT, || {
+        let warnings = warnings(cluster.manager())?;
+        ensure!(
+            warnings.contains("firewalld does not answer") && !warnings.contains("has added"),
+            "{warnings}"
+        );
+        Ok(())
+    })?;
+
+    // While containers run, firewalld is not reloaded for the sake of a new zone.
+    let host = &mut cluster.hosts[0];
+    host.env.push(("DBUS_SYSTEM_BUS_ADDRESS", bus));
+    host.stop(Signal::SIGTERM)?;
+    host.start()?;
+    bears(&cluster, "firewalld")?;
+    ensure!(members("trusted")?.contains("rn0") && members("docker").is_err());
+
+    drop(firewalld);
+    let host = &mut cluster.hosts[0];
+    host.reboot()?;
+    // As at a boot, firewalld is first.
+    host.stop(Signal::SIGTERM)?;
+    sh(&host.ns, "ip link del rn0")?;
+    let firewalld = start()?;
+    host.start()?;
+    Client::Rnctl.run(host, "start web")?;
+    bears(&cluster, "after a boot")?;
+    ensure!(members("docker")?.contains("rn0"));
+    apart.run("firewall-cmd --info-policy=docker-forwarding")?;
+    apart.run("firewall-cmd --reload")?;
+    bears(&cluster, "firewalld, reloaded")?;
+    drop(firewalld);
+    let _firewalld = start()?;
+    bears(&cluster, "firewalld, restarted")?;
+
+    let host = cluster.manager();
+    Client::Rnctl.run(host, "network create -o com.docker.network.bridge.name=more more")?;
+    ensure!(members("docker")?.contains("more"));
+    Client::Rnctl.run(host, "network rm more")?;
+    ensure!(!members("docker")?.contains("more"));
+    cluster.form(1)?;
+    cluster.service(&["--name", "api", "-p", "8081:80"])?;
+    cluster.wait_answers(8081)?;
+    converged(&cluster)?;
+    goes_out(&cluster, &cluster.container(host, "api")?)
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use proto::{
     model::{
-        Condition, ConditionCode, ConditionKind, Node, NodeId, NodeState, PublishMode, Service, Timestamp,
+        Condition, ConditionCode, ConditionKind, Node, NodeId, NodeState, PublishMode, Service, Severity,
+        Timestamp,
     },
     pb,
 };
@@ -30,8 +31,8 @@ pub struct Fault {
 
 /// Whether nodes report this kind. The managers' loops set the others, and maybe those of later releases.
 fn is_own(kind: &ConditionKind) -> bool {
-    use ConditionCode::{DiskPressure, FirewallDrops, KeyWorn, PortInUse};
-    matches!(kind.code(), PortInUse | FirewallDrops | DiskPressure | KeyWorn)
+    use ConditionCode::{DiskPressure, FirewallDrops, KeyWorn, NetworkFailed, PortInUse};
+    matches!(kind.code(), PortInUse | FirewallDrops | NetworkFailed | DiskPressure | KeyWorn)
 }
 
 /// The reported faults within those limits, with one per kind, since a node has one condition per kind. Two would replace
@@ -46,8 +47,8 @@ pub fn bounded(faults: Vec<pb::Fault>) -> Vec<Fault> {
 
 /// The first fault that prevents convergence. A firewall that the administrator closed on purpose does not.
 pub fn first(progress: &Progress) -> Option<&str> {
-    let mut ports = progress.faults.iter().flatten().filter(|f| f.kind.code() == ConditionCode::PortInUse);
-    ports.next().map(|f| f.message.as_str())
+    let is_error = |fault: &&Fault| fault.kind.code().severity() == Severity::Error;
+    progress.faults.iter().flatten().find(is_error).map(|fault| fault.message.as_str())
 }
 
 /// Updates the nodes' conditions to the reported faults. A node that has not reported in this term keeps its conditions.
@@ -152,6 +153,7 @@ mod tests {
         let at = |faults| Progress { faults: Some(faults), ..Progress::default() };
         assert_eq!(first(&at(vec![fault("firewall", "drops")])), None);
         assert_eq!(first(&at(vec![fault("port 80/tcp", "in use")])), Some("in use"));
+        assert_eq!(first(&at(vec![fault("network", "no mesh")])), Some("no mesh"));
     }
 
     #[test]

@@ -129,7 +129,11 @@ fn has_features(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refus
     let spans = |id: &NetworkId| state.networks.get(id).is_none_or(|n| !n.spec.swarm_scoped);
     let attached = !allocation.attachments.is_empty();
     let overlay = allocation.attachments.iter().any(|a| spans(&a.network));
-    let v6 = allocation.attachments.iter().flat_map(|a| &a.addrs).any(|a| a.addr.is_ipv6());
+    // Beside IPv4, a task does without IPv6.
+    let v6 = allocation
+        .attachments
+        .iter()
+        .any(|a| !a.addrs.is_empty() && a.addrs.iter().all(|a| a.addr.is_ipv6()));
     let mesh = !allocation.ingress_addrs.is_empty();
     let groups: [(bool, &[&str]); 4] =
         [(attached || mesh, &CONTAINER), (overlay, &OVERLAY), (v6, &["IPv6"]), (mesh, &MESH)];

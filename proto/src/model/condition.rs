@@ -109,6 +109,8 @@ codes! {
         "stop the program that holds the port, or publish another one";
     FirewallDrops: "firewall-drops", "firewall", Warning,
         "allow rn's bridges and rn-ingress in that firewall, or set firewall-compat to true";
+    NetworkFailed: "network-failed", "network", Error,
+        "remove what the message names as the cause; rnctl info on that node lists missing kernel features";
     DiskPressure: "disk-pressure", "disk", Warning,
         "free space in the node's data root: rnctl system df, rnctl system prune";
     KeyWorn: "key-worn", "worn key", Info,
@@ -204,6 +206,7 @@ mod tests {
             ("port 80/tcp", PortInUse),
             ("port 080/quic", PortInUse),
             ("firewall", FirewallDrops),
+            ("network", NetworkFailed),
             ("disk", DiskPressure),
             ("worn key", KeyWorn),
             ("certificate", CertificateNotIssued),

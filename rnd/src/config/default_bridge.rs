@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
+use kernel::facts::{self, Ipv6};
 use node::networks::DefaultBridge;
 use proto::{model::SubnetAddr, rules::interface::is_name};
 
@@ -118,7 +119,9 @@ impl NetworkKeys {
         }
         let usual = DefaultBridge::default();
         let mtu = self.mtu.filter(|mtu| *mtu != 0).unwrap_or(usual.mtu);
-        let ipv6 = self.ipv6.unwrap_or(mtu >= SMALLEST_MTU.1);
+        // On a host that has it switched off, only if a setting asks for it.
+        let is_usual = || facts::ipv6() == Ipv6::On || self.bip6.is_some() || self.fixed_cidr_v6.is_some();
+        let ipv6 = self.ipv6.unwrap_or_else(|| mtu >= SMALLEST_MTU.1 && is_usual());
         if !ipv6 {
             warnings.extend(six.ignored("the default bridge has no IPv6"));
         }

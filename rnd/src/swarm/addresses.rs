@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use kernel::facts::HostFacts;
+use kernel::facts::{self, HostFacts, Ipv6};
 use proto::error::ApiError;
 use serde::{Deserialize, Serialize};
 
@@ -114,13 +114,15 @@ impl Membership {
 
 /// The address of `--listen-addr`, which may name an interface.
 fn listen_addr(facts: &HostFacts, text: &str) -> Result<SocketAddr, ApiError> {
+    let any_ipv4 = IpAddr::from([0, 0, 0, 0]);
+    // One socket for IPv4 and IPv6, if the kernel has both.
+    let any = if facts::ipv6() == Ipv6::Absent { any_ipv4 } else { Ipv6Addr::UNSPECIFIED.into() };
     if text.is_empty() {
-        return Ok(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), CONTROL_PORT));
+        return Ok(SocketAddr::new(any, CONTROL_PORT));
     }
     let (host, port) = host_port(text, CONTROL_PORT, "--listen-addr")?;
     let addr = match host.parse::<IpAddr>() {
-        // One socket for IPv4 and IPv6.
-        Ok(addr) if addr == IpAddr::from([0, 0, 0, 0]) => Ipv6Addr::UNSPECIFIED.into(),
+        Ok(addr) if addr == any_ipv4 => any,
         Ok(addr) => addr,
         Err(_) => {
             facts.advertise(Some(&host)).map_err(|e| ApiError::invalid(format!("--listen-addr: {e}")))?

@@ -4,6 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use super::{
     esp::{EspId, EspPolicy, EspState},
+    firewalld::DOCKER_ZONE,
+    forward::{DOCKER_USER, Opening},
     probe::VxlanProbe,
     ruleset::ElementChange,
     step::{ConntrackFilter, IpFamily, Ns, PortFlags, Step, SubInterface, VethEnd},
@@ -144,16 +146,21 @@ impl Display for Step {
                 let head = script.lines().map(str::trim).find(|l| !l.is_empty()).unwrap_or_default();
                 write!(f, "{} -f - # {head} ...", In(ns, "nft"))
             }
-            Step::OpenChain { ns, family, table, chain, links, mark } => {
-                write!(f, "{} insert rule {family} {table} {chain}", In(ns, "nft"))?;
-                write!(f, " iifname and oifname {} counter accept comment {mark}", links.join(", "))
+            Step::OpenChain { chain, opening: Opening { docker_user, links, mark }, .. } => {
+                write!(f, "{chain} # insert rules with comment {mark}:")?;
+                if *docker_user {
+                    write!(f, " jump to {DOCKER_USER};")?;
+                }
+                write!(f, " accept from and to [{}]", links.join(", "))
             }
-            Step::CloseChain { ns, family, table, chain, mark } => {
-                write!(
-                    f,
-                    "{} delete rule {family} {table} {chain} # those with comment {mark}",
-                    In(ns, "nft")
-                )
+            Step::CloseChain { chain, mark, .. } => write!(f, "{chain} # delete rules with comment {mark}"),
+            Step::AddDockerUser => write!(f, "iptables -N {DOCKER_USER}; ip6tables -N {DOCKER_USER}"),
+            Step::AddDockerZone => {
+                write!(f, "firewall-cmd --permanent --new-zone={DOCKER_ZONE} # and its policy; then --reload")
+            }
+            Step::JoinZone { zone, link } => write!(f, "firewall-cmd --zone={zone} --add-interface={link}"),
+            Step::LeaveZone { zone, link } => {
+                write!(f, "firewall-cmd --zone={zone} --remove-interface={link}")
             }
             Step::DeleteTable { ns, family, table } => {
                 write!(f, "{} delete table {family} {table}", In(ns, "nft"))

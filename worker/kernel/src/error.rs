@@ -42,6 +42,17 @@ pub enum Cause {
     /// Not in the words of `ENOENT`, which clients take for a fault of the container's program.
     #[error("the program nft is not in the daemon's PATH")]
     NoNft,
+    /// What another program printed.
+    #[error("{program}: {said}")]
+    Program {
+        /// Its name.
+        program: String,
+        /// Its standard error.
+        said: String,
+    },
+    /// Like [`Self::NoNft`], for another program.
+    #[error("the program {0} is not in the daemon's PATH")]
+    NoProgram(String),
     /// The namespace does not exist.
     #[error("no network namespace at {0}")]
     NoNamespace(PathBuf),

@@ -194,6 +194,28 @@ fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
     Ok(found)
 }
 
+/// How much IPv6 a machine has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Ipv6 {
+    /// New devices get it.
+    #[default]
+    On,
+    /// The administrator has switched it off (`disable_ipv6`). A device or a namespace can still ask for it.
+    Off,
+    /// The kernel has none (`ipv6.disable=1`).
+    Absent,
+}
+
+/// The state of IPv6 in this namespace.
+pub fn ipv6() -> Ipv6 {
+    // Setting `all` sets `default` too.
+    match fs::read_to_string("/proc/sys/net/ipv6/conf/default/disable_ipv6") {
+        Ok(text) if text.trim() != "0" => Ipv6::Off,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ipv6::Absent,
+        Ok(_) | Err(_) => Ipv6::On,
+    }
+}
+
 /// Whether `br_netfilter` sends bridged frames through the IP firewall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BridgeNetfilter {

@@ -1,4 +1,5 @@
-//! Checks which features the kernel has, by trying them in a temporary namespace.
+//! Checks which features the kernel has, by trying them in a temporary namespace. Its version says little: distributions
+//! backport features, and leave others out.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -15,9 +16,6 @@ use super::{
     netns::Scratch,
     step::{ConntrackFilter, IpFamily, Ns, Parent, Step, SubInterface, VethEnd, Vxlan},
 };
-
-/// The oldest supported kernel: the first with the netdev egress hook.
-pub const OLDEST: (u32, u32) = (5, 16);
 
 /// A feature that the kernel or the machine does not have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -100,14 +98,6 @@ pub fn probe() -> Vec<Missing> {
             missing.push(Missing { feature, consequence, error });
         }
     };
-    let release =
-        nix::sys::utsname::uname().map(|u| u.release().to_string_lossy().into_owned()).unwrap_or_default();
-    let recent = version(&release).is_none_or(|v| v >= OLDEST);
-    check(
-        "a kernel of version 5.16 or later",
-        "the routing mesh cannot return replies",
-        if recent { Ok(()) } else { Err(format!("this is {release}")) },
-    );
     let namespaces = ("network namespaces", "no container can have a network");
     let (host, inner) = match (Scratch::new(), Scratch::new()) {
         (Ok(host), Ok(inner)) => (host, inner),
@@ -258,26 +248,13 @@ fn in_scratch(inner: &Ns) -> Vec<Tried> {
     let ipv6 = std::fs::metadata(ipv6).map(drop).map_err(|error| {
         super::Cause::System { what: "look for IPv6", error }.of("sysctl net/ipv6/conf/all/disable_ipv6")
     });
-    tried.push(("IPv6", "networks must be created with IPv6 disabled", ipv6));
+    tried.push(("IPv6", "containers have IPv4 only", ipv6));
     tried
-}
-
-/// Major and minor version of a kernel release.
-fn version(release: &str) -> Option<(u32, u32)> {
-    let mut parts = release.split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn releases_are_read_as_far_as_they_matter() {
-        assert_eq!(version("6.18.44-fc-v669"), Some((6, 18)));
-        assert_eq!(version("5.16-rc1"), Some((5, 16)));
-        assert_eq!(version("strange"), None);
-    }
 
     #[test]
     fn this_machine_lacks_nothing() {

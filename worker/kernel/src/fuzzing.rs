@@ -1,4 +1,4 @@
-//! Entry points for fuzzing the parsers of netlink messages, shared by the fuzz target and a short test.
+//! Entry points for fuzzing the parsers of netlink messages and of iptables' rules, shared by the fuzz targets and a short test.
 
 use super::{
     Changes, conntrack, esp, forwarding, link,
@@ -26,6 +26,11 @@ pub fn netlink(bytes: &[u8]) {
     }
 }
 
+/// What `iptables-save` prints.
+pub fn iptables(bytes: &[u8]) {
+    let _ = super::iptables::table(&String::from_utf8_lossy(bytes));
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
@@ -46,5 +51,7 @@ mod tests {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(addr, 24).output_interface(2);
         let seeds = [NewLink(link.build()), NewLink(port.build()), NewRoute(route.build())];
         smoke::smoke(seeds.map(|seed| Message::route(seed, 0).finish(1).to_vec()), 5000, netlink);
+        let saved = ":FORWARD DROP [0:0]\n-A FORWARD -m comment --comment \"rn:a\" -j X\n-A X -j DROP\n";
+        smoke::smoke([saved.as_bytes().to_vec()], 1000, iptables);
     }
 }

@@ -5,7 +5,7 @@
 //! [`FakeKernel`] is a small model of it for tests; the tests in `conformance` check that both behave the same.
 //!
 //! Our objects carry marks in the kernel itself: links have the [`alias`] `rn:<daemon>:<object>`, namespaces are files in
-//! the daemon's exec root, routes and rules have [`step::ROUTE_PROTOCOL`], tables have a chain named after their digest
+//! the daemon's exec root, routes and rules have [`step::ROUTE_PROTOCOL`] (but see [`Rule::protected`]), tables have a chain named after their digest
 //! ([`Ruleset`]) and a seal (`nft/seal.rs`), and states and policies of [`esp`] have a `reqid`.
 //!
 //! All calls block, for microseconds to a few milliseconds; async callers wrap a pass in `spawn_blocking`.
@@ -29,11 +29,14 @@ pub mod facts;
 mod fake;
 pub mod features;
 pub mod filters;
+pub mod firewalld;
 pub mod flowtable;
+pub mod forward;
 mod forwarding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod guard;
+mod iptables;
 mod link;
 mod linux;
 pub mod listeners;
@@ -43,6 +46,7 @@ mod nft;
 mod observe;
 pub mod observed;
 mod probe;
+mod program;
 mod routing;
 
 pub mod ruleset;

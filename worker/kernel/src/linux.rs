@@ -16,7 +16,10 @@ use super::{
     changes::{Changes, Watch},
     conntrack, delete,
     error::Cause,
-    esp, forwarding, link,
+    esp,
+    firewalld::{self, Zones},
+    forward::ForwardChain,
+    forwarding, iptables, link,
     netlink::{socket::Socket, wire::Message},
     netns,
     nft::{self, Template},
@@ -51,6 +54,7 @@ pub(super) struct Namespace {
     generic: Mutex<Option<Socket>>,
     /// Only in the namespaces of a [`LinuxKernel`].
     watch: Mutex<Option<Watch>>,
+    firewalld: Mutex<Option<firewalld::Asked>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -79,8 +83,8 @@ impl Namespace {
         }
         .map_err(Cause::system("open netlink sockets"))?;
         let (route, netfilter) = (Mutex::new(route), Mutex::new(netfilter));
-        let (xfrm, generic, watch) = Default::default();
-        Ok(Self { identity, file, route, netfilter, xfrm, generic, watch })
+        let (xfrm, generic, watch, firewalld) = Default::default();
+        Ok(Self { identity, file, route, netfilter, xfrm, generic, watch, firewalld })
     }
 
     /// Opens a namespace, and begins to watch it for changes.
@@ -97,6 +101,11 @@ impl Namespace {
             unmounted: file.map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()),
             ..changes
         }
+    }
+
+    /// The zones of the firewalld whose table is in this namespace, or why it does not tell them.
+    pub(super) fn zones(&self) -> Result<Result<Zones, String>, Cause> {
+        firewalld::observe(self, &mut lock(&self.firewalld))
     }
 
     /// For links, addresses, routes, rules and neighbours.
@@ -279,12 +288,22 @@ impl LinuxKernel {
             Step::KeepRouterAdvertisements { ns } => sysctl::keep_router_advertisements(&*at(ns)?),
             Step::ApplyRuleset { ns, ruleset } => self.apply_ruleset(&*at(ns)?, ruleset),
             Step::RunNft { ns, script } => nft::run(&*at(ns)?, script),
-            Step::OpenChain { ns, family, table, chain, links, mark } => {
-                nft::forward::open(&*at(ns)?, (*family, table, chain), links, mark)
+            Step::OpenChain { ns, chain: ForwardChain::Nft { family, table, chain }, opening } => {
+                nft::forward::open(&*at(ns)?, (*family, table, chain), opening)
             }
-            Step::CloseChain { ns, family, table, chain, mark } => {
+            Step::OpenChain { ns, chain: ForwardChain::Legacy(family), opening } => {
+                iptables::open(&*at(ns)?, *family, opening)
+            }
+            Step::CloseChain { ns, chain: ForwardChain::Nft { family, table, chain }, mark } => {
                 nft::forward::close(&*at(ns)?, (*family, table, chain), mark)
             }
+            Step::CloseChain { ns, chain: ForwardChain::Legacy(family), mark } => {
+                iptables::close(&*at(ns)?, *family, mark)
+            }
+            Step::AddDockerUser => at(&Ns::Host).map(|host| iptables::add_docker_user(&host)),
+            Step::AddDockerZone => firewalld::add_docker_zone(&*at(&Ns::Host)?),
+            Step::JoinZone { zone, link } => firewalld::join(&*at(&Ns::Host)?, zone, link),
+            Step::LeaveZone { zone, link } => firewalld::leave(&*at(&Ns::Host)?, zone, link),
             Step::DeleteTable { ns, family, table } => nft::delete_table(&*at(ns)?, *family, table),
             Step::UpdateElements { ns, family, table, changes } => {
                 nft::update_elements(&*at(ns)?, *family, table, changes)
@@ -318,6 +337,7 @@ impl Kernel for LinuxKernel {
     fn execute(&self, step: &Step) -> Result<(), KernelError> {
         let done = self.apply(step);
         match &done {
+            Ok(()) if step.concerns_others() => tracing::info!("changed the host: {step}"),
             Ok(()) => tracing::debug!(%step, "done"),
             Err(cause) => tracing::debug!(%step, %cause, "failed"),
         }

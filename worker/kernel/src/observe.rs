@@ -11,11 +11,12 @@ use proto::model::SubnetAddr;
 use super::{
     KernelError,
     error::Cause,
-    esp, forwarding, link,
+    esp, firewalld, forwarding, iptables, link,
     linux::{LinuxKernel, Namespace},
     netns, nft,
-    observed::{Link, LinkKind, Links, NamespaceScope, NsObserved, Observed, Scope},
-    routing,
+    observed::{FORWARD, Link, LinkKind, Links, NamespaceScope, NsObserved, Observed, Scope},
+    routing::{self, AnyRule},
+    ruleset::Family,
     step::{FdbEntry, IpFamily, Ns},
     sysctl, wireguard,
 };
@@ -68,7 +69,12 @@ fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObs
         Links::All => all_links(open, ns)?,
         Links::Named(names) => NsObserved { links: named_links(open, names)?, ..NsObserved::default() },
     };
-    Ok(NsObserved { tables, sysctls, esp, wireguard: device.flatten(), ..seen })
+    let legacy = if wanted.firewalls { iptables::observe(open)? } else { BTreeMap::new() };
+    let of_firewalld = tables.get(&(Family::Inet, firewalld::TABLE.to_owned())).filter(|_| wanted.firewalls);
+    let drops =
+        of_firewalld.is_some_and(|table| table.base_chains.iter().any(|c| c.hook == FORWARD && c.drops));
+    let zones = drops.then(|| open.zones()).transpose()?;
+    Ok(NsObserved { tables, legacy, zones, sysctls, esp, wireguard: device.flatten(), ..seen })
 }
 
 /// All links with their addresses, routes and so on: one dump per kind.
@@ -121,13 +127,24 @@ fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
             }
         }
     }
-    let (mut routes, mut rules) = (BTreeSet::new(), BTreeSet::new());
+    let (mut routes, mut rules, mut foreign_rules) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for family in [IpFamily::V4, IpFamily::V6] {
         routes
             .extend(or_none(socket.dump(routing::our_routes(family), |m| Ok(routing::read_route(m, name))))?);
-        rules.extend(or_none(socket.dump(routing::all_rules(family), |m| Ok(routing::read_rule(m))))?);
+        for rule in or_none(socket.dump(routing::all_rules(family), |m| Ok(routing::read_rule(m))))? {
+            match rule {
+                AnyRule::Ours(rule) => _ = rules.insert(rule),
+                AnyRule::Foreign(rule) => foreign_rules.push(rule),
+            }
+        }
     }
-    Ok(NsObserved { links: links.into_values().collect(), routes, rules, ..NsObserved::default() })
+    Ok(NsObserved {
+        links: links.into_values().collect(),
+        routes,
+        rules,
+        foreign_rules,
+        ..NsObserved::default()
+    })
 }
 
 /// Only these links, with two or three requests each, however many others there are.

@@ -1,6 +1,6 @@
 //! What exists in Linux, as plain data.
 //!
-//! Routes and rules are reported only if they have our protocol number. Tables and links are all reported, since we must not
+//! Routes are reported only if they have our protocol number. Tables and links are all reported, since we must not
 //! use a name that is taken: [`Link::owned_by`] and [`Table::digest`] tell which are ours.
 
 use std::{
@@ -13,8 +13,9 @@ use proto::model::{Mac, SubnetAddr};
 
 use super::{
     esp::EspObserved,
+    firewalld::Zones,
     ruleset::{Element, Family},
-    step::{FdbEntry, Neigh, Ns, PortFlags, Route, Rule, SubInterface, Vxlan},
+    step::{FdbEntry, IpFamily, Neigh, Ns, PortFlags, Route, Rule, SubInterface, Vxlan},
     wireguard::WireguardObserved,
 };
 
@@ -60,6 +61,8 @@ pub struct NamespaceScope {
     pub sysctls: BTreeSet<String>,
     /// Leave out the tables. A firewall may have thousands of chains, and reading them takes milliseconds.
     pub without_tables: bool,
+    /// With the tables, also what other firewalls have outside of nftables. That may need programs to be run.
+    pub firewalls: bool,
     /// Elements of these tables, and whether their rules were altered. Needs a dump of each set, so only for repair and after a restart.
     pub elements: BTreeSet<(Family, String)>,
     /// ESP states and policies with this `reqid`.
@@ -134,14 +137,33 @@ pub struct NsObserved {
     pub routes: BTreeSet<Route>,
     /// Our routing rules.
     pub rules: BTreeSet<Rule>,
+    /// Other programs' routing rules, without those that lead to the namespace itself.
+    pub foreign_rules: Vec<ForeignRule>,
     /// All nftables tables.
     pub tables: BTreeMap<(Family, String), Table>,
+    /// The tables `filter` of iptables-legacy, if firewalls were requested.
+    pub legacy: BTreeMap<IpFamily, Table>,
+    /// Likewise the zones of firewalld, or why it does not tell them, if its table drops forwarded packets.
+    pub zones: Option<Result<Zones, String>>,
     /// Values of the requested sysctls, as far as they exist.
     pub sysctls: BTreeMap<String, String>,
     /// ESP states and policies, if requested.
     pub esp: Option<EspObserved>,
     /// The requested WireGuard device, if it exists.
     pub wireguard: Option<WireguardObserved>,
+}
+
+/// Another program's routing rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ForeignRule {
+    /// The family.
+    pub family: IpFamily,
+    /// Priority; lower comes first.
+    pub pref: u32,
+    /// It only takes packets with this mark under this mask.
+    pub fwmark: Option<(u32, u32)>,
+    /// It has other conditions, such as an address or a device, or skips routes.
+    pub is_narrow: bool,
 }
 
 /// A network device.
@@ -219,6 +241,10 @@ pub enum LinkKind {
 pub struct Table {
     /// Digest of the [`Ruleset`](super::Ruleset) that created it; `None` on tables that are not ours.
     pub digest: Option<String>,
+    /// The kernel lets only the program that has created it change it.
+    pub is_owned: bool,
+    /// What its chain `DOCKER-USER` does.
+    pub docker_user: DockerUser,
     /// Names of all chains except the markers.
     pub chains: BTreeSet<String>,
     /// Base chains: those attached to a hook.
@@ -227,6 +253,18 @@ pub struct Table {
     pub altered: bool,
     /// Elements by set, if requested.
     pub elements: Option<BTreeMap<String, BTreeSet<Element>>>,
+}
+
+/// The state of a table's chain [`DOCKER_USER`](super::forward::DOCKER_USER).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DockerUser {
+    /// It has no rules, or does not exist.
+    #[default]
+    Empty,
+    /// It has rules, and at most a rule of ours leads there.
+    Unreached,
+    /// It has rules, and somebody else's rule leads all forwarded packets there.
+    Reached,
 }
 
 /// Number of the prerouting hook (`NF_INET_PRE_ROUTING`).
@@ -247,7 +285,7 @@ pub struct BaseChain {
     pub hook: u32,
     /// Lower comes first.
     pub priority: i32,
-    /// It drops what no rule accepts: by its policy or, on the forward hook, by its last rule.
+    /// It drops what no rule accepts: by its policy or, on the forward hook, by a rule without conditions.
     pub drops: bool,
     /// It is on the forward hook, has no rules, and accepts everything.
     pub is_idle: bool,

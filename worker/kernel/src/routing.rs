@@ -16,7 +16,7 @@ use rtnetlink::packet_route::{
         RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage, RouteProtocol,
         RouteScope, RouteType,
     },
-    rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage},
+    rule::{RuleAction, RuleAttribute, RuleFlags, RuleHeader, RuleMessage},
 };
 
 use super::{
@@ -27,7 +27,8 @@ use super::{
         abi::*,
         wire::{Message, Received, nlas, parsed},
     },
-    step::{IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
+    observed::ForeignRule,
+    step::{HOST_TABLE, IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
 };
 
 const OURS: RouteProtocol = RouteProtocol::Other(ROUTE_PROTOCOL);
@@ -198,7 +199,8 @@ fn rule_message(rule: &Rule) -> RuleMessage {
     let mut m = RuleMessage::default();
     (m.header.family, m.header.action) = (rule.family.number().into(), RuleAction::ToTable);
     m.attributes = vec![RuleAttribute::Priority(rule.pref), RuleAttribute::Table(rule.table)];
-    m.attributes.push(RuleAttribute::Protocol(OURS));
+    m.attributes.push(RuleAttribute::Protocol(if rule.protected { RouteProtocol::Kernel } else { OURS }));
+    m.attributes.extend(rule.skips_default.then_some(RuleAttribute::SuppressPrefixLen(0)));
     if let Some((mark, mask)) = rule.fwmark {
         m.attributes.extend([RuleAttribute::FwMark(mark), RuleAttribute::FwMask(mask)]);
     }
@@ -227,12 +229,18 @@ pub(super) fn all_rules(family: IpFamily) -> Message {
     Message::route(GetRule(m), 0)
 }
 
-/// Reads a rule if it is ours.
-pub(super) fn read_rule(m: Received<'_>) -> Option<Rule> {
-    let header = RuleHeader::parse(m.payload).ok().filter(|header| header.action == RuleAction::ToTable)?;
+pub(super) enum AnyRule {
+    Ours(Rule),
+    Foreign(ForeignRule),
+}
+
+/// Reads a rule, unless it does nothing or leads to the namespace itself.
+pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
+    let header = RuleHeader::parse(m.payload).ok().filter(|header| header.action != RuleAction::Nop)?;
     let family = if header.family == AddressFamily::Inet { IpFamily::V4 } else { IpFamily::V6 };
-    let mut rule = Rule { family, pref: 0, fwmark: None, from: None, to: None, table: header.table.into() };
-    let (mut ours, mut mark, mut mask) = (false, None, u32::MAX);
+    let mut rule = Rule::lookup(family, 0, header.table.into());
+    let (mut protocol, mut mark, mut mask, mut is_narrow) =
+        (RouteProtocol::Unspec, None, u32::MAX, header.tos != 0);
     for attribute in parsed(m.after(&header)) {
         match attribute {
             RuleAttribute::Priority(pref) => rule.pref = pref,
@@ -241,10 +249,19 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<Rule> {
             RuleAttribute::Table(table) => rule.table = table,
             RuleAttribute::Destination(to) => rule.to = IpNet::new(to, header.dst_len).ok(),
             RuleAttribute::Source(from) => rule.from = IpNet::new(from, header.src_len).ok(),
-            RuleAttribute::Protocol(protocol) => ours = protocol == OURS,
-            _ => {}
+            RuleAttribute::SuppressPrefixLen(length) => rule.skips_default = length != u32::MAX,
+            RuleAttribute::Protocol(number) => protocol = number,
+            _ => is_narrow = true,
         }
     }
     rule.fwmark = mark.map(|mark| (mark, mask));
-    ours.then_some(rule)
+    rule.protected =
+        protocol == RouteProtocol::Kernel && [rule.table, rule.table >> 16].contains(&HOST_TABLE);
+    if header.action == RuleAction::ToTable && (protocol == OURS || rule.protected) {
+        return Some(AnyRule::Ours(rule));
+    }
+    let Rule { pref, fwmark, from, to, table, skips_default, .. } = rule;
+    let fwmark = fwmark.filter(|_| !header.flags.contains(RuleFlags::Invert));
+    let is_narrow = is_narrow || skips_default || from.or(to).is_some();
+    (table != LOCAL_TABLE).then_some(AnyRule::Foreign(ForeignRule { family, pref, fwmark, is_narrow }))
 }

@@ -16,6 +16,7 @@ use proto::model::{IpvlanFlag, IpvlanMode, Mac, MacvlanMode, Port, SubnetAddr, V
 
 use super::{
     esp::{EspId, EspPolicy, EspState},
+    forward::{ForwardChain, Opening},
     probe::VxlanProbe,
     ruleset::{ElementChange, Family, Ruleset},
     wireguard::WireguardPeer,
@@ -24,6 +25,9 @@ use super::{
 /// `rtm_protocol` and `FRA_PROTOCOL` of our routes and rules: a number below 0x80 that nobody has claimed
 /// (`/etc/iproute2/rt_protos`).
 pub const ROUTE_PROTOCOL: u8 = 0x72;
+
+/// "rn": the number of our routing table on the host, or its upper half.
+pub const HOST_TABLE: u32 = 0x726e;
 
 /// A network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -231,6 +235,27 @@ pub struct Rule {
     pub to: Option<IpNet>,
     /// The routing table to use.
     pub table: u32,
+    /// The table's default route does not count: for such packets the next rule follows.
+    pub skips_default: bool,
+    /// It has the kernel's protocol number instead of ours, because systemd-networkd deletes all other rules when it starts.
+    /// Only its table then tells that it is ours ([`HOST_TABLE`]).
+    pub protected: bool,
+}
+
+impl Rule {
+    /// A rule for all packets of a family; set more fields to narrow it.
+    pub fn lookup(family: IpFamily, pref: u32, table: u32) -> Self {
+        Self {
+            family,
+            pref,
+            fwmark: None,
+            from: None,
+            to: None,
+            table,
+            skips_default: false,
+            protected: false,
+        }
+    }
 }
 
 impl fmt::Display for Rule {
@@ -245,7 +270,9 @@ impl fmt::Display for Rule {
         if let Some(to) = self.to {
             write!(f, " to {to}")?;
         }
-        write!(f, " lookup {}", self.table)
+        write!(f, " lookup {}", self.table)?;
+        f.write_str(if self.skips_default { " suppress_prefixlength 0" } else { "" })?;
+        f.write_str(if self.protected { " protocol kernel" } else { "" })
     }
 }
 
@@ -379,10 +406,18 @@ pub enum Step {
     ApplyRuleset { ns: Ns, ruleset: Ruleset },
     /// Runs an `nft` script: for tables that are created once and then belong to the administrator.
     RunNft { ns: Ns, script: String },
-    /// Adds rules to another program's chain that accept traffic from and to these links: two per link, with a mark.
-    OpenChain { ns: Ns, family: Family, table: String, chain: String, links: Vec<String>, mark: String },
+    /// Adds our rules at the head of another program's chain.
+    OpenChain { ns: Ns, chain: ForwardChain, opening: Opening },
     /// Deletes the rules with this mark from another program's chain.
-    CloseChain { ns: Ns, family: Family, table: String, chain: String, mark: String },
+    CloseChain { ns: Ns, chain: ForwardChain, mark: String },
+    /// Creates the host's empty chain `DOCKER-USER`, unless it exists or the machine has no `iptables`.
+    AddDockerUser,
+    /// Adds Docker's zone and its policy to firewalld's permanent configuration, and reloads that.
+    AddDockerZone,
+    /// Adds a link of the host to a zone of firewalld.
+    JoinZone { zone: String, link: String },
+    /// Removes a link from a zone.
+    LeaveZone { zone: String, link: String },
     /// Deletes a table.
     DeleteTable { ns: Ns, family: Family, table: String },
     /// Changes elements of a table's sets and maps in one transaction. Afterwards the elements in `del` are absent, and
@@ -417,6 +452,9 @@ impl Step {
             | Step::DeleteNetns { path }
             | Step::BindNetns { path, .. }
             | Step::ReleaseNetns { path } => vec![Ns::Path(path.clone())],
+            Step::AddDockerUser | Step::AddDockerZone | Step::JoinZone { .. } | Step::LeaveZone { .. } => {
+                vec![Ns::Host]
+            }
             Step::CreateVeth { a, b, .. } => vec![a.ns.clone(), b.ns.clone()],
             Step::MoveLink { from, to, .. } => vec![from.clone(), to.clone()],
             Step::CreateBridge { ns, .. }
@@ -469,6 +507,37 @@ impl Step {
                 | Step::CreateVxlan { .. }
                 | Step::CreateSubInterface { .. }
                 | Step::CreateWireguard { .. }
+        )
+    }
+
+    /// Whether the step is about IPv6 alone, and fails on a kernel without it.
+    pub fn needs_ipv6(&self) -> bool {
+        match self {
+            Step::AddAddr { addr, .. } | Step::DeprecateAddr { addr, .. } | Step::DelAddr { addr, .. } => {
+                addr.addr.is_ipv6()
+            }
+            Step::AddRoute { route, .. } | Step::DelRoute { route, .. } => route.dst.addr().is_ipv6(),
+            Step::AddRule { rule, .. } | Step::DelRule { rule, .. } => rule.family == IpFamily::V6,
+            Step::ReplaceNeigh { neigh: Neigh { addr, .. }, .. } | Step::DelNeigh { addr, .. } => {
+                addr.is_ipv6()
+            }
+            Step::SetSysctl { key, .. } => key.starts_with("net/ipv6/"),
+            Step::KeepRouterAdvertisements { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the step changes what the host shares with other programs: their firewalls, or the order of routing rules.
+    pub(super) fn concerns_others(&self) -> bool {
+        matches!(
+            self,
+            Step::OpenChain { .. }
+                | Step::CloseChain { .. }
+                | Step::AddDockerZone
+                | Step::JoinZone { .. }
+                | Step::LeaveZone { .. }
+                | Step::AddRule { ns: Ns::Host, .. }
+                | Step::DelRule { ns: Ns::Host, .. }
         )
     }
 

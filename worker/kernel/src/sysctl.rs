@@ -1,6 +1,10 @@
 //! Sysctls of a namespace. `/proc/sys/net` shows those of the thread that opens it.
 
-use std::{collections::BTreeMap, fs, io, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use super::{error::Cause, linux::Namespace};
 
@@ -13,7 +17,7 @@ fn path(key: &str) -> Result<PathBuf, Cause> {
     }
 }
 
-/// Sets values, but only those that differ: other programs may watch for changes.
+/// Sets values, but only those that differ: other programs may watch for changes. Changes of the host are logged.
 // These are files of the kernel, not on a disk.
 #[allow(clippy::disallowed_methods)]
 pub(super) fn set(ns: &Namespace, values: &[(&str, &str)]) -> Result<(), Cause> {
@@ -22,10 +26,19 @@ pub(super) fn set(ns: &Namespace, values: &[(&str, &str)]) -> Result<(), Cause> 
     ns.run("enter the namespace", || {
         values.iter().try_for_each(|(path, value)| {
             let old = fs::read_to_string(path)?;
-            if old.split_whitespace().eq(value.split_whitespace()) { Ok(()) } else { fs::write(path, value) }
+            if old.split_whitespace().eq(value.split_whitespace()) {
+                return Ok(());
+            }
+            fs::write(path, value).map(|()| log_change(ns, path, old.trim(), value))
         })
     })?
     .map_err(Cause::system::<io::Error>("write the sysctl"))
+}
+
+fn log_change(ns: &Namespace, path: &Path, old: &str, new: &str) {
+    if ns.file.is_none() {
+        tracing::info!("changed the host: {} from {old} to {new}", path.display());
+    }
 }
 
 /// Changes `accept_ra` from 1 (unless the machine forwards) to 2 (always) on all present interfaces.
@@ -43,7 +56,7 @@ pub(super) fn keep_router_advertisements(ns: &Namespace) -> Result<(), Cause> {
             if is_present && fs::read_to_string(&path).is_ok_and(|v| v.trim() == "1") {
                 match fs::write(&path, "2") {
                     Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                    done => done?,
+                    done => done.map(|()| log_change(ns, &path, "1", "2"))?,
                 }
             }
         }

@@ -168,6 +168,9 @@ pub enum Fault {
     /// Another firewall drops our traffic.
     #[error("{0}")]
     Firewall(DroppingChain),
+    /// A unit that all of the node's traffic needs is not as desired.
+    #[error(transparent)]
+    Network(UnitFailure),
     /// ESP cannot send more packets with one key than there are sequence numbers.
     #[error(
         "has sent more than 2 billion packets with the same key on encrypted networks: the managers are \
@@ -182,6 +185,7 @@ impl Fault {
         match self {
             Self::Port(conflict) => ConditionKind::port(conflict.port, conflict.protocol),
             Self::Firewall(_) => ConditionCode::FirewallDrops.into(),
+            Self::Network(_) => ConditionCode::NetworkFailed.into(),
             Self::WornKey => ConditionCode::KeyWorn.into(),
         }
     }

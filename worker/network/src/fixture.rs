@@ -90,6 +90,7 @@ impl World {
                 port_conflicts: Default::default(),
                 interfaces: Default::default(),
                 bridge_netfilter: BridgeNetfilter::Off,
+                ipv6: Default::default(),
                 settled: true,
                 firewall_compat: true,
                 bridge_settings: Default::default(),

@@ -123,6 +123,7 @@ fn normal(mut seen: Observed, fake: &Observed) -> Observed {
         for table in ns.tables.values_mut() {
             table.base_chains.clear();
         }
+        ns.foreign_rules.clear();
         // The model has no sysctls at first.
         ns.sysctls.retain(|key, _| fake.ns(place).is_some_and(|f| f.sysctls.contains_key(key)));
     }
@@ -340,10 +341,7 @@ fn a_step_in_a_place_that_is_gone_fails_unless_it_removes() {
             Step::DeleteLink { ns: Ns::Host, link: "x".into() },
             Step::DeleteTable { ns: Ns::Host, family: Family::Inet, table: "t".into() },
             Step::DelRoute { ns: Ns::Host, route: Route::on_link("10.0.0.0/8".parse().unwrap(), "x") },
-            Step::DelRule {
-                ns: Ns::Host,
-                rule: Rule { family: IpFamily::V4, pref: 5, fwmark: None, from: None, to: None, table: 5 },
-            },
+            Step::DelRule { ns: Ns::Host, rule: Rule::lookup(IpFamily::V4, 5, 5) },
         ]);
         let long = k.linux.execute(&bridge(&Ns::Host, "a-name-that-is-too-long", 1)).unwrap_err();
         assert!(matches!(long.cause, Cause::Invalid(_)));

@@ -306,19 +306,20 @@ fn chains_of_others_are_opened_for_marked_links_and_closed_again() {
         assert_eq!(opened("rn:d1:forward"), [(true, 0); 2]);
         for mark in ["rn:d1:forward", "rn:d2:forward"] {
             for (family, table, chain) in places {
-                let (table, chain, mark) = (table.into(), chain.into(), mark.into());
+                let chain =
+                    crate::forward::ForwardChain::Nft { family, table: table.into(), chain: chain.into() };
                 let links = vec!["rn_gwbridge".into(), "rn-ingress".into()];
-                k.linux
-                    .execute(&Step::OpenChain { ns: Ns::Host, family, table, chain, links, mark })
-                    .unwrap();
+                let opening = crate::forward::Opening { docker_user: false, links, mark: mark.into() };
+                k.linux.execute(&Step::OpenChain { ns: Ns::Host, chain, opening }).unwrap();
             }
         }
         assert_eq!(opened("rn:d1:forward"), [(true, 4); 2]);
         assert_ne!(before, [list("ip", "filter"), list("inet", "other")]);
         for (mark, left) in [("rn:d1:forward", 4), ("rn:d2:forward", 0)] {
             for (family, table, chain) in places {
-                let (table, chain, mark) = (table.into(), chain.into(), mark.into());
-                k.linux.execute(&Step::CloseChain { ns: Ns::Host, family, table, chain, mark }).unwrap();
+                let chain =
+                    crate::forward::ForwardChain::Nft { family, table: table.into(), chain: chain.into() };
+                k.linux.execute(&Step::CloseChain { ns: Ns::Host, chain, mark: mark.into() }).unwrap();
             }
             assert_eq!(opened("rn:d2:forward"), [(true, left); 2]);
         }

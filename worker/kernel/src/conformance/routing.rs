@@ -18,13 +18,18 @@ fn routes_and_rules_are_ours_by_their_protocol() {
         let via = |dst: &str, via: &str| Route { via: Some(via.parse().unwrap()), ..on_link(dst) };
         let default = Route { table: 100, onlink: true, ..via("0.0.0.0/0", "169.254.1.1") };
         let default6 = Route { table: 100, onlink: true, ..via("::/0", "fe80::1") };
-        let rule =
-            |family, pref| Rule { family, pref, fwmark: Some((0xa, 0xff)), from: None, to: None, table: 100 };
+        let rule = |family, pref| Rule { fwmark: Some((0xa, 0xff)), ..Rule::lookup(family, pref, 100) };
         let to = Rule { to: Some("10.3.0.0/16".parse().unwrap()), fwmark: None, ..rule(IpFamily::V4, 92) };
         let last = Rule { fwmark: None, table: 101, ..rule(IpFamily::V6, 40000) };
         let from =
             Rule { from: Some("fd01::7/128".parse().unwrap()), fwmark: None, ..rule(IpFamily::V6, 93) };
-        let rules = [rule(IpFamily::V4, 90), rule(IpFamily::V6, 90), to, from, last];
+        let protected = Rule {
+            table: crate::step::HOST_TABLE,
+            skips_default: true,
+            protected: true,
+            ..rule(IpFamily::V4, 90)
+        };
+        let rules = [rule(IpFamily::V4, 90), rule(IpFamily::V6, 90), to, from, last, protected];
         let routes = [
             Route { table: 100, ..on_link("10.0.0.0/24") },
             Route { table: 100, ..on_link("fd00:1::/64") },
@@ -41,6 +46,8 @@ fn routes_and_rules_are_ours_by_their_protocol() {
         let seen = k.seen();
         assert_eq!(seen.ns(&Ns::Host).unwrap().routes, routes.iter().cloned().collect());
         assert_eq!(seen.ns(&Ns::Host).unwrap().rules, rules.into());
+        let first = seen.ns(&Ns::Host).unwrap().foreign_rules[0];
+        assert_eq!((first.pref, first.fwmark, first.is_narrow), (77, None, false));
         k.run(&[add(Route { metric: 50, ..via("10.2.0.0/16", "10.1.0.8") })]);
         let error = k.refused(&add(via("10.5.0.0/16", "10.77.0.1")));
         assert!(matches!(error.cause, Cause::Refused { detail: Some(_), .. }), "{error}");

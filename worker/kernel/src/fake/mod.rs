@@ -115,6 +115,9 @@ fn view(ns: &NsObserved, wanted: &NamespaceScope) -> NsObserved {
     if wanted.without_tables {
         seen.tables.clear();
     }
+    if !wanted.firewalls {
+        (seen.legacy, seen.zones) = Default::default();
+    }
     seen.sysctls.retain(|key, _| wanted.sysctls.contains(key));
     seen.esp = wanted.esp.map(|reqid| esp::view(&ns.esp.clone().unwrap_or_default(), reqid));
     seen.wireguard = seen.wireguard.filter(|_| wanted.wireguard.is_some());
@@ -126,7 +129,7 @@ fn view(ns: &NsObserved, wanted: &NamespaceScope) -> NsObserved {
                 vxlan.dev = None;
             }
         }
-        (seen.routes, seen.rules) = Default::default();
+        (seen.routes, seen.rules, seen.foreign_rules) = Default::default();
     }
     seen
 }
@@ -381,15 +384,20 @@ impl Model {
             }
             Step::ApplyRuleset { ns, ruleset } => self.apply_ruleset(ns, ruleset)?,
             Step::RunNft { ns, script } => self.run_nft(ns, script)?,
-            Step::OpenChain { ns, family, table, chain, links, mark } => {
-                let chain = self.base_chain(ns, (*family, table), chain)?;
-                *chain.marks.entry(mark.clone()).or_default() += 2 * links.len();
+            Step::OpenChain { ns, chain, opening } => {
+                *self.base_chain(ns, chain)?.marks.entry(opening.mark.clone()).or_default() +=
+                    opening.rules();
             }
-            Step::CloseChain { ns, family, table, chain, mark } => {
-                if let Ok(chain) = self.base_chain(ns, (*family, table), chain) {
+            Step::CloseChain { ns, chain, mark } => {
+                if let Ok(chain) = self.base_chain(ns, chain) {
                     chain.marks.remove(mark);
                 }
             }
+            // The model is a machine without `iptables`.
+            Step::AddDockerUser => {}
+            Step::AddDockerZone => self.zones()?.has_docker = true,
+            Step::JoinZone { zone, link } => _ = self.zones()?.of_links.insert(link.clone(), zone.clone()),
+            Step::LeaveZone { link, .. } => _ = self.zones()?.of_links.remove(link),
             Step::DeleteTable { ns, family, table } => {
                 self.ns(ns)?.tables.remove(&(*family, table.clone()));
             }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Model, errno};
 use crate::{
     error::Cause,
+    firewalld::Zones,
+    forward::ForwardChain,
     observed::{BaseChain, Table},
     ruleset::{Element, ElementChange, Family, Ruleset},
     step::Ns,
@@ -23,9 +25,8 @@ impl Model {
         let table = Table {
             digest: Some(ruleset.digest()),
             chains: names("chain"),
-            base_chains: Vec::new(),
-            altered: false,
             elements: Some(sets),
+            ..Table::default()
         };
         self.ns(ns)?.tables.insert((ruleset.family, ruleset.table.clone()), table);
         Ok(())
@@ -44,15 +45,24 @@ impl Model {
         Ok(())
     }
 
-    pub(super) fn base_chain(
-        &mut self,
-        ns: &Ns,
-        (family, table): (Family, &str),
-        chain: &str,
-    ) -> Result<&mut BaseChain, Cause> {
-        let table = self.ns(ns)?.tables.get_mut(&(family, table.to_owned()));
-        let chain = table.and_then(|t| t.base_chains.iter_mut().find(|c| c.name == chain));
-        chain.ok_or_else(|| errno(libc::ENOENT))
+    pub(super) fn base_chain(&mut self, ns: &Ns, chain: &ForwardChain) -> Result<&mut BaseChain, Cause> {
+        let ns = self.ns(ns)?;
+        let (table, name) = match chain {
+            ForwardChain::Nft { family, table, chain } => {
+                (ns.tables.get_mut(&(*family, table.clone())), chain.as_str())
+            }
+            ForwardChain::Legacy(family) => (ns.legacy.get_mut(family), "FORWARD"),
+        };
+        let table = table.ok_or_else(|| errno(libc::ENOENT))?;
+        if table.is_owned {
+            return Err(errno(libc::EPERM));
+        }
+        table.base_chains.iter_mut().find(|c| c.name == name).ok_or_else(|| errno(libc::ENOENT))
+    }
+
+    pub(super) fn zones(&mut self) -> Result<&mut Zones, Cause> {
+        let zones = self.ns(&Ns::Host)?.zones.as_mut().and_then(|zones| zones.as_mut().ok());
+        zones.ok_or_else(|| errno(libc::ECONNREFUSED))
     }
 
     pub(super) fn update_elements(

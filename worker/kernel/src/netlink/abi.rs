@@ -70,6 +70,10 @@ pub const NFTA_RULE_HANDLE: u16 = 3;
 pub const NFTA_IMMEDIATE_DATA: u16 = 2;
 pub const NFTA_EXPR_NAME: u16 = 1;
 pub const NFTA_EXPR_DATA: u16 = 2;
+/// `NFTA_MATCH_NAME` and `NFTA_TARGET_NAME`.
+pub const NFTA_EXTENSION_NAME: u16 = 1;
+/// `NFTA_MATCH_INFO` and `NFTA_TARGET_INFO`.
+pub const NFTA_EXTENSION_INFO: u16 = 3;
 pub const NFTA_CT_DREG: u16 = 1;
 pub const NFTA_CT_KEY: u16 = 2;
 pub const NFT_CT_STATE: u32 = 0;

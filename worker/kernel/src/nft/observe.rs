@@ -24,10 +24,12 @@ pub(in super::super) fn tables(ns: &Namespace) -> Result<BTreeMap<(Family, Strin
     let all = |kind| Message::new(kind, 0, &nfgen(AF_UNSPEC, 0));
     let family = |payload: &[u8]| payload.first().copied().and_then(Family::from_number);
     let names = socket.dump(all(NFT_MSG_GETTABLE), |m| {
-        let name = attrs(m.payload, 4).find(|(kind, _)| *kind == NFTA_TABLE_NAME).map(|(_, v)| text(v));
-        Ok(family(m.payload).zip(name))
+        let part = |wanted| attrs(m.payload, 4).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
+        let is_owned = part(NFTA_TABLE_FLAGS).is_some_and(|flags| be32(flags) & NFT_TABLE_F_OWNER != 0);
+        let key = family(m.payload).zip(part(NFTA_TABLE_NAME).map(text));
+        Ok(key.map(|key| (key, Table { is_owned, ..Table::default() })))
     })?;
-    let mut tables: BTreeMap<_, Table> = names.into_iter().map(|key| (key, Table::default())).collect();
+    let mut tables: BTreeMap<_, Table> = names.into_iter().collect();
     if tables.is_empty() {
         return Ok(tables);
     }
@@ -127,7 +129,7 @@ pub(in super::super) fn elements(
 /// For the fuzzer: parses any input as a chain, a set and elements.
 #[cfg(any(test, fuzzing))]
 pub(in super::super) fn read_any(payload: &[u8]) {
-    let _ = chain(payload);
+    let _ = (chain(payload), forward::rule(payload));
     let Some(set) = set(payload) else { return };
     for (_, list) in attrs(payload, 4) {
         for (_, value) in attrs(list, 0) {

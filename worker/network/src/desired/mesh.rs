@@ -219,14 +219,16 @@ pub(super) fn mesh(
     let Swarm { member: Member { me, underlay, marks, .. }, assigned, view } = swarm;
     let network = assigned.networks.values().find(|n| n.spec.ingress)?;
     let allocation = network.allocation.as_ref()?;
-    let addrs = assigned.node.as_ref()?.ingress_addrs.clone();
-    let mac = Mac::of_any(addrs.iter().copied())?;
+    let is_carried = |addr: &IpAddr| addr.is_ipv4() || local.ipv6 == Ipv6::On;
+    let carried = |addrs: &[IpAddr]| addrs.iter().copied().filter(is_carried).collect::<Vec<_>>();
+    let own = &assigned.node.as_ref()?.ingress_addrs;
+    let (addrs, mac) = (carried(own), Mac::of_any(own.iter().copied())?);
 
     let mut peers = BTreeMap::new();
     for (id, node) in view.nodes.iter().filter(|(id, _)| *id != me) {
         let Some(mac) = Mac::of_any(node.ingress_addrs.iter().copied()) else { continue };
         let mark = marks.from_node(mac);
-        let addrs = node.ingress_addrs.clone();
+        let addrs = carried(&node.ingress_addrs);
         let host_addrs = node.host_addrs.clone();
         let zone = Marks::zone(mac);
         peers.insert(id.clone(), MeshPeer { mac, vtep: node.vtep, addrs, host_addrs, mark, zone });
@@ -242,7 +244,7 @@ pub(super) fn mesh(
     let mut remote_tasks = Vec::new();
     for record in view.endpoints_of(&network.id) {
         if let Some(peer) = peers.get(&record.node) {
-            let here = record.addrs.iter().filter(|addr| !local_tasks.contains_key(addr));
+            let here = record.addrs.iter().filter(|addr| is_carried(addr) && !local_tasks.contains_key(addr));
             remote_tasks.extend(here.map(|addr| (*addr, peer.mac)));
         }
     }
@@ -269,7 +271,7 @@ pub(super) fn mesh(
         mtu: allocation.mtu.min(underlay.mtu.saturating_sub(underlay.overhead())),
         mac,
         addrs,
-        subnets: allocation.subnets.iter().map(|s| s.subnet).collect(),
+        subnets: allocation.subnets.iter().map(|s| s.subnet).filter(|net| is_carried(&net.addr())).collect(),
         peers,
         remote_tasks,
         local_tasks,

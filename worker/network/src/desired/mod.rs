@@ -22,7 +22,10 @@ use std::{
 
 use gossip::PeerView;
 use ipnet::IpNet;
-use kernel::{Ns, Parent, SubInterface, facts::BridgeNetfilter};
+use kernel::{
+    Ns, Parent, SubInterface,
+    facts::{BridgeNetfilter, Ipv6},
+};
 use proto::model::{
     Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, SubnetAddr, Vni, Workload,
     WorkloadId,
@@ -134,6 +137,8 @@ pub struct LocalFacts {
     /// port of another task here is translated while still on the bridge, and goes directly from port to port. Port
     /// isolation would block that, so the forward chain, which sees those frames too, separates the tasks instead.
     pub bridge_netfilter: BridgeNetfilter,
+    /// Where the administrator has switched IPv6 off, the gateway bridge and the mesh do without it. Networks keep theirs.
+    pub ipv6: Ipv6,
     /// The supervisor has reported which sandboxes to keep. Until then, nothing is removed after a start.
     pub settled: bool,
     /// Add rules to other firewalls' forward chains that would drop our traffic.
@@ -350,6 +355,8 @@ pub struct NodeDesired {
     pub tunnel: Option<Tunnel>,
     /// `br_netfilter` is loaded, which is enabled by default in new namespaces.
     pub bridge_netfilter: bool,
+    /// See [`LocalFacts::ipv6`].
+    pub ipv6: Ipv6,
     /// Address and device for VXLAN.
     pub underlay: Underlay,
     /// Subnets of the gateway bridge; the default if nobody here needs it.
@@ -429,6 +436,7 @@ impl NodeDesired {
             firewall_compat: local.firewall_compat,
             bridge_settings: local.bridge_settings.clone(),
             bridge_netfilter: local.bridge_netfilter != BridgeNetfilter::Absent,
+            ipv6: local.ipv6,
             mesh,
             networks,
             sandboxes,
@@ -482,7 +490,8 @@ impl LocalFacts {
     }
 
     fn gateway_addrs(&self, sandbox: &LocalSandbox) -> impl Iterator<Item = SubnetAddr> + use<> {
-        let (gateway, has_v6) = (self.gateway, !sandbox.workload.spec.disables_ipv6());
+        let (gateway, has_v6) =
+            (self.gateway, self.ipv6 == Ipv6::On && !sandbox.workload.spec.disables_ipv6());
         let both = sandbox.gateway_host.into_iter().flat_map(move |n| gateway.host(n));
         both.filter(move |a| a.addr.is_ipv4() || has_v6)
     }

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use kernel::{Family, LinkKind, Links, Ns, Step, alias, facts::BridgeNetfilter};
+use kernel::{
+    Family, LinkKind, Links, Ns, Step, alias,
+    facts::{BridgeNetfilter, Ipv6},
+};
 use proto::model::{GatewayMode, Mac, Network, NetworkDriver, SubnetAddr, WorkloadId};
 
 use super::{
@@ -85,15 +88,20 @@ fn link(network: &Network, workload: &WorkloadId, local: &LocalFacts) -> Interfa
     })
 }
 
-fn wanted_sysctls(device: &str, settings: &BridgeSettings) -> impl Iterator<Item = (String, &'static str)> {
-    gateway::wanted_sysctls(device, settings, settings.filters(true))
+fn wanted_sysctls(
+    device: &str,
+    settings: &BridgeSettings,
+    ipv6: bool,
+) -> impl Iterator<Item = (String, &'static str)> {
+    gateway::wanted_sysctls(device, settings, settings.filters(true), ipv6)
 }
 
 fn scope(network: &DesiredNetwork) -> (Links, Vec<String>) {
     match &network.state {
         DriverState::Bridge(Bridge { device, .. }) => {
             // The keys do not depend on the settings.
-            let sysctls = wanted_sysctls(device, &BridgeSettings::default()).map(|(key, _)| key).collect();
+            let sysctls =
+                wanted_sysctls(device, &BridgeSettings::default(), true).map(|(key, _)| key).collect();
             (Links::Named([device.clone()].into()), sysctls)
         }
         DriverState::Overlay { .. } | DriverState::Lan(_) => (Links::NONE, Vec::new()),
@@ -108,11 +116,16 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let object = format!("{DEVICE_ALIAS}{}", network.id);
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
 
+    let ipv6 = network.gateways.iter().any(|gateway| gateway.addr.is_ipv6());
+    if ipv6 && p.desired.ipv6 == Ipv6::Absent {
+        unit.obstacle = Some(Obstacle::NoIpv6);
+        return unit;
+    }
     let seen = d.link(device);
     if *existing {
         match seen {
             Some(link) if link.kind == LinkKind::Bridge => {
-                for (key, value) in wanted_sysctls(device, settings) {
+                for (key, value) in wanted_sysctls(device, settings, ipv6) {
                     d.sysctl(key, value);
                 }
                 d.up(device, seen);
@@ -138,10 +151,10 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         });
     }
     d.mtu(device, seen, network.mtu);
-    d.addrs(device, seen, &network.gateways.iter().copied().collect());
-    for (key, value) in wanted_sysctls(device, settings) {
+    for (key, value) in wanted_sysctls(device, settings, ipv6) {
         d.sysctl(key, value);
     }
+    d.addrs(device, seen, &network.gateways.iter().copied().collect());
     d.up(device, seen);
     unit
 }

@@ -20,6 +20,11 @@ use super::{
 };
 use crate::cursor::{Cursor, differing, only_in};
 
+/// The sysctl that has to be 0 before a link gets an IPv6 address. New links inherit the machine's setting.
+pub(super) fn disable_ipv6(link: &str) -> String {
+    format!("net/ipv6/conf/{link}/disable_ipv6")
+}
+
 /// Collects the steps of one unit in one namespace.
 pub(super) struct Diff<'a> {
     pub ns: &'a Ns,
@@ -120,8 +125,9 @@ impl<'a> Diff<'a> {
         let have: BTreeSet<Rule> =
             self.seen.iter().flat_map(|s| &s.rules).copied().filter(|rule| mine(rule)).collect();
         let ns = self.ns;
-        self.steps.extend(have.difference(want).map(|rule| Step::DelRule { ns: ns.clone(), rule: *rule }));
+        // The new ones first, so that no packet finds neither.
         self.steps.extend(want.difference(&have).map(|rule| Step::AddRule { ns: ns.clone(), rule: *rule }));
+        self.steps.extend(have.difference(want).map(|rule| Step::DelRule { ns: ns.clone(), rule: *rule }));
     }
 
     pub fn sysctl(&mut self, key: impl Into<String>, value: &str) {

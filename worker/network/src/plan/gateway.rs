@@ -5,10 +5,20 @@
 
 use std::sync::Arc;
 
-use kernel::{Family, LinkKind, Ns, NsObserved, Step, alias, facts::BridgeNetfilter};
+use kernel::{
+    Family, LinkKind, Ns, NsObserved, Step, alias,
+    facts::{BridgeNetfilter, Ipv6},
+};
 use proto::model::{Mac, WorkloadId};
 
-use super::{Obstacle, Planner, Unit, UnitKey, diff::Diff, elements, known::layers, names::Names, rulesets};
+use super::{
+    Obstacle, Planner, Unit, UnitKey,
+    diff::{Diff, disable_ipv6},
+    elements,
+    known::layers,
+    names::Names,
+    neighbours, rulesets,
+};
 use crate::desired::{BridgePort, BridgeSettings, InterfaceLink, LocalFacts, NodeDesired};
 
 /// Prefix of the alias of a bridge port, before the workload's id.
@@ -30,13 +40,15 @@ pub(super) const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
 const FORWARDING: [&str; 2] = ["net/ipv4/ip_forward", FORWARDING6];
 
 /// Sysctls of a bridge that connects containers to the outside. `localnet`: allow 127.0.0.1:PORT of the host to lead to
-/// containers; nftables rules prevent the reverse.
+/// containers; nftables rules prevent the reverse. `ipv6`: it has an address of that family.
 pub(super) fn wanted_sysctls(
     bridge: &str,
     settings: &BridgeSettings,
     localnet: bool,
+    ipv6: bool,
 ) -> impl Iterator<Item = (String, &'static str)> {
-    let forwarding = FORWARDING.into_iter().filter(move |_| settings.forwarding);
+    let forwarding =
+        FORWARDING.into_iter().filter(move |key| settings.forwarding && (ipv6 || *key != FORWARDING6));
     let of_bridge = [
         (format!("net/ipv4/conf/{bridge}/route_localnet"), if localnet { "1" } else { "0" }),
         (format!("net/ipv6/conf/{bridge}/accept_ra"), "0"),
@@ -44,12 +56,16 @@ pub(super) fn wanted_sysctls(
         // runs.
         (format!("net/ipv6/conf/{bridge}/accept_dad"), "0"),
     ];
-    forwarding.map(|key| (key.to_owned(), "1")).chain(of_bridge)
+    forwarding
+        .map(|key| (key.to_owned(), "1"))
+        .chain(of_bridge)
+        .chain(ipv6.then(|| (disable_ipv6(bridge), "0")))
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(&desired.names.gateway_bridge, &desired.bridge_settings, true)
+    wanted_sysctls(&desired.names.gateway_bridge, &desired.bridge_settings, true, true)
         .map(|(key, _)| key)
+        .chain(neighbours::sysctls())
         .collect()
 }
 
@@ -85,14 +101,16 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         }
     }
     d.mtu(bridge, seen, mtu);
-    d.addrs(bridge, seen, &own.into_iter().collect());
-    for (key, value) in wanted_sysctls(bridge, &desired.bridge_settings, true) {
+    let ipv6 = desired.ipv6 == Ipv6::On;
+    for (key, value) in wanted_sysctls(bridge, &desired.bridge_settings, true, ipv6) {
         d.sysctl(key, value);
     }
+    d.addrs(bridge, seen, &own.into_iter().filter(|own| own.addr.is_ipv4() || ipv6).collect());
     d.up(bridge, seen);
     let ruleset = rulesets::gateway(names, &desired.gateway, desired.gateway_settings);
     let layers = layers([Arc::new(elements::host_ports(&desired.ports.gateway))]);
     let known = d.table(&ruleset, layers, p.known, |_| true, &mut p.cache);
+    neighbours::plan(&mut d);
     unit.known.tables.extend([known]);
     unit
 }

@@ -25,12 +25,13 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{Family, IpFamily, Link, LinkKind, Ns, Observed, Route, Rule, Step, Table, Vxlan, alias};
+use kernel::{Family, IpFamily, Link, LinkKind, Ns, Observed, Route, Step, Table, Vxlan, alias};
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
-    DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Plan, Planner, Unit, UnitKey, diff::Diff, elements,
-    known, names::MESH_RULE_PREF, rulesets,
+    DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Plan, Planner, Unit, UnitKey,
+    diff::{Diff, disable_ipv6},
+    elements, known, mesh_rules, rulesets,
 };
 use crate::{
     cursor::Cursor,
@@ -42,11 +43,8 @@ const NEXT_HOPS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1))];
 const NEXT_HOP_MAC: Mac = Mac([0x02, 0x42, 0, 0, 0, 0]);
 
-/// The mesh needs loose reverse-path filtering, at the most.
-const RP_FILTER_ALL: &str = "net/ipv4/conf/all/rp_filter";
-
 /// Whether the mesh has this family. Below an MTU of 1280 the kernel removes IPv6 from its device.
-fn has(mesh: &Mesh, v4: bool) -> bool {
+pub(super) fn has(mesh: &Mesh, v4: bool) -> bool {
     mesh.addrs.iter().any(|addr| addr.is_ipv4() == v4)
 }
 
@@ -58,16 +56,19 @@ fn wanted_sysctls(desired: &NodeDesired) -> impl Iterator<Item = (String, &'stat
     let dev = &desired.names.mesh_device;
     let v4 = [
         (format!("net/ipv4/conf/{dev}/rp_filter"), "0"),
+        // If the machine filters reverse paths on all devices, ours are found by the packets' marks.
+        (format!("net/ipv4/conf/{dev}/src_valid_mark"), "1"),
         (format!("net/ipv4/conf/{dev}/route_localnet"), "1"),
         // With routing rules, checking that a source is not one of this machine's costs a second route lookup per packet.
         (format!("net/ipv4/conf/{dev}/accept_local"), "1"),
     ];
     let v6 = desired.mesh.as_ref().is_none_or(|mesh| has(mesh, false));
-    v4.into_iter().chain(v6.then(|| (format!("net/ipv6/conf/{dev}/accept_ra"), "0")))
+    let v6 = [format!("net/ipv6/conf/{dev}/accept_ra"), disable_ipv6(dev)].into_iter().filter(move |_| v6);
+    v4.into_iter().chain(v6.map(|key| (key, "0")))
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(desired).map(|(key, _)| key).chain([RP_FILTER_ALL.to_owned()]).collect()
+    wanted_sysctls(desired).map(|(key, _)| key).collect()
 }
 
 /// Whether two states differ only in elements and forwarding entries.
@@ -129,24 +130,13 @@ fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
     [known::layers([fixed]).into_iter().chain(ports).collect(), egress]
 }
 
-fn rules(desired: &NodeDesired) -> BTreeSet<Rule> {
-    let rule = |family| Rule {
-        family,
-        pref: MESH_RULE_PREF,
-        fwmark: Some(desired.marks.rule()),
-        from: None,
-        to: None,
-        table: desired.names.mesh_routes,
-    };
-    BTreeSet::from([rule(IpFamily::V4), rule(IpFamily::V6)])
-}
-
 fn routes(desired: &NodeDesired, mesh: &Mesh) -> BTreeSet<Route> {
     let names = &desired.names;
     let on = |dst: IpNet, dev: &str| Route { table: names.mesh_routes, ..Route::on_link(dst, dev) };
     let ingress = mesh.subnets.iter().map(|net| on(*net, &names.mesh_device));
     // A marked flow may also lead to a task on this node.
-    let here = desired.gateway.nets().map(|net| on(net.trunc(), &names.gateway_bridge));
+    let here = desired.gateway.nets().into_iter().filter(|net| has(mesh, net.addr().is_ipv4()));
+    let here = here.map(|net| on(net.trunc(), &names.gateway_bridge));
     let default = next_hops(mesh).map(|via| Route {
         via: Some(via),
         onlink: true,
@@ -201,8 +191,6 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         });
     }
     d.mtu(dev, seen, mesh.mtu);
-    d.addrs(dev, seen, &mesh.addrs.iter().copied().map(SubnetAddr::single).collect());
-    d.up(dev, seen);
     if fresh {
         // Its sysctls were deleted with the device.
         for (key, value) in wanted_sysctls(desired) {
@@ -213,9 +201,8 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
             d.sysctl(key, value);
         }
     }
-    if d.seen.and_then(|s| s.sysctls.get(RP_FILTER_ALL)).is_some_and(|v| v.trim() == "1") {
-        d.sysctl(RP_FILTER_ALL, "2");
-    }
+    d.addrs(dev, seen, &mesh.addrs.iter().copied().map(SubnetAddr::single).collect());
+    d.up(dev, seen);
 
     let wanted = forwarding(desired, mesh);
     d.forwarding(dev, &Forwarding::of(seen), &wanted);
@@ -228,7 +215,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     } else {
         d.routes(&want, |r| r.table == names.mesh_routes);
     }
-    d.rules(&rules(desired), |r| r.table == names.mesh_routes);
+    d.rules(&mesh_rules::wanted(desired, mesh, d.seen), |r| r.table == names.mesh_routes);
 
     let [inet, netdev] = layers(p, mesh);
     // Deleting the device removes its hook, but not the rest of the table.

@@ -8,6 +8,7 @@
 //! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
 //!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh. [`flowtable`]: the mesh's short cut for open connections.
+//! * `mesh_rules`: the mesh's routing rules among those of others. `neighbours`: the size of the kernel's neighbour tables.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
 //!
 //! The elements of tables and the forwarding entries of devices are compared with what was last written ([`Known`]). They
@@ -21,7 +22,7 @@ use std::{
     sync::Arc,
 };
 
-use kernel::{Family, Links, NamespaceScope, Ns, Observed, Scope, Step};
+use kernel::{Family, Links, NamespaceScope, Ns, Observed, Scope, Step, facts::Ipv6};
 use proto::model::{NetworkId, WorkloadId};
 
 use crate::desired::{Callers, InterfaceLink, NodeDesired, Translation};
@@ -41,7 +42,9 @@ pub(crate) mod gateway;
 mod known;
 mod lan;
 mod mesh;
+pub(crate) mod mesh_rules;
 pub mod names;
+mod neighbours;
 mod obstacle;
 pub(crate) mod overlay;
 mod plugin;
@@ -90,6 +93,16 @@ pub enum UnitKey {
     User,
     /// Our rules in other firewalls' forward chains.
     Firewall,
+}
+
+impl UnitKey {
+    /// Whether the host as a whole needs this unit to carry traffic, not just a network or a workload.
+    pub fn is_of_host(&self) -> bool {
+        matches!(
+            self,
+            Self::Gateway | Self::Mesh | Self::Bridges | Self::Underlay | Self::ClearText | Self::Firewall
+        )
+    }
 }
 
 impl fmt::Display for UnitKey {
@@ -221,7 +234,7 @@ impl Focus {
 
     /// The units that differ between two desired states in more than their elements.
     pub fn between(old: &NodeDesired, new: &NodeDesired) -> Self {
-        if old.underlay != new.underlay {
+        if old.underlay != new.underlay || old.ipv6 != new.ipv6 {
             return Focus::All(true);
         }
         let mut keys = BTreeSet::new();
@@ -341,6 +354,9 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
             || NamespaceScope { links: Links::NONE, without_tables: true, ..NamespaceScope::default() };
         wanted.or_insert_with(only_links).links.add(Links::Named([link.to_owned()].into()));
     }
+    if focus.includes(&UnitKey::Firewall) {
+        firewall::add_scope(desired, scope.namespaces.entry(Ns::Host).or_default());
+    }
     tunnel::add_scope(desired, focus, &mut scope);
     if encryption::is_looked_at(desired, focus) {
         scope.namespaces.entry(Ns::Host).or_default().esp = Some(desired.names.esp);
@@ -427,6 +443,10 @@ pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &F
     if focus.includes(&UnitKey::Firewall) {
         units.push(firewall::plan(&mut planner));
     }
+    // Overlays have IPv6 on all nodes or on none, so a node that cannot have it leaves it out.
+    if desired.ipv6 == Ipv6::Absent {
+        units.iter_mut().for_each(|unit| unit.steps.retain(|step| !step.needs_ipv6()));
+    }
     Plan { units }
 }
 
@@ -483,7 +503,7 @@ impl Planner<'_> {
         unit
     }
 
-    /// The administrator's table: created once, then never touched.
+    /// The administrator's table, and Docker's chain for the same purpose: created once, then never touched.
     fn user_table(&self) -> Unit {
         let mut unit = Unit::new(UnitKey::User);
         let key = (Family::Inet, rulesets::USER_TABLE.to_owned());
@@ -492,6 +512,7 @@ impl Planner<'_> {
         }
         if self.observed.ns(&Ns::Host).is_some_and(|h| !h.tables.contains_key(&key)) {
             unit.steps.push(Step::RunNft { ns: Ns::Host, script: rulesets::user() });
+            unit.steps.extend(self.desired.firewall_compat.then_some(Step::AddDockerUser));
         }
         unit
     }

@@ -1,6 +1,7 @@
 //! Names and numbers of the kernel objects that a daemon creates. They distinguish our objects from others, and allow
 //! several daemons on one machine.
 
+use kernel::step::HOST_TABLE;
 use proto::model::{Mac, NetworkId, WorkloadId};
 
 /// Names of a daemon's kernel objects. Interface names have at most 15 characters (IFNAMSIZ).
@@ -50,8 +51,8 @@ impl Names {
             flow_table: "rn-flows".into(),
             vxlan_table: "rn-vxlan".into(),
             clear_table: "rn-clear".into(),
-            mesh_routes: 0x726e, // "rn"
-            esp: 0x726e_0500,    // "rn", and 5
+            mesh_routes: HOST_TABLE,
+            esp: 0x726e_0500, // "rn", and 5
         }
     }
 
@@ -71,7 +72,7 @@ impl Names {
             flow_table: format!("rn-flows-{tag}"),
             vxlan_table: format!("rn-vxlan-{tag}"),
             clear_table: format!("rn-clear-{tag}"),
-            mesh_routes: 0x726e_0000 | (hash & 0xffff),
+            mesh_routes: (HOST_TABLE << 16) | (hash & 0xffff),
             esp: 0x8000_0500 | ((hash & 0x7fff) << 16),
         }
     }
@@ -179,9 +180,6 @@ impl Marks {
         (self.value, self.mask & !self.direction())
     }
 }
-
-/// Preference of that rule: after `local` (0), but before most others.
-pub const MESH_RULE_PREF: u32 = 90;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
 //! Objects that prevent a plan from being carried out.
 
+use kernel::{IpFamily, forward::ForwardChain};
+
 /// An object on this machine that is not ours and is in our way, or that is missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
@@ -37,6 +39,26 @@ pub enum Obstacle {
         /// The bridge.
         bridge: String,
     },
+    /// The network has IPv6, and the kernel has none.
+    #[error("this kernel has no IPv6 (ipv6.disable=1); create the network without --ipv6")]
+    NoIpv6,
+    /// Another firewall drops our traffic, and does not let us change that.
+    #[error(
+        "a firewall drops the containers' traffic ({chain}), and {reason}; allow rn's bridges and rn-ingress there \
+         yourself, and set firewall-compat to false"
+    )]
+    Firewall {
+        /// Its chain.
+        chain: ForwardChain,
+        /// Why we cannot.
+        reason: String,
+    },
+    /// Another program's routing rule comes first, and takes the mesh's packets.
+    #[error(
+        "another program's routing rule with priority 0 takes all packets (ip -{} rule); give it a higher number",
+        if *.0 == IpFamily::V4 { 4 } else { 6 }
+    )]
+    RoutingRule(IpFamily),
     /// The bridge that the settings name for the default network does not exist, or is not a bridge.
     #[error(
         "this host has no bridge {name}, which the daemon's setting \"bridge\" needs; create it: ip link add \

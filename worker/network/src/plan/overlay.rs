@@ -18,7 +18,10 @@ use kernel::{LinkKind, Links, Ns, Step, Table, Vxlan, alias};
 use proto::model::{Mac, Network, NetworkDriver, OverlayEncryption, Subnet, SubnetAddr, WorkloadId};
 
 use super::{
-    DeviceKey, Forwarding, Layers, Planner, Unit, UnitKey, diff::Diff, driver::Driver, mesh::same_vxlan,
+    DeviceKey, Forwarding, Layers, Planner, Unit, UnitKey,
+    diff::{Diff, disable_ipv6},
+    driver::Driver,
+    mesh::same_vxlan,
     rulesets,
 };
 use crate::{
@@ -47,7 +50,7 @@ fn unfiltered() -> impl Iterator<Item = String> {
 const DETECTION: &str = "net/ipv6/conf/br0/accept_dad";
 
 fn scope(_: &DesiredNetwork) -> (Links, Vec<String>) {
-    (Links::All, unfiltered().chain([DETECTION.to_owned()]).collect())
+    (Links::All, unfiltered().chain([DETECTION.to_owned(), disable_ipv6(BRIDGE)]).collect())
 }
 
 /// Outside a swarm there are no peers, so the network waits.
@@ -206,6 +209,7 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     d.mtu(BRIDGE, bridge, network.mtu);
     if network.gateways.iter().any(|g| g.addr.is_ipv6()) {
         d.sysctl(DETECTION, "0");
+        d.sysctl(disable_ipv6(BRIDGE), "0");
     }
     let answered = answered.iter().copied().map(SubnetAddr::single);
     d.addrs(BRIDGE, bridge, &network.gateways.iter().copied().chain(answered).collect());

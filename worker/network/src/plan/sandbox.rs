@@ -11,13 +11,13 @@ use std::{
 
 use kernel::{
     Family, IpFamily, Link, LinkKind, Ns, Observed, Parent, PortFlags, Route, Rule, Ruleset, Step,
-    SubInterface, VethEnd, alias,
+    SubInterface, VethEnd, alias, facts::Ipv6,
 };
 use proto::model::SubnetAddr;
 
 use super::{
     ETHERNET, Layers, Obstacle, Plan, Planner, TableKey, Unit, UnitKey, callers,
-    diff::Diff,
+    diff::{Diff, disable_ipv6},
     elements::{self, Elements},
     fast_path, known, plugin, resolver, rulesets,
 };
@@ -259,17 +259,13 @@ fn rules(interface: &Interface) -> impl Iterator<Item = Rule> {
         interface.answers_via.iter().any(|via| via.is_ipv4() == addr.addr.is_ipv4())
     };
     interface.addrs.iter().filter(asked).map(|addr| Rule {
-        family: IpFamily::of(addr.addr),
-        pref: ANSWERS,
-        fwmark: None,
         from: Some(addr.addr.into()),
-        to: None,
-        table: ANSWERS,
+        ..Rule::lookup(IpFamily::of(addr.addr), ANSWERS, ANSWERS)
     })
 }
 
 /// The steps that create the sandbox's namespace.
-fn namespace(sandbox: &Sandbox, ns: &Ns) -> Vec<Step> {
+fn namespace(sandbox: &Sandbox, ns: &Ns, ipv6: Ipv6) -> Vec<Step> {
     let path = sandbox.netns.clone();
     let create = match (&sandbox.borrowed, sandbox.guest) {
         (Some(from), _) => return vec![Step::BindNetns { from: from.clone(), path }],
@@ -278,8 +274,13 @@ fn namespace(sandbox: &Sandbox, ns: &Ns) -> Vec<Step> {
         (None, None) => Step::CreateNetns { path },
     };
     // Set before there are links: tasks have to ignore router advertisements.
-    let key = "net/ipv6/conf/default/accept_ra".to_owned();
-    vec![create, Step::SetSysctl { ns: ns.clone(), key, value: "0".into() }]
+    let mut keys = vec!["net/ipv6/conf/default/accept_ra".to_owned()];
+    // It may have inherited the host's setting, which does not hold for containers.
+    if ipv6 == Ipv6::Off && sandbox.guest.is_none() {
+        keys.extend(["default", "lo"].map(disable_ipv6));
+    }
+    let cleared = keys.into_iter().map(|key| Step::SetSysctl { ns: ns.clone(), key, value: "0".into() });
+    std::iter::once(create).chain(cleared).collect()
 }
 
 pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) -> Unit {
@@ -292,7 +293,7 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         if observed.stale.contains(&sandbox.netns) {
             unit.steps.push(Step::DeleteNetns { path: sandbox.netns.clone() });
         }
-        unit.steps.extend(namespace(sandbox, &ns));
+        unit.steps.extend(namespace(sandbox, &ns, desired.ipv6));
     }
 
     // Before the first packet.

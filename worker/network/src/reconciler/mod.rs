@@ -182,8 +182,14 @@ impl Status {
     /// Problems that this node cannot solve by itself.
     fn faults(&self) -> Vec<Fault> {
         let ports = self.port_conflicts.iter().cloned().map(Fault::Port);
-        let blocked = self.dropping.iter().find(|chain| !chain.opened).cloned().map(Fault::Firewall);
-        ports.chain(blocked).chain(self.worn_key.then_some(Fault::WornKey)).collect()
+        let blocked = self.dropping.iter().find(|chain| !chain.is_opened()).cloned().map(Fault::Firewall);
+        let failed = self.failed.iter().find(|unit| unit.key.is_of_host()).cloned().map(Fault::Network);
+        failed
+            .into_iter()
+            .chain(ports)
+            .chain(blocked)
+            .chain(self.worn_key.then_some(Fault::WornKey))
+            .collect()
     }
 }
 

@@ -452,7 +452,9 @@ impl Actor {
         };
         let workload = self.deps.network.with_addresses(&self.workload);
         let mut all = records(&workload, &self.deps.node.id, &self.deps.assigned.borrow(), &names, state);
-        all.iter_mut().for_each(|record| record.ipv4_only = self.families.ipv4_only);
+        for record in &mut all {
+            record.ipv4_only = self.families.is_ipv4_only(record.addrs == workload.ingress_addrs);
+        }
         all
     }
 

@@ -1,9 +1,13 @@
 //! Finds out whether a task listens on IPv4 only. Its IPv6 address is then kept out of DNS answers and backends, because proxies
-//! use every address of a name, and would be refused at that one.
+//! use every address of a name, and would be refused at that one. The same goes for addresses that its host cannot carry.
 
 use std::{path::PathBuf, time::Duration};
 
-use kernel::{Ns, listeners::Listeners};
+use kernel::{
+    Ns,
+    facts::{self, Ipv6},
+    listeners::Listeners,
+};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep_until},
@@ -17,7 +21,9 @@ const LONGEST: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Families {
     /// It listens on IPv4, and not on IPv6.
-    pub(super) ipv4_only: bool,
+    ipv4_only: bool,
+    /// Its host's IPv6.
+    host: Ipv6,
     /// Its namespace, and when to look there next; none = never.
     next: Option<(PathBuf, Instant)>,
     pause: Duration,
@@ -27,7 +33,7 @@ impl Families {
     /// Looks for the first time. `netns`: none if the task has no namespace of its own.
     pub(super) async fn of(netns: Option<PathBuf>) -> Self {
         let next = netns.map(|netns| (netns, Instant::now()));
-        let mut families = Self { ipv4_only: false, next, pause: SHORTEST };
+        let mut families = Self { ipv4_only: false, host: facts::ipv6(), next, pause: SHORTEST };
         families.have_changed().await;
         families
     }
@@ -48,6 +54,17 @@ impl Families {
         self.next = Some((netns, Instant::now() + self.pause));
         self.pause = (self.pause * 2).min(LONGEST);
         let Ok(Ok(ipv4_only)) = seen else { return false };
-        std::mem::replace(&mut self.ipv4_only, ipv4_only) != ipv4_only
+        let before = (self.ipv4_only, self.host);
+        (self.ipv4_only, self.host) = (ipv4_only, facts::ipv6());
+        before != (self.ipv4_only, self.host)
+    }
+
+    /// Whether it is reached over IPv4 only. The mesh passes the host's own devices; an overlay does not.
+    pub(super) fn is_ipv4_only(&self, by_mesh: bool) -> bool {
+        match self.host {
+            Ipv6::On => self.ipv4_only,
+            Ipv6::Off => self.ipv4_only || by_mesh,
+            Ipv6::Absent => true,
+        }
     }
 }

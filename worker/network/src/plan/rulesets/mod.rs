@@ -305,21 +305,26 @@ pub fn mesh(
             subnets.v6
         );
     }
+    let mark_came = format!("meta mark set meta mark & {others:#010x} | {came:#010x}");
+    let ingress = mesh.subnets.iter().filter(|net| net.addr().is_ipv4());
+    let outside_ingress: String = ingress.map(|net| format!("ip daddr != {} ", net.trunc())).collect();
     // Packets of open connections should meet few chains and expressions. Chains of type `nat` only see first packets.
     // `from_node`, last rule: if a client connects to one task through two nodes from the same source port, both connections
     // look the same here. Separate zones tell them apart, and conntrack changes the source port of the second one's replies.
     // `prerouting_raw`: VXLAN packets are not tracked, because each direction would be a connection of its own.
     // `new_from_node`: protocols 1 and 58 are ICMP and ICMPv6; by name, nft would need `/etc/protocols`.
     // `prerouting_filter`: firewalls with a reverse path check look up the route with the packet's mark (firewalld for IPv6,
-    // on `prerouting` at priority 10). So packets from other nodes lose our mark only after such a check, and packets that
-    // enter the mesh here get it only then.
+    // on `prerouting` at priority 10). So packets from other nodes have our mark during such a check, and packets that
+    // enter the mesh here get it only afterwards.
+    // `reverse_path`: the kernel's own check, for IPv4, finds the way back through the mesh device only by the mark. That does
+    // not change the way forward (`plan/mesh_rules.rs`), except to a client whose address looks like one of `ingress`.
     // `prerouting_early_nat`: before other tables', since a flow meets no further chain of this type once it is translated.
     // `prerouting_nat`, first rule: see [`HOST_PORTS`].
     let _ = write!(
         body,
         " chain from_node {{
   ip daddr 127.0.0.0/8 drop
-  {mark}
+  {mark_came}
   ct original zone set ether saddr map @node_zone
  }}
  chain prerouting_raw {{
@@ -343,9 +348,14 @@ pub fn mesh(
   type nat hook prerouting priority mangle
   iifname \"{dev}\" goto new_from_node
  }}
+ chain reverse_path {{
+  ct direction reply meta nfproto ipv4 {outside_ingress}{mark} accept
+  ct direction original meta nfproto ipv4 ct status dnat {mark_came} accept
+  meta mark set meta mark & {others:#010x}
+ }}
  chain prerouting_filter {{
   type filter hook prerouting priority filter + 20
-  iifname \"{dev}\" meta mark set meta mark & {others:#010x} accept
+  iifname \"{dev}\" goto reverse_path
   ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark} accept
   ct mark & {mask:#010x} == {came:#010x} ct direction reply iifname \"{gw}\" meta mark set ct mark
  }}

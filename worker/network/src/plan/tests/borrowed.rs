@@ -65,7 +65,7 @@ fn routes_and_rules_of_a_daemon_in_a_container_are_not_touched() {
         place.links.extend(foreign().links);
         place.routes.insert(Route { table, ..Route::on_link("10.0.0.0/24".parse().unwrap(), "docker0") });
         let family = kernel::IpFamily::V4;
-        place.rules.insert(kernel::Rule { family, pref: 90, fwmark, from: None, to: None, table });
+        place.rules.insert(kernel::Rule { fwmark, ..kernel::Rule::lookup(family, 90, table) });
     });
     assert_empty(&pass(&kernel, &d, &mut known, &Focus::All(true)), "a pass beside another daemon");
 }

@@ -15,7 +15,7 @@ fn another_firewall_is_opened_again_for_a_bridge_with_a_new_name() {
         let desired = desired(&w);
         let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
         let opened = plan.steps().find_map(|step| match step {
-            Step::OpenChain { links, .. } => Some(links.clone()),
+            Step::OpenChain { opening, .. } => Some(opening.links.clone()),
             _ => None,
         });
         assert_eq!(opened.unwrap(), ["rn_gwbridge", "rn-ingress", device]);

@@ -19,6 +19,7 @@ use crate::{
 mod borrowed;
 mod encryption;
 mod firewalls;
+mod hosts;
 mod lans;
 mod meshes;
 mod tunnel;

@@ -11,7 +11,10 @@ use std::{
 use ebpf::sockets::MAX_NETWORKS;
 use gossip::PeerView;
 use kernel::{
-    Family, IpFamily, Kernel, Ns, Observed, Scope, copies::TableCopies, facts::bridge_netfilter, features,
+    Family, IpFamily, Kernel, Ns, Observed, Scope,
+    copies::TableCopies,
+    facts::{bridge_netfilter, ipv6},
+    features,
     guard::TranslationGuard,
 };
 use proto::model::{
@@ -32,8 +35,8 @@ use crate::{
     error::{NetworkError, UnitError, UnitFailure},
     keys::DataKeys,
     plan::{
-        self, Known, UnitKey, firewall::DroppingChain, names::Names, overlay, rulesets::SANDBOX_TABLE,
-        underlay::RecentMembers,
+        self, Known, Obstacle, UnitKey, firewall::DroppingChain, names::Names, overlay,
+        rulesets::SANDBOX_TABLE, underlay::RecentMembers,
     },
     services::{Published, ServiceTable},
 };
@@ -85,6 +88,8 @@ pub(super) struct State {
     /// Networks whose devices were created or failed. Interfaces on them may be affected, and are checked next time.
     networks_to_recheck: BTreeSet<NetworkId>,
     dropping: Vec<DroppingChain>,
+    /// A routing rule that takes the mesh's packets.
+    overruled: Option<Obstacle>,
     members: RecentMembers,
     /// Kinds of encryption that the kernel is known to support.
     encrypts: BTreeSet<OverlayEncryption>,
@@ -118,6 +123,7 @@ impl State {
             port_conflicts: BTreeSet::new(),
             interfaces: BTreeMap::new(),
             bridge_netfilter: bridge_netfilter(),
+            ipv6: ipv6(),
             settled: false,
             firewall_compat: config.firewall_compat,
             bridge_settings: config.bridge_settings.clone(),
@@ -143,6 +149,7 @@ impl State {
             failed: BTreeMap::new(),
             networks_to_recheck: BTreeSet::new(),
             dropping: Vec::new(),
+            overruled: None,
             members: RecentMembers::default(),
             encrypts: BTreeSet::new(),
             wireguard: None,
@@ -448,12 +455,20 @@ impl State {
         // Without a load balancer, sandboxes translate for themselves, and only the log tells.
         let failed = self.failed.iter().filter(|(key, _)| !matches!(key, UnitKey::Balancer(_)));
         let failed = failed.map(|(key, error)| UnitFailure { key: key.clone(), error: error.clone() });
+        // These units have done all that they can, but no packet passes.
+        let locked = self.dropping.iter().filter_map(|chain| Some((UnitKey::Firewall, chain.obstacle()?)));
+        let blocked = locked.chain(self.overruled.clone().map(|rule| (UnitKey::Mesh, rule)));
+        let failed = failed.chain(blocked.map(|(key, obstacle)| UnitFailure { key, error: obstacle.into() }));
+        let is_true = |chain: &&DroppingChain| match chain.is_opened() {
+            true => !self.failed.contains_key(&UnitKey::Firewall),
+            false => chain.obstacle().is_none(),
+        };
         Status {
             passes: self.passes,
             repairs: self.repairs,
             failed: failed.collect(),
             port_conflicts: self.ports.conflicts(),
-            dropping: self.dropping.clone(),
+            dropping: self.dropping.iter().filter(is_true).cloned().collect(),
             flowtable: self.flowtable.status.clone(),
             pairs: self.pairs.verified(),
             worn_key: self.pairs.is_worn(),

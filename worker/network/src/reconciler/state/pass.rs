@@ -10,7 +10,9 @@ use std::{
 
 use gossip::PeerView;
 use kernel::{
-    Changes, Family, Ns, Observed, Scope, Step, copies::TableCopies, facts::bridge_netfilter,
+    Changes, Family, Ns, Observed, Scope, Step,
+    copies::TableCopies,
+    facts::{bridge_netfilter, ipv6},
     guard::TranslationGuard,
 };
 use proto::model::{NetworkId, Timestamp, WireguardEnd};
@@ -20,7 +22,7 @@ use crate::{
     assigned::Assigned,
     desired::{NodeDesired, Sandbox, Swarm, Tunnel},
     error::UnitError,
-    plan::{self, Focus, Known, Plan, Unit, UnitKey, firewall},
+    plan::{self, Focus, Known, Plan, Unit, UnitKey, firewall, mesh_rules},
     reconciler::{flows, translation::makes_namespace},
     services::{PublishedAt, ServiceTable},
 };
@@ -83,7 +85,7 @@ impl State {
             self.local.port_conflicts = self.ports.reserve(self.local.mesh_ports(&table), again);
             self.reserved = Arc::clone(&table.published);
         }
-        self.local.bridge_netfilter = bridge_netfilter();
+        (self.local.bridge_netfilter, self.local.ipv6) = (bridge_netfilter(), ipv6());
         self.local.recent_members = self.members.after(view, Instant::now());
         table
     }
@@ -105,6 +107,9 @@ impl State {
             if focus.includes(&UnitKey::Mesh) && !self.undecided {
                 self.flowtable.follow(desired, host, depth == Depth::Elements);
             }
+        }
+        if let Some(host) = observed.ns(&Ns::Host).filter(|_| focus.includes(&UnitKey::Mesh)) {
+            self.overruled = mesh_rules::obstacle(desired, host);
         }
         self.pairs.update(desired, &observed, (Instant::now(), Timestamp::now()));
         let steps = self.plan_and_execute(desired, &observed, &focus, may_remove);

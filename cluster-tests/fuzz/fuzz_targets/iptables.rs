@@ -1,0 +1,6 @@
+//! What `iptables-save` prints.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| kernel::fuzzing::iptables(bytes));

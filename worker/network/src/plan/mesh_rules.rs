@@ -1,0 +1,56 @@
+//! The routing rules that lead the mesh's marked packets to its table, and their place among other programs' rules.
+
+use std::collections::BTreeSet;
+
+use kernel::{IpFamily, NsObserved, Rule, observed::ForeignRule};
+
+use super::{Obstacle, mesh::has};
+use crate::desired::{Mesh, NodeDesired};
+
+/// Their usual preference: after `local` (0), but before most others.
+const PREF: u32 = 90;
+
+/// The rules for a host with these rules of others.
+///
+/// IPv4 has two, because reverse path filtering may look up a packet's source with its mark (`src_valid_mark`). The table's
+/// default route is the way to a client only for flows that have come from another node.
+pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserved>) -> BTreeSet<Rule> {
+    let marks = desired.marks;
+    let rule = |family, fwmark| {
+        // A rule that is added without a preference, as wg-quick's are, goes before all that are there. So ours move.
+        let rivals = seen.into_iter().flat_map(|seen| rivals(desired, seen, family));
+        let pref = rivals.filter_map(|rule| rule.pref.checked_sub(1)).fold(PREF, u32::min);
+        Rule {
+            fwmark: Some(fwmark),
+            protected: true,
+            ..Rule::lookup(family, pref, desired.names.mesh_routes)
+        }
+    };
+    let rules = [
+        Rule { skips_default: true, ..rule(IpFamily::V4, (marks.entered(), marks.mask())) },
+        rule(IpFamily::V4, (marks.came(), marks.mask())),
+        rule(IpFamily::V6, marks.rule()),
+    ];
+    rules.into_iter().filter(|rule| has(mesh, rule.family == IpFamily::V4)).collect()
+}
+
+/// Rules of others that may take the mesh's packets. Outside of our mask, a mark can have any bits.
+fn rivals<'a>(
+    desired: &NodeDesired,
+    seen: &'a NsObserved,
+    family: IpFamily,
+) -> impl Iterator<Item = &'a ForeignRule> + use<'a> {
+    let (ours, our_mask) = desired.marks.rule();
+    let may_match = move |(mark, mask): (u32, u32)| (mark ^ ours) & mask & our_mask == 0;
+    seen.foreign_rules.iter().filter(move |rule| rule.family == family && rule.fwmark.is_none_or(may_match))
+}
+
+/// A rule that takes all of the mesh's packets, and before which there is no room.
+pub fn obstacle(desired: &NodeDesired, seen: &NsObserved) -> Option<Obstacle> {
+    let mesh = desired.mesh.as_ref()?;
+    let mut families =
+        [IpFamily::V4, IpFamily::V6].into_iter().filter(|family| has(mesh, *family == IpFamily::V4));
+    let is_blocked =
+        |family: &IpFamily| rivals(desired, seen, *family).any(|rule| rule.pref == 0 && !rule.is_narrow);
+    families.find(is_blocked).map(Obstacle::RoutingRule)
+}
