@@ -64,3 +64,25 @@ fn container_is_restarting_between_automatic_starts() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn web_socket_carries_input_and_output() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["run", "-di", "--name", "parrot", IMAGE, "head", "-n1"])?;
+    let mut stream = host.connect()?;
+    // The key and its answer are the example in RFC 6455.
+    stream.write_all(
+        b"GET /containers/parrot/attach/ws?stream=1&stdin=1&stdout=1 HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\n\
+          Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n",
+    )?;
+    let mut answer = BufReader::new(stream);
+    let head: Vec<String> =
+        (&mut answer).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    ensure!(head.iter().any(|line| line.ends_with("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=")), "{head:?}");
+    // A text with a mask of zeros; then the same as a binary message, and the close.
+    answer.get_mut().write_all(b"\x81\x83\0\0\0\0hi\n")?;
+    let frames = answer.bytes().collect::<Result<Vec<_>, _>>()?;
+    ensure!(frames.starts_with(b"\x82\x03hi\n\x88"), "{frames:?}");
+    Ok(())
+}

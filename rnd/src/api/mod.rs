@@ -31,6 +31,7 @@ mod swarm;
 mod system;
 mod tasks;
 mod volumes;
+mod web_socket;
 
 use std::os::fd::AsFd;
 

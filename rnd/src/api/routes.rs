@@ -18,7 +18,7 @@ use tower::ServiceExt;
 
 use super::{
     archive, buildkit, cni, containers, converged, exec, files, images, info, logs, networks, nodes,
-    respond::Refusal, services, streams, swarm, system, tasks, volumes,
+    respond::Refusal, services, streams, swarm, system, tasks, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -93,7 +93,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/containers/{id}/wait", post(containers::wait))
         .route("/containers/{id}/logs", get(streams::logs))
         .route("/containers/{id}/attach", post(streams::attach))
-        .route("/containers/{id}/attach/ws", get(system::no_web_socket))
+        .route("/containers/{id}/attach/ws", get(web_socket::attach))
         .route("/containers/{id}/resize", post(streams::resize))
         .route("/containers/{id}/exec", post(exec::create))
         .route("/exec/{id}/start", post(exec::start))
@@ -150,15 +150,15 @@ pub async fn answer(router: Router, mut request: Request<Body>) -> Result<Respon
     Ok(response)
 }
 
-/// Removes the version from the path.
+/// Removes the version from the path, and slashes that clients leave at its end or before a container's name.
 fn versioned(request: &mut Request<Body>) -> Result<(), ApiError> {
     let (named, rest) = version::split(request.uri().path());
-    let Some(named) = named else { return Ok(()) };
-    let named = named.check_supported()?;
-    let text = match request.uri().query() {
-        Some(query) => format!("{rest}?{query}"),
-        None => rest.to_owned(),
-    };
+    let named = named.unwrap_or(ApiVersion::NEWEST).check_supported()?;
+    let mut text =
+        format!("/{}", rest.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"));
+    if let Some(query) = request.uri().query() {
+        text.extend(["?", query]);
+    }
     let path = PathAndQuery::try_from(text).map_err(|e| ApiError::invalid(e.to_string()))?;
     *request.uri_mut() = Uri::from(path);
     request.extensions_mut().insert(named);

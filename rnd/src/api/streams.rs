@@ -9,7 +9,11 @@ use docker_api::{
     },
     request::version::ApiVersion,
 };
-use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use node::{
@@ -33,7 +37,7 @@ use super::{
 const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
 
 /// Bytes per read.
-const CHUNK: usize = 32 << 10;
+pub(super) const CHUNK: usize = 32 << 10;
 
 /// The media type of a stream.
 pub(super) fn media_type(tty: bool, version: ApiVersion) -> &'static str {
@@ -147,11 +151,18 @@ pub async fn resize(State(engine): State<Engine>, Key(key): Key, query: Params) 
 
 /// The streams that a client wants.
 #[derive(Debug, Clone, Copy)]
-struct AttachedStreams {
-    stdin: bool,
-    stdout: bool,
-    stderr: bool,
-    tty: bool,
+pub(super) struct AttachedStreams {
+    pub(super) stdin: bool,
+    pub(super) stdout: bool,
+    pub(super) stderr: bool,
+    /// Without the frames that tell the two outputs apart.
+    pub(super) raw: bool,
+}
+
+impl AttachedStreams {
+    pub(super) fn of(query: &Params, raw: bool) -> Self {
+        Self { stdin: query.flag("stdin"), stdout: query.flag("stdout"), stderr: query.flag("stderr"), raw }
+    }
 }
 
 /// `POST /containers/{id}/attach`.
@@ -163,49 +174,66 @@ pub async fn attach(
     mut request: Request<Body>,
 ) -> Answer {
     let id = engine.containers().resolve(&key)?;
-    let keys = DetachKeys::parse(query.text("detachKeys"))?;
-    engine.stdio().check_attachable(&id)?;
     let tty = engine.stdio().has_terminal(&id);
-    let wanted = AttachedStreams {
-        stdin: query.flag("stdin"),
-        stdout: query.flag("stdout"),
-        stderr: query.flag("stderr"),
-        tty,
-    };
-    let past = if query.flag("logs") {
-        let shown =
-            LogSelection { stdout: wanted.stdout, stderr: wanted.stderr, timestamps: false, details: false };
-        lines(&engine, &id, LogOptions::default(), shown, tty).await?.boxed()
-    } else {
-        stream::empty().boxed()
-    };
-    // The attachment must be established before the response is sent, because clients then start the container.
-    let attached = match query.flag("stream") {
-        true => Some(engine.stdio().attach(&id, wanted.stdin).await),
-        false => None,
-    };
-    let keys = (tty && wanted.stdin).then_some(keys);
-    let connection = Connection::of(&mut request);
-    connection.stream(media_type(tty, version), move |reader, mut writer, mut gone| async move {
-        let mut past = past;
-        while let Some(Ok(pieces)) = past.next().await {
+    let attachment = Attachment::open(&engine, &id, &query, AttachedStreams::of(&query, tty)).await?;
+    Connection::of(&mut request)
+        .stream(media_type(tty, version), |reader, writer, gone| attachment.serve(reader, writer, gone))
+}
+
+/// A client's attachment. It is established before the response is sent, because clients then start the container.
+pub(super) struct Attachment {
+    wanted: AttachedStreams,
+    keys: Option<DetachKeys>,
+    past: BoxStream<'static, Result<Vec<u8>, ApiError>>,
+    /// Waits for the run; none if only past output is wanted.
+    live: Option<BoxFuture<'static, Option<Attached>>>,
+}
+
+impl Attachment {
+    pub(super) async fn open(
+        engine: &Engine,
+        id: &ContainerId,
+        query: &Params,
+        wanted: AttachedStreams,
+    ) -> Result<Self, ApiError> {
+        let keys = DetachKeys::parse(query.text("detachKeys"))?;
+        engine.stdio().check_attachable(id)?;
+        let past = if query.flag("logs") {
+            let shown = LogSelection {
+                stdout: wanted.stdout,
+                stderr: wanted.stderr,
+                timestamps: false,
+                details: false,
+            };
+            lines(engine, id, LogOptions::default(), shown, wanted.raw).await?.boxed()
+        } else {
+            stream::empty().boxed()
+        };
+        let live = match query.flag("stream") {
+            true => Some(engine.stdio().attach(id, wanted.stdin).await.boxed()),
+            false => None,
+        };
+        let keys = (wanted.stdin && engine.stdio().has_terminal(id)).then_some(keys);
+        Ok(Self { wanted, keys, past, live })
+    }
+
+    pub(super) async fn serve(mut self, reader: Reader, mut writer: Writer, mut gone: Gone) {
+        while let Some(Ok(pieces)) = self.past.next().await {
             if writer.write_all(&pieces).await.is_err() {
                 return;
             }
         }
-        let attached = match attached {
-            Some(attached) => tokio::select! {
-                biased;
-                attached = attached => attached,
-                // Input that it has sent is still for the program.
-                () = &mut gone, if !wanted.stdin => return,
-            },
-            None => return,
+        let Some(live) = self.live else { return };
+        let attached = tokio::select! {
+            biased;
+            attached = live => attached,
+            // Input that it has sent is still for the program.
+            () = &mut gone, if !self.wanted.stdin => return,
         };
         if let Some(attached) = attached {
-            relay(attached, wanted, keys, reader, writer, gone).await;
+            relay(attached, self.wanted, self.keys, reader, writer, gone).await;
         }
-    })
+    }
 }
 
 /// Transfers data in both directions until the program has ended, the user has detached, or the client has disconnected.
@@ -221,7 +249,7 @@ async fn relay(
     let out = async {
         while let Ok(Some(output)) = output.next().await {
             let asked = if matches!(output, Output::Stdout(_)) { wanted.stdout } else { wanted.stderr };
-            if asked && writer.write_all(&encode(wanted.tty, output)).await.is_err() {
+            if asked && writer.write_all(&encode(wanted.raw, output)).await.is_err() {
                 return;
             }
         }

@@ -120,11 +120,6 @@ pub async fn prune_builds() -> Answer {
     json(&serde_json::json!({"CachesDeleted": null, "SpaceReclaimed": 0}))
 }
 
-/// `GET /containers/{id}/attach/ws`.
-pub async fn no_web_socket() -> Refusal {
-    instead("rn does not support WebSockets", "use POST /containers/{id}/attach with Upgrade: tcp").into()
-}
-
 /// `PUT /volumes/{name}`.
 pub async fn no_cluster_volumes() -> Refusal {
     instead(

@@ -123,13 +123,15 @@ pub async fn exit_noted(state: &mut watch::Receiver<ContainerState>) {
     drop(tokio::time::timeout(EXIT_REPORT_TIMEOUT, exited).await);
 }
 
-/// Returns when a start of the container has failed, or the container is gone.
+/// Returns when a start of the container has failed or was called off, or the container is gone.
 async fn not_started(status: Option<watch::Receiver<Arc<ContainerStatus>>>) {
     let Some(mut status) = status else { return std::future::pending().await };
     let first = status.borrow_and_update().clone();
     while status.changed().await.is_ok() {
         let now = status.borrow_and_update();
-        if now.idle && now.status.is_some() && now.status != first.status {
+        // Not the end of the previous run, which may be reported only now.
+        let has_failed = now.exits != first.exits && now.definition.failure.is_some();
+        if now.idle && (has_failed || (now.definition.stopped && !first.definition.stopped)) {
             return;
         }
     }
