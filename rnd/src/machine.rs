@@ -20,6 +20,8 @@ pub struct Machine {
     pub kernel: String,
     /// Name of the distribution.
     pub os: String,
+    /// The distribution's version, such as `12`.
+    pub os_version: String,
     /// CPUs.
     pub cpus: u32,
     /// Memory.
@@ -41,7 +43,8 @@ impl Machine {
             hostname: field(|u| u.nodename()),
             arch: field(|u| u.machine()),
             kernel: field(|u| u.release()),
-            os: pretty_name(),
+            os: os_release("PRETTY_NAME=").unwrap_or_else(|| "Linux".into()),
+            os_version: os_release("VERSION_ID=").unwrap_or_default(),
             cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1)),
             memory_bytes: memory(),
             cgroup_version: cgroup_version(),
@@ -91,10 +94,9 @@ fn own_subnets(mut routes: Vec<IpNet>) -> Vec<IpNet> {
     own
 }
 
-fn pretty_name() -> String {
-    let text = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text.lines().find_map(|l| l.strip_prefix("PRETTY_NAME="));
-    name.unwrap_or("Linux").trim_matches('"').to_owned()
+fn os_release(prefix: &str) -> Option<String> {
+    let text = fs::read_to_string("/etc/os-release").ok()?;
+    Some(text.lines().find_map(|line| line.strip_prefix(prefix))?.trim_matches('"').to_owned())
 }
 
 fn memory() -> u64 {

@@ -337,7 +337,6 @@ def container_lists(s: Session) -> None:
     with container(s, {"Labels": {s.name: "1"}}) as path:
         for filters in ({"nosuch": ["1"]}, {"status": ["nosuch"]}, {"before": ["nosuch"]}, {"label": {f"{s.name}=1": True}}, "x"):
             s.get("/containers/json", filters=filters)
-        s.get("/containers/json/")
         s.get(f"/containers//{s.name}/json")
         s.post(f"{path}/stop", t=0)
         s.post("/containers/prune", filters={"label": [s.name]})

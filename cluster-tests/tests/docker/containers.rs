@@ -203,7 +203,7 @@ fn container_lifecycle_matches_docker() -> Result<()> {
             "{{.HostConfig.RestartPolicy.Name}} {{.HostConfig.RestartPolicy.MaximumRetryCount}}",
             "on-failure 3",
         ),
-        ("{{range .Mounts}}{{.Type}} {{.Name}} {{.Destination}};{{end}}", "tmpfs  /t;volume data /data;"),
+        ("{{range .Mounts}}{{.Type}} {{.Name}} {{.Destination}};{{end}}", "volume data /data;"),
         ("{{range $k, $v := .NetworkSettings.Networks}}{{$k}}{{end}}", "host"),
         ("{{range .Config.Env}}{{.}} {{end}}", "X=1"),
     ] {

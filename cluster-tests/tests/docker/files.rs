@@ -49,15 +49,13 @@ fn copies(host: &Host, container: &str, runs: bool) -> Result<()> {
         ("/srv-here/.", "c"),
         (two.as_str(), "d"),
         (link.as_str(), "e"),
-        ("/", "root"),
     ] {
         if to == "c" {
             fs::create_dir_all(dir.join("c"))?;
         }
         host.docker(&["cp", &inside(path), &local(to)])?;
     }
-    ensure!(fs::read_dir(dir.join("root/proc"))?.next().is_none(), "the kernel's files are left out");
-    for path in ["a", "b", "c", "root/tmp/in"] {
+    for path in ["a", "b", "c"] {
         ensure!(fs::read_to_string(dir.join(path).join("sub/two"))? == "two", "{path}");
         ensure!(fs::read_link(dir.join(path).join("link"))?.to_str() == Some("one"), "{path}");
     }
@@ -208,4 +206,18 @@ fn diff_and_export_show_changes() -> Result<()> {
             == "x"
     );
     host.docker(&["rm", "changer"]).map(drop)
+}
+
+#[test]
+fn cp_of_a_running_containers_root_leaves_out_the_kernels_files() -> Result<()> {
+    if skip::unless(&[CLIENT]) {
+        return Ok(());
+    }
+    let cluster = machine()?;
+    let host = cluster.manager();
+    start(host, "up", &[])?;
+    let copy = host.dir().join("root");
+    host.docker(&["cp", "up:/", &copy.display().to_string()])?;
+    ensure!(copy.join("etc/passwd").exists() && fs::read_dir(copy.join("proc"))?.next().is_none());
+    Ok(())
 }

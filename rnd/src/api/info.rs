@@ -81,6 +81,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         id: context.daemon_id.clone(),
         name: context.machine.hostname.clone(),
         os: context.machine.os.clone(),
+        os_version: context.machine.os_version.clone(),
         cpus: context.machine.cpus,
         memory_bytes: context.machine.memory_bytes,
         data_root: context.paths.data_root.display().to_string(),

@@ -6,7 +6,7 @@ use certs::SharedIdentity;
 use futures::{FutureExt, TryFutureExt};
 use manager::{api::forward::LeaderProxy, run::Start};
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{NodeId, Reachability, Role},
     pb::{self, control_client::ControlClient},
 };
@@ -162,6 +162,7 @@ pub async fn refusal(gate: Option<LeaderProxy>) -> ApiError {
     ApiError::precondition(format!(
         "You are attempting to leave the swarm on a node that is participating as a manager. {more}"
     ))
+    .because(Reason::Membership)
     .help(
         "to leave in order: `rnctl node demote` this node on another manager first, then `rnctl swarm leave`",
     )

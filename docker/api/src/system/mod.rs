@@ -310,6 +310,8 @@ pub struct Facts {
     pub name: String,
     /// The Linux distribution.
     pub os: String,
+    /// Its version.
+    pub os_version: String,
     /// Number of processors.
     pub cpus: u32,
     /// Memory in bytes.
@@ -404,6 +406,7 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         cgroup_version: if facts.cgroup_version == "2" { "2" } else { "1" }.into(),
         kernel_version: facts.build.kernel,
         operating_system: facts.os,
+        os_version: facts.os_version,
         os_type: "linux".into(),
         architecture: facts.build.arch,
         index_server_address: "https://index.docker.io/v1/".into(),

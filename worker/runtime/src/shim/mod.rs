@@ -208,7 +208,10 @@ impl ShimRuntime {
                     if let ContainerState::Exited(end) = &next {
                         volumes.leases.release(&record.id).await;
                         volumes.announce("unmount", &record);
-                        events.publish(record.event("die").with("exitCode", end.code));
+                        let seconds = end.finished_at.saturating_sub(end.started_at) / 1000;
+                        let die = record.event("die").with("exitCode", end.code);
+                        events
+                            .publish(die.with("execDuration", if end.started_at == 0 { 0 } else { seconds }));
                     }
                     sender.send_replace(next);
                     if over {

@@ -26,7 +26,8 @@ pub fn create(state: &State, spec: ServiceSpec) -> Result<ServiceSpec, ApiError>
     super::name("service", "rnctl service create --name NAME IMAGE", &spec.name)?;
     if let Some(holder) = state.services.named_in_any_case(&spec.name).next() {
         let name = &holder.spec.name;
-        return Err(ApiError::conflict(format!("service {name} already exists")).help(format!(
+        let message = format!("name conflicts with an existing object: service {name} already exists");
+        return Err(ApiError::conflict(message).help(format!(
             "its id is {}; choose another name{}, or change it: rnctl service update {name}",
             holder.id,
             super::beyond_case(name, &spec.name)
