@@ -286,6 +286,7 @@ fn services_run_on_the_predefined_networks() -> Result<()> {
 services:
   near:
     image: testweb:1
+    command: /bin/rn-testd
     networks: [bridge, default]
     ports: ["8080:80"]
     ulimits: {noFile: 1000}
@@ -293,6 +294,7 @@ services:
     deploy: {mode: global, placement: {max_replicas_per_node: 1}, rollback_config: {failure_action: rollback}}
   own:
     image: testweb:1
+    command: /bin/rn-testd
     networks: [host]
     ports: [{target: 80, published: 80, mode: host}]
     stop_grace_period: 1s
@@ -300,7 +302,8 @@ networks: {bridge: {external: true}, host: {external: true}}
 "#;
     let file = write(dir.path(), "stack.yml", file)?;
     let host = cluster.manager();
-    host.rnctl(&["stack", "deploy", "--detach=false", "-q", "--resolve-image", "never", "-c", &file, "s"])?;
+    host.rnctl(&["stack", "deploy", "--resolve-image", "never", "-c", &file, "s"])?;
+    cluster.wait_running("s_near", 1)?;
     cluster.wait_answers(80)?;
     cluster.wait_answers(8080)?;
     let task = cluster.container(host, "s_near")?;
@@ -315,7 +318,7 @@ networks: {bridge: {external: true}, host: {external: true}}
     cluster.hosts[0].start()?;
     let host = cluster.manager();
     cluster.wait_answers(8080)?;
-    let neighbour = host.rnctl(&["run", "-d", IMAGE])?;
+    let neighbour = host.rnctl(&["run", "-d", IMAGE, "/bin/rn-testd"])?;
     ensure!(on_bridge(host, &task)? == addr && on_bridge(host, &neighbour)? != addr);
     let answer = host.exec(&neighbour, &["wget", "-qO-", &format!("http://{addr}/")])?;
     ensure!(answer.contains(&on_bridge(host, &neighbour)?), "{answer}");

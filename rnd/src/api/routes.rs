@@ -112,6 +112,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/volumes/{id}", get(volumes::inspect).delete(volumes::remove).put(system::no_cluster_volumes))
         .route("/rn/converged", get(converged::watch))
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
+        .route("/rn/services/check", post(services::check))
         .route("/rn/networks/{id}/update", post(networks::update))
         .route("/rn/cni/add", post(cni::add))
         .route("/rn/cni/check", post(cni::check))

@@ -1,11 +1,15 @@
 //! Services.
 
 use axum::{extract::State, response::Response};
-use docker_api::service::{
-    self, ServiceCreateResponse, ServiceUpdateResponse,
-    spec::{self, ServiceSpec},
+use docker_api::{
+    rn::{CheckedServices, ServicesToCheck},
+    service::{
+        self, ServiceCreateResponse, ServiceUpdateResponse,
+        spec::{self, ServiceSpec},
+    },
 };
 use http::{HeaderMap, StatusCode};
+use manager::scheduler::constraint;
 use proto::{error::ApiError, model, pb};
 
 use super::{
@@ -48,10 +52,30 @@ pub async fn create(
     if spec.name.is_empty() {
         spec.name = spec::invented_name(rand::random());
     }
-    let warnings = spec::warnings(&spec);
+    let warnings = warnings_for(&spec);
     let request = pb::CreateServiceRequest { spec: Some((&spec).into()) };
     let made = managers.control().create_service(request).await?.into_inner();
     json_with(StatusCode::CREATED, &ServiceCreateResponse { id: made.id, warnings })
+}
+
+fn warnings_for(spec: &model::ServiceSpec) -> Vec<String> {
+    let constraints = spec.task.placement.constraints.iter().filter_map(|text| constraint::warning(text));
+    spec::warnings(spec).into_iter().chain(constraints).collect()
+}
+
+/// `POST /rn/services/check`.
+pub async fn check(State(managers): State<Managers>, Json(wanted): Json<ServicesToCheck>) -> Answer {
+    let (mut specs, mut refusals) = (Vec::new(), Vec::new());
+    for spec in wanted.services {
+        let name = spec.name.clone();
+        match model::ServiceSpec::try_from(spec) {
+            Ok(spec) => specs.push((&spec).into()),
+            Err(error) => refusals.push(format!("service {name}: {error}")),
+        }
+    }
+    let request = pb::CheckServicesRequest { specs, removed: wanted.removed };
+    refusals.extend(managers.control().check_services(request).await?.into_inner().refusals);
+    json(&CheckedServices { refusals })
 }
 
 /// `POST /services/{id}/update`.
@@ -84,7 +108,7 @@ pub async fn update(
     } else {
         let mut spec = model::ServiceSpec::try_from(spec)?;
         spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
-        warnings = spec::warnings(&spec);
+        warnings = warnings_for(&spec);
         Some((&spec).into())
     };
     managers.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;
