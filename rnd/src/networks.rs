@@ -20,7 +20,7 @@ use proto::{
     error::{ApiError, Kind, Reason},
     model::{
         BRIDGE_NETWORK, Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network,
-        NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
+        NetworkAttachmentConfig, NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
     },
     pb,
     rules::{self, network::is_gateway},
@@ -393,7 +393,20 @@ impl Networks {
         all
     }
 
-    /// The same, with the subnets that the default bridge is going to get if it has not been used yet.
+    /// Replaces this machine's ids of `host` and `bridge` by the names, which hold on every node. Clients that look a
+    /// service's networks up in the list send those ids.
+    pub fn name_predefined(&self, networks: &mut [NetworkAttachmentConfig]) {
+        let bridge = self.engine.networks().find(BRIDGE_NETWORK);
+        for network in networks {
+            if network.target == self.machine_id(1) {
+                network.target = HOST_NETWORK.into();
+            } else if bridge.as_ref().is_some_and(|bridge| network.target == bridge.id.as_str()) {
+                network.target = BRIDGE_NETWORK.into();
+            }
+        }
+    }
+
+    /// [`Self::local_networks`], with the subnets that the default bridge is going to get if it has not been used yet.
     async fn shown_networks(&self) -> Vec<NetworkInspect> {
         let mut all = self.local_networks();
         if let Some(bridge) = self.engine.networks().default_as_planned().await

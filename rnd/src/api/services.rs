@@ -17,7 +17,7 @@ use super::{
     request::{Json, Key, Params, credentials_for},
     respond::{json, json_with},
 };
-use crate::managers::Managers;
+use crate::{managers::Managers, networks::Networks};
 
 /// `GET /services`.
 pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
@@ -44,11 +44,13 @@ pub async fn inspect(State(managers): State<Managers>, Key(key): Key, query: Par
 /// `POST /services/create`.
 pub async fn create(
     State(managers): State<Managers>,
+    State(networks): State<Networks>,
     headers: HeaderMap,
     Json(spec): Json<ServiceSpec>,
 ) -> Answer {
     let mut spec = model::ServiceSpec::try_from(spec)?;
     spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
+    networks.name_predefined(&mut spec.task.networks);
     if spec.name.is_empty() {
         spec.name = spec::invented_name(rand::random());
     }
@@ -81,6 +83,7 @@ pub async fn check(State(managers): State<Managers>, Json(wanted): Json<Services
 /// `POST /services/{id}/update`.
 pub async fn update(
     State(managers): State<Managers>,
+    State(networks): State<Networks>,
     Key(key): Key,
     query: Params,
     headers: HeaderMap,
@@ -108,6 +111,7 @@ pub async fn update(
     } else {
         let mut spec = model::ServiceSpec::try_from(spec)?;
         spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
+        networks.name_predefined(&mut spec.task.networks);
         warnings = warnings_for(&spec);
         Some((&spec).into())
     };
