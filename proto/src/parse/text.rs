@@ -87,9 +87,9 @@ mod tests {
 
     #[test]
     fn a_guess_comes_with_a_warning() {
-        let guessed = decode(b"a: 1\nb: \xe9\x80\x9f\n");
+        let guessed = decode(b"a: 1\nb: \xe9 \x80\x9f\n");
         assert!(guessed.is_ok_and(|Decoded { text, warning }| {
-            text == "a: 1\nb: é€Ÿ\n" && warning.is_some_and(|warning| warning.starts_with("line 2 "))
+            text == "a: 1\nb: é €Ÿ\n" && warning.is_some_and(|warning| warning.starts_with("line 2 "))
         }));
     }
 }
