@@ -32,7 +32,7 @@ pub fn request(bytes: &[u8]) {
     let _ = json::read::<swarm::SwarmSpec>(bytes).map(|spec| spec.onto(&model::ClusterSpec::default()));
     let _ = json::read::<cni::CniAdd>(bytes)
         .map(|add| add.ports.into_iter().map(model::PortConfig::try_from).collect::<Vec<_>>());
-    let _ = json::read::<volume::VolumeCreate>(bytes).map(|volume| volume.check());
+    let _ = json::read::<volume::VolumeCreate>(bytes).map(volume::VolumeCreate::wanted);
     let _ = json::read::<auth::AuthConfig>(bytes).map(auth::AuthConfig::check);
     if let Ok(body) = json::read::<Value>(bytes) {
         let _ = create::read(body.clone(), "name");
