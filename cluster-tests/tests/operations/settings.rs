@@ -19,6 +19,10 @@ fn dockerds_unit_and_settings_work() -> Result<()> {
     }
     let mut cluster = Cluster::without_swarm(1)?;
     let host = &mut cluster.hosts[0];
+    let sees_hosts =
+        host.rnctl(&["run", "--name=plain", IMAGE, "cat", "/proc/self/cgroup"])?.contains("/rn/");
+    let mode = host.rnctl(&["inspect", "--format", "{{.HostConfig.CgroupnsMode}}", "plain"])?;
+    ensure!(mode == if sees_hosts { "host" } else { "private" }, "{mode}");
     host.stop(Signal::SIGTERM)?;
     let [socket, file, no_uname, no_chdir] = ["unit.sock", "daemon.json", "uname.json", "chdir.json"]
         .map(|name| host.dir().join(name).display().to_string());

@@ -42,6 +42,7 @@ pub use health::{HealthCheck, Tracker};
 pub use images::{Freshness, Images};
 pub use logging::Logging;
 pub use logs::{LogLine, LogOptions};
+pub use prepare::unified_cgroups;
 pub use resolution::{NameServers, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains};
 pub use runtime::Runtime;
 pub use shim::{

@@ -311,7 +311,7 @@ fn throttle_counters() -> Vec<String> {
 }
 
 /// Whether the host has cgroup v2 only.
-fn unified_cgroups() -> bool {
+pub fn unified_cgroups() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
