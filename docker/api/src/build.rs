@@ -133,7 +133,7 @@ pub fn progress(progress: BuildProgress, quiet: bool) -> Vec<Value> {
 }
 
 /// Parses the header: credentials by registry.
-fn registries(text: &str) -> BTreeMap<String, RegistryAuth> {
+pub(crate) fn registries(text: &str) -> BTreeMap<String, RegistryAuth> {
     let all: BTreeMap<String, AuthConfig> = auth::decode(text);
     // If the value has no address, use the key.
     let named = all.into_iter().map(|(address, auth)| {

@@ -33,7 +33,7 @@ pub fn request(bytes: &[u8]) {
     let _ = json::read::<cni::CniAdd>(bytes)
         .map(|add| add.ports.into_iter().map(model::PortConfig::try_from).collect::<Vec<_>>());
     let _ = json::read::<volume::VolumeCreate>(bytes).map(volume::VolumeCreate::wanted);
-    let _ = json::read::<auth::AuthConfig>(bytes).map(auth::AuthConfig::check);
+    let _ = json::read::<auth::AuthConfig>(bytes).map(model::RegistryAuth::from);
     if let Ok(body) = json::read::<Value>(bytes) {
         let _ = create::read(body.clone(), "name");
         let _ = connect::Connect::read(body);
