@@ -14,3 +14,4 @@ mod networking;
 mod registries;
 mod standalone;
 mod storage;
+mod volumes;

@@ -109,7 +109,10 @@ pub fn router(state: Swarm) -> Router {
         .route("/volumes", get(volumes::list))
         .route("/volumes/create", post(volumes::create))
         .route("/volumes/prune", post(volumes::prune))
-        .route("/volumes/{id}", get(volumes::inspect).delete(volumes::remove).put(system::no_cluster_volumes))
+        .route(
+            "/volumes/{*id}",
+            get(volumes::inspect).delete(volumes::remove).put(system::no_cluster_volumes),
+        )
         .route("/rn/converged", get(converged::watch))
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
         .route("/rn/services/check", post(services::check))

@@ -55,6 +55,9 @@ impl ContainerConfig {
         let ports = ports(&host.port_bindings)?;
         let exposed = self.exposed_ports.keys().map(|text| exposed(text)).collect::<Result<_, _>>()?;
         let mut mounts: Vec<model::Mount> = host.binds.iter().map(|b| bind(b)).collect::<Result<_, _>>()?;
+        for volume in mounts.iter_mut().filter(|mount| mount.kind == model::MountKind::Volume) {
+            volume.driver.clone_from(&host.volume_driver);
+        }
         for mount in host.mounts {
             mounts.push(mount.try_into()?);
         }
@@ -68,15 +71,6 @@ impl ContainerConfig {
             .map(|target| model::Mount { kind: model::MountKind::Volume, target, ..model::Mount::default() })
             .collect();
         mounts.extend(anonymous);
-        if !matches!(host.volume_driver.as_str(), "" | "local")
-            && mounts.iter().any(|m| m.kind == model::MountKind::Volume)
-        {
-            return Err(ApiError::unsupported(format!(
-                "HostConfig.VolumeDriver {:?} is not supported: rn only has the driver local",
-                host.volume_driver
-            ))
-            .help("leave it out"));
-        }
         isolation("HostConfig.Isolation", &host.isolation)?;
         let server = |text: &String| {
             text.parse::<IpAddr>()
@@ -91,8 +85,9 @@ impl ContainerConfig {
             .then(|| model::LogDriver { name: log.kind.clone(), options: log.config.clone() });
         // Checked here, because clients look for this exact message.
         if let Some(driver) = &log_driver {
-            driver.check()?;
+            driver.check_name().and_then(|()| driver.check())?;
         }
+        let log_warning = log_driver.as_ref().and_then(model::LogDriver::warning);
         let healthcheck = self.healthcheck.filter(|h| *h != HealthConfig::default());
         let mut networks = match self.network_disabled {
             true => endpoints(NO_NETWORK, BTreeMap::new()),
@@ -175,7 +170,7 @@ impl ContainerConfig {
             ..Definition::new(ContainerId::random())
         };
         let console_size = crate::exec::console_size(&host.console_size);
-        let warnings = network_warnings(&definition);
+        let warnings = network_warnings(&definition).into_iter().chain(log_warning).collect();
         let options = CreateOptions {
             publish_all: host.publish_all_ports,
             volumes_from: host
@@ -183,6 +178,7 @@ impl ContainerConfig {
                 .iter()
                 .map(|text| volumes_from(text))
                 .collect::<Result<_, _>>()?,
+            volume_driver: host.volume_driver,
             console_size,
             ..CreateOptions::default()
         };

@@ -177,7 +177,7 @@ fn what_is_not_there_is_refused_by_name() {
         ("/ExposedPorts", json!({"0/tcp": {}}), "1 to 65535"),
         ("/HostConfig/Binds", json!(["a:/b:q"]), "invalid mode: q"),
         ("/HostConfig/Binds", json!(["a:b"]), "absolute"),
-        ("/HostConfig/Tmpfs", json!({"/t": "suid"}), "option \"suid\""),
+        ("/HostConfig/Tmpfs", json!({"/t": "frob"}), "option \"frob\""),
         ("/HostConfig/PortBindings", json!({"80/tcp": [{"HostIp": "here"}]}), "HostIp is an address"),
         ("/HostConfig/PortBindings", json!({"0/tcp": []}), "1 to 65535"),
         ("/HostConfig/PortBindings", json!({"1/xtp": []}), "tcp, udp or sctp"),

@@ -1,0 +1,267 @@
+//! Volumes of plugins, parts of volumes, and volumes that containers share.
+
+use std::{
+    fs,
+    os::unix::{fs::symlink, net::UnixStream},
+    path::PathBuf,
+    process::{Child, Stdio},
+};
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Client, Cluster, Host, host::binary, image::IMAGE, wait};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+fn run(host: &Host, line: &str) -> Result<String> {
+    Client::Rnctl.run(host, line)
+}
+
+/// Runs a shell script in a new container without a network.
+fn script(host: &Host, flags: &str, script: &str) -> Result<String> {
+    let line = format!("run --network none {flags} {IMAGE} sh -c");
+    host.rnctl(&line.split_whitespace().chain([script]).collect::<Vec<_>>())
+}
+
+fn refused(result: Result<String>, words: &str) -> Result<()> {
+    ensure!(result.as_ref().is_err_and(|error| format!("{error:#}").contains(words)), "{result:?}");
+    Ok(())
+}
+
+/// The volume plugin `far`, running on a host.
+struct Plugin {
+    child: Child,
+    dir: PathBuf,
+}
+
+impl Drop for Plugin {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Plugin {
+    fn start(host: &Host) -> Result<Self> {
+        let (sockets, dir) = (host.exec_root().join("plugins"), host.dir().join("far"));
+        fs::create_dir_all(&sockets)?;
+        let socket = sockets.join("far.sock");
+        let mut command = host.ns.command(binary("rn-test-plugin")?);
+        let child = command.arg(&socket).arg("volumes").arg(&dir).stdout(Stdio::null()).spawn()?;
+        let plugin = Self { child, dir };
+        wait::until("the plugin listens", wait::LONG, || Ok(UnixStream::connect(&socket)?))?;
+        Ok(plugin)
+    }
+
+    fn wait_mounts(&self, count: usize) -> Result<()> {
+        wait::until(&format!("the plugin has {count} mounts"), wait::LONG, || {
+            let now = fs::read_dir(self.dir.join("mounts"))?.count();
+            ensure!(now == count, "it has {now}");
+            Ok(())
+        })
+    }
+
+    fn volume(&self, name: &str) -> PathBuf {
+        self.dir.join("volumes").join(name)
+    }
+}
+
+#[test]
+fn plugin_volumes_work_like_local_ones() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    // As in Docker, the nodes may get the plugin later.
+    let mount = "source=share/web,target=/data,volume-driver=acme/far:latest,volume-opt=size=1";
+    cluster.service(&["--name", "web", "--restart-delay", "200ms", "--mount", mount])?;
+    wait::until("a task says what it lacks", wait::LONG, || {
+        ensure!(run(host, "service ps --no-trunc web")?.contains("plugin \"far\" not found"));
+        Ok(())
+    })?;
+    refused(script(host, "--volume-driver far -v /data", "true"), "plugin \"far\" not found")?;
+    ensure!(run(host, "ps -aq")?.is_empty(), "nothing is left of it");
+    let plugin = Plugin::start(host)?;
+    cluster.wait_running("web", 1)?;
+    host.exec(&cluster.container(host, "web")?, &["touch", "/data/of-task"])?;
+    ensure!(plugin.volume("share%web/of-task").exists());
+    run(host, "service rm web")?;
+    plugin.wait_mounts(0)?;
+    wait::until("nobody uses it", wait::LONG, || {
+        ensure!(host.http("DELETE", "/volumes/share/web")?.status == 204);
+        Ok(())
+    })?;
+    ensure!(run(host, "info --format {{.Plugins.Volume}}")? == "[local far]");
+
+    for client in Client::all() {
+        let run = |line: &str| client.run(host, line);
+        run("volume create -d far --label a=b -o size=2 data")?;
+        let shown: Value = serde_json::from_str(&run("volume inspect data")?)?;
+        let shown = ["Driver", "Scope", "Labels", "Options", "Status"].map(|key| &shown[0][key]);
+        ensure!(
+            json!(shown) == json!(["far", "global", {"a": "b"}, {"size": "2"}, {"kept": "well"}]),
+            "{shown:?}"
+        );
+        client.fails(host, "volume create -d local data", "volume name must be unique")?;
+        client.fails(host, "volume create -d far -o lie=refuse other", "there is no room for it")?;
+        // By its name alone; filled from the image; reached while no container runs.
+        run(&format!("create --name user --network none -v data:/bin {IMAGE} true"))?;
+        let copy = host.dir().join("copy");
+        run(&format!("cp user:/bin/busybox {}", copy.display()))?;
+        ensure!(plugin.volume("data/busybox").exists());
+        run("start -a user")?;
+        run(&format!("cp {} user:/bin/copy", copy.display()))?;
+        ensure!(plugin.volume("data/copy").exists());
+        plugin.wait_mounts(0)?;
+        let shown = run("inspect -f {{range.Mounts}}{{.Driver}}:{{.Source}}{{end}} user")?;
+        ensure!(shown == format!("far:{}", plugin.volume("data").display()), "{shown}");
+        client.fails(host, "volume rm data", "volume is in use")?;
+        run("rm user")?;
+        run("volume prune -f --filter label=a")?;
+        ensure!(run("volume ls -q -f driver=far")? == "data");
+        run("volume rm data")?;
+        ensure!(!plugin.volume("data").exists());
+    }
+
+    // A volume that another machine has created, and an anonymous one, which goes with its container.
+    fs::create_dir_all(plugin.volume("theirs/part"))?;
+    script(
+        host,
+        "--rm --mount source=theirs,target=/p,volume-subpath=part --volume-driver far -v /own",
+        "touch /p/x",
+    )?;
+    ensure!(plugin.volume("theirs/part/x").exists());
+    run(host, "volume prune -a -f")?;
+    wait::until("only the named volume is left", wait::SHORT, || {
+        ensure!(run(host, "volume ls -q")? == "theirs");
+        Ok(())
+    })?;
+    plugin.wait_mounts(0)
+}
+
+#[test]
+fn plugin_mounts_end_whatever_happens_to_daemon_and_plugin() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let host = &mut cluster.hosts[0];
+    let plugin = Plugin::start(host)?;
+    run(host, "volume create -d far data")?;
+    for name in ["first", "second", "third"] {
+        let until_told = format!("until [ -e /data/{name} ]; do sleep 0.05; done");
+        script(host, &format!("-d --name {name} -v data:/data -v data:/again"), &until_told)?;
+    }
+    plugin.wait_mounts(3)?;
+    host.rnctl_fails(&["run", "--network", "none", "-v", "data:/data", IMAGE, "/no/such/program"])?;
+    run(host, "restart -t 0 third")?;
+    plugin.wait_mounts(3)?;
+
+    let pid = run(host, "inspect -f {{.State.Pid}} first")?;
+    host.stop(Signal::SIGKILL)?;
+    fs::write(plugin.volume("data/first"), "")?;
+    wait::until("the first has ended", wait::LONG, || {
+        ensure!(!fs::exists(format!("/proc/{pid}"))?);
+        Ok(())
+    })?;
+    host.start()?;
+    plugin.wait_mounts(2)?;
+
+    drop(plugin);
+    run(host, "rm -f second")?;
+    let listed = host.http("GET", "/volumes")?.body;
+    ensure!(listed.contains(r#""Name":"data""#) && listed.contains("does not answer"), "{listed}");
+    let plugin = Plugin::start(host)?;
+    plugin.wait_mounts(1)?;
+
+    drop(plugin);
+    host.reboot()?;
+    let plugin = Plugin::start(host)?;
+    plugin.wait_mounts(0)?;
+    run(host, "container prune -f")?;
+    drop(plugin);
+    refused(run(host, "volume rm data"), "does not answer")?;
+    refused(run(host, "volume rm -f data"), "does not answer")?;
+    ensure!(run(host, "volume ls -q")?.is_empty(), "it is forgotten nevertheless");
+    Ok(())
+}
+
+#[test]
+fn subpaths_stay_within_their_volume() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let make =
+        "cd /v; mkdir -p a/b; echo inner >a/b/file; echo outer >file; ln -s a/b inside; ln -s ../.. up";
+    script(host, "--rm -v data:/v", make)?;
+    let (volume, elsewhere) = (host.data_root().join("volumes/data/_data"), host.dir().join("elsewhere"));
+    fs::create_dir(&elsewhere)?;
+    symlink(&elsewhere, volume.join("out"))?;
+    let part = |path: &str| format!("--mount source=data,target=/p,volume-subpath={path}");
+    ensure!(script(host, &part("inside"), "cat /p/file")? == "inner");
+    ensure!(
+        script(host, &part("a/b/file,readonly"), "cat /p; echo x 2>/dev/null >/p || echo no")? == "inner\nno"
+    );
+    for (path, words) in
+        [("out", "escapes"), ("up/data", "escapes"), ("../x", "within the volume"), ("no", "No such file")]
+    {
+        refused(script(host, &part(path), "true"), words)?;
+    }
+
+    script(host, &format!("--name user {}", part("a/b")), "true")?;
+    ensure!(script(host, "--volumes-from user", "ls /p")? == "file", "only the part is passed on");
+    let copy = format!("cp {} user:/p/copy", volume.join("file").display());
+    run(host, &copy)?;
+    ensure!(volume.join("a/b/copy").exists());
+    // The path is resolved anew each time.
+    fs::remove_dir_all(volume.join("a/b"))?;
+    symlink(&elsewhere, volume.join("a/b"))?;
+    refused(run(host, "start user"), "escapes")?;
+    ensure!(run(host, &copy).is_err() && !elsewhere.join("copy").exists());
+    run(host, "rm user")?;
+
+    let file = host.dir().join("stack.yml");
+    let mount = json!({"type": "volume", "source": "data", "target": "/p", "volume": {"subpath": "a"}});
+    let service = json!({"image": IMAGE, "command": "sleep 600", "volumes": [mount, "own:/own"]});
+    let volumes = json!({"data": {"external": true}, "own": {}});
+    fs::write(&file, json!({"services": {"web": service}, "volumes": volumes}).to_string())?;
+    run(host, &format!("stack deploy -d -c {} shop", file.display()))?;
+    cluster.wait_running("shop_web", 1)?;
+    ensure!(host.exec(&cluster.container(host, "shop_web")?, &["ls", "/p"])? == "b");
+    let mounts = cluster.inspect("shop_web", "{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}")?;
+    ensure!(mounts.contains(r#""Subpath":"a""#), "{mounts}");
+    ensure!(run(host, "volume ls -q -f label=com.docker.stack.namespace=shop")? == "shop_own");
+    Ok(())
+}
+
+#[test]
+fn local_volumes_are_created_shared_and_removed_as_dockers() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let host = &mut cluster.hosts[0];
+    run(host, &format!("create --name owner --network none -v /data {IMAGE} true"))?;
+    let name = run(host, "volume ls -q -f label=com.docker.volume.anonymous")?;
+    ensure!(name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()), "{name:?}");
+    ensure!(!run(host, "inspect -f {{.HostConfig}} owner")?.contains(&name), "nobody has sent it");
+    run(host, &format!("create --name heir --network none --volumes-from owner {IMAGE} true"))?;
+    run(host, "rm -v owner")?;
+    ensure!(run(host, "volume ls -q")? == name);
+    run(host, "rm -v heir")?;
+    ensure!(run(host, "volume ls -q")?.is_empty());
+
+    run(host, "volume create -o type=tmpfs -o device=tmpfs memory")?;
+    script(host, "-d --name keeper -v memory:/m", "sleep 600")?;
+    script(host, "--rm -v memory:/m", "echo shared >/m/file")?;
+    host.stop(Signal::SIGTERM)?;
+    host.start()?;
+    ensure!(script(host, "--rm -v memory:/m", "cat /m/file")? == "shared");
+    run(host, "rm -f keeper")?;
+    wait::until("it has gone with its last user", wait::SHORT, || {
+        ensure!(!host.exec_root().join("volumes/memory").exists());
+        Ok(())
+    })?;
+
+    let mounted = script(host, "--rm --tmpfs /t:noatime,nr_inodes=100,suid", "grep ' /t ' /proc/mounts")?;
+    ensure!(
+        mounted.contains("noatime") && mounted.contains("nr_inodes=100") && !mounted.contains("nosuid"),
+        "{mounted}"
+    );
+
+    // Only plain directories are pruned: all of them up to version 1.41.
+    run(host, "volume create plain")?;
+    ensure!(host.http("POST", "/v1.42/volumes/prune")?.body.contains(r#""VolumesDeleted":[]"#));
+    ensure!(host.http("POST", "/v1.41/volumes/prune")?.body.contains(r#""VolumesDeleted":["plain"]"#));
+    Ok(())
+}
