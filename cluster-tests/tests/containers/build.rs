@@ -64,7 +64,7 @@ fn build_sends_what_is_not_ignored_and_reuses_its_stages() -> Result<()> {
     let (code, said) = host.rnctl_fails(&["build", "-q", "--network", "none", path])?;
     ensure!(code == 3 && said.contains("why\n") && said.contains("non-zero code: 3"), "{code} {said}");
     host.says(&["build", "--target", "third", path], &["target stage \"third\" could not be found"])?;
-    host.says(&["build", "/nonexistent"], &["unable to prepare context"])?;
+    host.says(&["build", &format!("{path}/none")], &["unable to prepare context"])?;
 
     // A Dockerfile from elsewhere. An earlier stage has no name, and goes with the image that was built on it.
     let outside = host.dir().join("Other");

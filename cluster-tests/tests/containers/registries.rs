@@ -140,9 +140,19 @@ fn token_registry_works_with_passwords_identity_tokens_and_helpers() -> Result<(
     let dockers = host.dir().join("docker/config.json");
     ensure!(fs::read_to_string(&dockers)?.contains(IDENTITY_TOKEN));
     pull(true, &["Digest: sha256:"])?;
-    expect(host, &["--config", "/nonexistent", "pull", &name], false, &["pull access denied"])?;
+    expect(
+        host,
+        &["--config", host.dir().join("empty").to_str().unwrap(), "pull", &name],
+        false,
+        &["pull access denied"],
+    )?;
     host.rnctl(&["rmi", &name])?;
-    expect(host, &["service", "create", "-d", "--name", "web", "--with-registry-auth", &name], true, &[])?;
+    expect(
+        host,
+        &["service", "create", "-d", "--name", "web", "--with-registry-auth", &name, "/bin/rn-testd"],
+        true,
+        &[],
+    )?;
     cluster.wait_running("web", 1)?;
     logout()?;
     pull(false, &["pull access denied"])?;
