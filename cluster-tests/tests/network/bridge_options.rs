@@ -191,3 +191,49 @@ fn devices_addresses_and_names_are_as_asked_for() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn source_trust_and_size_options_act_on_packets() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let (host, client) = (cluster.manager(), &cluster.client);
+    let server = SocketAddr::new(cluster.client_port.addr(true), 80);
+    let _server = Running::web(&client.path(), server)?;
+    ip(&format!("-n {} addr add 10.77.0.222/24 dev eth0", host.ns.name()))?;
+    ip(&format!("-n {} route add 10.51.0.0/16 via {}", client.name(), host.v4()))?;
+    let option = |text: &str| format!("-o com.docker.network.{text}");
+    for (name, flags) in [
+        ("source", option("host_ipv4=10.77.0.222")),
+        ("trusting", option("bridge.trusted_host_interfaces=wg0:eth0 --subnet 10.51.1.0/24")),
+        ("wary", option("bridge.trusted_host_interfaces=wg0 --subnet 10.51.2.0/24")),
+        ("narrow", option("driver.mtu=1000")),
+        ("pair", "--subnet 10.51.3.0/31".to_owned()),
+    ] {
+        run(host, &format!("network create {flags} {name}"))?;
+        Client::Rnctl.serve(host, name, &format!("--network {name} -p 80"))?;
+        let seen = Answer::parse(&host.exec(name, &["rn-testd", "get", &server.to_string()])?)?.client;
+        ensure!((seen.to_string() == "10.77.0.222") == (name == "source"), "{name} goes out as {seen}");
+    }
+    ensure!(host.exec("narrow", &["ip", "link", "show", "eth0"])?.contains("mtu 1000"));
+    for name in ["trusting", "wary"] {
+        let own = SocketAddr::new(Client::Rnctl.address(host, name, true)?, 80);
+        ensure!(probe::get_from(&client.path(), own, "/").is_ok() == (name == "trusting"), "{name}");
+    }
+
+    let names = [option("bridge.inhibit_ipv4=true"), option("bridge.name=br_bare")].join(" ");
+    run(host, &format!("network create {names} bare"))?;
+    run(host, &format!("network create --ipv6 {} six", option("enable_ipv4=false")))?;
+    for (network, v4) in [("bare", true), ("six", false)] {
+        let [one, two] = [1, 2].map(|n| format!("{network}{n}"));
+        for name in [&one, &two] {
+            Client::Rnctl.serve(host, name, &format!("--network {network}"))?;
+        }
+        ensure!(
+            reaches(host, &one, SocketAddr::new(Client::Rnctl.address(host, &two, v4)?, 80)),
+            "{network}"
+        );
+    }
+    ensure!(!host.exec("six1", &["ip", "addr", "show", "eth0"])?.contains("inet "));
+    let bridge = host.ns.command("ip").args(["-4", "addr", "show", "br_bare"]).output()?;
+    ensure!(bridge.status.success() && bridge.stdout.is_empty(), "{bridge:?}");
+    Ok(())
+}

@@ -13,6 +13,7 @@ mod fast_path;
 mod firewall;
 mod flowtable;
 mod gateway_bridge;
+mod host_ports;
 mod hosts;
 mod ipvlan;
 mod kernel_repair;

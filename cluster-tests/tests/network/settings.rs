@@ -356,6 +356,29 @@ fn default_bridge_settings_set_reachability_and_source_address() -> Result<()> {
     Ok(())
 }
 
+/// With `icc` off, a link opens the linked container's exposed ports, and no others, to the container that has it.
+#[test]
+fn link_opens_exposed_ports_without_icc() -> Result<()> {
+    let m = Machine::new(r#"{"icc": false}"#)?;
+    m.serve("db", "--expose 80")?;
+    m.run("exec -d db rn-testd 81")?;
+    m.serve("web", "--link db --expose 80")?;
+    m.serve("other", "")?;
+    let at = |name: &str, v4, port| m.addr(name, v4).map(|addr| SocketAddr::new(addr, port));
+    for v4 in [true, false] {
+        let said = m.asks("web", at("db", v4, 80)?)?;
+        ensure!(Answer::parse(&said)?.client == m.addr("web", v4)?, "{said}");
+    }
+    ensure!(m.asks("web", at("db", true, 81)?).is_err(), "not exposed");
+    ensure!(m.asks("other", at("db", true, 80)?).is_err(), "not linked");
+    ensure!(m.asks("db", at("web", true, 80)?).is_err(), "one way only");
+    m.run("restart -t 0 db")?;
+    wait::until("the link follows", wait::SHORT, || m.asks("web", at("db", true, 80)?))?;
+    m.run("rm --link web/db")?;
+    ensure!(m.asks("web", at("db", true, 80)?).is_err(), "the link is removed");
+    Ok(())
+}
+
 /// Images are pulled through the daemon's proxy, except from registries in `no-proxy`.
 #[test]
 fn images_are_asked_for_by_the_proxy() -> Result<()> {

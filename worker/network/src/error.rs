@@ -147,7 +147,9 @@ impl From<NetworkError> for ApiError {
             NetworkError::NoNetwork(_) => Self::not_found(message),
             NetworkError::Stopping => Self::unavailable(message),
             NetworkError::Port(PortConflict { cause: ConflictCause::InUse(_), .. }) => {
-                Self::internal(message).help("publish another port, or stop what uses this one")
+                // Docker's words, which clients look for.
+                Self::internal(format!("port is already allocated: {message}"))
+                    .help("publish another port, or stop what uses this one")
             }
             NetworkError::Unit(UnitFailure { error: UnitError::Kernel(error), .. })
                 if matches!(error.cause, Cause::NoNft) =>

@@ -87,6 +87,7 @@ impl World {
                 gateway_settings: Default::default(),
                 networks: BTreeMap::new(),
                 sandboxes: BTreeMap::new(),
+                ipv4_only: Default::default(),
                 port_conflicts: Default::default(),
                 interfaces: Default::default(),
                 bridge_netfilter: BridgeNetfilter::Off,

@@ -370,6 +370,10 @@ impl tasks::Network for DataPlane {
         Ok(self.network(workload, &info))
     }
 
+    fn set_ipv4_only(&self, workload: &WorkloadId, ipv4_only: bool) {
+        self.reconciler.set_ipv4_only(workload.clone(), ipv4_only);
+    }
+
     fn with_addresses(&self, workload: &Arc<Workload>) -> Arc<Workload> {
         self.networks.with_addresses(workload)
     }

@@ -196,7 +196,8 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
     }
     let gateway_addrs: Vec<SubnetAddr> = local.gateway_addrs(s).collect();
     // The lowest number that no other interface has.
-    let number = (0..).find(|n| !s.workload.endpoints.iter().any(|e| e.number == *n)).unwrap_or_default();
+    let has = |e: &Endpoint, n: u32| e.number == n || e.interface.name == Some(format!("eth{n}"));
+    let number = (0..).find(|n| !s.workload.endpoints.iter().any(|e| has(e, *n))).unwrap_or_default();
     let netns = local.netns_dir.join(netns_file(&s.workload));
     let borrowed = match &s.workload.owner {
         Owner::Task(_) | Owner::User { .. } => None,

@@ -9,6 +9,7 @@ mod callers;
 mod encryption;
 mod gateway_settings;
 mod interfaces;
+mod links;
 mod mesh;
 mod ports;
 mod underlay;
@@ -47,7 +48,7 @@ pub use encryption::{Encryption, Pair, PairKey, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
 pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPorts, MeshTargets};
-pub use ports::{HostPort, PortTargets, PublishedPorts};
+pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
 pub use underlay::Underlay;
 
 /// This machine as a member of a swarm.
@@ -129,6 +130,8 @@ pub struct LocalFacts {
     pub networks: BTreeMap<NetworkId, Arc<Network>>,
     /// Sandboxes that exist or should exist.
     pub sandboxes: BTreeMap<WorkloadId, LocalSandbox>,
+    /// Workloads with published ports whose programs listen on IPv4 only.
+    pub ipv4_only: BTreeSet<WorkloadId>,
     /// Published ports that another program uses on this node; we leave them alone.
     pub port_conflicts: BTreeSet<HostPort>,
     /// Addresses of interfaces at which ports are published by name.
@@ -226,6 +229,8 @@ pub struct Bridge {
     pub frames_are_filtered: bool,
     /// Outgoing traffic is masqueraded.
     pub masquerade: [bool; 2],
+    /// The source address that it gets then; none = that of the interface by which it leaves.
+    pub sources: [Option<IpAddr>; 2],
     /// All ports are reachable at the containers' own addresses, for hosts with a route to them.
     pub open: [bool; 2],
 }
@@ -416,6 +421,11 @@ impl NodeDesired {
             let sandbox = interfaces::sandbox(s, local, underlay.mtu);
             sandboxes.insert(id.clone(), Sandbox { callers: callers.of(s), ..sandbox });
         }
+        let links = links::open(local);
+        for (workload, own, route) in links.iter().flat_map(links::OpenLink::routes) {
+            let interfaces = sandboxes.get_mut(workload).into_iter().flat_map(|s| &mut s.interfaces);
+            interfaces.filter(|i| i.addrs.iter().any(|a| a.addr == own)).for_each(|i| i.routed.push(route));
+        }
         let mesh = earlier.and_then(|earlier| earlier.mesh.as_ref());
         let mesh = swarm.and_then(|swarm| mesh::mesh(mesh, swarm, local, &table));
         let tunnels =
@@ -440,7 +450,7 @@ impl NodeDesired {
             mesh,
             networks,
             sandboxes,
-            ports: PublishedPorts::of(local),
+            ports: PublishedPorts::of(local, &links),
             table,
         }
     }

@@ -2,12 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use proto::model::{NetworkDriver, Port, PortConfig, Protocol};
+use proto::model::{NetworkDriver, Port, PortConfig, Protocol, WorkloadId};
 
-use super::{LocalFacts, LocalSandbox, way_out};
+use super::{LocalFacts, LocalSandbox, links::OpenLink, way_out};
 
 /// A port of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +23,17 @@ pub struct HostPort {
 /// Ports, each with address and port of its workload, at most one per family.
 pub type PortTargets = BTreeMap<HostPort, Vec<(IpAddr, Port)>>;
 
+/// A published port at an address where no rule translates it, so that the daemon has to carry its traffic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relayed {
+    /// The port as it is published.
+    pub port: HostPort,
+    /// Where the daemon listens.
+    pub at: SocketAddr,
+    /// The workload's addresses, IPv4 first, on which most programs listen.
+    pub to: Vec<SocketAddr>,
+}
+
 /// All published ports of workloads, except those of the routing mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PublishedPorts {
@@ -32,16 +43,29 @@ pub struct PublishedPorts {
     pub bridges: PortTargets,
     /// Ports that are reachable at the containers' own addresses, without translation.
     pub routed: BTreeSet<(IpAddr, Protocol, Port)>,
+    /// The same, but only from one interface of the machine.
+    pub trusted: BTreeSet<(String, IpAddr, Protocol, Port)>,
+    /// The same, but only from the address of a container that has a link.
+    pub linked: BTreeSet<(IpAddr, IpAddr, Protocol, Port)>,
+    /// What the daemon carries itself.
+    pub relayed: BTreeMap<WorkloadId, Vec<Relayed>>,
 }
 
 impl PublishedPorts {
-    pub(super) fn of(local: &LocalFacts) -> Self {
+    pub(super) fn of(local: &LocalFacts, links: &[OpenLink<'_>]) -> Self {
         let mut all = Self::default();
+        for OpenLink { from: (_, from), to: (_, to), ports, .. } in links {
+            all.linked.extend(ports.iter().map(|port| (*from, *to, port.protocol, port.target)));
+        }
         for s in local.sandboxes.values() {
             for port in &s.host_ports {
                 let key = HostPort { protocol: port.protocol, port: port.published, addr: port.host_ip };
+                for relayed in relayed(local, s, key, port.target) {
+                    all.relayed.entry(s.workload.id.clone()).or_default().push(relayed);
+                }
                 if s.gateway_host.is_some() {
                     let to = local.gateway_addrs(s).map(|a| (a.addr, port.target));
+                    let to = to.filter(|(addr, _)| listens(local, s, addr));
                     all.gateway.entry(key).or_default().extend(to);
                 } else {
                     for v4 in [true, false] {
@@ -72,13 +96,54 @@ impl PublishedPorts {
         if local.bridge_settings.direct_routing && for_others {
             self.routed.insert((addr, port.protocol, port.target));
         }
+        if let (NetworkDriver::Bridge(options), true) = (&network.spec.driver, for_others) {
+            let from = |interface: &String| (interface.clone(), addr, port.protocol, port.target);
+            self.trusted.extend(options.trusted.iter().map(from));
+        }
         match &network.spec.driver {
             NetworkDriver::Bridge(options) if !options.mode(v4).translates() => {
                 self.routed.insert((addr, port.protocol, port.target));
             }
             // Their driver handles published ports, if at all.
             NetworkDriver::Macvlan(_) | NetworkDriver::Ipvlan(_) | NetworkDriver::Plugin(_) => {}
+            _ if !listens(local, s, &addr) => {}
             _ => self.bridges.entry(key).or_default().push((addr, port.target)),
         }
     }
+}
+
+/// Whether the workload may be listening on this address of its own.
+fn listens(local: &LocalFacts, s: &LocalSandbox, addr: &IpAddr) -> bool {
+    addr.is_ipv4() || !local.ipv4_only.contains(&s.workload.id)
+}
+
+/// The workload's address of a family to which the machine's ports lead.
+fn behind(local: &LocalFacts, s: &LocalSandbox, v4: bool) -> Option<IpAddr> {
+    let of_family = |addr: &IpAddr| addr.is_ipv4() == v4;
+    if s.gateway_host.is_some() {
+        return local.gateway_addrs(s).map(|a| a.addr).find(of_family);
+    }
+    let (endpoint, network) = way_out(&s.workload, &s.networks, v4)?;
+    let translates =
+        matches!(&network.spec.driver, NetworkDriver::Bridge(options) if options.mode(v4).translates());
+    endpoint.addrs.iter().map(|a| a.addr).find(of_family).filter(|_| translates)
+}
+
+/// Where the daemon has to answer on a published port.
+fn relayed(local: &LocalFacts, s: &LocalSandbox, port: HostPort, target: Port) -> Vec<Relayed> {
+    let [four, six] = [true, false].map(|v4| behind(local, s, v4));
+    let has_rules = |v4| s.gateway_host.is_some() || local.bridge_settings.filters(v4);
+    let published = |all: IpAddr| Some(port.addr.unwrap_or(all)).filter(|on| on.is_ipv4() == all.is_ipv4());
+    let on_four = published(Ipv4Addr::UNSPECIFIED.into()).filter(|_| four.is_some() && !has_rules(true));
+    let on_six = published(Ipv6Addr::UNSPECIFIED.into()).and_then(|on| match six {
+        // Packets to ::1 cannot leave the loopback device, translated or not.
+        Some(own) if has_rules(false) && listens(local, s, &own) => {
+            (on.is_unspecified() || on.is_loopback()).then_some(Ipv6Addr::LOCALHOST.into())
+        }
+        Some(_) => Some(on),
+        None => four.and(Some(on)).filter(|_| way_out(&s.workload, &s.networks, false).is_none()),
+    });
+    let to = || four.into_iter().chain(six).map(|addr| SocketAddr::new(addr, target)).collect();
+    let places = on_four.into_iter().chain(on_six).filter(|_| port.protocol != Protocol::Sctp);
+    places.map(|on| Relayed { port, at: SocketAddr::new(on, port.port), to: to() }).collect()
 }

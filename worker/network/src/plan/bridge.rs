@@ -9,7 +9,10 @@ use kernel::{
     Family, LinkKind, Links, Ns, Step, alias,
     facts::{BridgeNetfilter, Ipv6},
 };
-use proto::model::{GatewayMode, Mac, Network, NetworkDriver, SubnetAddr, WorkloadId};
+use proto::{
+    model::{GatewayMode, Mac, Network, NetworkDriver, SubnetAddr, WorkloadId},
+    rules::network::V6_LEAST_MTU,
+};
 
 use super::{
     Layers, Obstacle, Planner, Unit, UnitKey,
@@ -46,7 +49,10 @@ fn device(network: &Network) -> String {
 fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
     let NetworkDriver::Bridge(options) = &network.spec.driver else { return None };
     let allocation = network.allocation.as_ref()?;
-    let has_address = |addr: &SubnetAddr| options.mode(addr.addr.is_ipv4()) != GatewayMode::Isolated;
+    let has_address = |addr: &SubnetAddr| {
+        let v4 = addr.addr.is_ipv4();
+        options.mode(v4) != GatewayMode::Isolated && !(v4 && options.inhibit_ipv4)
+    };
     let gateways = allocation
         .subnets
         .iter()
@@ -66,6 +72,7 @@ fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
             internal: network.spec.internal,
             frames_are_filtered: local.bridge_netfilter == BridgeNetfilter::On,
             masquerade: [true, false].map(|v4| options.masquerades(v4)),
+            sources: options.sources,
             open: [true, false].map(|v4| options.mode(v4) == GatewayMode::NatUnprotected),
         }),
     })
@@ -151,7 +158,9 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         });
     }
     d.mtu(device, seen, network.mtu);
-    for (key, value) in wanted_sysctls(device, settings, ipv6) {
+    // The kernel takes IPv6 from a link whose MTU is too small for it, with its sysctls.
+    let exists = |key: &str| network.mtu >= V6_LEAST_MTU || !key.starts_with("net/ipv6/");
+    for (key, value) in wanted_sysctls(device, settings, ipv6).filter(|(key, _)| exists(key)) {
         d.sysctl(key, value);
     }
     d.addrs(device, seen, &network.gateways.iter().copied().collect());

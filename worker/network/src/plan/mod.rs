@@ -373,6 +373,9 @@ pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &F
     let mut planner =
         Planner { desired, observed, known, cache: ChangeCache::default(), callers: Vec::new() };
     let mut units = Vec::new();
+    // Published ports go before their sandboxes. In between, a client would get no answer at all, and wait for seconds.
+    units.extend((!focus.includes(&UnitKey::Gateway)).then(|| gateway::update(&mut planner)));
+    units.extend((!focus.includes(&UnitKey::Bridges)).then(|| bridge::update_table(&mut planner)));
     if focus.includes(&UnitKey::Leftovers) {
         units.push(planner.leftovers());
     }
@@ -391,22 +394,14 @@ pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &F
     });
     units.extend(encryption::pairs(&planner, focus));
     units.extend(tunnel::plan(&planner, focus));
-    units.push(if focus.includes(&UnitKey::Gateway) {
-        gateway::plan(&mut planner)
-    } else {
-        gateway::update(&mut planner)
-    });
+    units.extend(focus.includes(&UnitKey::Gateway).then(|| gateway::plan(&mut planner)));
     units.push(if focus.includes(&UnitKey::Mesh) {
         mesh::plan(&mut planner)
     } else {
         mesh::update(&mut planner)
     });
     // Also before the devices, so that nothing passes a bridge unfiltered.
-    units.push(if focus.includes(&UnitKey::Bridges) {
-        bridge::plan_table(&mut planner)
-    } else {
-        bridge::update_table(&mut planner)
-    });
+    units.extend(focus.includes(&UnitKey::Bridges).then(|| bridge::plan_table(&mut planner)));
     for (id, network) in &desired.networks {
         let driver = driver::of_state(&network.state);
         let balanced = balancer::exists(network).then_some(network);

@@ -133,7 +133,9 @@ fn deprecation(wanted: &Interface, sandbox: &Sandbox, ns: &Ns, seen: Option<&Lin
 
 /// Announces the interface's addresses when it comes up, if we do not manage the neighbours' entries.
 pub(super) fn announcement(wanted: &Interface, ns: &Ns) -> impl Iterator<Item = Step> {
-    [("ipv4", "arp_notify"), ("ipv6", "ndisc_notify")].into_iter().map(|(family, notify)| Step::SetSysctl {
+    // A link with a small MTU has no sysctls for IPv6.
+    let ipv6 = wanted.addrs.iter().any(|a| a.addr.is_ipv6()).then_some(("ipv6", "ndisc_notify"));
+    [("ipv4", "arp_notify")].into_iter().chain(ipv6).map(|(family, notify)| Step::SetSysctl {
         ns: ns.clone(),
         key: format!("net/{family}/conf/{}/{notify}", wanted.ifname),
         value: "1".into(),

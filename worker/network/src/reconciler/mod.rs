@@ -52,6 +52,7 @@ mod membership;
 mod pairs;
 mod port_conflict;
 mod ports;
+mod relay;
 mod request;
 mod state;
 mod table;
@@ -292,6 +293,11 @@ impl Reconciler {
         ports: Vec<PortConfig>,
     ) -> Result<(), NetworkError> {
         self.ask(|reply| Request::HostPorts(workload, ports, reply)).await
+    }
+
+    /// Says whether a workload's programs listen on IPv4 only. Clients of its published ports are relayed from IPv6 then.
+    pub fn set_ipv4_only(&self, workload: WorkloadId, ipv4_only: bool) {
+        _ = self.requests.send(Request::Ipv4Only(workload, ipv4_only));
     }
 
     /// Removes a workload's sandbox, if there is one. Later requests see it removed, even if the result is not awaited.

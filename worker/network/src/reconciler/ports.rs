@@ -1,7 +1,8 @@
 //! Reserves published ports by binding sockets. So a port that another program uses is reported as a conflict instead of
 //! being hijacked, and no program can take it later.
 //!
-//! The sockets never listen. If no rule redirects a packet, the kernel refuses TCP, and the mesh's table refuses the rest.
+//! These sockets never listen. If no rule redirects a packet and no relay takes it, the kernel refuses TCP, and the mesh's
+//! table refuses the rest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +21,11 @@ use socket2::{Domain, Socket, Type};
 
 use super::{
     chosen_ports::ChosenPorts,
-    port_conflict::{ConflictCause, PortConflict, conflict},
+    port_conflict::{PortConflict, conflict},
+    relay::Relays,
 };
 use crate::{
-    desired::{HostPort, way_out},
+    desired::{HostPort, Relayed, way_out},
     error::NetworkError,
 };
 
@@ -41,11 +43,18 @@ pub(super) struct Ports {
     mesh: BTreeMap<HostPort, Option<Socket>>,
     /// Ports that are not available. For a range, one entry contains the conflict.
     conflicts: BTreeMap<HostPort, Option<PortConflict>>,
-    workloads: BTreeMap<WorkloadId, Vec<Socket>>,
+    workloads: BTreeMap<WorkloadId, Reservations>,
+    relays: BTreeMap<WorkloadId, Relays>,
     /// Ports of workloads, with the owner's name. Needed beside the sockets, because these do not tell the owner, and there
     /// are none for containers of other runtimes and for SCTP.
     taken: BTreeMap<WorkloadId, (String, Vec<PortConfig>)>,
     chosen: ChosenPorts,
+}
+
+/// The sockets that hold a workload's ports.
+struct Reservations {
+    how: Hold,
+    sockets: Vec<(HostPort, Socket)>,
 }
 
 /// Whether others may also use a port that is bound here.
@@ -166,12 +175,13 @@ impl Ports {
             Owner::Task(_) | Owner::User { .. } => (Hold::Alone, runs),
             Owner::Runtime { .. } => (Hold::WithRuntime, workload.status.state == TaskState::Running),
         };
-        let chooses = ports.iter().any(|port| port.published == 0);
+        let chooses = ports.iter().any(is_open_choice);
         if runs && chooses {
-            let before = ports.iter_mut().zip(self.chosen.of(&workload.id));
-            before
-                .filter(|(port, _)| port.published == 0)
-                .for_each(|(port, number)| port.published = *number);
+            for (port, number) in
+                ports.iter_mut().zip(self.chosen.of(&workload.id)).filter(|(port, _)| is_open_choice(port))
+            {
+                (port.published, port.last_published) = (*number, None);
+            }
         }
         let bound = self.bind(&workload.id, &workload.described(), ports.iter(), how, runs)?;
         if chooses {
@@ -237,7 +247,22 @@ impl Ports {
         }
     }
 
-    /// Reserves a workload's host-mode ports, and chooses those that are 0.
+    /// Reserves a port for a workload: that one, or the first free one up to `last`.
+    fn hold_first(
+        &self,
+        workload: &WorkloadId,
+        first: HostPort,
+        last: Option<Port>,
+        how: Hold,
+    ) -> io::Result<(Option<Socket>, Port)> {
+        let ports = (first.port..=last.unwrap_or(first.port)).map(|port| HostPort { port, ..first });
+        let unowned = ports.filter(|port| port.port == 0 || self.owner(Some(workload), *port).is_none());
+        let mut tried = unowned.map(|port| self.hold_for(workload, port, how));
+        let found = tried.find(|held| !held.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse));
+        found.unwrap_or_else(|| Err(io::Error::from_raw_os_error(libc::EADDRINUSE)))
+    }
+
+    /// Reserves a workload's host-mode ports, and chooses those that are not fixed.
     fn bind<'a>(
         &mut self,
         workload: &WorkloadId,
@@ -249,18 +274,10 @@ impl Ports {
         let (mut sockets, mut bound) = (Vec::new(), Vec::new());
         for wanted in ports {
             let port = HostPort { protocol: wanted.protocol, port: wanted.published, addr: wanted.host_ip };
-            if let Some(holder) = self.owner(Some(workload), port).filter(|_| port.port != 0) {
-                let cause = ConflictCause::InUse(Some(holder.to_owned()));
-                return Err(PortConflict {
-                    protocol: port.protocol,
-                    port: port.port,
-                    wanted_by: wanted_by.to_owned(),
-                    cause,
-                });
-            }
-            let (socket, published) = match self.hold_for(workload, port, how) {
+            let holder = || self.owner(Some(workload), port);
+            let (socket, published) = match self.hold_first(workload, port, wanted.last_published, how) {
                 // Its packets are translated all the same, before that program could get them.
-                Err(e) if runs && e.kind() == io::ErrorKind::AddrInUse => {
+                Err(e) if runs && e.kind() == io::ErrorKind::AddrInUse && holder().is_none() => {
                     if how == Hold::Alone {
                         let conflict = conflict(port, wanted_by, None, &e);
                         tracing::warn!(%conflict, "the port stays with the running container");
@@ -268,24 +285,47 @@ impl Ports {
                     bound.push(wanted.clone());
                     continue;
                 }
-                held => held.map_err(|e| conflict(port, wanted_by, None, &e))?,
+                held => held.map_err(|e| conflict(port, wanted_by, holder(), &e))?,
             };
             // The kernel would choose a port again that is not held.
-            let has_room = sockets.len() < MOST_HELD || wanted.published == 0;
+            let has_room = sockets.len() < MOST_HELD || is_open_choice(wanted);
             if has_room && (how == Hold::Alone || wanted.protocol == Protocol::Tcp) {
-                sockets.extend(socket);
+                sockets.extend(socket.map(|socket| (HostPort { port: published, ..port }, socket)));
             }
-            bound.push(PortConfig { published, ..wanted.clone() });
+            bound.push(PortConfig { published, last_published: None, ..wanted.clone() });
         }
         sockets.truncate(MOST_HELD);
         if !sockets.is_empty() {
-            self.workloads.insert(workload.clone(), sockets);
+            self.workloads.insert(workload.clone(), Reservations { how, sockets });
         }
         Ok(bound)
     }
 
+    /// Runs exactly these relays, on ports that are reserved for their workloads alone.
+    pub fn relay(&mut self, wanted: &BTreeMap<WorkloadId, Vec<Relayed>>) {
+        let outdated =
+            self.relays.extract_if(.., |workload, relays| wanted.get(workload) != Some(&relays.wanted));
+        outdated.for_each(|(_, relays)| relays.close());
+        for (workload, wanted) in wanted {
+            let own = self.workloads.get(workload).filter(|reserved| reserved.how == Hold::Alone);
+            let Some(own) = own.filter(|_| !self.relays.contains_key(workload)) else { continue };
+            let socket = |relayed: &Relayed| {
+                own.sockets.iter().find(|(port, _)| *port == relayed.port).map(|(_, socket)| socket)
+            };
+            self.relays.insert(workload.clone(), Relays::open(wanted, socket));
+        }
+    }
+
+    /// Whether ports were chosen for a workload and not released since, perhaps by an earlier daemon.
+    pub fn has_chosen_for(&self, workload: &WorkloadId) -> bool {
+        !self.chosen.of(workload).is_empty()
+    }
+
     /// Releases a workload's ports.
     pub fn unbind(&mut self, workload: &WorkloadId) {
+        if let Some(relays) = self.relays.remove(workload) {
+            relays.close();
+        }
         self.workloads.remove(workload);
         self.taken.remove(workload);
         self.chosen.forget(workload);
@@ -295,6 +335,11 @@ impl Ports {
     pub fn conflicts(&self) -> Vec<PortConflict> {
         self.conflicts.values().flatten().cloned().collect()
     }
+}
+
+/// Whether this node chooses the port's number.
+fn is_open_choice(port: &PortConfig) -> bool {
+    port.published == 0 || port.last_published.is_some()
 }
 
 /// Binds a port at one address, or at all addresses of both families. Returns no socket if the kernel does not support the
@@ -322,7 +367,20 @@ fn hold(HostPort { protocol, port, addr }: HostPort, how: Hold) -> io::Result<(O
             IpAddr::V6(_) if how == Hold::ForMesh => socket.set_freebind_v6(true)?,
             _ => {}
         }
-        socket.bind(&SocketAddr::from((addr, port)).into())?;
+        let at = SocketAddr::from((addr, port)).into();
+        match socket.bind(&at) {
+            // Connections in TIME_WAIT do not count: those of a relay, or of a program that has ended.
+            Err(e)
+                if e.kind() == io::ErrorKind::AddrInUse
+                    && protocol == Protocol::Tcp
+                    && how != Hold::WithRuntime =>
+            {
+                socket.set_reuse_address(true)?;
+                socket.bind(&at)?;
+                socket.set_reuse_address(false)?;
+            }
+            bound => bound?,
+        }
         io::Result::Ok(socket)
     };
     let socket = match addr {
@@ -365,6 +423,7 @@ mod tests {
     use proto::model::{ContainerId, TaskId};
 
     use super::*;
+    use crate::reconciler::ConflictCause;
 
     /// Binds a port that was just released. This is repeated, because a child process that another test is starting
     /// holds copies of all sockets until it calls exec.
@@ -451,7 +510,7 @@ mod tests {
         let (wanted, task): (Vec<_>, _) =
             ((22_000..24_000).map(config).collect(), WorkloadId::Task(TaskId::random()));
         assert_eq!(ports.bind(&task, "task sip", wanted.iter(), Hold::Alone, true).unwrap(), wanted);
-        assert_eq!(ports.workloads[&task].len(), MOST_HELD);
+        assert_eq!(ports.workloads[&task].sockets.len(), MOST_HELD);
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub(super) enum Request {
     Dns(WorkloadId, DnsPorts, oneshot::Sender<Result<(), NetworkError>>),
     HostPorts(WorkloadId, Vec<PortConfig>, oneshot::Sender<Result<(), NetworkError>>),
     Remove(WorkloadId, oneshot::Sender<Result<(), NetworkError>>),
+    Ipv4Only(WorkloadId, bool),
     VxlanPort(Port),
     DataKeys(DataKeys),
 }
@@ -35,9 +36,10 @@ impl Request {
                 let is_own = |n: &Arc<Network>| n.spec.scope() == NetworkScope::Local;
                 workload.task().is_none() && networks.iter().all(is_own)
             }
-            Request::Dns(workload, ..) | Request::HostPorts(workload, ..) | Request::Remove(workload, _) => {
-                workload.task().is_none()
-            }
+            Request::Dns(workload, ..)
+            | Request::HostPorts(workload, ..)
+            | Request::Remove(workload, _)
+            | Request::Ipv4Only(workload, _) => workload.task().is_none(),
             Request::Networks(..) | Request::Gateway(..) => true,
             Request::Enter(..)
             | Request::StandAlone(..)
@@ -105,6 +107,10 @@ pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply
         Request::HostPorts(workload, ports, reply) => {
             state.set_host_ports(&workload, ports);
             Some(PendingReply::Done(workload, reply))
+        }
+        Request::Ipv4Only(workload, ipv4_only) => {
+            state.set_ipv4_only(workload, ipv4_only);
+            None
         }
         Request::VxlanPort(port) => {
             state.set_vxlan_port(port);

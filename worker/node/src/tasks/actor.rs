@@ -414,16 +414,29 @@ impl Actor {
     /// Tells the other nodes if a ready task has begun to listen on IPv4 only, or has ceased to.
     async fn follow_families(&mut self) {
         if self.advertised == Advertised::Ready && self.families.have_changed().await {
+            self.tell_ports();
             for record in self.records(EndpointState::Ready) {
                 self.deps.gossip.publish(record).await;
             }
         }
     }
 
+    fn has_host_ports(&self) -> bool {
+        self.network.as_ref().is_some_and(|network| !network.host_ports.is_empty())
+    }
+
+    /// Has its published ports follow the families on which it listens.
+    fn tell_ports(&self) {
+        if self.has_host_ports() {
+            self.deps.network.set_ipv4_only(&self.workload.id, self.families.is_ipv4_only(true));
+        }
+    }
+
     async fn announce(&mut self) -> Step {
-        let is_advertised = !self.records(EndpointState::Ready).is_empty();
-        let netns = self.network.as_ref().filter(|_| is_advertised).and_then(|network| network.netns.clone());
+        let is_reached = self.has_host_ports() || !self.records(EndpointState::Ready).is_empty();
+        let netns = self.network.as_ref().filter(|_| is_reached).and_then(|network| network.netns.clone());
         self.families = Families::of(netns).await;
+        self.tell_ports();
         let confirmed = advertise::publish(&self.deps.gossip, self.records(EndpointState::Ready)).await;
         if !confirmed.all {
             tracing::warn!(workload = %self.workload.id, missing = ?confirmed.missing, "not all nodes have confirmed the endpoint yet");

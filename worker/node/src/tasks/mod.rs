@@ -184,6 +184,9 @@ pub trait Network: Send + Sync + 'static {
         Err(NetworkError::Fixed)
     }
 
+    /// Notes whether a workload with published ports listens on IPv4 only.
+    fn set_ipv4_only(&self, _workload: &WorkloadId, _ipv4_only: bool) {}
+
     /// The workload, completed with addresses that this machine has assigned instead of the managers.
     fn with_addresses(&self, workload: &Arc<Workload>) -> Arc<Workload> {
         Arc::clone(workload)

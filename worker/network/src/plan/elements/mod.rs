@@ -164,6 +164,13 @@ pub fn bridges(desired: &NodeDesired) -> Elements {
         for (n, v4) in [true, false].into_iter().enumerate() {
             if bridge.masquerade[n] && !bridge.internal && desired.bridge_settings.filters(v4) {
                 put(&mut out, of_family(v4, "masquerade4", "masquerade6"), Element::key([device()]));
+                if let Some(source) = bridge.sources[n] {
+                    put(
+                        &mut out,
+                        of_family(v4, "source4", "source6"),
+                        Element::map([device()], [Part::from(source)]),
+                    );
+                }
             }
             if bridge.open[n] && !bridge.internal {
                 put(&mut out, of_family(v4, "open4", "open6"), Element::key([device()]));
@@ -174,6 +181,16 @@ pub fn bridges(desired: &NodeDesired) -> Elements {
         let [protocol, port] = port_key((*protocol, *port));
         let element = Element::key([Part::from(*addr), protocol, port]);
         put(&mut out, of_family(addr.is_ipv4(), "routed4", "routed6"), element);
+    }
+    for (interface, addr, protocol, port) in &desired.ports.trusted {
+        let [protocol, port] = port_key((*protocol, *port));
+        let element = Element::key([Part::IfName(interface.clone()), Part::from(*addr), protocol, port]);
+        put(&mut out, of_family(addr.is_ipv4(), "trusted4", "trusted6"), element);
+    }
+    for (from, to, protocol, port) in &desired.ports.linked {
+        let [protocol, port] = port_key((*protocol, *port));
+        let element = Element::key([Part::from(*from), Part::from(*to), protocol, port]);
+        put(&mut out, of_family(to.is_ipv4(), "linked4", "linked6"), element);
     }
     out
 }

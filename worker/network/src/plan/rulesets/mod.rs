@@ -200,12 +200,20 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
  set open6 {{ typeof oifname; }}
  set routed4 {{ typeof ip daddr . meta l4proto . th dport; }}
  set routed6 {{ typeof ip6 daddr . meta l4proto . th dport; }}
+ set trusted4 {{ typeof iifname . ip daddr . meta l4proto . th dport; }}
+ set trusted6 {{ typeof iifname . ip6 daddr . meta l4proto . th dport; }}
+ set linked4 {{ typeof ip saddr . ip daddr . meta l4proto . th dport; }}
+ set linked6 {{ typeof ip6 saddr . ip6 daddr . meta l4proto . th dport; }}
+ map source4 {{ typeof iifname : ip saddr; }}
+ map source6 {{ typeof iifname : ip6 saddr; }}
  chain forward {{
   type filter hook forward priority 0
 {unruled}  ct state established,related accept
 {marked}  ct state invalid meta nfproto ipv4 iifname @masquerade4 drop
   ct state invalid meta nfproto ipv6 iifname @masquerade6 drop
   iifname . oifname @within accept
+  iifname . oifname @itself ip saddr . ip daddr . meta l4proto . th dport @linked4 accept
+  iifname . oifname @itself ip6 saddr . ip6 daddr . meta l4proto . th dport @linked6 accept
   iifname . oifname @itself ct status & dnat == 0 drop
   iifname @internal drop
   oifname @internal drop
@@ -215,6 +223,8 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
   meta nfproto ipv6 oifname @open6 accept
   ip daddr . meta l4proto . th dport @routed4 accept
   ip6 daddr . meta l4proto . th dport @routed6 accept
+  iifname . ip daddr . meta l4proto . th dport @trusted4 accept
+  iifname . ip6 daddr . meta l4proto . th dport @trusted6 accept
   drop
  }}
  chain redirects {{
@@ -227,6 +237,8 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
 {unruled}  ip saddr 127.0.0.0/8 oifname @bridges masquerade
   iifname . oifname @itself ct status dnat fib saddr type != local masquerade
   iifname . oifname @itself accept
+  meta nfproto ipv4 snat ip to iifname map @source4
+  meta nfproto ipv6 snat ip6 to iifname map @source6
   meta nfproto ipv4 iifname @masquerade4 masquerade
   meta nfproto ipv6 iifname @masquerade6 masquerade
  }}

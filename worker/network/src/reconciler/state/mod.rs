@@ -75,6 +75,8 @@ pub(super) struct State {
     /// Opened on first use, when it is clearer which subnets are free.
     store: Option<GatewayStore>,
     ports: Ports,
+    /// Ports of new sandboxes, which are reserved but lead nowhere yet.
+    unopened: BTreeMap<WorkloadId, Vec<PortConfig>>,
     /// The mesh's ports that were reserved last.
     reserved: Arc<Published>,
     at_sockets: AtSockets,
@@ -120,6 +122,7 @@ impl State {
             gateway_settings: GatewaySettings::default(),
             networks: config.networks.clone(),
             sandboxes: BTreeMap::new(),
+            ipv4_only: BTreeSet::new(),
             port_conflicts: BTreeSet::new(),
             interfaces: BTreeMap::new(),
             bridge_netfilter: bridge_netfilter(),
@@ -142,6 +145,7 @@ impl State {
             member: None,
             needs_cleanup: false,
             store: None,
+            unopened: BTreeMap::new(),
             reserved: Arc::default(),
             known: Known::new(),
             last: None,
@@ -309,10 +313,16 @@ impl State {
         let before = self.local.sandboxes.get(&workload.id);
         let dns = before.and_then(|s| s.dns);
         let is_inherited = before.map_or(runs, |s| s.is_inherited);
-        let host_ports = match before {
-            Some(s) if !s.host_ports.is_empty() => s.host_ports.clone(),
-            _ => self.ports.publish(&workload, &networks, gateway_host.is_some(), runs)?,
-        };
+        let mut host_ports = before.map(|s| s.host_ports.clone()).unwrap_or_default();
+        if host_ports.is_empty() && !self.unopened.contains_key(&workload.id) {
+            // The supervisor of a running container may ask before the daemon has listed what to keep.
+            let runs = runs || (guest.is_some() && self.ports.has_chosen_for(&workload.id));
+            host_ports = self.ports.publish(&workload, &networks, gateway_host.is_some(), runs)?;
+            // A new container's ports open after its interfaces; a running one's stay open.
+            if !(runs || guest.is_some() || host_ports.is_empty()) {
+                self.unopened.insert(workload.id.clone(), std::mem::take(&mut host_ports));
+            }
+        }
         let (id, translation) = (workload.id.clone(), self.translation(&workload));
         let sandbox = LocalSandbox {
             workload,
@@ -380,12 +390,21 @@ impl State {
         }
     }
 
+    pub fn set_ipv4_only(&mut self, workload: WorkloadId, ipv4_only: bool) {
+        match ipv4_only && self.local.sandboxes.contains_key(&workload) {
+            true => self.local.ipv4_only.insert(workload),
+            false => self.local.ipv4_only.remove(&workload),
+        };
+    }
+
     pub fn dismiss(&mut self, workload: &WorkloadId) {
         self.local.sandboxes.remove(workload);
         self.table.local_changed();
         if let Some(store) = &mut self.store {
             store.forget(workload);
         }
+        self.unopened.remove(workload);
+        self.local.ipv4_only.remove(workload);
         self.ports.unbind(workload);
     }
 

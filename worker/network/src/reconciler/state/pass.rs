@@ -30,6 +30,18 @@ use crate::{
 impl State {
     /// Runs one pass. Outside a swarm, `assigned` and `view` are empty.
     pub fn pass(&mut self, assigned: &Arc<Assigned>, view: &Arc<PeerView>, depth: Depth) -> Outcome {
+        let outcome = self.converge(assigned, view, depth);
+        if self.unopened.is_empty() {
+            return outcome;
+        }
+        // Only now that their interfaces exist. Before, a client's first packet would be lost, and repeated after a second.
+        for (workload, ports) in std::mem::take(&mut self.unopened) {
+            self.set_host_ports(&workload, ports);
+        }
+        self.converge(assigned, view, Depth::Changes)
+    }
+
+    fn converge(&mut self, assigned: &Arc<Assigned>, view: &Arc<PeerView>, depth: Depth) -> Outcome {
         if self.is_idle() {
             return Outcome::default();
         }
@@ -43,6 +55,7 @@ impl State {
         let may_remove = !self.undecided && self.warm_up.is_none();
         self.apply(&desired, depth, may_remove);
         self.update_socket_maps(&desired, depth, may_remove);
+        self.ports.relay(&desired.ports.relayed);
         self.forget_removed(&desired);
         // Until removals begin, tables may contain more than desired. So their content is read each time, including the
         // first time after that.

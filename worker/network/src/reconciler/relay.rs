@@ -1,0 +1,240 @@
+//! Carries what arrives at a published port where no rule can translate it: from IPv6 to a container that has only IPv4,
+//! from `[::1]`, and everything if the rules are the administrator's. The container sees the machine as its client.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    io::{self, IoSlice, IoSliceMut},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::fd::AsRawFd,
+    sync::{Arc, mpsc},
+    time::Duration,
+};
+
+use nix::sys::socket::{
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recv, recvmsg, sendmsg, setsockopt,
+    sockopt,
+};
+use proto::model::Protocol;
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::{
+    io::{Interest, copy_bidirectional},
+    net::{TcpListener, TcpStream, UdpSocket},
+    runtime::Handle,
+    sync::Semaphore,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::desired::Relayed;
+
+/// Most connections, or UDP clients, of one port at a time. Further connections wait, further clients are ignored.
+const MOST_FLOWS: usize = 2048;
+/// A UDP client is forgotten when the container has not answered it for this long.
+const IDLE: Duration = Duration::from_secs(90);
+/// Pause after a failed `accept`, which usually lacks a file descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long [`Relays::close`] waits for a busy runtime.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const LARGEST_DATAGRAM: usize = 65_535;
+
+/// The relays of one workload.
+pub(super) struct Relays {
+    /// What they were opened for.
+    pub wanted: Vec<Relayed>,
+    tasks: JoinSet<()>,
+    /// Disconnected once all listening sockets are closed.
+    closed: mpsc::Receiver<()>,
+}
+
+/// A listening socket. Fields are dropped in this order.
+struct Front<S> {
+    socket: S,
+    _open: mpsc::Sender<()>,
+}
+
+impl Relays {
+    /// Opens those for which `reservation` has the socket that holds the port. The others, and those whose address the
+    /// machine does not have, stay closed.
+    pub fn open<'a>(wanted: &[Relayed], reservation: impl Fn(&Relayed) -> Option<&'a Socket>) -> Self {
+        let ((open, closed), mut tasks) = (mpsc::channel(), JoinSet::new());
+        for relayed in wanted {
+            let Some(reserved) = reservation(relayed) else { continue };
+            if let Err(error) = start(relayed, reserved, open.clone(), &mut tasks) {
+                tracing::debug!(at = %relayed.at, %error, "cannot answer on a published port at this address");
+            }
+        }
+        Self { wanted: wanted.to_vec(), tasks, closed }
+    }
+
+    /// Blocks until the ports can be bound again. Open connections continue.
+    pub fn close(self) {
+        drop(self.tasks);
+        _ = self.closed.recv_timeout(CLOSE_TIMEOUT);
+    }
+}
+
+fn start(
+    relayed: &Relayed,
+    reserved: &Socket,
+    _open: mpsc::Sender<()>,
+    tasks: &mut JoinSet<()>,
+) -> io::Result<()> {
+    Handle::try_current().map_err(io::Error::other)?;
+    // The reservation shares its port for this moment only.
+    reserved.set_reuse_address(true)?;
+    let socket = listen(relayed.port.protocol, relayed.at);
+    reserved.set_reuse_address(false)?;
+    let to = relayed.to.clone();
+    match relayed.port.protocol {
+        Protocol::Udp => {
+            tasks.spawn(datagrams(Front { socket: UdpSocket::from_std(socket?.into())?, _open }, to))
+        }
+        _ => tasks.spawn(streams(Front { socket: TcpListener::from_std(socket?.into())?, _open }, to)),
+    };
+    Ok(())
+}
+
+/// A socket for this address alone. One for addresses that rules translate would answer their stray packets with resets.
+fn listen(protocol: Protocol, at: SocketAddr) -> io::Result<Socket> {
+    let is_udp = protocol == Protocol::Udp;
+    let socket = Socket::new(Domain::for_address(at), if is_udp { Type::DGRAM } else { Type::STREAM }, None)?;
+    if at.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_nonblocking(true)?;
+    // Connections inherit this, so that those in TIME_WAIT do not keep the port from its next owner.
+    socket.set_reuse_address(true)?;
+    socket.bind(&at.into())?;
+    if !is_udp {
+        socket.listen(libc::SOMAXCONN)?;
+        return Ok(socket);
+    }
+    socket.set_reuse_address(false)?;
+    match at {
+        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
+        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
+    }
+    Ok(socket)
+}
+
+async fn streams(front: Front<TcpListener>, to: Vec<SocketAddr>) {
+    let room = Arc::new(Semaphore::new(MOST_FLOWS));
+    while let Ok(place) = Arc::clone(&room).acquire_owned().await {
+        let Ok((mut client, _)) = front.socket.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let to = to.clone();
+        tokio::spawn(async move {
+            if stream(&mut client, &to).await.is_err() {
+                // A reset, since a plain end would look like a complete answer.
+                _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
+            }
+            drop(place);
+        });
+    }
+}
+
+async fn stream(client: &mut TcpStream, to: &[SocketAddr]) -> io::Result<()> {
+    let mut container = TcpStream::connect(to).await?;
+    for end in [&*client, &container] {
+        end.set_nodelay(true)?;
+        // Frees the place of a connection whose other end has vanished.
+        SockRef::from(end).set_keepalive(true)?;
+    }
+    copy_bidirectional(client, &mut container).await.map(drop)
+}
+
+/// A UDP client, and the machine's address that it has sent to, from which it expects the answers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Client {
+    from: SockaddrStorage,
+    asked: IpAddr,
+}
+
+async fn datagrams(front: Front<UdpSocket>, to: Vec<SocketAddr>) {
+    let Some(&to) = to.first() else { return };
+    let (front, mut buffer) = (Arc::new(front), Vec::new());
+    let (mut flows, mut answering) = (HashMap::new(), JoinSet::new());
+    loop {
+        let (socket, is_full) = (&front.socket, flows.len() >= MOST_FLOWS);
+        let client = tokio::select! {
+            Some(Ok(client)) = answering.join_next() => {
+                flows.remove(&client);
+                continue;
+            }
+            received = socket.async_io(Interest::READABLE, || receive(socket, &mut buffer)) => match received {
+                Ok(client) => client,
+                Err(_) => continue,
+            },
+        };
+        let back: &Arc<UdpSocket> = match flows.entry(client) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(_) if is_full => continue,
+            Entry::Vacant(new) => {
+                let Ok(back) = connect(to).await.map(Arc::new) else { continue };
+                answering.spawn(answers(Arc::clone(&front), Arc::clone(&back), client));
+                new.insert(back)
+            }
+        };
+        _ = back.send(&buffer).await;
+    }
+}
+
+async fn connect(to: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(to).await?;
+    Ok(socket)
+}
+
+/// Replaces `datagram` by the next one.
+fn receive(front: &UdpSocket, datagram: &mut Vec<u8>) -> io::Result<Client> {
+    let (mut buffer, mut control) = ([0; LARGEST_DATAGRAM], nix::cmsg_space!(libc::in6_pktinfo));
+    let mut parts = [IoSliceMut::new(&mut buffer)];
+    let message =
+        recvmsg::<SockaddrStorage>(front.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
+    let asked = message.cmsgs()?.find_map(|control| match control {
+        ControlMessageOwned::Ipv4PacketInfo(info) => {
+            Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()))
+        }
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
+        _ => None,
+    });
+    let (from, asked) = message.address.zip(asked).ok_or(io::ErrorKind::InvalidData)?;
+    let length = message.bytes;
+    buffer.get(..length).unwrap_or_default().clone_into(datagram);
+    Ok(Client { from, asked })
+}
+
+/// Passes the container's answers on, until there are none. Returns the client.
+async fn answers(front: Arc<Front<UdpSocket>>, back: Arc<UdpSocket>, client: Client) -> Client {
+    let next = || back.async_io(Interest::READABLE, || answer(&front.socket, &back, &client));
+    while let Ok(Ok(())) = timeout(IDLE, next()).await {}
+    client
+}
+
+fn answer(front: &UdpSocket, back: &UdpSocket, client: &Client) -> io::Result<()> {
+    let mut buffer = [0; LARGEST_DATAGRAM];
+    let length = recv(back.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+    let parts = [IoSlice::new(buffer.get(..length).unwrap_or_default())];
+    // What cannot be sent is lost, as anywhere on its way.
+    let send = |source: ControlMessage<'_>| {
+        _ = sendmsg(front.as_raw_fd(), &parts, &[source], MsgFlags::empty(), Some(&client.from));
+    };
+    match client.asked {
+        IpAddr::V4(addr) => {
+            let addr = libc::in_addr { s_addr: u32::from_ne_bytes(addr.octets()) };
+            send(ControlMessage::Ipv4PacketInfo(&libc::in_pktinfo {
+                ipi_ifindex: 0,
+                ipi_spec_dst: addr,
+                ipi_addr: addr,
+            }));
+        }
+        IpAddr::V6(addr) => {
+            let ipi6_addr = libc::in6_addr { s6_addr: addr.octets() };
+            send(ControlMessage::Ipv6PacketInfo(&libc::in6_pktinfo { ipi6_addr, ipi6_ifindex: 0 }));
+        }
+    }
+    Ok(())
+}
