@@ -43,9 +43,11 @@ pub async fn list(State(engine): State<Engine>, Version(version): Version, query
         |name| filters.values(name).next().map(|key| engine.images().get(key).map(|i| i.created_at));
     let bounds = (created("before").transpose()?, created("since").transpose()?);
     let mut shown = Vec::new();
-    for one in &engine.images().list() {
-        if image::matches(one, &filters, bounds)? {
-            shown.push(image::summary(one, version));
+    let users = engine.images().users();
+    for one in engine.images().list() {
+        if image::matches(&one, &filters, bounds)? {
+            let containers = users.get(&one.id).copied().unwrap_or_default();
+            shown.push(image::listed(one, containers, &filters, version));
         }
     }
     json(&shown)

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Platform;
 
+/// The `PATH` of an image that sets none, as in Docker.
+pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
 /// Default settings for containers of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

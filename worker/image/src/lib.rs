@@ -34,7 +34,7 @@ mod xattr;
 
 pub use archive::Loaded;
 pub use changes::apply as apply_change;
-pub use config::{ImageConfig, ImageContainer, ImageDocument, ImageHealthcheck};
+pub use config::{DEFAULT_PATH, ImageConfig, ImageContainer, ImageDocument, ImageHealthcheck};
 pub use context::{BuildContext, Found};
 pub use derive::BuildStep;
 pub use digest::digest_of;

@@ -27,6 +27,9 @@ pub const PRUNE_FILTERS: [&str; 4] = ["dangling", "until", "label", "label!"];
 /// Before this version, an image without a name was listed as `<none>:<none>`.
 const NAMELESS: ApiVersion = ApiVersion::minor(43);
 
+/// Before this version, `Containers` of a listed image is -1.
+const COUNTS_CONTAINERS: ApiVersion = ApiVersion::minor(51);
+
 fn document(image: &ImageView) -> Value {
     serde_json::from_str(&image.config_json).unwrap_or_default()
 }
@@ -78,6 +81,18 @@ pub fn matches(
         && until.is_none_or(|until| image.created_at.saturating_mul(1_000_000) < until)
         && bounds.0.is_none_or(|before| image.created_at < before)
         && bounds.1.is_none_or(|since| image.created_at > since))
+}
+
+/// An entry of the list, with only those of its names that the filter `reference` asks for.
+pub fn listed(mut image: ImageView, containers: usize, filters: &Filters, version: ApiVersion) -> Value {
+    for all in [&mut image.tags, &mut image.digests] {
+        all.retain(|name| filters.any("reference", |pattern| names(pattern, name)));
+    }
+    let mut shown = summary(&image, version);
+    if version >= COUNTS_CONTAINERS {
+        shown["Containers"] = containers.into();
+    }
+    shown
 }
 
 /// Whether a pattern matches a name, with or without its tag.

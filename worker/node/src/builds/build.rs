@@ -111,7 +111,12 @@ impl Build {
                 if let Some(ended) = stages.last_mut() {
                     self.store(ended, &[])?;
                 }
-                let stage = self.begin(instruction, &arguments, &stages).await?;
+                let mut stage = self.begin(instruction, &arguments, &stages).await?;
+                // Dockerfiles extend it: `ENV PATH=/opt/bin:$PATH`.
+                let env = &mut stage.document.config.env;
+                if !env.iter().any(|entry| entry.starts_with("PATH=")) {
+                    env.push(image::DEFAULT_PATH.to_owned());
+                }
                 self.print_key(&stage).await?;
                 stages.push(stage);
                 self.triggers(&mut stages).await?;

@@ -115,7 +115,7 @@ impl<'a> Viewer<'a> {
     fn of_task(&self, record: &ContainerRecord) -> (Definition, Vec<ContainerNetwork>) {
         let mut definition = Definition::new(record.id.clone());
         definition.name = record.name.clone();
-        let env = record.env.clone();
+        let mut env = record.env.clone();
         let Some(task) = record.task.as_ref().and_then(|of| self.assigned.tasks.get(&of.task)) else {
             let (command, tty) = (record.command.clone(), record.tty);
             definition.spec = ContainerSpec { command, env, tty, ..definition.spec };
@@ -123,6 +123,11 @@ impl<'a> Viewer<'a> {
         };
         let workload = self.containers.0.networks.with_addresses(&Arc::new(Workload::of_task(task)));
         let spec = expanded_spec(&workload, &self.assigned).unwrap_or_else(|_| workload.spec.clone());
+        // The runtime's own additions are no options.
+        env.retain(|entry| match entry.split_once('=') {
+            Some(("HOME" | "HOSTNAME" | "PATH" | "TERM", _)) => spec.env.contains(entry),
+            _ => true,
+        });
         definition.spec = ContainerSpec { env, pull_auth: None, ..spec };
         definition.limits = workload.limits;
         definition.ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
@@ -159,7 +164,11 @@ impl<'a> Viewer<'a> {
             netns: record.netns.clone(),
             ..ContainerRun::default()
         };
+        let is_restarting = |code| by_hand.is_some_and(|status| status.is_between_runs(code));
         match state {
+            ContainerState::Created { .. } if is_restarting(0) => {
+                ContainerRun { state: RunState::Restarting, pid: None, ..run }
+            }
             ContainerState::Created { .. } => run,
             ContainerState::Running { started_at, .. } => {
                 let id = match (&record.task, by_hand.and_then(|status| status.workload.as_ref())) {
@@ -176,7 +185,7 @@ impl<'a> Viewer<'a> {
             }
             ContainerState::Exited(end) => ContainerRun {
                 state: match by_hand {
-                    Some(status) if status.restarting => RunState::Restarting,
+                    _ if is_restarting(end.code) => RunState::Restarting,
                     Some(status) if status.definition.restarts > 0 => RunState::Exited,
                     // Stopped before its program was started.
                     _ if end.started_at == 0 && end.error.is_empty() => RunState::Created,

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use image::{ImageConfig, User};
+use image::{DEFAULT_PATH, ImageConfig, User};
 use oci_spec::runtime::{
     Capabilities, LinuxCapabilitiesBuilder, PosixRlimit, PosixRlimitBuilder, PosixRlimitType, Process,
     ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
@@ -36,8 +36,6 @@ pub use custom_seccomp::{KernelVersion, kernel_version};
 pub use devices::DeviceNode;
 pub use mounts::{bind_source, points as mount_points};
 
-/// The `PATH` of a container that sets none, as in Docker.
-const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Path in the container of the init program that reaps orphans.
 const INIT_INSIDE: &str = "/sbin/docker-init";
 
