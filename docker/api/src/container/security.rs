@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     fn confinement(fields: Value) -> Result<Confinement, ApiError> {
-        read(&serde_json::from_value(fields).unwrap())
+        read(&crate::json::read(fields.to_string().as_bytes()).unwrap())
     }
 
     #[test]

@@ -143,7 +143,7 @@ mod tests {
             "Name": "web", "Labels": {"rn.publish.80": "prefer=local, host_ip=10.0.0.5", "rn.isolate": ""},
             "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}, "Networks": [{"Target": "app"}], "UpdateConfig": {"Delay": 5, "Monitor": 300_000_000},
             "TaskTemplate": {
-                "ContainerSpec": {"Image": "x", "Privileges": {"SELinuxContext": {"Disable": true}}},
+                "ContainerSpec": {"Image": "x", "Privileges": {"SELinuxContext": {"Disable": true}, "NoNewPrivileges": false}},
                 "Placement": {"Platforms": [{"Architecture": "x86_64", "OS": "linux"}]},
                 "RestartPolicy": {"Delay": 5},
             },

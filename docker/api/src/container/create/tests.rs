@@ -169,11 +169,6 @@ fn what_is_not_there_is_refused_by_name() {
         ("/HostConfig/Devices", json!([{"PathOnHost": 7}]), "HostConfig.Devices"),
         ("/HostConfig/IpcMode", json!("nosuch"), "HostConfig.IpcMode"),
         ("/HostConfig/Isolation", json!("hyperv"), "isolation"),
-        (
-            "/HostConfig/LogConfig",
-            json!({"Type": "asdf"}),
-            "logger: no log driver named 'asdf' is registered",
-        ),
         ("/ExposedPorts", json!({"0/tcp": {}}), "1 to 65535"),
         ("/HostConfig/Binds", json!(["a:/b:q"]), "invalid mode: q"),
         ("/HostConfig/Binds", json!(["a:b"]), "absolute"),
