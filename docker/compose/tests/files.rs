@@ -105,7 +105,7 @@ fn bodies_are_those_that_docker_sends() {
     let file = |name: &str| json!({"Name": name, "UID": "0", "GID": "0", "Mode": 292});
     assert_eq!(
         spec["TaskTemplate"]["ContainerSpec"],
-        json!({"Image": "img:1", "Labels": stack, "Args": ["sleep", "60"], "Env": ["A=1"],
+        json!({"Image": "img:1", "Labels": stack, "Args": ["sleep", "60"], "Env": ["A=1"], "Privileges": {},
             "Mounts": [{"Type": "volume", "Source": "s_data", "Target": "/data", "VolumeOptions": {"Labels": stack}}],
             "Healthcheck": {"Test": ["CMD", "true"], "Interval": 5_000_000_000_i64},
             "Secrets": [{"File": file("sec"), "SecretID": "s1", "SecretName": "s_sec"}],
