@@ -68,7 +68,7 @@ fn wanted_sysctls(desired: &NodeDesired) -> impl Iterator<Item = (String, &'stat
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(desired).map(|(key, _)| key).collect()
+    wanted_sysctls(desired).map(|(key, _)| key).chain(mesh_rules::REVERSE_PATH.map(str::to_owned)).collect()
 }
 
 /// Whether two states differ only in elements and forwarding entries.
@@ -222,7 +222,14 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     let ruleset = rulesets::mesh_egress(names, desired.marks);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
     let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
-    let ruleset = rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay);
+    let ruleset = rulesets::mesh(
+        names,
+        &desired.gateway,
+        mesh,
+        desired.marks,
+        &desired.underlay,
+        mesh_rules::checks_reverse_paths(d.seen),
+    );
     let table = d.table(&ruleset, inet, p.known, |_| true, &mut p.cache);
     unit.known.tables.extend([egress, table]);
     unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));

@@ -10,9 +10,20 @@ use crate::desired::{Mesh, NodeDesired};
 /// Their usual preference: after `local` (0), but before most others.
 const PREF: u32 = 90;
 
+/// The host's settings by which the kernel checks the reverse paths of the mesh's packets, or does so with their marks.
+pub(super) const REVERSE_PATH: [&str; 2] =
+    ["net/ipv4/conf/all/rp_filter", "net/ipv4/conf/all/src_valid_mark"];
+
+/// Whether one of them is on. Other hosts are spared the rules and lookups that it takes to pass the check.
+pub(super) fn checks_reverse_paths(seen: Option<&NsObserved>) -> bool {
+    REVERSE_PATH
+        .iter()
+        .any(|key| seen.and_then(|seen| seen.sysctls.get(*key)).is_some_and(|value| value != "0"))
+}
+
 /// The rules for a host with these rules of others.
 ///
-/// IPv4 has two, because reverse path filtering may look up a packet's source with its mark (`src_valid_mark`). The table's
+/// IPv4 has two if the host checks reverse paths, for which it may look up a packet's source with its mark (`src_valid_mark`). The table's
 /// default route is the way to a client only for flows that have come from another node.
 pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserved>) -> BTreeSet<Rule> {
     let marks = desired.marks;
@@ -26,11 +37,14 @@ pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserve
             ..Rule::lookup(family, pref, desired.names.mesh_routes)
         }
     };
-    let rules = [
-        Rule { skips_default: true, ..rule(IpFamily::V4, (marks.entered(), marks.mask())) },
-        rule(IpFamily::V4, (marks.came(), marks.mask())),
-        rule(IpFamily::V6, marks.rule()),
-    ];
+    let mut rules = match checks_reverse_paths(seen) {
+        true => vec![
+            Rule { skips_default: true, ..rule(IpFamily::V4, (marks.entered(), marks.mask())) },
+            rule(IpFamily::V4, (marks.came(), marks.mask())),
+        ],
+        false => vec![rule(IpFamily::V4, marks.rule())],
+    };
+    rules.push(rule(IpFamily::V6, marks.rule()));
     rules.into_iter().filter(|rule| has(mesh, rule.family == IpFamily::V4)).collect()
 }
 

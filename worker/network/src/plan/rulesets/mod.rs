@@ -256,6 +256,7 @@ pub fn mesh(
     mesh: &Mesh,
     marks: Marks,
     underlay: &Underlay,
+    checks_reverse_paths: bool,
 ) -> Ruleset {
     let (vxlan, vtep) = (underlay.port, underlay.addr);
     let outer = if vtep.is_ipv4() { "ip" } else { "ip6" };
@@ -320,6 +321,22 @@ pub fn mesh(
     let mark_came = format!("meta mark set meta mark & {others:#010x} | {came:#010x}");
     let ingress = mesh.subnets.iter().filter(|net| net.addr().is_ipv4());
     let outside_ingress: String = ingress.map(|net| format!("ip daddr != {} ", net.trunc())).collect();
+    let unmark = format!("meta mark set meta mark & {others:#010x}");
+    let (first_mark, last_mark, reverse_path) = match checks_reverse_paths {
+        false => (&mark, format!("{unmark} accept"), String::new()),
+        true => (
+            &mark_came,
+            "goto reverse_path".to_owned(),
+            format!(
+                " chain reverse_path {{
+  ct direction reply meta nfproto ipv4 {outside_ingress}{mark} accept
+  ct direction original meta nfproto ipv4 ct status dnat {mark_came} accept
+  {unmark}
+ }}
+"
+            ),
+        ),
+    };
     // Packets of open connections should meet few chains and expressions. Chains of type `nat` only see first packets.
     // `from_node`, last rule: if a client connects to one task through two nodes from the same source port, both connections
     // look the same here. Separate zones tell them apart, and conntrack changes the source port of the second one's replies.
@@ -336,7 +353,7 @@ pub fn mesh(
         body,
         " chain from_node {{
   ip daddr 127.0.0.0/8 drop
-  {mark_came}
+  {first_mark}
   ct original zone set ether saddr map @node_zone
  }}
  chain prerouting_raw {{
@@ -360,14 +377,9 @@ pub fn mesh(
   type nat hook prerouting priority mangle
   iifname \"{dev}\" goto new_from_node
  }}
- chain reverse_path {{
-  ct direction reply meta nfproto ipv4 {outside_ingress}{mark} accept
-  ct direction original meta nfproto ipv4 ct status dnat {mark_came} accept
-  meta mark set meta mark & {others:#010x}
- }}
- chain prerouting_filter {{
+{reverse_path} chain prerouting_filter {{
   type filter hook prerouting priority filter + 20
-  iifname \"{dev}\" goto reverse_path
+  iifname \"{dev}\" {last_mark}
   ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark} accept
   ct mark & {mask:#010x} == {came:#010x} ct direction reply iifname \"{gw}\" meta mark set ct mark
  }}
