@@ -231,6 +231,8 @@ pub struct Bridge {
     pub masquerade: [bool; 2],
     /// The source address that it gets then; none = that of the interface by which it leaves.
     pub sources: [Option<IpAddr>; 2],
+    /// Some of the machine's interfaces reach published ports at the containers' own addresses.
+    pub has_trusted: bool,
     /// All ports are reachable at the containers' own addresses, for hosts with a route to them.
     pub open: [bool; 2],
 }

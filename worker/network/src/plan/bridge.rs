@@ -73,6 +73,7 @@ fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
             frames_are_filtered: local.bridge_netfilter == BridgeNetfilter::On,
             masquerade: [true, false].map(|v4| options.masquerades(v4)),
             sources: options.sources,
+            has_trusted: !options.trusted.is_empty(),
             open: [true, false].map(|v4| options.mode(v4) == GatewayMode::NatUnprotected),
         }),
     })
@@ -178,13 +179,18 @@ fn has_table(desired: &NodeDesired) -> bool {
     desired.bridges().next().is_some() && desired.bridge_settings.has_rules()
 }
 
+/// Whether a bridge needs the rules for links, trusted interfaces or chosen source addresses.
+pub(super) fn has_exceptions(desired: &NodeDesired) -> bool {
+    desired.bridges().any(|bridge| !bridge.icc || bridge.has_trusted || bridge.sources != [None; 2])
+}
+
 /// The table for all bridges; removed if there are none.
 pub(super) fn plan_table(p: &mut Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Bridges);
     let (desired, ns) = (p.desired, Ns::Host);
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
     if has_table(desired) {
-        let ruleset = rulesets::bridges(&desired.names, &desired.bridge_settings);
+        let ruleset = rulesets::bridges(&desired.names, &desired.bridge_settings, has_exceptions(desired));
         unit.known.tables.extend([d.table(&ruleset, layers(desired), p.known, |_| true, &mut p.cache)]);
     } else if desired.settled {
         d.no_table(Family::Inet, &desired.names.bridge_table);

@@ -52,7 +52,7 @@ impl DroppingChain {
     /// What is in the way, if the daemon should let its traffic through but cannot.
     pub fn obstacle(&self) -> Option<Obstacle> {
         let Passage::Locked(reason) = &self.passage else { return None };
-        Some(Obstacle::Firewall { chain: self.chain.clone(), reason: reason.clone() })
+        Some(Obstacle::Firewall { chain: Box::new(self.chain.clone()), reason: reason.clone() })
     }
 }
 

@@ -247,7 +247,8 @@ impl Focus {
             keys.insert(UnitKey::Mesh);
         }
         let (had, has) = (old.bridges().next().is_some(), new.bridges().next().is_some());
-        if had != has || old.names != new.names {
+        if had != has || old.names != new.names || bridge::has_exceptions(old) != bridge::has_exceptions(new)
+        {
             keys.insert(UnitKey::Bridges);
         }
         if old.senders.is_some() != new.senders.is_some() || old.names != new.names {

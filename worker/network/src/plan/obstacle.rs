@@ -49,7 +49,7 @@ pub enum Obstacle {
     )]
     Firewall {
         /// Its chain.
-        chain: ForwardChain,
+        chain: Box<ForwardChain>,
         /// Why we cannot.
         reason: String,
     },

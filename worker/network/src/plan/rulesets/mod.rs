@@ -173,9 +173,30 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
     Ruleset { family: Family::Inet, table: names.gateway_table.clone(), body, elements: Vec::new() }
 }
 
+/// Sets and rules that few machines need: the sets, then the rules for links, for trusted interfaces and for chosen source
+/// addresses. Without them the table is that of release 340869f3, which can adopt it but fails to replace it.
+const BRIDGE_EXCEPTIONS: [&str; 4] = [
+    " set trusted4 { typeof iifname . ip daddr . meta l4proto . th dport; }
+ set trusted6 { typeof iifname . ip6 daddr . meta l4proto . th dport; }
+ set linked4 { typeof ip saddr . ip daddr . meta l4proto . th dport; }
+ set linked6 { typeof ip6 saddr . ip6 daddr . meta l4proto . th dport; }
+ map source4 { typeof iifname : ip saddr; }
+ map source6 { typeof iifname : ip6 saddr; }
+",
+    "  iifname . oifname @itself ip saddr . ip daddr . meta l4proto . th dport @linked4 accept
+  iifname . oifname @itself ip6 saddr . ip6 daddr . meta l4proto . th dport @linked6 accept
+",
+    "  iifname . ip daddr . meta l4proto . th dport @trusted4 accept
+  iifname . ip6 daddr . meta l4proto . th dport @trusted6 accept
+",
+    "  meta nfproto ipv4 snat ip to iifname map @source4
+  meta nfproto ipv6 snat ip6 to iifname map @source6
+",
+];
+
 /// The local bridges: isolated from each other, with masquerading and published ports. Bridges and their options are
 /// elements, so the rules are the same for any number of them. A family without rules of ours leaves each chain at once.
-pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
+pub fn bridges(names: &Names, settings: &BridgeSettings, exceptions: bool) -> Ruleset {
     let unruled = match settings.filtered {
         [true, true] => "",
         [false, true] => "  meta nfproto ipv4 accept\n",
@@ -186,6 +207,7 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
         settings.accept_mark.map(|(value, mask)| format!("  meta mark & {mask:#x} == {value:#x} accept\n"));
     let marked = marked.unwrap_or_default();
     let input = input("@bridges", unruled);
+    let [sets, linked, trusted, sources] = if exceptions { BRIDGE_EXCEPTIONS } else { [""; 4] };
     // `postrouting`: a connection from a bridge to a published port may lead back to that bridge, or to a container with a
     // direct route to the client. Masquerading makes sure that answers return through this machine. External clients keep
     // their addresses.
@@ -200,21 +222,13 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
  set open6 {{ typeof oifname; }}
  set routed4 {{ typeof ip daddr . meta l4proto . th dport; }}
  set routed6 {{ typeof ip6 daddr . meta l4proto . th dport; }}
- set trusted4 {{ typeof iifname . ip daddr . meta l4proto . th dport; }}
- set trusted6 {{ typeof iifname . ip6 daddr . meta l4proto . th dport; }}
- set linked4 {{ typeof ip saddr . ip daddr . meta l4proto . th dport; }}
- set linked6 {{ typeof ip6 saddr . ip6 daddr . meta l4proto . th dport; }}
- map source4 {{ typeof iifname : ip saddr; }}
- map source6 {{ typeof iifname : ip6 saddr; }}
- chain forward {{
+{sets} chain forward {{
   type filter hook forward priority 0
 {unruled}  ct state established,related accept
 {marked}  ct state invalid meta nfproto ipv4 iifname @masquerade4 drop
   ct state invalid meta nfproto ipv6 iifname @masquerade6 drop
   iifname . oifname @within accept
-  iifname . oifname @itself ip saddr . ip daddr . meta l4proto . th dport @linked4 accept
-  iifname . oifname @itself ip6 saddr . ip6 daddr . meta l4proto . th dport @linked6 accept
-  iifname . oifname @itself ct status & dnat == 0 drop
+{linked}  iifname . oifname @itself ct status & dnat == 0 drop
   iifname @internal drop
   oifname @internal drop
   oifname != @bridges accept
@@ -223,9 +237,7 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
   meta nfproto ipv6 oifname @open6 accept
   ip daddr . meta l4proto . th dport @routed4 accept
   ip6 daddr . meta l4proto . th dport @routed6 accept
-  iifname . ip daddr . meta l4proto . th dport @trusted4 accept
-  iifname . ip6 daddr . meta l4proto . th dport @trusted6 accept
-  drop
+{trusted}  drop
  }}
  chain redirects {{
   type filter hook output priority 0
@@ -237,9 +249,7 @@ pub fn bridges(names: &Names, settings: &BridgeSettings) -> Ruleset {
 {unruled}  ip saddr 127.0.0.0/8 oifname @bridges masquerade
   iifname . oifname @itself ct status dnat fib saddr type != local masquerade
   iifname . oifname @itself accept
-  meta nfproto ipv4 snat ip to iifname map @source4
-  meta nfproto ipv6 snat ip6 to iifname map @source6
-  meta nfproto ipv4 iifname @masquerade4 masquerade
+{sources}  meta nfproto ipv4 iifname @masquerade4 masquerade
   meta nfproto ipv6 iifname @masquerade6 masquerade
  }}
 "
