@@ -137,7 +137,7 @@ fn containers_are_looked_at_and_changed_while_they_run() -> Result<()> {
     ensure!(code == 125 && text.contains("DeviceRequests"), "{code} {text}");
     let runsc = ["run", "--runtime", "runsc", "--network", "host", IMAGE, "true"];
     let (code, text) = host.rnctl_fails(&runsc)?;
-    ensure!(code == 125 && text.contains("HostConfig.Runtime is not supported"), "{code} {text}");
+    ensure!(code == 125 && text.contains("invalid runtime name: runsc"), "{code} {text}");
     host.rnctl(&["stop", "-t", "0", "web"])?;
     let gone = host.rnctl(&["container", "prune", "-f"])?;
     ensure!(gone.starts_with("Deleted Containers:\n") && gone.contains("Total reclaimed space: "), "{gone}");

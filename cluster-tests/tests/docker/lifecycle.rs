@@ -12,7 +12,7 @@ fn inspect(host: &Host, name: &str) -> Result<Value> {
 }
 
 /// The rest of an answer, once its head has come.
-fn begin(host: &Host, path: &str) -> Result<impl Read> {
+fn begin(host: &Host, path: &str) -> Result<impl BufRead> {
     let mut stream = host.connect()?;
     stream.write_all(http::request("POST", path, None).as_bytes())?;
     let mut answer = BufReader::new(stream);

@@ -16,7 +16,7 @@ use crate::{
     service::{
         endpoint::PortConfig,
         generic::{self, GenericResource},
-        spec::TaskSpec,
+        spec::{ServiceSpec, TaskSpec},
         with_prefix,
     },
     swarm::{ObjectMeta, ObjectVersion},
@@ -158,6 +158,35 @@ pub struct NetworkAttachment {
     /// The task's address on the network, with the prefix length.
     #[serde(skip_serializing_if = "empty")]
     pub addresses: Vec<String>,
+}
+
+/// The task templates of services, as their clients wrote them.
+pub struct Templates<'a>(BTreeMap<&'a ServiceId, (&'a model::TaskSpec, TaskSpec)>);
+
+impl<'a> Templates<'a> {
+    /// Those of these services.
+    pub fn of(services: &'a [model::Service]) -> Self {
+        let template =
+            |s: &'a model::Service| (&s.id, (&s.spec.task, ServiceSpec::from(&s.spec).task_template));
+        Self(services.iter().map(template).collect())
+    }
+
+    /// Like [`task`], with the spec in its service's words: clients compare the two to find the tasks that are up to date. A
+    /// change of the placement alone leaves a task as it is.
+    pub fn task(&self, of: &model::Task, networks: &BTreeMap<NetworkId, Network>) -> Task {
+        let shown = task(of, networks);
+        let Some((stored, written)) = self.0.get(&of.service_id) else { return shown };
+        if of.spec == **stored {
+            return Task { spec: written.clone(), ..shown };
+        }
+        match (model::TaskSpec { placement: stored.placement.clone(), ..of.spec.clone() }) == **stored {
+            true => Task {
+                spec: TaskSpec { placement: shown.spec.placement.clone(), ..written.clone() },
+                ..shown
+            },
+            false => shown,
+        }
+    }
 }
 
 /// A task in the form of Docker's API.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::State;
 use docker_api::{
     request::filters::Filters,
-    task::{self, FilterObjects},
+    task::{self, FilterObjects, Templates},
 };
 use proto::{
     error::{ApiError, Kind},
@@ -20,28 +20,27 @@ use super::{
 };
 use crate::managers::Managers;
 
-/// Resolves a filter's values (id, name or id prefix) to ids. Unknown ones match nothing.
+/// Resolves a filter's values (id, name or id prefix) to objects. Unknown ones match nothing.
 async fn resolve<T, F>(
     filters: &Filters,
     name: &str,
     find: impl Fn(String) -> F,
-) -> Result<Option<BTreeSet<T>>, ApiError>
+) -> Result<Option<Vec<T>>, ApiError>
 where
-    T: Ord,
     F: Future<Output = Result<T, ApiError>>,
 {
     if !filters.has(name) {
         return Ok(None);
     }
-    let mut ids = BTreeSet::new();
+    let mut found = Vec::new();
     for value in filters.values(name) {
         match find(value.to_owned()).await {
-            Ok(id) => drop(ids.insert(id)),
+            Ok(object) => found.push(object),
             Err(error) if error.kind == Kind::NotFound => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(Some(ids))
+    Ok(Some(found))
 }
 
 /// Asks the managers only for the tasks of the services and nodes that the filters select. `None` if they select none.
@@ -68,12 +67,14 @@ fn narrowed(filters: &Filters, selected: &FilterObjects<'_>) -> Option<pb::ListT
 pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     let filters = query.filters(&task::FILTERS)?;
     task::check_filters(&filters)?;
-    let services = resolve(&filters, "service", async |key| Ok(managers.service(key).await?.id)).await?;
+    let named = resolve(&filters, "service", async |key| managers.service(key).await).await?;
     let nodes = resolve(&filters, "node", async |key| Ok(managers.node(key).await?.id)).await?;
+    let services = named.as_ref().map(|named| named.iter().map(|service| service.id.clone()).collect());
+    let nodes = nodes.map(BTreeSet::from_iter);
     // Clients that wait for a service call this repeatedly, so load only what is necessary.
-    let all: Vec<Service> = match filters.has("label") || filters.has("_up-to-date") {
-        true => managers.services().await?.into_iter().map(|(service, _)| service).collect(),
-        false => Vec::new(),
+    let all: Vec<Service> = match named {
+        Some(named) => named,
+        None => managers.services().await?.into_iter().map(|(service, _)| service).collect(),
     };
     let selected =
         FilterObjects { services, nodes, all: all.iter().map(|s| (&s.id, s)).collect::<BTreeMap<_, _>>() };
@@ -89,13 +90,16 @@ pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     };
     let networks = managers.networks().await?;
     let wanted = tasks.iter().filter(|t| task::matches(t, &filters, &selected));
-    json(&wanted.map(|t| task::task(t, &networks)).collect::<Vec<_>>())
+    let templates = Templates::of(&all);
+    json(&wanted.map(|t| templates.task(t, &networks)).collect::<Vec<_>>())
 }
 
 /// `GET /tasks/{id}`.
 pub async fn inspect(State(managers): State<Managers>, Key(key): Key) -> Answer {
     let found = managers.task(key).await?;
-    json(&task::task(&found, &managers.networks().await?))
+    // Its service may be gone, or it may hold the addresses of a container.
+    let service = managers.service(found.service_id.to_string()).await.ok();
+    json(&Templates::of(service.as_slice()).task(&found, &managers.networks().await?))
 }
 
 #[cfg(test)]

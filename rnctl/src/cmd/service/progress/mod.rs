@@ -19,7 +19,7 @@ use docker_api::{
     },
     task::Task,
 };
-use proto::model::{self, TaskState, UpdateState};
+use proto::model::{TaskState, UpdateState};
 
 use super::tasks;
 use crate::{
@@ -75,13 +75,6 @@ struct Progress {
 /// Whether a task was created for the service's current spec; `None` if the daemon does not say.
 fn made_for(task: &Task, service: &Service) -> Option<bool> {
     Some(task.rn.as_ref()?.spec_version == service.rn.as_ref()?.spec_version)
-}
-
-/// The spec that a service's current tasks show. `rnd` shows the service's own as the client wrote it.
-fn spec_of_tasks(service: &Service) -> TaskSpec {
-    let written = &service.spec.task_template;
-    let stored = service.rn.as_ref().and_then(|_| model::TaskSpec::try_from(written.clone()).ok());
-    stored.as_ref().map_or_else(|| written.clone(), TaskSpec::from)
 }
 
 /// The number of a replicated task, or the node of a global one.
@@ -145,7 +138,7 @@ impl<'a> TasksBySlot<'a> {
 
 impl Progress {
     fn of(service: &Service, tasks: &[Task]) -> Self {
-        let spec = &spec_of_tasks(service);
+        let spec = &service.spec.task_template;
         let status = service.update_status.as_ref();
         let state = status.and_then(|u| u.state());
         let update = state.filter(|state| state.is_in_progress());
