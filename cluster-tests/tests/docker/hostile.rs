@@ -115,6 +115,10 @@ fn amiss(method: &str, path: &str, (status, body): &(u16, String)) -> Option<Str
             .is_ok_and(|b| b["message"].as_str().is_some_and(|m| !m.is_empty()));
     // An unreachable registry is not the client's error.
     let away = *status == 500 && body.contains("cannot be reached");
+    // Like dockerd, a push reports a missing image in its stream.
+    if *status == 200 && path == "/images/nosuch/push" {
+        return None;
+    }
     let good = (400..500).contains(status) || member || away;
     (!good || !said).then(|| format!("{method} {path}: {status} {}", body.trim()))
 }

@@ -173,7 +173,9 @@ fn without_rules_of_ours_all_is_up_to_the_administrator() -> Result<()> {
     Client::Rnctl.run(host, &format!("run -d --name web -p 8080:80 {IMAGE} rn-testd"))?;
     let [four, six] = host.at(8080);
     wait::until("IPv6 is as ever", wait::SHORT, || is_open(&cluster.client.path(), six))?;
-    ensure!(is_open(&cluster.client.path(), four).is_err(), "nobody publishes it");
+    wait::until("the daemon relays it, as Docker's proxy does", wait::SHORT, || {
+        is_open(&cluster.client.path(), four)
+    })?;
     let out = |to: IpAddr| host.exec("web", &["rn-testd", "get", &SocketAddr::new(to, 80).to_string()]);
     ensure!(out(cluster.client_port.v4.into()).is_err(), "nobody translates");
     out(cluster.client_port.v6.into())?;

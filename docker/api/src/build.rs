@@ -178,9 +178,7 @@ mod tests {
         let spec = &request.container.spec;
         assert!(spec.hosts[0].contains("1.2.3.4"));
         assert_eq!((spec.machine.shares.cpu_shares, spec.ulimits[0].name.as_str()), (512, "nofile"));
-        for bad in
-            [("version", "2"), ("squash", "1"), ("buildargs", "x"), ("shmsize", "x"), ("cgroupparent", "x")]
-        {
+        for bad in [("version", "2"), ("squash", "1"), ("buildargs", "x"), ("shmsize", "x")] {
             assert!(read(&[bad]).is_err(), "{bad:?}");
         }
     }

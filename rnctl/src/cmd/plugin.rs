@@ -93,7 +93,7 @@ async fn list(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
 async fn refused(rn: &Client, args: &ChangeArgs) -> Result<(), Failure> {
     let name = args.words.first().map_or("", String::as_str);
     match rn.get(&["plugins", name, "json"]).done().await {
-        Err(refusal) if !refusal.is_not_found() => Err(refusal),
+        Err(refusal) if rn.is_rnd() || !refusal.is_not_found() => Err(refusal),
         _ => Err(Failure::local("rnctl cannot change the plugins of dockerd").with_help("use docker plugin")),
     }
 }

@@ -78,7 +78,10 @@ pub async fn to_one(
     let tagged = |name| image::name(name, query.text("tag"));
     match rest.rsplit_once('/') {
         // As in Docker.
-        Some((_, "tag")) if query.text("repo").is_empty() => Ok(StatusCode::OK.into_response()),
+        Some((key, "tag")) if query.text("repo").is_empty() => {
+            engine.images().get(key)?;
+            Ok(StatusCode::OK.into_response())
+        }
         Some((key, "tag")) => {
             engine.images().tag(key, &tagged(query.text("repo")))?;
             Ok(StatusCode::CREATED.into_response())

@@ -2,10 +2,11 @@
 //! ignored in silence, as by dockerd.
 
 use proto::error::ApiError;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::host_config::HostConfig;
-use crate::json::means_something;
+use crate::json::{self, means_something};
 
 const OBSOLETE: &str = "current kernels count their own memory towards Memory";
 const WINDOWS: &str = "it is for Windows";
@@ -32,6 +33,41 @@ const WITHOUT_EFFECT: [(&str, &str); 12] = [
 
 /// The names of runc, whose work rn's own runtime does.
 const RUNTIMES: [&str; 5] = ["", "rn-shim", "runc", "io.containerd.runc.v2", "crun"];
+
+/// The types of members that are only read back. A wrong one would break every client that lists or inspects containers.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[expect(dead_code, reason = "only their types count")]
+struct Types {
+    args_escaped: bool,
+    on_build: Vec<String>,
+    shell: Vec<String>,
+    host_config: HostTypes,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[expect(dead_code, reason = "only their types count")]
+struct HostTypes {
+    cgroup: String,
+    cgroup_parent: String,
+    cpu_count: i64,
+    cpu_percent: i64,
+    cpu_realtime_period: i64,
+    cpu_realtime_runtime: i64,
+    #[serde(rename = "IOMaximumBandwidth")]
+    io_maximum_bandwidth: u64,
+    #[serde(rename = "IOMaximumIOps")]
+    io_maximum_iops: u64,
+    kernel_memory: i64,
+    #[serde(rename = "KernelMemoryTCP")]
+    kernel_memory_tcp: i64,
+}
+
+/// Refuses such a member of a new container if it has the wrong type.
+pub(super) fn check_types(body: &Value) -> Result<(), ApiError> {
+    json::typed::<Types>(body.clone()).map(drop)
+}
 
 /// A warning for each member that is set and has no effect.
 pub(super) fn warnings(host_config: &Value) -> Vec<String> {

@@ -85,6 +85,11 @@ pub(crate) fn privileges(value: &Value) -> Result<MachineAccess, ApiError> {
     if !value.is_object() && !value.is_null() {
         return Err(invalid(format!(": {value} is not an object")));
     }
+    if let Some(name) =
+        ["AppArmor", "Seccomp"].iter().find(|name| !value[name].is_object() && !value[name].is_null())
+    {
+        return Err(invalid(format!(".{name}: {} is not an object", value[name])));
+    }
     if means_something(&value["CredentialSpec"]) {
         return Err(ApiError::unsupported(
             "ContainerSpec.Privileges.CredentialSpec: credential specs exist only on Windows, whose \

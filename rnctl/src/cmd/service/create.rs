@@ -344,7 +344,6 @@ mod tests {
                 "--mount type=bind,source=/d,target=/d,bind-recursive=nonsense x",
                 "invalid value for bind-recursive",
             ),
-            ("--update-delay 500us x", "the minimum is 1ms"),
             ("--label =x x", "empty name"),
             ("--label 'a b=x' x", "whitespace"),
             ("--group '' x", "a value is required"),

@@ -222,14 +222,15 @@ impl ContainerController {
     }
 
     fn publish_status(&self) {
+        let up = self.run.as_ref().is_some_and(|run| run.up);
         let now = ContainerStatus {
             definition: self.definition.clone(),
             workload: self.run.as_ref().map(|run| run.workload.clone()),
             status: self.last.clone(),
             active: self.is_active(),
-            up: self.run.as_ref().is_some_and(|run| run.up),
+            up,
             exits: self.exits,
-            restarting: self.starts_again(),
+            restarting: self.starts_again() || (self.is_active() && !up && self.delay > Duration::ZERO),
             idle: self.is_idle(),
             unsaved: self.saved().err().map(|error| error.message),
         };

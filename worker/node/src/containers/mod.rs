@@ -162,7 +162,7 @@ pub struct ContainerStatus {
     pub active: bool,
     /// The program of this run has started.
     pub up: bool,
-    /// It has ended and will be restarted automatically.
+    /// It has ended, and will be or is being restarted automatically.
     pub restarting: bool,
     /// Its runs that have ended or failed since the daemon's start.
     pub exits: Exits,
@@ -190,11 +190,7 @@ impl ContainerStatus {
     /// last run, of whose end the controller may not have heard yet.
     fn is_between_runs(&self, code: i32) -> bool {
         let Definition { restart, restarts, stopped, .. } = self.definition;
-        match (self.active, self.up) {
-            (false, _) => self.restarting,
-            (true, true) => restart.after_exit(code, restarts, stopped),
-            (true, false) => restarts > 0,
-        }
+        if self.up { restart.after_exit(code, restarts, stopped) } else { self.restarting }
     }
 }
 

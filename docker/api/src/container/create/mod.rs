@@ -40,6 +40,7 @@ pub struct ContainerCreateRequest {
 /// # Errors
 /// Names the field that has a wrong type or value, or is not supported.
 pub fn read(body: Value, name: &str) -> Result<ContainerCreateRequest, ApiError> {
+    ignored::check_types(&body)?;
     let (as_written, warnings) = (as_written::of(&body), ignored::warnings(&body["HostConfig"]));
     let mut wanted = json::typed::<ContainerConfig>(body)?.wanted(name)?;
     wanted.warnings.extend(warnings);
