@@ -37,7 +37,6 @@ const RUNTIMES: [&str; 5] = ["", "rn-shim", "runc", "io.containerd.runc.v2", "cr
 /// The types of members that are only read back. A wrong one would break every client that lists or inspects containers.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[expect(dead_code, reason = "only their types count")]
 struct Types {
     args_escaped: bool,
     on_build: Vec<String>,
@@ -47,7 +46,6 @@ struct Types {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[expect(dead_code, reason = "only their types count")]
 struct HostTypes {
     cgroup: String,
     cgroup_parent: String,

@@ -85,10 +85,15 @@ pub(crate) fn privileges(value: &Value) -> Result<MachineAccess, ApiError> {
     if !value.is_object() && !value.is_null() {
         return Err(invalid(format!(": {value} is not an object")));
     }
-    if let Some(name) =
-        ["AppArmor", "Seccomp"].iter().find(|name| !value[name].is_object() && !value[name].is_null())
-    {
-        return Err(invalid(format!(".{name}: {} is not an object", value[name])));
+    // They are read back as sent, and a wrong type would break other clients.
+    for name in ["AppArmor", "Seccomp", "SELinuxContext", "CredentialSpec"] {
+        let fits = |(key, member): (&String, &Value)| {
+            if key == "Disable" { member.is_boolean() } else { member.is_string() }
+        };
+        if !value[name].is_null() && !value[name].as_object().is_some_and(|members| members.iter().all(fits))
+        {
+            return Err(invalid(format!(".{name}: {} has a wrong type", value[name])));
+        }
     }
     if means_something(&value["CredentialSpec"]) {
         return Err(ApiError::unsupported(
