@@ -193,7 +193,7 @@ def swarm_service_update(s: Session) -> None:
     update(s, path, {"Mode": {"Replicated": None, "Global": {}}})
     s.post(f"{path}/update", service(s, {}), version=1)
     s.post(f"{path}/update", service(s, {}))
-    update(s, path, {"Labels": {"a": "1"}})
+    update(s, path, {"Labels": {"a": "1"}}, rollback="none")
     s.get(path)
     update(s, path, {}, rollback="previous")
     s.note("spec of a service", s.send("GET", path).body["Spec"])

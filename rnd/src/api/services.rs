@@ -91,7 +91,7 @@ pub async fn update(
 ) -> Answer {
     let version = query.version()?;
     let rollback = match query.text("rollback") {
-        "" => false,
+        "" | "none" => false,
         "previous" => true,
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}")).into()),
     };
