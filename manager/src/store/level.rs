@@ -61,6 +61,7 @@ fn without_extras(level: Level, mut command: Command) -> Command {
     let first = level == Level::FIRST;
     match command {
         Command::Once(_, change) if first => return without_extras(level, *change),
+        Command::Once(key, change) => return Command::Once(key, Box::new(without_extras(level, *change))),
         Command::CreateNode(ref mut node) if level < Level::NODE_KEYS => node.keys.clear(),
         Command::CreateNetwork(ref mut network) if level < Level::NODE_KEYS => {
             network.spec.written_options.clear();
