@@ -204,7 +204,7 @@ def swarm_service_update(s: Session) -> None:
 def swarm_overlay(s: Session, fields: Json) -> None:
     path = f"/networks/{s.name}"
     if s.post("/networks/create", {"Name": s.name, "Driver": "overlay"} | fields).status == 201:
-        s.until(path, lambda it: it["IPAM"]["Config"])
+        s.until(path, lambda it: any("Gateway" in subnet for subnet in it["IPAM"]["Config"] or []))
         s.get(path)
         s.send("POST", "/services/create", service(s, {TASK: {"Networks": [{"Target": s.name, "Aliases": ["a"]}]}}))
         s.delete(path)
