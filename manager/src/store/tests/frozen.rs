@@ -74,3 +74,63 @@ fn a_frozen_snapshot_is_read() {
     let read = snapshot::decode(&frozen("snapshot_at_level_2", &bytes)).unwrap();
     assert_eq!(state.diff(&read), []);
 }
+
+fn confined() -> Confinement {
+    Confinement {
+        seccomp: Some(SeccompProfile::Custom("{}".into())),
+        apparmor: Some("mine".into()),
+        no_new_privileges: Some(false),
+        masked_paths: Some(Vec::new()),
+        read_only_paths: Some(vec!["/proc/sys".into()]),
+        writable_cgroups: Some(true),
+        private_cgroups: true,
+    }
+}
+
+fn network_as_written() -> Command {
+    let mut network = crate::store::fixtures::network(1);
+    network.spec.written_options = BTreeMap::from([("colour".into(), "red".into())]);
+    network.spec.ipv6_by_default = true;
+    Command::CreateNetwork(Box::new(network))
+}
+
+#[test]
+fn frozen_fields_of_level_2_are_read() {
+    let mut service = crate::store::fixtures::service(1, &[1], Vec::new());
+    service.spec.task.container.machine.confinement = confined();
+    let check = pb::CheckServicesRequest { specs: vec![(&service.spec).into()], removed: vec!["old".into()] };
+    assert_eq!(Message::decode(&*frozen("check_services_request", &check.encode_to_vec())), Ok(check));
+    let reply = pb::CheckServicesReply { refusals: vec!["why".into()] };
+    assert_eq!(Message::decode(&*frozen("check_services_reply", &reply.encode_to_vec())), Ok(reply));
+
+    let spec = ClusterSpec { force_rotate: 3, ..ClusterSpec::default() };
+    for (name, command) in [
+        ("create_network_as_written", network_as_written()),
+        ("create_service_with_profiles", Command::CreateService(Box::new(service))),
+        ("set_cluster_spec_with_force_rotate", Command::SetClusterSpec { expect: Revision(1), spec }),
+    ] {
+        let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 5 };
+        let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+        assert_eq!(decode_proposal(&frozen(name, &bytes)), Ok(proposal), "{name}");
+    }
+}
+
+/// Workers store it, but it shares its messages with tasks.
+#[test]
+fn frozen_definition_is_read() {
+    let mut definition = Definition::new("ab".repeat(32).parse().unwrap());
+    let machine = &mut definition.spec.machine;
+    (machine.confinement, machine.shares.cpu_period, machine.shares.cpu_quota) = (confined(), 50_000, 25_000);
+    let port = PortConfig::exposed("80").unwrap();
+    definition.ports = vec![PortConfig { published: 8095, last_published: Some(8096), ..port }];
+    let bytes =
+        frozen("container_definition", &pb::ContainerDefinition::from(definition.clone()).encode_to_vec());
+    assert_eq!(Definition::try_from(pb::ContainerDefinition::decode(&*bytes).unwrap()).unwrap(), definition);
+}
+
+#[test]
+fn level_1_gets_no_fields_of_level_2_in_a_users_command() {
+    use crate::store::fixtures::{network, once};
+    let plain = once(1, Command::CreateNetwork(Box::new(network(1))));
+    assert_eq!(crate::store::level::fit(Level::SECRETS, once(1, network_as_written())), Ok(plain));
+}
