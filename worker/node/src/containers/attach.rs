@@ -6,12 +6,12 @@ use std::{sync::Arc, time::Duration};
 use network::assigned::Assigned;
 use proto::{
     error::ApiError,
-    model::{Definition, EndpointSettings, Network, Task, TaskId},
+    model::{Definition, EndpointSettings, Network, NetworkId, Task, TaskId},
 };
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{SwarmServices, networks, run::released};
+use super::{SwarmServices, run::released};
 use crate::managers::AttachmentRequest;
 
 /// How long the assignment may take to arrive after the managers have agreed.
@@ -156,4 +156,9 @@ async fn assignment(
             ARRIVAL.as_secs()
         ))
     })
+}
+
+/// The networks of an attachment.
+fn networks(task: &Task) -> impl Iterator<Item = &NetworkId> {
+    task.allocation.iter().flat_map(|a| &a.attachments).map(|a| &a.network)
 }

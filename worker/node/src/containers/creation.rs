@@ -1,4 +1,4 @@
-//! Completes and checks the definition of a new container, by what this machine has.
+//! Creates a container: completes and checks its definition, by what this machine has, and stores it.
 
 use std::collections::BTreeSet;
 
@@ -6,17 +6,76 @@ use image::Platform;
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, CreateOptions, Definition, EndpointSettings, LogDriver, MachineNamespace, Mount,
-        MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
+        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, LogDriver,
+        MachineNamespace, Mount, MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing,
+        Timestamp,
     },
     rules,
 };
-use runtime::name_anonymous;
+use runtime::{Runtime, name_anonymous};
 
-use super::{Containers, add_exposed};
-use crate::networks::LocalNetworks;
+use super::{Containers, add_exposed, discarded_limits, names, naming::name_taken};
+use crate::{locked, networks::LocalNetworks};
 
-pub(super) fn complete(
+/// A new container.
+#[derive(Debug)]
+pub struct Created {
+    /// Its id.
+    pub id: ContainerId,
+    /// About options that have no effect.
+    pub warnings: Vec<String>,
+}
+
+impl Containers {
+    /// Creates a container from an image that is present, without starting it.
+    ///
+    /// # Errors
+    /// The definition is not valid, the image is missing, the name is taken, or the disk is full.
+    pub fn create(&self, mut definition: Definition, options: CreateOptions) -> Result<Created, ApiError> {
+        complete(self, &mut definition, &options)?;
+        let mut warnings = discarded_limits(definition.limits, definition.spec.machine.shares.clone());
+        warnings.extend(discarded_ports(&definition, &self.0.networks));
+        let mut naming = locked(&self.0.naming);
+        if definition.name.is_empty() {
+            definition.name = names::free(|name| naming.contains_key(name) || self.holder(name).is_some());
+        }
+        if let Some(holder) = naming.get(&definition.name).cloned().or_else(|| self.holder(&definition.name))
+        {
+            return Err(name_taken(&definition.name, &holder));
+        }
+        let (id, name) = (definition.id.clone(), definition.name.clone());
+        naming.insert(name.clone(), id.clone());
+        drop(naming);
+        let saved = self.0.definitions.save(&definition);
+        if saved.is_ok() {
+            self.0.runtime.claim_volumes(&id, definition.volumes());
+            self.spawn_controller(definition, false, options.console_size);
+        }
+        locked(&self.0.naming).remove(&name);
+        saved.map(|()| Created { id, warnings })
+    }
+
+    /// Like [`Containers::create`], and creates its volumes at once instead of at its first start.
+    ///
+    /// # Errors
+    /// Also if a volume cannot be created; then the container is not, either.
+    pub async fn create_with_volumes(
+        &self,
+        definition: Definition,
+        options: CreateOptions,
+    ) -> Result<Created, ApiError> {
+        // First, so that it claims the volumes before anybody can prune them.
+        let created = self.create(definition, options)?;
+        let mut mounts = self.status(&created.id)?.definition.spec.mounts.clone();
+        if let Err(error) = self.0.runtime.volumes.provide(&mut mounts).await {
+            self.remove_with_volumes(&created.id, true).await?;
+            return Err(error.into());
+        }
+        Ok(created)
+    }
+}
+
+fn complete(
     containers: &Containers,
     definition: &mut Definition,
     options: &CreateOptions,
@@ -146,7 +205,7 @@ fn resolve_references(containers: &Containers, definition: &mut Definition) -> R
 }
 
 /// A warning if its published ports have no effect on its networks.
-pub(super) fn discarded_ports(definition: &Definition, networks: &LocalNetworks) -> Option<String> {
+fn discarded_ports(definition: &Definition, networks: &LocalNetworks) -> Option<String> {
     let on: Option<Vec<_>> = definition.networks.iter().map(|n| networks.find(&n.network)).collect();
     let on = on.filter(|on| !on.is_empty() && !definition.ports.is_empty())?;
     let names: Vec<&str> = on.iter().map(|n| n.spec.name.as_str()).collect();

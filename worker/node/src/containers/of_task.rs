@@ -9,7 +9,10 @@ use proto::{
 };
 use runtime::{Container, ContainerRecord, ContainerState, Runtime, ShimRuntime};
 
-use super::{StopOptions, Until, not_removable, not_running};
+use super::{
+    StopOptions, Until,
+    lifecycle::{not_removable, not_running},
+};
 
 pub(super) struct TaskContainer {
     runtime: Arc<ShimRuntime>,

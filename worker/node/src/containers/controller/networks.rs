@@ -1,0 +1,273 @@
+//! The container's networks: joins them for a start, and changes them while it runs.
+
+use std::{net::IpAddr, sync::Arc};
+
+use proto::{
+    error::ApiError,
+    model::{
+        AttachmentId, BRIDGE_NETWORK, ContainerId, ContainerInterface, Definition, Endpoint,
+        EndpointSettings, NetworkId, Owner, TaskState, Workload,
+    },
+};
+use runtime::{HostsEdit, NameServers};
+
+use super::ContainerController;
+use crate::{
+    containers::{
+        connection::Rejoin,
+        is_alive,
+        run::{Run, of_container, released, running},
+    },
+    tasks::Network as _,
+};
+
+impl ContainerController {
+    /// Whether it needs the swarm's networks: any of its networks is not a local one.
+    pub(super) fn needs_swarm(&self) -> bool {
+        let networks = &self.containers.0.networks;
+        let is_own = |name: &str| networks.find(name).is_some();
+        let on = &self.definition.networks;
+        self.definition.has_sandbox() && (on.is_empty() || !on.iter().all(|n| is_own(&n.network)))
+    }
+
+    /// Assigns an interface on each of its networks.
+    ///
+    /// # Errors
+    /// A local network has no address for it. Interfaces assigned before that remain until
+    /// [`Self::leave_networks`].
+    pub(super) async fn join_networks(&mut self) -> Result<(), ApiError> {
+        let networks = self.containers.0.networks.clone();
+        self.leave_networks();
+        if !self.definition.has_sandbox() {
+            return Ok(());
+        }
+        let numbers: Vec<u32> = self.definition.free_numbers().take(self.definition.networks.len()).collect();
+        for (number, endpoint) in numbers.into_iter().zip(self.definition.networks.clone()) {
+            let local = match networks.find(&endpoint.network) {
+                None if endpoint.network == BRIDGE_NETWORK => return Err(no_default_bridge()),
+                None => None,
+                Some(network) => {
+                    let addrs = networks.join(&network.id, &self.definition.id, &endpoint).await?;
+                    Some((network.id.clone(), addrs))
+                }
+            };
+            self.definition.interfaces.push(ContainerInterface { number, network: endpoint.network, local });
+        }
+        Ok(())
+    }
+
+    /// Releases its addresses.
+    pub(super) fn leave_networks(&mut self) {
+        for interface in std::mem::take(&mut self.definition.interfaces) {
+            if let Some((network, _)) = interface.local {
+                self.containers.0.networks.leave(&network, &self.definition.id);
+            }
+        }
+    }
+
+    /// Connects it to a local network or, if it does not run, to any.
+    pub(super) async fn connect(&mut self, wanted: EndpointSettings) -> Result<(), ApiError> {
+        let networks = self.containers.0.networks.clone();
+        networks.check(&wanted)?;
+        if !self.is_active() {
+            return self.redefine(self.definition.with_endpoint(wanted)?);
+        }
+        let mut after = self.definition.connected(wanted.clone(), false)?;
+        let mut workload = Workload::clone(&self.changeable()?.workload);
+        // The swarm's networks come through `rejoin`, unless the container was started after that was
+        // decided.
+        let network = networks.find(&wanted.network).ok_or_else(|| self.in_transition())?;
+        let addrs = networks.join(&network.id, &after.id, &wanted).await?;
+        if let Some(interface) = after.interfaces.last_mut() {
+            let endpoint = Endpoint::new(network.id.clone(), interface.number, addrs.clone());
+            interface.local = Some((network.id.clone(), addrs));
+            workload.endpoints.push(of_container(endpoint, &wanted, &after));
+        }
+        let done = self.change(after, workload).await;
+        if done.is_err() {
+            networks.leave(&network.id, &self.definition.id);
+        }
+        done
+    }
+
+    /// Disconnects it from the network with one of these names: a local one or, if it does not run, any.
+    pub(super) async fn disconnect(&mut self, names: &[String]) -> Result<(), ApiError> {
+        let after = self.definition.disconnected(names)?;
+        if !self.is_active() {
+            return self.redefine(after);
+        }
+        let mut workload = Workload::clone(&self.changeable()?.workload);
+        let interface = self.definition.interfaces.iter().find(|i| names.contains(&i.network));
+        let left = interface.and_then(|i| i.local.as_ref()).map(|(network, _)| network.clone());
+        let left = left.ok_or_else(|| self.in_transition())?;
+        workload.endpoints.retain(|endpoint| endpoint.network != left);
+        self.change(after, workload).await?;
+        self.containers.0.networks.leave(&left, &self.definition.id);
+        Ok(())
+    }
+
+    /// Follows a change of its attachment to the swarm's networks. If the task is a new one, the supervisor
+    /// is replaced, as after a restart of the daemon; the container does not notice.
+    ///
+    /// # Errors
+    /// It has changed meanwhile, is ending, or cannot be connected. It is unchanged then.
+    pub(super) async fn rejoin(&mut self, rejoin: Rejoin) -> Result<(), ApiError> {
+        let Rejoin { before, after, task: attachment, swarm } = rejoin;
+        let (is, was) = (&self.definition, &before.definition);
+        if (&is.networks, &is.interfaces, &is.task) != (&was.networks, &was.interfaces, &was.task) {
+            return Err(ApiError::conflict(format!(
+                "container {} has changed while it was being attached to its networks",
+                is.name
+            ))
+            .help("try again"));
+        }
+        let run = self.changeable()?;
+        let (old, began) = (run.workload.clone(), run.began);
+        // A new supervisor would not know that the container has to stop.
+        let stops = run.desired.borrow().as_ref().is_none_or(|wished| wished.desired != TaskState::Running);
+        let container = self.runtime_container().filter(|c| is_alive(&c.state) && !stops);
+        let container = container.ok_or_else(|| self.in_transition())?;
+
+        // Other fields may have changed while the managers were asked.
+        let Definition { networks, interfaces, .. } = after;
+        let task = attachment.as_ref().map(|task| task.id.clone());
+        let after = Definition { networks, interfaces, task, ..self.definition.clone() };
+        let workload = running(&after, attachment.as_deref(), &container.record);
+        let stays = |e: &Endpoint| workload.endpoints.iter().any(|new| new.network == e.network);
+        let left = old.endpoints.iter().filter(|e| !stays(e)).map(|e| e.network.clone());
+        let left: Vec<NetworkId> = left.collect();
+        self.change(after, workload).await?;
+
+        if let Owner::User { attachment: Some(AttachmentId { task, .. }), .. } = &old.owner {
+            for network in left {
+                swarm.gossip.withdraw(network, task.clone()).await;
+            }
+            if attachment.is_none() {
+                swarm.reports.report(task.clone(), released("its container has left the swarm's networks"));
+            }
+        }
+        if attachment.is_some()
+            && let Some(run) = self.run.take()
+        {
+            let workload = run.workload.clone();
+            drop(run);
+            self.supervise(workload, Some(swarm), Some(container));
+            if let Some(run) = &mut self.run {
+                run.began = began;
+            }
+        }
+        Ok(())
+    }
+
+    /// Its run, if its networks can be changed now.
+    fn changeable(&self) -> Result<&Run, ApiError> {
+        let name = &self.definition.name;
+        match &self.run {
+            Some(run) if run.up && run.has_sandbox => Ok(run),
+            Some(run) if !run.has_sandbox => Err(ApiError::precondition(format!(
+                "container {name} runs without a network, which can only change while it is stopped"
+            ))
+            .help(format!(
+                "stop it first: rnctl stop {name}; then disconnect it from network none, if necessary, and \
+                 connect it to others"
+            ))),
+            _ => Err(self.in_transition()),
+        }
+    }
+
+    /// Changes a running container's definition and networks, or neither.
+    async fn change(&mut self, after: Definition, workload: Workload) -> Result<(), ApiError> {
+        // Stored first: after a restart, the daemon configures the kernel by what is stored.
+        self.definitions().save(&after)?;
+        if let Err(error) = self.rewire(workload).await {
+            self.save();
+            return Err(error);
+        }
+        self.definition = after;
+        self.publish_status();
+        Ok(())
+    }
+
+    /// Changes the networks of a running container in kernel and resolver, and updates its `/etc/hosts`.
+    ///
+    /// # Errors
+    /// The change failed and was undone, or the container has ended.
+    pub(super) async fn rewire(&mut self, workload: Workload) -> Result<(), ApiError> {
+        let Some(run) = &self.run else { return Err(self.in_transition()) };
+        let (before, workload) = (run.workload.clone(), Arc::new(workload));
+        let network = self.containers.0.network.clone();
+        let resolved = network.with_addresses(&before);
+        let changed = network.change(&workload).await;
+        if changed.is_err() {
+            // Otherwise the reconciler would keep trying.
+            let _ = network.change(&before).await;
+        }
+        if !self.runtime_container().is_some_and(|c| is_alive(&c.state)) {
+            // If its supervisor has removed the sandbox in the meantime, this change has recreated it for
+            // nobody.
+            network.down(&workload.id).await;
+            return Err(self.in_transition());
+        }
+        let name = &self.definition.name;
+        let changed = changed
+            .map_err(ApiError::from)
+            .map_err(|e| ApiError { message: format!("container {name}: {}", e.message), ..e })?;
+        let edits = edits(&resolved, &network.with_addresses(&workload));
+        let has_resolver = changed.name_servers == NameServers::Resolver;
+        if let Err(error) = self.runtime().edit_resolution(&self.definition.id, edits, has_resolver).await {
+            tracing::warn!(container = %name, %error, "cannot update the container's /etc/hosts");
+        }
+        if let Some(run) = &mut self.run {
+            run.workload = workload;
+        }
+        Ok(())
+    }
+
+    fn in_transition(&self) -> ApiError {
+        let name = &self.definition.name;
+        ApiError::conflict(format!(
+            "container {name} is being started or stopped: its networks cannot change now"
+        ))
+        .help("try again in a moment")
+    }
+
+    /// Removes a link on the default bridge by its alias.
+    pub(super) async fn unlink(&mut self, alias: &str) -> Result<(), ApiError> {
+        let mut wanted = self.definition.clone();
+        let bridge = wanted.networks.iter_mut().filter(|n| n.network == BRIDGE_NETWORK);
+        let gone: usize = bridge.map(|n| n.links.extract_if(.., |link| link.alias == alias).count()).sum();
+        if gone == 0 {
+            let name = &wanted.name;
+            return Err(ApiError::not_found(format!(
+                "Cannot get parent /{name} for link name /{name}/{alias}"
+            )));
+        }
+        self.redefine(wanted)?;
+        if let Some(run) = self.run.as_ref().filter(|run| run.up) {
+            let mut workload = Workload::clone(&run.workload);
+            let stays = |id: &ContainerId| self.definition.links().iter().any(|l| l.container == id.as_str());
+            workload.endpoints.iter_mut().for_each(|endpoint| endpoint.linked.retain(stays));
+            self.rewire(workload).await?;
+            let edits = vec![HostsEdit::Unlink(alias.to_owned())];
+            self.runtime().edit_resolution(&self.definition.id, edits, false).await?;
+        }
+        Ok(())
+    }
+}
+
+fn no_default_bridge() -> ApiError {
+    ApiError::not_found(format!(
+        "network {BRIDGE_NETWORK} not found: it is disabled in the daemon's settings (\"bridge\": \"none\")"
+    ))
+    .help("use another network: rnctl network create NAME, then --network NAME")
+}
+
+/// The changes to `/etc/hosts` that follow from a change of networks.
+fn edits(before: &Workload, after: &Workload) -> Vec<HostsEdit> {
+    let addrs = |workload: &Workload| -> Vec<IpAddr> {
+        workload.endpoints.iter().flat_map(|endpoint| &endpoint.addrs).map(|addr| addr.addr).collect()
+    };
+    let (before, after) = (addrs(before), addrs(after));
+    let gone = before.iter().filter(|addr| !after.contains(addr)).copied().map(HostsEdit::Remove);
+    gone.chain(after.iter().filter(|addr| !before.contains(addr)).copied().map(HostsEdit::Add)).collect()
+}
