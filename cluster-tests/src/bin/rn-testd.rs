@@ -77,6 +77,8 @@ fn main() -> Result<()> {
     let name = host.clone();
     std::thread::spawn(move || echo(&udp, &name));
     let listener = TcpListener::bind(any).context("tcp")?;
+    // As common servers do. The library's 128 are too few for the clients of a node that has died.
+    nix::sys::socket::listen(&listener, nix::sys::socket::Backlog::MAXCONN)?;
     listener.set_nonblocking(true)?;
     println!("{host} serves port {port}");
     loop {

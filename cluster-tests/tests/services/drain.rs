@@ -10,6 +10,10 @@ use cluster_tests::{
     updates::{SIZE, Updates, WEB},
     wait,
 };
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 fn replaced_under_load(order: &str) -> Result<()> {
     Updates::new(order)?.replaced_under_load(order)
@@ -44,6 +48,36 @@ fn drain_serves_half_open_connections() -> Result<()> {
         thread::sleep(Duration::from_millis(300));
         cluster.lan.hear()?;
         asked.join().unwrap().context("the client that was answered").map(drop)
+    })
+}
+
+/// The task is too busy to accept, so the first packets of some clients are dropped. Then it is being stopped. It must still
+/// receive their next ones.
+#[test]
+fn drain_serves_clients_that_found_the_queue_full() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    cluster.service(&["--name", WEB, "--publish", "8080:80", "--sysctl", "net.core.somaxconn=1"])?;
+    cluster.wait_running(WEB, 1)?;
+    let (client, addr) = (cluster.client.path(), SocketAddr::new(host.v4(), 8080));
+    let ask = || probe::get_from(&client, addr, "/");
+    wait::until("it answers", wait::SHORT, || ask().map(drop))?;
+    let container = cluster.container(host, WEB)?;
+    let pid = Pid::from_raw(host.rnctl(&["inspect", "--format", "{{.State.Pid}}", &container])?.parse()?);
+    kill(pid, Signal::SIGSTOP)?;
+    thread::scope(|scope| {
+        // The queue holds two.
+        let asked = [(); 3].map(|()| scope.spawn(ask));
+        wait::until("a client is turned away", wait::SHORT, || {
+            let text = std::fs::read_to_string(format!("/proc/{pid}/net/netstat"))?;
+            let mut rows = text.lines().map(|row| row.split(' '));
+            let mut counters = rows.next().zip(rows.next()).into_iter().flat_map(|(a, b)| a.zip(b));
+            ensure!(counters.any(|(name, count)| name == "ListenOverflows" && count != "0"));
+            Ok(())
+        })?;
+        kill(pid, Signal::SIGCONT)?;
+        host.rnctl(&["service", "scale", "-d", &format!("{WEB}=0")])?;
+        asked.into_iter().try_for_each(|asked| asked.join().unwrap().map(drop))
     })
 }
 

@@ -12,6 +12,7 @@ use super::{
     KernelError, Ns,
     display::In,
     netlink::{abi::*, socket::Socket, wire::u32_at},
+    netns,
     sock_diag::{self, ANY},
 };
 
@@ -83,6 +84,15 @@ impl Listeners {
         }
         Ok(found)
     }
+}
+
+/// How many packets TCP in this namespace has dropped so far because a program had too many connections waiting to be accepted.
+/// None if the kernel does not tell.
+pub fn overflows(ns: &Ns) -> Option<u64> {
+    let text = netns::in_ns(ns, || fs::read_to_string("/proc/thread-self/net/netstat")).ok()?.ok()?;
+    let mut rows = text.lines().filter_map(|line| line.strip_prefix("TcpExt: ")).map(|row| row.split(' '));
+    let (names, values) = (rows.next()?, rows.next()?);
+    names.zip(values).find(|(name, _)| *name == "ListenOverflows")?.1.parse().ok()
 }
 
 /// The local end of a socket.

@@ -14,7 +14,7 @@ use dns::{DnsServer, DnsSockets, Inside, LinkedName, Requester};
 use kernel::{
     Ns,
     connections::{Connections, Kind},
-    listeners::Listeners,
+    listeners::{self, Listeners},
     netns,
 };
 use network::{
@@ -393,6 +393,15 @@ impl tasks::Network for DataPlane {
         let look = move || Connections::open(&ns)?.list(Kind::Answered, None);
         let found = tokio::task::spawn_blocking(look).await.ok().and_then(Result::ok);
         found.unwrap_or_default().into_iter().map(|connection| connection.cookie).collect()
+    }
+
+    async fn overflows(&self, netns: &Path) -> u64 {
+        let ns = Ns::Path(netns.to_owned());
+        tokio::task::spawn_blocking(move || listeners::overflows(&ns))
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default()
     }
 
     async fn down(&self, workload: &WorkloadId) {

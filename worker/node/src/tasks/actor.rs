@@ -42,6 +42,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// connections of the machine.
 const HANDSHAKE_POLL: Duration = Duration::from_millis(10);
 
+/// When a client has repeated a first packet that got no answer: after a second, and a little.
+const SYN_RETRY: Duration = Duration::from_millis(1200);
+/// How many of them a drain waits for, if the task keeps dropping them.
+const SYN_RETRIES: usize = 3;
+
 /// Delay before a failed step is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -579,10 +584,25 @@ impl Actor {
         // Nothing takes over from a container started by hand. Clients are refused a moment later anyway, and
         // its user waits.
         if self.workload.task().is_some() {
+            self.await_turned_away().await;
             let _ = timeout(HANDSHAKE_TIMEOUT, self.finish_handshakes()).await;
         }
         self.advertised = Advertised::Draining;
         Ok(())
+    }
+
+    /// Waits for clients that have found the task's queue of connections full. They ask again at the same task, whatever the
+    /// load balancers say by then.
+    async fn await_turned_away(&self) {
+        let Some(netns) = self.network.as_ref().and_then(|network| network.netns.as_deref()) else { return };
+        let mut awaited = 0;
+        for _ in 0..SYN_RETRIES {
+            let now = self.deps.network.overflows(netns).await;
+            if std::mem::replace(&mut awaited, now) == now {
+                return;
+            }
+            sleep(SYN_RETRY).await;
+        }
     }
 
     /// Waits for clients that the task has answered, and that have yet to say that they heard it: once its

@@ -207,6 +207,11 @@ pub trait Network: Send + Sync + 'static {
         BTreeSet::new()
     }
 
+    /// Counts the packets of clients that found a listener's queue full in this namespace. 0 where this machine cannot tell.
+    async fn overflows(&self, _netns: &Path) -> u64 {
+        0
+    }
+
     /// Takes the sandbox down with everything in it, and forgets its connections. Of an unknown workload: nothing.
     async fn down(&self, workload: &WorkloadId);
 
