@@ -5,8 +5,8 @@
 //! that nobody asked for are left out. **Whatever is added to a command or a replicated object needs a line here.**
 
 use proto::model::{
-    ClusterSpec, Confinement, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP,
-    PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
+    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP, PortConfig,
+    Revision, SeccompProfile, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -73,11 +73,21 @@ fn without_extras(level: Level, mut command: Command) -> Command {
             description.own_subnets.clear();
         }
         Command::SetClusterSpec { ref mut spec, .. } if level < Level::NODE_KEYS => spec.force_rotate = 0,
-        Command::CreateService(ref mut service) if first => service.spec.as_written.clear(),
-        Command::SetServiceSpec { ref mut spec, .. } if first => spec.as_written.clear(),
+        Command::CreateService(ref mut service) => trim_service(level, &mut service.spec),
+        Command::SetServiceSpec { ref mut spec, .. } => trim_service(level, spec),
         _ => {}
     }
     command
+}
+
+fn trim_service(level: Level, spec: &mut ServiceSpec) {
+    if level == Level::FIRST {
+        spec.as_written.clear();
+    }
+    if level < Level::NODE_KEYS {
+        // It can only be switched off, which the dispatcher also finds in `as_written`.
+        spec.task.container.machine.confinement.apparmor = None;
+    }
 }
 
 /// A feature that the command uses, in the plural, and the level that brought it.
@@ -90,8 +100,8 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         }
         Command::SetServiceSpec { spec, .. } if spec.task.is_on_default_bridge() => return Some(ON_BRIDGE),
         Command::AddNodeKey { .. } => return Some(("recorded keys of nodes", Level::NODE_KEYS)),
-        _ if task_spec(command).is_some_and(has_profiles) => {
-            return Some(("seccomp and AppArmor profiles", Level::NODE_KEYS));
+        _ if task_spec(command).is_some_and(has_seccomp_profile) => {
+            return Some(("seccomp profiles", Level::NODE_KEYS));
         }
         Command::CreateSecret(_) | Command::SetSecretLabels { .. } | Command::RemoveSecret(_) => {
             Some("secrets")
@@ -152,9 +162,8 @@ fn task_spec(command: &Command) -> Option<&TaskSpec> {
     }
 }
 
-fn has_profiles(spec: &TaskSpec) -> bool {
-    let Confinement { seccomp, apparmor, .. } = &spec.container.machine.confinement;
-    apparmor.is_some() || !matches!(seccomp, None | Some(SeccompProfile::Unconfined))
+fn has_seccomp_profile(spec: &TaskSpec) -> bool {
+    !matches!(spec.container.machine.confinement.seccomp, None | Some(SeccompProfile::Unconfined))
 }
 
 fn first_used<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {

@@ -3,12 +3,14 @@
 use super::{Malformed, Result, into_all, need, parse, parse_all, parse_opt, text, texts, try_all};
 use crate::{
     exit_code,
-    model::{ContainerInterface, Definition, StartFailure, Timestamp},
+    model::{ContainerInterface, ContainerSpec, Definition, StartFailure, Timestamp, UNCONFINED},
     pb,
 };
 
 impl From<Definition> for pb::ContainerDefinition {
-    fn from(m: Definition) -> Self {
+    fn from(mut m: Definition) -> Self {
+        // The empty name stands for the default profile; see `apparmor_of`.
+        m.spec.machine.confinement.apparmor.get_or_insert_default();
         let (error, exit_code) = m.failure.map(|f| (f.message, f.exit_code)).unwrap_or_default();
         Self {
             id: m.id.to_string(),
@@ -44,11 +46,13 @@ impl TryFrom<pb::ContainerDefinition> for Definition {
             }
         }
         let exit_code = if p.exit_code == 0 { legacy_exit_code(&p.error) } else { p.exit_code };
+        let mut spec: ContainerSpec = need("container spec", p.spec)?.try_into()?;
+        spec.machine.confinement.apparmor = apparmor_of(spec.machine.confinement.apparmor);
         Ok(Self {
             id: parse("container id", &p.id)?,
             name: p.name,
             created_at: Timestamp(p.created_at),
-            spec: need("container spec", p.spec)?.try_into()?,
+            spec,
             limits: p.limits.map(Into::into).unwrap_or_default(),
             networks: try_all(p.networks)?,
             ports: try_all(p.ports)?,
@@ -63,6 +67,11 @@ impl TryFrom<pb::ContainerDefinition> for Definition {
             as_written: p.as_written,
         })
     }
+}
+
+/// Earlier releases ran all containers without AppArmor, and did not store whether one had asked for that. These stay as they are.
+fn apparmor_of(stored: Option<String>) -> Option<String> {
+    Some(stored.unwrap_or_else(|| UNCONFINED.to_owned())).filter(|name| !name.is_empty())
 }
 
 /// Earlier releases stored only the text of a failed start. This is the exit code that they showed for it.
@@ -108,6 +117,16 @@ mod tests {
         let read = Definition::try_from(stored.clone()).unwrap();
         assert_eq!(read.failure, Some(StartFailure { message: "permission denied".into(), exit_code: 128 }));
         assert_eq!(pb::ContainerDefinition::from(read), stored);
+    }
+
+    #[test]
+    fn container_of_an_earlier_release_stays_without_apparmor() {
+        let new = Definition::new(ContainerId::random());
+        let mut stored = pb::ContainerDefinition::from(new.clone());
+        assert_eq!(Definition::try_from(stored.clone()), Ok(new.clone()));
+        stored.spec = Some(new.spec.into());
+        let read = Definition::try_from(stored).unwrap();
+        assert_eq!(read.spec.machine.confinement.apparmor.as_deref(), Some(UNCONFINED));
     }
 
     #[test]

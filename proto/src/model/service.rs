@@ -265,6 +265,11 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Whether the client has switched AppArmor off. Below cluster level 2, only the text says so.
+    pub fn is_written_without_apparmor(&self) -> bool {
+        self.as_written.contains(r#""AppArmor":{"Mode":"disabled"}"#)
+    }
+
     /// Whether any port goes through the routing mesh.
     pub fn uses_ingress(&self) -> bool {
         self.endpoint.uses_ingress()

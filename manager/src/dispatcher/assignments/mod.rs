@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::{
     model::{
         Config, ConfigId, EndpointDigest, Network, NetworkId, Node, NodeId, Revision, Secret, SecretId,
-        Service, ServiceId, ServiceOutline, Task, TaskId, TaskState,
+        Service, ServiceId, ServiceOutline, Task, TaskId, TaskState, UNCONFINED,
     },
     pb,
 };
@@ -46,7 +46,7 @@ impl AssignmentSet {
         let node = state.nodes.get(node)?.clone();
         // A global service's task has its node from the start, but may lack addresses until the scheduler has placed it.
         let placed = state.tasks_by_node(&node.id).filter(|t| t.status.state >= TaskState::Assigned);
-        let tasks: BTreeMap<_, _> = placed.map(|t| (t.id.clone(), t.clone())).collect();
+        let tasks: BTreeMap<_, _> = placed.map(|t| (t.id.clone(), with_apparmor(t, state))).collect();
         let attached =
             tasks.values().filter(|t| !t.status.state.is_terminal()).filter_map(|t| t.allocation.as_ref());
         let attached = attached.flat_map(|a| &a.attachments).filter_map(|a| state.networks.get(&a.network));
@@ -143,6 +143,16 @@ impl AssignmentSet {
             && message.roster.is_none();
         (!empty).then_some(message)
     }
+}
+
+/// The task without AppArmor, if its service was stored so at a level whose specs have no word for that.
+fn with_apparmor(task: &Arc<Task>, state: &State) -> Arc<Task> {
+    let mut task = task.clone();
+    let is_off = state.services.get(&task.service_id).is_some_and(|s| s.spec.is_written_without_apparmor());
+    if is_off && task.spec.container.machine.confinement.apparmor.is_none() {
+        Arc::make_mut(&mut task).spec.container.machine.confinement.apparmor = Some(UNCONFINED.to_owned());
+    }
+    task
 }
 
 fn service(service: &Service) -> pb::Service {

@@ -130,6 +130,20 @@ fn the_service_of_a_task_without_a_network_is_told_too() {
 }
 
 #[test]
+fn service_of_an_earlier_release_stays_without_apparmor() {
+    let mut world = World::new();
+    let (app, mut web) = (world.app.clone(), world.web.clone());
+    world.task(&web, &app, 0, TaskState::Running);
+    let profile = |world: &World| {
+        world.set(0).tasks.values().next().unwrap().spec.container.machine.confinement.apparmor.clone()
+    };
+    assert_eq!(profile(&world), None);
+    web.spec.as_written = r#"{"privileges":{"AppArmor":{"Mode":"disabled"},"NoNewPrivileges":true}}"#.into();
+    world.state.put(web);
+    assert_eq!(profile(&world).as_deref(), Some(UNCONFINED));
+}
+
+#[test]
 fn only_nodes_that_run_a_service_are_told_what_it_runs() {
     let mut world = World::new();
     let (app, mut web) = (world.app.clone(), world.web.clone());

@@ -88,6 +88,10 @@ fn features_of_a_higher_level_are_refused() {
     }
     let keyed = Command::CreateNode(Box::new(Node { keys: vec![NodeKey(vec![4])], ..node(1) }));
     assert_eq!(level::fit(Level::SECRETS, keyed), Ok(Command::CreateNode(Box::new(node(1)))));
+    let mut unconfined = service(1, &[], Vec::new());
+    unconfined.spec.task.container.machine.confinement.apparmor = Some(proto::model::UNCONFINED.into());
+    let plain = Command::CreateService(Box::new(service(1, &[], Vec::new())));
+    assert_eq!(level::fit(Level::SECRETS, Command::CreateService(Box::new(unconfined))), Ok(plain));
     assert_eq!(level::rules(Level::NEWEST), RULES);
 }
 
