@@ -86,3 +86,28 @@ fn web_socket_carries_input_and_output() -> Result<()> {
     ensure!(frames.starts_with(b"\x82\x03hi\n\x88"), "{frames:?}");
     Ok(())
 }
+
+/// Like docker-py, which throws away what it has read together with the head.
+#[test]
+fn output_of_an_exec_does_not_arrive_with_the_head() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["run", "-d", "--name", "long", IMAGE, "sleep", "1000"])?;
+    let wanted = r#"{"Cmd": ["sh", "-c", "echo first; touch /done"], "AttachStdout": true}"#;
+    let exec: Value = serde_json::from_str(&host.http_json("POST", "/containers/long/exec", wanted)?.body)?;
+    let mut stream = host.connect()?;
+    write!(
+        stream,
+        "POST /exec/{}/start HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
+         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{}}",
+        exec["Id"].as_str().unwrap_or_default()
+    )?;
+    wait::until("it has written", wait::SHORT, || host.exec("long", &["ls", "/done"]))?;
+    let mut head = [0; 8192];
+    let length = stream.read(&mut head)?;
+    ensure!(head[..length].ends_with(b"\r\n\r\n"), "{}", String::from_utf8_lossy(&head[..length]));
+    let mut rest = Vec::new();
+    stream.read_to_end(&mut rest)?;
+    ensure!(rest.ends_with(b"first\n"), "{rest:?}");
+    Ok(())
+}

@@ -134,7 +134,16 @@ impl Stream {
 #[derive(Debug, Clone)]
 pub(super) struct ClientSocket(Arc<OwnedFd>);
 
+nix::ioctl_read_bad!(unread_bytes, nix::libc::TIOCOUTQ, nix::libc::c_int);
+
 impl ClientSocket {
+    /// Whether some of what was sent is still waiting for the client.
+    pub(super) fn has_unread(&self) -> bool {
+        let mut bytes = 0;
+        // SAFETY: the descriptor is open, and the kernel writes one integer.
+        unsafe { unread_bytes(self.0.as_raw_fd(), &raw mut bytes) }.is_ok() && bytes > 0
+    }
+
     /// Returns when the client can receive nothing any more.
     pub(super) async fn hung_up(self) {
         // SAFETY: an `OwnedFd` stays open and the same as long as it is held.

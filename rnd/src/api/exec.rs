@@ -18,7 +18,8 @@ use super::{
     Answer,
     request::{Json, Key, Params, Version},
     respond::{json, json_with},
-    streams::{Connection, Gone, Reader, Writer, encode, media_type, read_input, size},
+    streams::{encode, media_type, read_input, size},
+    upgrade::{Connection, Gone, Reader, Writer},
 };
 
 /// `POST /containers/{id}/exec`.

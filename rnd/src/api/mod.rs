@@ -30,6 +30,7 @@ mod streams;
 mod swarm;
 mod system;
 mod tasks;
+mod upgrade;
 mod volumes;
 mod web_socket;
 

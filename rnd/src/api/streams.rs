@@ -14,30 +14,23 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use http::{HeaderValue, Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use http::Request;
 use node::{
     engine::Engine,
     stdio::{Attached, AttachedInput, LogOptions, Output},
 };
 use proto::{error::ApiError, model::ContainerId};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::oneshot,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
     Answer,
-    connection::ClientSocket,
     request::{Key, Params, Version},
     respond,
+    upgrade::{CHUNK, Connection, Gone, Reader, Writer},
 };
 
 /// Since this API version, framed output has its own media type.
 const OWN_MEDIA_TYPE: ApiVersion = ApiVersion::minor(42);
-
-/// Bytes per read.
-pub(super) const CHUNK: usize = 32 << 10;
 
 /// The media type of a stream.
 pub(super) fn media_type(tty: bool, version: ApiVersion) -> &'static str {
@@ -291,54 +284,4 @@ async fn feed(
     // The shim ends the output once it has read all of the input.
     drop(input);
     std::future::pending::<()>().await;
-}
-
-/// The client's end for reading.
-pub(super) type Reader = Box<dyn AsyncRead + Send + Unpin>;
-/// The client's end for writing.
-pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
-/// Completes when the client has disconnected, even if nothing is sent to it.
-pub(super) type Gone = BoxFuture<'static, ()>;
-
-/// A request's connection, which can be upgraded to a raw stream.
-pub(super) struct Connection(Option<hyper::upgrade::OnUpgrade>, Option<ClientSocket>);
-
-impl Connection {
-    /// Taken from a request before its body is read.
-    pub(super) fn of(request: &mut Request<Body>) -> Self {
-        let wants = request.headers().contains_key(header::UPGRADE);
-        let socket = request.extensions_mut().remove();
-        Self(wants.then(|| hyper::upgrade::on(request)), socket)
-    }
-
-    /// Upgrades the connection to a raw stream in both directions. A client that has not asked for an upgrade gets the
-    /// output as a response body, and cannot send input.
-    pub(super) fn stream<F, W>(self, media_type: &'static str, work: W) -> Answer
-    where
-        F: Future<Output = ()> + Send + 'static,
-        W: FnOnce(Reader, Writer, Gone) -> F + Send + 'static,
-    {
-        let Some(upgrading) = self.0 else {
-            let (ours, theirs) = tokio::io::duplex(CHUNK);
-            // The body is dropped when the client disconnects.
-            let (there, gone) = oneshot::channel::<()>();
-            tokio::spawn(work(Box::new(tokio::io::empty()), Box::new(ours), gone.map(drop).boxed()));
-            let pieces = tokio_util::io::ReaderStream::new(theirs).inspect(move |_| _ = there.is_closed());
-            return respond::stream(media_type, pieces.map(|piece| piece.map(Vec::from)));
-        };
-        let gone = self.1.map_or_else(|| std::future::pending().boxed(), |socket| socket.hung_up().boxed());
-        tokio::spawn(async move {
-            // Disconnects are normal.
-            let Ok(upgraded) = upgrading.await else { return };
-            let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
-            work(Box::new(reader), Box::new(writer), gone).await;
-        });
-        let mut response = axum::response::Response::default();
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
-        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(header::UPGRADE, HeaderValue::from_static("tcp"));
-        Ok(response)
-    }
 }

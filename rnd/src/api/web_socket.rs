@@ -22,7 +22,8 @@ use tokio_util::io::ReaderStream;
 use super::{
     Answer,
     request::{Key, Params, Version},
-    streams::{AttachedStreams, Attachment, CHUNK},
+    streams::{AttachedStreams, Attachment},
+    upgrade::CHUNK,
 };
 
 /// Before this version, a client gets all streams whatever it asks for.

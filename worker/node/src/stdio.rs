@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{StreamExt, stream::BoxStream};
 use proto::{
     error::{ApiError, Reason},
-    model::{ContainerId, NO_LOG},
+    model::{ContainerId, NO_LOG, Timestamp},
     pb,
 };
 use runtime::{AttachOptions, ContainerState, Runtime, ShimRuntime};
@@ -19,6 +19,9 @@ const LINES_AT_ONCE: usize = 128;
 
 /// A shim reports its container's end right after the last output, unless the connection has broken instead.
 const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// dockerd answers a start only when the program has run for some time. Scripts count on that, and read the log at once.
+const HEAD_START: Duration = Duration::from_millis(100);
 
 /// For tasks and for containers started by hand, also before their first start.
 pub struct Stdio {
@@ -59,6 +62,9 @@ impl Stdio {
         id: &ContainerId,
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<Vec<pb::LogLine>, ApiError>>, ApiError> {
+        if !options.follow {
+            self.give_head_start(id).await;
+        }
         let runtime = self.runtime.clone();
         let lines = match self.containers.watch(id) {
             // With `follow`, may begin before the container starts. One with `--rm` stays until it was read.
@@ -81,6 +87,16 @@ impl Stdio {
         };
         let lines = lines.map(|line| Ok(line?.into()));
         Ok(lines.ready_chunks(LINES_AT_ONCE).map(Result::from_iter).boxed())
+    }
+
+    /// Waits until a container that was just started has had time for its first output, or has ended.
+    async fn give_head_start(&self, id: &ContainerId) {
+        let Ok(mut state) = self.runtime.watch(id) else { return };
+        let ContainerState::Running { started_at, .. } = *state.borrow_and_update() else { return };
+        let age = Duration::from_millis(Timestamp::now().0.saturating_sub(started_at));
+        if let Some(rest) = HEAD_START.checked_sub(age) {
+            drop(tokio::time::timeout(rest, state.changed()).await);
+        }
     }
 
     /// Refuses a paused container, as Docker does even if only its past output is wanted.
