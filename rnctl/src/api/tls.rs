@@ -2,12 +2,8 @@
 
 use std::{io, sync::Arc};
 
-use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
-};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
+use rustls::ClientConfig;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -18,24 +14,16 @@ use crate::{context::endpoint::Tls, exit::Failure};
 /// # Errors
 /// A certificate is not valid, or there is no CA to verify the daemon with.
 pub fn config(tls: &Tls) -> Result<Arc<ClientConfig>, Failure> {
-    let provider = Arc::new(ring::default_provider());
     let bad = |what: &str, e: &dyn std::fmt::Display| Failure::local(format!("invalid {what}: {e}"));
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| bad("TLS protocol versions", &e))?;
-    let builder = if tls.verifies {
-        let Some(ca) = &tls.ca else {
+    let trusted = match &tls.ca {
+        _ if !tls.verifies => None,
+        Some(ca) => Some(certificates("ca.pem", ca)?),
+        None => {
             return Err(Failure::local("there is no CA certificate to verify the daemon with")
                 .with_help("specify it with --tlscacert, or save it as ~/.rn/ca.pem"));
-        };
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates("ca.pem", ca)? {
-            roots.add(certificate).map_err(|e| bad("ca.pem", &e))?;
         }
-        builder.with_root_certificates(roots)
-    } else {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(provider)))
     };
+    let builder = tls_client::trusting(trusted).map_err(|e| bad("TLS protocol versions", &e))?;
     let made = match (&tls.cert, &tls.key) {
         (Some(cert), Some(key)) => {
             let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| bad("key.pem", &e))?;
@@ -70,45 +58,6 @@ pub async fn connect(
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is not a host name")))?;
     TlsConnector::from(config).connect(name, tcp).await
-}
-
-/// Accepts any certificate, as requested by `--tls` or `skip-tls-verify`.
-#[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

@@ -3,15 +3,10 @@
 use std::{fs, io, path::Path, sync::Arc};
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::{
-        ResolvesClientCert,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
-    },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::ParsedCertificate,
+    ClientConfig, SignatureScheme,
+    client::ResolvesClientCert,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::CertifiedKey,
 };
 
@@ -72,15 +67,10 @@ impl Certificates {
 
     /// The settings for connections. Without `verify`, any server is accepted. Blocks.
     pub fn config(self, verify: bool) -> Result<ClientConfig> {
-        let trusted =
-            verify.then(|| [self.authorities, rustls_native_certs::load_native_certs().certs].concat());
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
+        let trusted = verify.then(|| [self.authorities, tls_client::system_authorities()].concat());
+        let builder = tls_client::trusting(trusted)
             .map_err(|error| ImageError::Io { what: "set up TLS".to_owned(), cause: error.to_string() })?;
-        Ok(builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier::new(trusted)))
-            .with_client_cert_resolver(Arc::new(self.identities)))
+        Ok(builder.with_client_cert_resolver(Arc::new(self.identities)))
     }
 }
 
@@ -102,115 +92,16 @@ impl ResolvesClientCert for Identities {
     }
 }
 
-#[derive(Debug)]
-struct Verifier {
-    /// `None` trusts everybody.
-    trusted: Option<Vec<CertificateDer<'static>>>,
-    roots: RootCertStore,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl Verifier {
-    fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().flatten().cloned());
-        Self { trusted, roots, algorithms: ring::default_provider().signature_verification_algorithms }
-    }
-}
-
-type Verdict<T> = std::result::Result<T, rustls::Error>;
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Verdict<ServerCertVerified> {
-        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-        // As in Go, a certificate that is itself trusted needs no chain. The check of chains would refuse those of
-        // `openssl req -x509`, which say CA:TRUE.
-        if trusted.iter().any(|known| known.as_ref() == end_entity.as_ref()) {
-            check_validity(end_entity, now)?;
-        } else {
-            let algorithms = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
-        }
-        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        match self.trusted {
-            Some(_) => verify_tls12_signature(message, certificate, signed, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        match self.trusted {
-            Some(_) => verify_tls13_signature(message, certificate, signed, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-fn check_validity(der: &CertificateDer<'_>, now: UnixTime) -> std::result::Result<(), CertificateError> {
-    let (_, certificate) =
-        x509_parser::parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
-    let validity = certificate.validity();
-    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
-        now if now < validity.not_before.timestamp() => Err(CertificateError::NotValidYet),
-        now if now > validity.not_after.timestamp() => Err(CertificateError::Expired),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{os::unix::net::UnixStream, time::Duration};
+    use std::os::unix::net::UnixStream;
 
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
-    use rustls::{ClientConnection, ServerConfig, ServerConnection, server::WebPkiClientVerifier};
+    use rcgen::{CertificateParams, KeyPair};
+    use rustls::{
+        ClientConnection, RootCertStore, ServerConfig, ServerConnection, server::WebPkiClientVerifier,
+    };
 
     use super::*;
-
-    /// Valid in the 2020s.
-    fn self_signed() -> CertificateDer<'static> {
-        let mut params = CertificateParams::new(["reg.example".to_owned()]).unwrap();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2030, 1, 1));
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
-    }
-
-    #[test]
-    fn trusted_ca_certificate_serves_its_own_name_while_it_is_valid() {
-        let (known, stranger) = (self_signed(), self_signed());
-        let verifier = Verifier::new(Some(vec![known.clone()]));
-        let accepts = |certificate: &CertificateDer<'_>, name: &'static str, year: u64| {
-            let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
-            verifier.verify_server_cert(certificate, &[], &name.try_into().unwrap(), &[], now).is_ok()
-        };
-        assert!(accepts(&known, "reg.example", 2025));
-        assert!(!accepts(&stranger, "reg.example", 2025) && !accepts(&known, "other.example", 2025));
-        assert!(!accepts(&known, "reg.example", 2015) && !accepts(&known, "reg.example", 2035));
-    }
 
     #[test]
     fn files_of_a_directory_make_a_mutual_handshake() {

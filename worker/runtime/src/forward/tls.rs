@@ -5,12 +5,9 @@ use std::{io, path::Path, sync::Arc};
 use concurrency::blocking;
 use proto::model::LogTls;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    ClientConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
-use rustls_platform_verifier::BuilderVerifierExt;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -26,21 +23,12 @@ pub(super) async fn connect(
 }
 
 fn config(settings: &LogTls) -> io::Result<ClientConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let anybody = Anybody(provider.signature_verification_algorithms);
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(io::Error::other)?;
-    let builder = match &settings.ca {
-        _ if settings.skip_verify => builder.dangerous().with_custom_certificate_verifier(Arc::new(anybody)),
-        None => builder.with_platform_verifier().map_err(io::Error::other)?,
-        Some(ca) => {
-            let mut roots = RootCertStore::empty();
-            for authority in certificates(ca)? {
-                roots.add(authority).map_err(io::Error::other)?;
-            }
-            builder.with_root_certificates(roots)
-        }
+    let trusted = match &settings.ca {
+        _ if settings.skip_verify => None,
+        None => Some(tls_client::system_authorities()),
+        Some(ca) => Some(certificates(ca)?),
     };
+    let builder = tls_client::trusting(trusted).map_err(io::Error::other)?;
     match &settings.own {
         None => Ok(builder.with_no_client_auth()),
         Some((certificate, key)) => {
@@ -53,43 +41,4 @@ fn config(settings: &LogTls) -> io::Result<ClientConfig> {
 fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let all = CertificateDer::pem_file_iter(path).map_err(io::Error::other)?;
     all.collect::<Result<_, _>>().map_err(io::Error::other)
-}
-
-/// Accepts any certificate, as long as the server has its key.
-#[derive(Debug)]
-struct Anybody(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
 }
