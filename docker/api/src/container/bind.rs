@@ -63,18 +63,34 @@ const TMPFS_FLAGS: [&str; 14] = [
     "nostrictatime",
 ];
 
-/// Parses an entry of `Tmpfs`: a path, and options as for `mount(8)`.
+/// Options that Docker takes and that change nothing: Linux has dropped mandatory locks, and a new tmpfs has no peers to
+/// which mounts could propagate.
+const TMPFS_IDLE: [&str; 10] = [
+    "mand",
+    "nomand",
+    "private",
+    "rprivate",
+    "shared",
+    "rshared",
+    "slave",
+    "rslave",
+    "unbindable",
+    "runbindable",
+];
+
+/// Parses an entry of `Tmpfs`: a path, and options as for `mount(8)`. Of two that contradict each other, the later counts.
 ///
 /// # Errors
 /// An option is not valid.
 pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
     let mut mount =
         model::Mount { kind: MountKind::Tmpfs, target: target.to_owned(), ..model::Mount::default() };
-    let mut others = Vec::new();
+    let mut others: Vec<&str> = Vec::new();
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
-            None if matches!(option, "rw" | "nosuid" | "nodev") => {}
-            None if option == "ro" => mount.read_only = true,
+            None if TMPFS_IDLE.contains(&option) => {}
+            None if matches!(option, "nosuid" | "nodev") => others.retain(|other| *other != &option[2..]),
+            None if matches!(option, "ro" | "rw") => mount.read_only = option == "ro",
             None if matches!(option, "exec" | "noexec") => {
                 mount.options.insert("tmpfs-exec".into(), (option == "exec").to_string());
             }
@@ -100,4 +116,19 @@ pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
         mount.options.insert("tmpfs-options".into(), others.join(","));
     }
     Ok(mount)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_options_of_a_tmpfs_override_earlier_ones() {
+        let same = |a, b| assert_eq!(tmpfs("/t", a), tmpfs("/t", b), "{a}");
+        same("suid,dev,ro,nosuid,nodev,rw", "");
+        same("nosuid,rw,suid,ro", "ro,suid");
+        same("rshared,nomand,size=1k", "size=1024");
+        assert_ne!(tmpfs("/t", "suid"), tmpfs("/t", ""));
+        assert!(tmpfs("/t", "rbind").is_err());
+    }
 }

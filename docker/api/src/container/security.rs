@@ -4,6 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use proto::{
     error::ApiError,
     model::{Confinement, MASKED_PATHS, MachineAccess, READ_ONLY_PATHS, SeccompProfile, UNCONFINED},
+    rules::mount::boolean,
 };
 use serde_json::{Map, Value, json};
 
@@ -36,11 +37,7 @@ pub(super) fn read(host: &HostConfig) -> Result<Confinement, ApiError> {
 
 fn apply(option: &str, confinement: &mut Confinement) -> Option<()> {
     let pair = option.split_once('=').or_else(|| option.split_once(':'));
-    let switch = |value| match value {
-        None | Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Some(true),
-        Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Some(false),
-        Some(_) => None,
-    };
+    let switch = |value: Option<&str>| value.map_or(Some(true), |value| boolean(option, value).ok());
     match pair.map_or((option, None), |(key, value)| (key, Some(value))) {
         ("seccomp", Some(value)) => confinement.seccomp = SeccompProfile::of(value),
         ("apparmor", Some(name)) => confinement.apparmor = (!name.is_empty()).then(|| name.to_owned()),
