@@ -64,7 +64,14 @@ pub fn with_address(mut volume: VolumeMount) -> Result<VolumeMount> {
     if !["nfs", "nfs4", "cifs", "smb3"].contains(&volume.kind.as_str()) {
         return Ok(volume);
     }
-    let mut words: Vec<String> = volume.data.split(',').map(str::to_owned).collect();
+    let mut words: Vec<String> = volume.data.split_terminator(',').map(str::to_owned).collect();
+    // A share's server may be named only in its device, `//server/share`.
+    if let Some((server, _)) = volume.device.strip_prefix("//").and_then(|rest| rest.split_once('/'))
+        && server.parse::<IpAddr>().is_err()
+        && !words.iter().any(|word| word.starts_with("addr=") || word.starts_with("ip="))
+    {
+        words.push(format!("addr={server}"));
+    }
     for word in &mut words {
         let Some(name) = word.strip_prefix("addr=").filter(|a| a.parse::<IpAddr>().is_err()) else {
             continue;
@@ -98,5 +105,17 @@ mod tests {
             ("nfs", ":/srv", Path::new("/v"))
         );
         assert_eq!((made.flags, made.data.as_str()), (libc::MS_NOATIME, "addr=10.0.0.1,nolock,vers=4"));
+    }
+
+    #[test]
+    fn server_of_a_share_is_resolved() {
+        let data = |device: &str, data: &str| {
+            let (kind, device, data) = ("cifs".into(), device.into(), data.into());
+            with_address(VolumeMount { kind, device, target: "/v".into(), flags: 0, data }).unwrap().data
+        };
+        let resolved = data("//localhost/share", "guest");
+        assert!(resolved.strip_prefix("guest,addr=").unwrap().parse::<IpAddr>().unwrap().is_loopback());
+        assert_eq!(data("//localhost/share", "addr=192.0.2.1"), "addr=192.0.2.1");
+        assert_eq!(data("//192.0.2.1/share", "guest"), "guest");
     }
 }
