@@ -41,7 +41,7 @@ const ROWS: &[(&str, Does)] = &[
     ("image build --network", Checked("docker_api::build, by the daemon")),
     ("rm --link", Switch),
     ("container rm --link", Switch),
-    ("volume create --driver", Checked("docker_api::volume::VolumeCreate::check, by the daemon")),
+    ("volume create --driver", Checked("docker_api::volume::VolumeCreate::wanted, by the daemon")),
     ("events --since", Checked("cmd::events")),
     ("system events --since", Checked("cmd::events")),
     ("system events --until", Checked("cmd::events")),

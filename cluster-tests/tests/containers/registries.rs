@@ -182,7 +182,11 @@ fn token_registry_works_with_passwords_identity_tokens_and_helpers() -> Result<(
         logout()?;
     }
     fs::write(&dockers, r#"{"credsStore": "missing"}"#)?;
-    pull(false, &["WARNING: docker-credential-missing get", "pull access denied"])
+    pull(false, &["WARNING: docker-credential-missing get", "pull access denied"])?;
+    login(USER, true, &["WARNING: docker-credential-missing store", "Login Succeeded"])?;
+    pull(true, &[])?;
+    logout()?;
+    pull(false, &["pull access denied"])
 }
 
 #[test]

@@ -70,32 +70,38 @@ impl Credentials {
         registries.iter().filter_map(|registry| Some((key(registry), self.get(registry)?))).collect()
     }
 
-    /// Stores credentials with the registry's helper. Without one they go into rnctl's file, whose path is returned.
+    /// Stores credentials with the registry's helper. Without one, or if Docker's fails, they go into rnctl's file, whose path
+    /// is returned.
     pub fn put(&mut self, auth: &AuthConfig) -> Result<Option<&Path>, Failure> {
         let registry = auth.registry();
-        let helper = self.files().find_map(|file| file.helper(registry));
-        match helper {
-            Some(helper) => {
-                helper.store(auth)?;
-                self.own.remove(registry).map(|_| None)
-            }
-            None => self.own.put(auth).map(|()| Some(self.own.path())),
+        let dockers = self.dockers.as_ref().and_then(|file| file.helper(registry));
+        let is_stored = match (self.own.helper(registry), dockers) {
+            (Some(own), _) => own.store(auth).map(|()| true)?,
+            (None, Some(dockers)) => dockers.store(auth).map_or_else(warn, |()| true),
+            (None, None) => false,
+        };
+        match is_stored {
+            true => self.own.remove(registry).map(|_| None),
+            false => self.own.put(auth).map(|()| Some(self.own.path())),
         }
     }
 
-    /// Removes the credentials for a registry wherever [`Credentials::get`] looks; returns whether there were any.
+    /// Removes the credentials for a registry wherever [`Credentials::get`] looks; returns whether there were any. A failure
+    /// with Docker's is only a warning.
     pub fn remove(&mut self, registry: &str) -> Result<bool, Failure> {
-        let mut removed = false;
-        for file in iter::once(&mut self.own).chain(&mut self.dockers) {
-            removed |= file.remove(registry)?;
-            if let Some(helper) = file.helper(registry)
-                && helper.get(&key(registry))?.is_some()
-            {
-                helper.erase(&key(registry))?;
-                removed = true;
-            }
-        }
-        Ok(removed)
+        let own = remove_from(&mut self.own, registry)?;
+        let dockers =
+            self.dockers.as_mut().is_some_and(|file| remove_from(file, registry).unwrap_or_else(warn));
+        Ok(own || dockers)
+    }
+}
+
+/// Removes an entry from a file and from its helper; returns whether there was one.
+fn remove_from(file: &mut ConfigFile, registry: &str) -> Result<bool, Failure> {
+    let removed = file.remove(registry)?;
+    match file.helper(registry) {
+        Some(helper) if helper.get(&key(registry))?.is_some() => helper.erase(&key(registry)).map(|()| true),
+        _ => Ok(removed),
     }
 }
 
