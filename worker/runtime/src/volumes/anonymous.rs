@@ -59,6 +59,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn frozen_name_tells_its_container() {
+        let volume = "15c346862fa24ee0f6fa39b243300c1f5632404db7027bbd3af40a98cc9e0001";
+        assert!("ab".repeat(32).parse().is_ok_and(|id| is_made_for(&id, volume)));
+    }
+
+    #[test]
     fn names_have_64_digits_and_tell_their_container() {
         let (id, other) = (ContainerId::random(), ContainerId::random());
         for volume in [name(&id, 0), name(&id, 300)] {

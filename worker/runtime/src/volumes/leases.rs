@@ -222,3 +222,17 @@ impl Drop for ReleaseOnDrop {
         drop(self.0.release(&self.1));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frozen_leases_are_read() {
+        let mut all: Vec<Lease> = read_all(Path::new("tests/frozen/volume-leases"));
+        all.sort_by(|a, b| a.id.cmp(&b.id));
+        let read: Vec<_> = all.iter().map(|l| (&l.id[..4], l.volume.as_str(), l.plugin.as_deref())).collect();
+        assert_eq!(read, [("cdcd", "server/share", Some("vendor/far:latest")), ("efef", "memory", None)]);
+        assert!(all.iter().all(|lease| lease.container.as_str() == "ab".repeat(32) && !lease.ended));
+    }
+}

@@ -37,8 +37,7 @@ use crate::{ContainerRecord, Events, Result, RuntimeError, ShimConfig, table::Ta
 
 /// SHA-256 in hexadecimal.
 fn digest(text: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    image::digest_of(text.as_bytes()).replace("sha256:", "")
 }
 
 /// The readable `.json` files of a directory, which need not exist. Blocks.

@@ -186,3 +186,23 @@ impl OfPlugins {
         Ok((driver.list().await?, driver.is_global().await))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use plugin::Directories;
+
+    use super::*;
+
+    #[test]
+    fn frozen_record_is_found_by_its_name() {
+        let nowhere = std::path::Path::new("/nonexistent");
+        let plugins = Plugins::new(Directories::of(nowhere, nowhere));
+        let all = OfPlugins { dir: "tests/frozen/plugin-volumes".into(), plugins };
+        let record = all.record("server/share").unwrap().unwrap();
+        assert!(record.name == "server/share" && record.is_of("far"));
+        assert_eq!((record.labels["team"].as_str(), record.options["size"].as_str()), ("a", "1"));
+        assert_eq!(all.records().len(), 1);
+    }
+}

@@ -1,5 +1,5 @@
 //! What the shims of released versions have read, written and answered: a directory in `frozen` for each, which `make
-//! test-upgrade` writes once. Such shims may still run.
+//! test-upgrade` writes once. Such shims may still run. `json-file` has the forms that the first releases lack.
 
 #![allow(clippy::unwrap_used)]
 
@@ -8,7 +8,7 @@ use std::fs;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shim_wire::{
-    EXIT_FILE, ExitStatus, LOG_FILE, LogRecord, Reply, Request, SPEC_FILE, ShimSpec, Status, Stream,
+    EXIT_FILE, ExitStatus, LOG_FILE, LogForm, LogRecord, Reply, Request, SPEC_FILE, ShimSpec, Status, Stream,
     attach::{FrameKind, Frames},
 };
 
@@ -50,12 +50,37 @@ fn files_of_released_shims_are_read_whole() {
     }
     for text in texts(LOG_FILE) {
         let records = text.lines().map(|line| LogRecord::read(line.as_bytes()).unwrap());
-        let lines: Vec<_> = records.map(|r| (r.stream, r.text.unwrap())).collect();
+        let lines: Vec<_> = records.map(|r| (r.stream, r.into_bytes())).collect();
         assert!(
             lines.contains(&(Stream::Stdout, "out".into()))
                 && lines.contains(&(Stream::Stderr, "err".into()))
         );
     }
+}
+
+#[test]
+fn frozen_json_file_is_read_and_written_the_same() {
+    let spec: ShimSpec = whole(include_str!("frozen/json-file/shim.json"));
+    assert_eq!((spec.log_form, spec.staged_volumes.len()), (LogForm::JsonFile, 1));
+    let text = include_str!("frozen/json-file/log.json");
+    let records: Vec<_> = text.lines().map(|line| LogRecord::read(line.as_bytes()).unwrap()).collect();
+    let line = |n: u64, stream, bytes: &[u8], partial| {
+        LogRecord::new(1_700_000_000_000_000_000 + n, stream, bytes, partial)
+    };
+    let expected = [
+        line(0, Stream::Stdout, b"out", false),
+        line(1, Stream::Stderr, b"err", false),
+        line(2, Stream::Stdout, b"part", true),
+        line(3, Stream::Stdout, &[0xff], false),
+        LogRecord { unended: true, ..line(4, Stream::Stdout, b"last", false) },
+    ];
+    assert_eq!(records, expected);
+    // Log collectors read it too.
+    let mut again = Vec::new();
+    for record in records {
+        record.write(spec.log_form, &spec.log_attrs, &mut again);
+    }
+    assert_eq!(String::from_utf8(again).unwrap(), text);
 }
 
 #[test]
