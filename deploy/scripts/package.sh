@@ -65,7 +65,7 @@ rn $version for Linux on $(uname -m)
   systemctl enable rnd
   systemctl restart rnd         starts the daemon, or after an upgrade replaces the old one while containers go on
 
-Needed: Linux 5.16, glibc $glibc, each or newer; libseccomp.so.2; the programs nft, ps and cp, and tini for --init; certificates of authorities in /etc/ssl/certs.
+Needed: glibc $glibc or newer, and what docs/install.md lists under "What a machine needs".
 
   bin       the programs        docs      the manual; README.md lists its pages
   deploy    systemd, a first try in containers, Prometheus and Grafana
