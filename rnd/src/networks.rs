@@ -19,8 +19,9 @@ use node::engine::Engine;
 use proto::{
     error::{ApiError, Kind, Reason},
     model::{
-        BRIDGE_NETWORK, Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network,
-        NetworkAttachmentConfig, NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
+        BRIDGE_NETWORK, ContainerView, Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK,
+        Network, NetworkAttachmentConfig, NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
+        RunState,
     },
     pb,
     rules::{self, network::is_gateway},
@@ -378,6 +379,21 @@ impl Networks {
             }
         }
         Ok(networks)
+    }
+
+    /// Adds the ids of `host` and `none`, which the engine does not know as networks.
+    pub fn identify(&self, container: &mut ContainerView) {
+        for network in container.networks.iter_mut().filter(|_| container.run.state != RunState::Created) {
+            let kind = match network.name.as_str() {
+                HOST_NETWORK => 1,
+                NO_NETWORK => 2,
+                _ => continue,
+            };
+            network.id = self.machine_id(kind).parse().ok();
+            if container.run.pid.is_some() {
+                network.endpoint = container.definition.id.to_string();
+            }
+        }
     }
 
     /// Local networks, including predefined ones.

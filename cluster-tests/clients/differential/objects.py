@@ -65,7 +65,7 @@ def daemon(s: Session) -> None:
     s.get("/plugins/nosuch/json")
     s.delete("/plugins/nosuch")
     for path in ("/version", "/info"):
-        s.note(f"types in {path}", {name: type(value).__name__ for name, value in s.send("GET", path).body.items() if value})
+        s.note(f"types in {path}", {name: type(value).__name__ for name, value in s.send("GET", path).body.items() if value is not None})
     s.note("members of /system/df", dict.fromkeys(s.send("GET", "/system/df").body))
     s.post("/build/prune")
     s.get("/events", since=2, until=1)

@@ -90,7 +90,7 @@ pub fn inspect(exec: &ExecView) -> Value {
         "OpenStdin": spec.stdin,
         "OpenStdout": spec.stdout,
         "OpenStderr": spec.stderr,
-        "CanRemove": code.is_some(),
+        "CanRemove": false,
         "ContainerID": exec.container,
         "DetachKeys": spec.detach_keys,
         "Pid": exec.pid.unwrap_or_default(),

@@ -24,15 +24,17 @@ use super::{
     request::{Json, Key, Params, Version},
     respond::{done, json as answer, json_lines, json_with, not_modified},
 };
+use crate::networks::Networks;
 
 /// `GET /containers/json`.
-pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
+pub async fn list(State(engine): State<Engine>, State(networks): State<Networks>, query: Params) -> Answer {
     let filters = query.filters(&container::FILTERS)?;
     container::check(&filters)?;
     let limit = query.number::<i64>("limit")?.and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0);
     let all = query.flag("all") || limit.is_some() || filters.has("status");
     let containers = engine.containers();
-    let listed = containers.list(query.flag("size")).await;
+    let mut listed = containers.list(query.flag("size")).await;
+    listed.iter_mut().for_each(|container| networks.identify(container));
     let created_at = |key| containers.inspect(&containers.resolve(key)?).map(|c| c.definition.created_at);
     let bounds = Bounds {
         before: filters.values("before").next().map(created_at).transpose()?,
@@ -64,6 +66,7 @@ pub async fn create(State(engine): State<Engine>, query: Params, Json(body): Jso
 /// `GET /containers/{id}/json`.
 pub async fn inspect(
     State(engine): State<Engine>,
+    State(networks): State<Networks>,
     Key(key): Key,
     Version(version): Version,
     query: Params,
@@ -71,6 +74,7 @@ pub async fn inspect(
     let containers = engine.containers();
     let id = containers.resolve(&key)?;
     let mut container = containers.inspect(&id)?;
+    networks.identify(&mut container);
     if query.flag("size") {
         container.size = Some(containers.size(&container).await);
     }

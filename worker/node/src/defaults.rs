@@ -4,7 +4,9 @@
 use std::{net::IpAddr, sync::Arc};
 
 pub use ipam::Pool;
-use proto::model::{ContainerSpec, DnsConfig, MachineNamespace, Millis, SeccompProfile, Ulimit};
+use proto::model::{
+    ContainerSpec, DnsConfig, MachineAccess, MachineNamespace, Millis, SeccompProfile, Ulimit,
+};
 use tokio::sync::watch;
 
 use crate::docker_paths::DockerPaths;
@@ -40,6 +42,15 @@ pub struct Defaults {
 }
 
 impl Defaults {
+    /// Says that a container has the host's cgroup namespace, if that is what it gets without asking.
+    pub(crate) fn choose_cgroup_namespace(&self, machine: &mut MachineAccess) {
+        if !machine.confinement.private_cgroups
+            && !self.private_cgroups.unwrap_or_else(runtime::unified_cgroups)
+        {
+            machine.namespaces.insert(MachineNamespace::Cgroup);
+        }
+    }
+
     /// Fills in what a container does not specify.
     pub(crate) fn complete(&self, spec: &mut ContainerSpec) {
         spec.dns = spec.dns.or(&self.dns);

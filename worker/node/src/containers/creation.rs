@@ -6,9 +6,8 @@ use image::Platform;
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, LogDriver,
-        MachineNamespace, Mount, MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing,
-        Timestamp,
+        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, LogDriver, Mount,
+        MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
     },
     rules,
 };
@@ -101,11 +100,7 @@ fn complete(
         inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
     }
     // Decided now, so that `inspect` shows it, and a container that is created again from that gets the same.
-    let machine = &mut definition.spec.machine;
-    let usual = containers.0.defaults.borrow().private_cgroups;
-    if !machine.confinement.private_cgroups && !usual.unwrap_or_else(runtime::unified_cgroups) {
-        machine.namespaces.insert(MachineNamespace::Cgroup);
-    }
+    containers.0.defaults.borrow().choose_cgroup_namespace(&mut definition.spec.machine);
     rules::definition::check(definition)?;
     let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
     log_driver.check_name().and_then(|()| log_driver.check_complete())?;

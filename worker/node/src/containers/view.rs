@@ -44,7 +44,7 @@ impl<'a> Viewer<'a> {
     ) -> Option<ContainerView> {
         let runtime = &self.containers.0.runtime;
         let (mut definition, mut networks) = match by_hand {
-            Some(status) => self.of_user(status),
+            Some(status) => self.of_user(status, made.is_some()),
             None => self.of_task(&made.as_ref()?.record),
         };
         let mut run = made.as_ref().map(|made| self.run(made, by_hand)).unwrap_or_default();
@@ -80,7 +80,7 @@ impl<'a> Viewer<'a> {
         Some(ContainerView { definition, task, image_id, run, networks, mounts, size: None })
     }
 
-    fn of_user(&self, status: &ContainerStatus) -> (Definition, Vec<ContainerNetwork>) {
+    fn of_user(&self, status: &ContainerStatus, has_run: bool) -> (Definition, Vec<ContainerNetwork>) {
         let local = &self.containers.0.networks;
         let mut definition = status.definition.clone();
         let bridge = definition.networks.iter_mut().filter(|n| n.network == BRIDGE_NETWORK);
@@ -100,6 +100,7 @@ impl<'a> Viewer<'a> {
                     self.connected(endpoint, status.definition.id.as_str(), status.definition.task.as_ref())
                 }
                 None => ContainerNetwork {
+                    id: network.as_ref().filter(|_| has_run).map(|n| n.id.clone()),
                     name: network.map_or_else(|| key.clone(), |n| n.spec.name.clone()),
                     mac: settings.mac,
                     ..Default::default()
@@ -129,6 +130,7 @@ impl<'a> Viewer<'a> {
             _ => true,
         });
         definition.spec = ContainerSpec { env, pull_auth: None, ..spec };
+        self.containers.0.defaults.borrow().choose_cgroup_namespace(&mut definition.spec.machine);
         definition.limits = workload.limits;
         definition.ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
         let connected = |endpoint| self.connected(endpoint, record.id.as_str(), Some(&task.id));
