@@ -239,6 +239,11 @@ fn unreachable(registry: &str, error: &reqwest::Error) -> String {
              key to client.key"
             )
         }
+        // The library's type for this is private.
+        _ if cause.to_string().starts_with("tunnel error") => format!(
+            "registry {registry} cannot be reached through the daemon's proxy: {cause}; check what the proxy allows, or \
+             except the registry with \"no-proxy\""
+        ),
         _ => format!(
             "registry {registry} cannot be reached: {cause}; check that it runs and that this node can connect to it"
         ),
