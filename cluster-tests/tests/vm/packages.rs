@@ -21,7 +21,7 @@ const INVENTORY: &str = "
     find /sys/fs/cgroup -type d -name rn
     grep -E ' /(var/lib|run)/rn' /proc/mounts || true
     pgrep -a 'rn-|rnd' | grep -v rn-vm || true
-    ls -d /var/lib/rn /run/rn /etc/rn/* /usr/bin/rn* /usr/lib/cni/rn* /etc/systemd/system/*/rnd.service 2>/dev/null || true";
+    ls -d /var/lib/rn /run/rn /run/docker.sock /etc/rn/* /usr/bin/rn* /usr/lib/cni/rn* /etc/systemd/system/*/rnd.service 2>/dev/null || true";
 
 /// A script that builds the same package with a higher version.
 const NEXT: &str = "
@@ -81,7 +81,9 @@ fn a_package_is_installed_upgraded_under_traffic_removed_and_purged() -> Result<
         let clean = sh(machines, INVENTORY)?;
         step("install", || {
             sh(machines, "dpkg -i /opt/rn/rn.deb >&2; systemctl is-enabled rnd")?;
-            machines.wait_daemon(0)
+            machines.wait_daemon(0)?;
+            ensure!(sh(machines, "stat -Lc %G /var/run/docker.sock")? == "docker", "the socket's group");
+            Ok(())
         })?;
         step("a container and a service, each with a published port", || {
             machines.cluster.import()?;
