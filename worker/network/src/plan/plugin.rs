@@ -3,8 +3,6 @@
 //! The device is moved from the host's namespace into the sandbox, and back before the sandbox is removed, because the
 //! plugin expects it there.
 
-use std::collections::BTreeSet;
-
 use kernel::{Link, Links, Ns, Step, alias};
 use proto::model::{Network, WorkloadId};
 
@@ -63,7 +61,7 @@ pub(super) fn interface(
         steps.push(Step::SetMac { ns: (*ns).clone(), link: wanted.ifname.clone(), mac });
     }
     let mut d = Diff { ns, seen: observed.ns(ns), steps };
-    d.addrs(&wanted.ifname, near, &wanted.addrs.iter().copied().collect::<BTreeSet<_>>());
+    d.addrs(&wanted.ifname, near, &context.addrs(wanted, near));
     d.up(&wanted.ifname, near);
     if near.is_none() {
         steps.extend(settings(wanted, ns));

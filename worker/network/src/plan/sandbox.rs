@@ -85,6 +85,14 @@ pub(super) struct InterfaceContext<'a> {
     administers: bool,
 }
 
+impl InterfaceContext<'_> {
+    /// The addresses that an interface is to have: ours, and those that the container may have given it.
+    pub(super) fn addrs(&self, wanted: &Interface, seen: Option<&Link>) -> BTreeSet<SubnetAddr> {
+        let its_own = seen.filter(|_| self.administers).into_iter().flat_map(|link| &link.addrs);
+        wanted.addrs.iter().chain(its_own).copied().collect()
+    }
+}
+
 /// The user's sysctls for a new interface. Set only once; later changes are up to the container.
 pub(super) fn settings(wanted: &Interface, ns: &Ns) -> impl Iterator<Item = Step> {
     let set = move |(key, value): &(String, String)| Step::SetSysctl {
@@ -106,8 +114,7 @@ fn interface(wanted: &Interface, context: &InterfaceContext<'_>, steps: &mut Vec
     if let Some(mtu) = wanted.mtu {
         d.mtu(&wanted.ifname, near, mtu);
     }
-    let its_own = near.filter(|_| context.administers).into_iter().flat_map(|link| &link.addrs);
-    d.addrs(&wanted.ifname, near, &wanted.addrs.iter().chain(its_own).copied().collect());
+    d.addrs(&wanted.ifname, near, &context.addrs(wanted, near));
     d.up(&wanted.ifname, near);
     if near.is_none() {
         steps.extend(settings(wanted, context.ns));
