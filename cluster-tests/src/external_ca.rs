@@ -110,6 +110,11 @@ impl ExternalCa {
         Ok(ca)
     }
 
+    /// The key of its root, PEM.
+    pub fn key_pem(&self) -> String {
+        self.shared.issuer.key().serialize_pem()
+    }
+
     /// The value of `--external-ca`.
     pub fn spec(&self) -> String {
         format!("protocol=cfssl,url={}", self.url)

@@ -123,6 +123,25 @@ fn a_swarm_goes_over_to_an_external_ca_and_back() -> Result<()> {
     ensure!(shown.trim() == ca.root_pem.trim(), "{shown}");
     all_signed(&cluster, &ca)?;
 
+    let other = cluster.hosts[0].dir().join("first.pem").display().to_string();
+    fs::write(&other, &first)?;
+    // With the root's key the managers need no external CA, until they give the key up again.
+    let key = cluster.hosts[0].dir().join("root.key");
+    fs::write(&key, ca.key_pem())?;
+    manager.rnctl(&[
+        "swarm",
+        "ca",
+        "--rotate",
+        "--ca-cert",
+        &root,
+        "--ca-key",
+        &key.display().to_string(),
+    ])?;
+    let elsewhere = ["swarm", "update", "--external-ca", &format!("{spec},cacert={other}")];
+    manager.rnctl(&elsewhere)?;
+    manager.rnctl(&rotate)?;
+    manager.says(&elsewhere, &["the managers do not have the key"])?;
+
     // Change back to a root of the managers. The external CA's root cross-signs it.
     let shown = manager.rnctl(&["swarm", "ca", "--rotate"])?;
     ensure!(shown.trim() != ca.root_pem.trim() && shown != first, "{shown}");

@@ -136,12 +136,24 @@ fn a_root_can_be_brought_along() -> Result<()> {
     manager.says(&["swarm", "ca", "--rotate", "--ca-cert", &cert], &["external CA"])?;
     let shown = manager.rnctl(&["swarm", "ca", "--rotate", "--ca-cert", &cert, "--ca-key", &key])?;
     ensure!(shown.trim() == std::fs::read_to_string(&cert)?.trim(), "{shown}");
-    manager.says(
-        &["swarm", "ca", "--rotate", "--ca-cert", &cert, "--ca-key", &key],
-        &["has the same key as the current one"],
-    )?;
-    cluster.wait_ready(2)?;
-    Ok(())
+
+    // The current root calls off a rotation, here one that a stopped node holds up after the manager has moved.
+    let issuer = || cluster.hosts[0].rnctl(&["node", "inspect", "-f", "{{.Description.TLSInfo}}", "self"]);
+    let (before, token) = (issuer()?, manager.rnctl(&["swarm", "join-token", "-q", "worker"])?);
+    let frozen = cluster.hosts[1].freeze()?;
+    manager.rnctl(&["swarm", "ca", "--rotate", "--detach"])?;
+    let comes_to = |what: &str, same: bool| {
+        wait::until(what, wait::LONG, || {
+            ensure!((issuer()? == before) == same);
+            Ok(())
+        })
+    };
+    comes_to("the manager has moved", false)?;
+    ensure!(manager.rnctl(&["swarm", "ca", "--rotate", "--ca-cert", &cert, "--ca-key", &key])? == shown);
+    comes_to("the manager is back", true)?;
+    drop(frozen);
+    ensure!(manager.rnctl(&["swarm", "join-token", "-q", "worker"])? == token);
+    cluster.wait_ready(2)
 }
 
 #[test]

@@ -9,7 +9,7 @@ use certs::{
 };
 use proto::{
     error::ApiError,
-    model::{self, Cluster, GivenRoot, RootRotation},
+    model::{Cluster, GivenRoot, RootRotation},
 };
 
 use super::{Ca, cfssl, external, sign};
@@ -29,12 +29,8 @@ enum Next {
 impl Next {
     /// Generates a root, or uses the given one.
     fn new(cluster: &Cluster, given: Option<&GivenRoot>, now: SystemTime) -> Result<Self, ApiError> {
-        let Some(GivenRoot { cert_pem, key_pem }) = given else { return Ok(Self::Own(RootCa::create(now)?)) };
-        let unusable = |e: CertError| ApiError::invalid(format!("the new root CA cannot be used: {e}"));
-        let next = match key_pem.is_empty() {
-            true => Self::Elsewhere(RootCertificate::from_pem(cert_pem).map_err(unusable)?),
-            false => Self::Own(RootCa::from_pem(cert_pem, key_pem).map_err(unusable)?),
-        };
+        let Some(given) = given else { return Ok(Self::Own(RootCa::create(now)?)) };
+        let next = Self::read(given)?;
         let root = next.certificate();
         if root.public_key() == RootCertificate::from_pem(&cluster.root_ca.cert_pem)?.public_key() {
             return Err(ApiError::invalid("the new root CA has the same key as the current one")
@@ -47,13 +43,26 @@ impl Next {
                 life.as_secs() / 86_400
             )));
         }
-        if key_pem.is_empty() && external::of_root(cluster, root).is_empty() {
+        next.with_signer(cluster)
+    }
+
+    fn read(GivenRoot { cert_pem, key_pem }: &GivenRoot) -> Result<Self, ApiError> {
+        let read = match key_pem.is_empty() {
+            true => RootCertificate::from_pem(cert_pem).map(Self::Elsewhere),
+            false => RootCa::from_pem(cert_pem, key_pem).map(Self::Own),
+        };
+        read.map_err(|e| ApiError::invalid(format!("the new root CA cannot be used: {e}")))
+    }
+
+    /// Refuses a root from which nobody could issue certificates.
+    fn with_signer(self, cluster: &Cluster) -> Result<Self, ApiError> {
+        if matches!(&self, Self::Elsewhere(root) if external::of_root(cluster, root).is_empty()) {
             return Err(ApiError::invalid(
                 "without the root CA's key, an external CA that has the key is needed",
             )
             .help("add the external CA: --external-ca protocol=cfssl,url=URL; or the key: --ca-key FILE"));
         }
-        Ok(next)
+        Ok(self)
     }
 
     fn certificate(&self) -> &RootCertificate {
@@ -85,8 +94,18 @@ pub fn begin(cluster: &Cluster, given: Option<&GivenRoot>) -> Result<RootRotatio
     Ok(next.certified(old.certify(next.certificate(), now)?))
 }
 
+/// The way back to the current root, if that is the given one.
+fn staying(cluster: &Cluster, given: Option<&GivenRoot>) -> Result<Option<RootRotation>, ApiError> {
+    let current = RootDigest::of_pem(&cluster.root_ca.cert_pem)?;
+    let same = given.map(Next::read).transpose()?.filter(|next| next.certificate().digest() == current);
+    let Some(same) = same else { return Ok(None) };
+    // The stored text, since the given one may be wrapped differently.
+    let cert_pem = cluster.root_ca.cert_pem.clone();
+    Ok(Some(RootRotation { cert_pem, ..same.with_signer(cluster)?.certified(String::new()) }))
+}
+
 impl Ca {
-    /// Like [`begin`], wherever the keys are. External CAs are tested before anything changes.
+    /// Like [`begin`], wherever the keys are, and also for the current root ([`RootRotation::stays`]). External CAs are tested before anything changes.
     ///
     /// # Errors
     /// The given root cannot be used, or an external CA does not sign what it has to.
@@ -95,17 +114,17 @@ impl Ca {
         cluster: &Cluster,
         given: Option<&GivenRoot>,
     ) -> Result<RootRotation, ApiError> {
-        let rotation = match cluster.root_ca.key_pem.is_empty() {
-            true => self.certified_elsewhere(cluster, given).await?,
-            false => begin(cluster, given)?,
+        let rotation = match staying(cluster, given)? {
+            Some(rotation) => rotation,
+            None if cluster.root_ca.key_pem.is_empty() => self.certified_elsewhere(cluster, given).await?,
+            None => begin(cluster, given)?,
         };
         if rotation.key_pem.is_empty() {
             let own = self.identity.current();
             let (node_id, role, cluster_id) = (own.node_id().clone(), own.role(), own.cluster_id().clone());
             let (_, csr_pem) = new_csr()?;
-            let root_ca =
-                model::RootCa { rotation: Some(Box::new(rotation.clone())), ..cluster.root_ca.clone() };
-            let after = Cluster { root_ca, ..cluster.clone() };
+            let mut after = cluster.clone();
+            after.root_ca.begin_rotation(&rotation);
             let subject = Subject { node_id, role, cluster_id };
             sign(&after, &own, &csr_pem, subject, StateVersion::default()).await?;
         }
@@ -189,7 +208,7 @@ pub fn plan(state: &State) -> Plan {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use proto::model::Timestamp;
+    use proto::model::{self, Timestamp};
 
     use super::*;
     use crate::{store::command::Outcome, tests::fixture};

@@ -163,6 +163,24 @@ pub struct RootRotation {
     pub moved: BTreeSet<NodeId>,
 }
 
+impl RootRotation {
+    /// Whether it leads to the current root, which needs no cross-signature. It takes effect at once: the managers get the
+    /// root's key or give it up, and a rotation in progress is called off.
+    pub fn stays(&self) -> bool {
+        self.cross_pem.is_empty()
+    }
+}
+
+impl RootCa {
+    /// Begins a rotation, instead of one in progress.
+    pub fn begin_rotation(&mut self, rotation: &RootRotation) {
+        match rotation.stays() {
+            true => (self.key_pem, self.rotation) = (rotation.key_pem.clone(), None),
+            false => self.rotation = Some(Box::new(rotation.clone())),
+        }
+    }
+}
+
 impl std::fmt::Debug for RootRotation {
     // Keys must not appear in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -44,10 +44,12 @@ impl Applying<'_> {
 
     pub(super) fn begin_root_rotation(&mut self, rotation: &RootRotation) -> Outcome {
         let cluster = self.cluster()?;
-        if rotation.cert_pem == cluster.root_ca.cert_pem {
-            return refuse("the swarm has this root CA already");
+        match (rotation.stays(), rotation.cert_pem == cluster.root_ca.cert_pem) {
+            (false, true) => return refuse("the swarm has this root CA already"),
+            (true, false) => return refuse("the swarm has changed to another root CA meanwhile"),
+            _ => {}
         }
-        self.update(cluster, |c| c.root_ca.rotation = Some(Box::new(rotation.clone())));
+        self.update(cluster, |c| c.root_ca.begin_rotation(rotation));
         Ok(())
     }
 
