@@ -110,13 +110,8 @@ fn a_service_on_the_hosts_network_is_its_nodes_own() -> Result<()> {
     };
     manager.rnctl(&["network", "create", "-d", "overlay", "app"])?;
     let create = ["service", "create", "-d", "--name", "own", "--network", "host"];
-    for (more, words) in [
-        (&["--publish", "8080:80"][..], &["service own", "port 80", "network host"][..]),
-        (&["--network", "app"], &["service own", "combined", "(app)"]),
-        (&["--sysctl", "net.core.somaxconn=64"], &["service own", "net.core.somaxconn", "not allowed"]),
-    ] {
-        manager.says(&[&create[..], more, &[IMAGE]].concat(), words)?;
-    }
+    let sysctl = [&create[..], &["--sysctl", "net.core.somaxconn=64", IMAGE]].concat();
+    manager.says(&sysctl, &["service own", "net.core.somaxconn", "not allowed"])?;
 
     cluster.service(&["--name", "own", "--network", "host", "--mode", "global"])?;
     cluster.wait_running("own", 2)?;
@@ -142,12 +137,22 @@ fn a_service_on_the_hosts_network_is_its_nodes_own() -> Result<()> {
     cluster.wait_running("own", 2)?;
     ensure!(on(&cluster.hosts[1])? == before, "another container");
 
-    // The update must stop the old task first, because both use port 80 of the node.
-    cluster.update(&["--network-rm", "host", "--network-add", "app", "own"])?;
-    cluster.wait_update("own", "completed")?;
-    let gone = probe::get_from(&cluster.client.path(), SocketAddr::new(cluster.hosts[0].v4(), 80), "/");
-    ensure!(gone.is_err(), "{gone:?}");
-    Ok(())
+    // Beside a port of the mesh or another network, `host` has no effect.
+    let leaves_host = |flag: &str, value: &str| {
+        let said = cluster.manager().try_rnctl(&["service", "update", flag, value, "own"])?;
+        let warned = String::from_utf8_lossy(&said.stderr).contains("network host has no effect");
+        ensure!(said.status.success() && warned, "{said:?}");
+        cluster.wait_update("own", "completed")?;
+        let gone = probe::get_from(&cluster.client.path(), SocketAddr::new(cluster.hosts[0].v4(), 80), "/");
+        ensure!(gone.is_err(), "{gone:?}");
+        Ok(())
+    };
+    leaves_host("--publish-add", "8080:80")?;
+    cluster.wait_answers(8080)?;
+    cluster.update(&["--publish-rm", "80", "own"])?;
+    cluster.wait_answers(80)?;
+    leaves_host("--network-add", "app")?;
+    cluster.tasks_reach_each_other("own")
 }
 
 /// `swarm init --default-addr-pool` and `--data-path-port`.

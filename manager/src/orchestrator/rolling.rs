@@ -81,8 +81,11 @@ fn needs_other_ports(task: &Task, service: &Service) -> bool {
         ports.sort();
         ports
     };
-    let lacks_mesh = service.spec.uses_ingress() && allocation.ingress_addrs.is_empty();
-    lacks_mesh || host(&allocation.ports) != host(&service.spec.endpoint.ports)
+    let has_mesh = !allocation.ingress_addrs.is_empty();
+    let lacks_mesh = service.spec.uses_ingress() && !has_mesh;
+    // The mesh has kept the task out of its node's own network.
+    let moves_to_host = service.spec.is_on_host_network() && has_mesh;
+    lacks_mesh || moves_to_host || host(&allocation.ports) != host(&service.spec.endpoint.ports)
 }
 
 /// Advances the update of a service. `slots` are all that stay; `quiet` are those that nothing else happened to in this

@@ -92,17 +92,18 @@ fn trim_service(level: Level, spec: &mut ServiceSpec) {
 
 /// A feature that the command uses, in the plural, and the level that brought it.
 fn feature(command: &Command) -> Option<(&'static str, Level)> {
-    const ON_BRIDGE: (&str, Level) = ("services on the network bridge", Level::NODE_KEYS);
+    let of_level_2 = match command {
+        Command::CreateService(service) => of_service_at_2(&service.spec),
+        Command::SetServiceSpec { spec, .. } => of_service_at_2(spec),
+        Command::AddNodeKey { .. } => Some("recorded keys of nodes"),
+        Command::BeginRootRotation(rotation) if rotation.stays() => Some("rotations to the current root CA"),
+        _ => None,
+    };
+    if let Some(feature) = of_level_2 {
+        return Some((feature, Level::NODE_KEYS));
+    }
     let of_level_1 = match command {
         Command::Once(_, change) => return feature(change),
-        Command::CreateService(service) if service.spec.task.is_on_default_bridge() => {
-            return Some(ON_BRIDGE);
-        }
-        Command::SetServiceSpec { spec, .. } if spec.task.is_on_default_bridge() => return Some(ON_BRIDGE),
-        Command::AddNodeKey { .. } => return Some(("recorded keys of nodes", Level::NODE_KEYS)),
-        _ if task_spec(command).is_some_and(has_seccomp_profile) => {
-            return Some(("seccomp profiles", Level::NODE_KEYS));
-        }
         Command::CreateSecret(_) | Command::SetSecretLabels { .. } | Command::RemoveSecret(_) => {
             Some("secrets")
         }
@@ -130,6 +131,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetUnlockKey(_)
         | Command::SetNetworkKeys { .. }
         | Command::CreateNode(_)
+        | Command::AddNodeKey { .. }
         | Command::SetNodeSpec { .. }
         | Command::RemoveNode(_)
         | Command::SetNodeRaft { .. }
@@ -153,17 +155,16 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
     Some((of_level_1?, Level::SECRETS))
 }
 
-/// The spec for tasks that a command brings.
-fn task_spec(command: &Command) -> Option<&TaskSpec> {
-    match command {
-        Command::CreateService(service) => Some(&service.spec.task),
-        Command::SetServiceSpec { spec, .. } => Some(&spec.task),
-        _ => None,
-    }
-}
-
-fn has_seccomp_profile(spec: &TaskSpec) -> bool {
-    !matches!(spec.container.machine.confinement.seccomp, None | Some(SeccompProfile::Unconfined))
+fn of_service_at_2(spec: &ServiceSpec) -> Option<&'static str> {
+    let seccomp = &spec.task.container.machine.confinement.seccomp;
+    first_used([
+        (spec.task.is_on_default_bridge(), "services on the network bridge"),
+        (
+            spec.ignores_host_network(),
+            "services on the network host beside other networks or the routing mesh",
+        ),
+        (!matches!(seccomp, None | Some(SeccompProfile::Unconfined)), "seccomp profiles"),
+    ])
 }
 
 fn first_used<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {

@@ -274,6 +274,16 @@ impl ServiceSpec {
     pub fn uses_ingress(&self) -> bool {
         self.endpoint.uses_ingress()
     }
+
+    /// Whether its tasks use their nodes' own networks.
+    pub fn is_on_host_network(&self) -> bool {
+        self.task.is_on_host_network(self.uses_ingress())
+    }
+
+    /// Whether it names that network in vain.
+    pub fn ignores_host_network(&self) -> bool {
+        self.task.names_host_network() && !self.is_on_host_network()
+    }
 }
 
 impl EndpointSpec {

@@ -233,9 +233,15 @@ pub const GATEWAY_NETWORK: &str = "rn_gwbridge";
 pub const NO_NETWORK: &str = "none";
 
 impl TaskSpec {
-    /// Whether the task uses its node's own network.
-    pub fn is_on_host_network(&self) -> bool {
+    /// Whether it names its node's own network. That has no effect beside another network, or beside ports of the routing
+    /// mesh, as in Docker 26.
+    pub fn names_host_network(&self) -> bool {
         self.networks.iter().any(|n| n.target == HOST_NETWORK)
+    }
+
+    /// Whether the task uses its node's own network, given whether it has ports of the routing mesh.
+    pub fn is_on_host_network(&self, uses_ingress: bool) -> bool {
+        self.names_host_network() && self.networks.len() == 1 && !uses_ingress
     }
 
     /// Whether the task is connected to its node's default bridge.

@@ -292,7 +292,7 @@ impl Workload {
             name: task.name(),
             spec,
             limits: task.spec.limits,
-            host_network: task.spec.is_on_host_network(),
+            host_network: task.spec.is_on_host_network(!allocation.ingress_addrs.is_empty()),
             endpoints: numbers.zip(allocation.attachments).map(endpoint).collect(),
             ingress_addrs: allocation
                 .ingress_addrs

@@ -129,13 +129,10 @@ fn check_endpoint(object: &str, endpoint: &EndpointSettings) -> Result<(), ApiEr
              {network}, where it has no interface of its own"
         )));
     }
-    for alias in aliases.iter().chain(endpoint.links.iter().map(|link| &link.alias)) {
-        if !rules::is_alias(alias) {
-            return Err(ApiError::invalid(format!(
-                "{object}: network alias {alias:?} is not a valid DNS name"
-            ))
-            .help("use letters, digits, '-' and '_'; begin and end with a letter or digit"));
-        }
+    // An alias may be any text, but that of a link becomes part of a line in /etc/hosts.
+    if let Some(link) = endpoint.links.iter().find(|link| link.alias.contains(char::is_control)) {
+        return Err(ApiError::invalid(format!("{object}: invalid alias {:?} of a link", link.alias))
+            .help("write it without line breaks or other control characters"));
     }
     link_local.iter().try_for_each(|addr| rules::interface::link_local(*addr))
 }
@@ -261,6 +258,10 @@ mod tests {
         check(&host).unwrap();
         host.networks[0].links = vec!["a:b".parse().unwrap()];
         assert!(refused(&host).contains("host type networking can't be used with links"));
+        let linked =
+            |link: &str| EndpointSettings { links: vec![link.parse().unwrap()], ..endpoint("bridge") };
+        check(&on(&[linked("db:_db")])).unwrap();
+        assert!(refused(&on(&[linked("db:a\n10.0.0.1 b")])).contains("invalid alias"));
         let odd = EndpointSettings { driver_opts: [("a".into(), "b".into())].into(), ..endpoint("app") };
         check(&on(&[odd])).unwrap();
         let named = |network: &str| EndpointSettings {

@@ -73,12 +73,6 @@ pub fn is_dns_label(name: &str) -> bool {
         && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
 
-/// Whether this can be a network alias: DNS labels, optionally preceded by `*.`, which matches all names with that ending
-/// that do not exist otherwise.
-pub fn is_alias(name: &str) -> bool {
-    name.strip_prefix("*.").unwrap_or(name).split('.').all(is_dns_label)
-}
-
 /// Checks everything but the image name, which the runtime no longer needs when it creates a container. `on_host` means that
 /// the container uses the host's network.
 ///

@@ -148,7 +148,7 @@ pub fn callers(state: &State, object: &str, spec: &ServiceSpec) -> Result<(), Ap
         Err(ApiError::invalid(format!("{object}: {why}"))
             .help("leave out --isolate and --allow-from, or use an overlay network"))
     };
-    if spec.task.is_on_host_network() {
+    if spec.is_on_host_network() {
         return refuse(
             "access to tasks in their node's own network can only be restricted by the node's firewall",
         );

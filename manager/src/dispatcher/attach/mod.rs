@@ -68,7 +68,7 @@ pub fn plan(state: &State, node: &NodeId, request: Request) -> Result<Task, ApiE
         if attachments.iter().any(|a: &Attachment| a.network == network.id) {
             return Err(ApiError::invalid(format!("network {} is given twice", network.spec.name)));
         }
-        if wanted.aliases.iter().map(|alias| alias.len() + 3).sum::<usize>() > ALIAS_BYTES {
+        if serde_json::json!(wanted.aliases).to_string().len() > ALIAS_BYTES {
             return Err(ApiError::invalid(format!(
                 "network {}: the container's {} aliases take more than {ALIAS_BYTES} bytes",
                 network.spec.name,

@@ -92,6 +92,11 @@ fn features_of_a_higher_level_are_refused() {
     unconfined.spec.task.container.machine.confinement.apparmor = Some(proto::model::UNCONFINED.into());
     let plain = Command::CreateService(Box::new(service(1, &[], Vec::new())));
     assert_eq!(level::fit(Level::SECRETS, Command::CreateService(Box::new(unconfined))), Ok(plain));
+    let mut beside = service(1, &[1, 2], Vec::new());
+    beside.spec.task.networks[0].target = "host".into();
+    for command in [Command::CreateService(Box::new(beside)), Command::BeginRootRotation(Box::default())] {
+        assert!(level::fit(Level::SECRETS, command).is_err());
+    }
     assert_eq!(level::rules(Level::NEWEST), RULES);
 }
 

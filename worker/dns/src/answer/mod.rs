@@ -24,7 +24,8 @@ pub enum Answer {
 
 /// Answers a question as seen from `networks`. `turn` rotates lists of addresses, so that clients use different ones.
 pub fn answer(table: &ServiceTable, networks: &[NetworkId], query: &Query, turn: usize) -> Answer {
-    if query.query_class() != DNSClass::IN {
+    // An empty alias, which an unset variable leaves in a stack file, does not stand for the root.
+    if query.query_class() != DNSClass::IN || query.name().is_root() {
         return Answer::Forward;
     }
     if query.query_type() == RecordType::PTR {

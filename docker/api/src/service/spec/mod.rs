@@ -415,7 +415,12 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
     });
     let log_driver = spec.task.container.log_driver.as_ref().and_then(model::LogDriver::warning);
     let preferences = spec.task.placement.preferences.iter().filter(idle).map(warning);
-    preferences.chain(of_networks).chain(named).chain(log_driver).collect()
+    let host = spec.ignores_host_network().then(|| {
+        "network host has no effect beside other networks or ports of the routing mesh: leave those out to run \
+         tasks in their node's own network"
+            .to_owned()
+    });
+    preferences.chain(host).chain(of_networks).chain(named).chain(log_driver).collect()
 }
 
 /// Default time limit for stopping a task.

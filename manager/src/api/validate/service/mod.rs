@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proto::{
     error::ApiError,
     model::{
-        Config, EndpointSpec, HOST_NETWORK, Network, NetworkAttachmentConfig, PublishMode, ReplicatedJob,
-        Secret, Service, ServiceId, ServiceMode, ServiceSpec, UpdateConfig,
+        Config, EndpointSpec, Network, NetworkAttachmentConfig, ReplicatedJob, Secret, Service, ServiceId,
+        ServiceMode, ServiceSpec, UpdateConfig,
     },
     rules,
     template::Context,
@@ -86,7 +86,7 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     let filled_in = Context::example(&spec.name, &spec.labels).container(&spec.task.container);
     let filled_in = filled_in.map_err(|why| ApiError::invalid(format!("{object}: {why}")))?;
     rules::image(&object, &filled_in.image)?;
-    rules::container(&object, &filled_in, spec.task.is_on_host_network())?;
+    rules::container(&object, &filled_in, spec.is_on_host_network())?;
     rules::resources(&object, &spec.task.limits, &spec.task.reservations)?;
     rules::shares(&object, &spec.task.container.machine.shares, &spec.task.limits)?;
     placement(&object, &spec)?;
@@ -116,7 +116,6 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     super::file::references::<Secret>(state, &object, &mut spec.task.container.secrets)?;
     super::file::references::<Config>(state, &object, &mut spec.task.container.configs)?;
     super::vip::check(state, own.map(|s| &s.id), &object, &spec)?;
-    host_network(state, &object, &spec)?;
     ports::callers(state, &object, &spec)?;
     Ok(spec)
 }
@@ -202,43 +201,7 @@ fn networks(state: &State, object: &str, configs: &mut [NetworkAttachmentConfig]
             ))
             .help("an alias such as *.example stands for all names with that ending"));
         }
-        for alias in &configs[i].aliases {
-            if !rules::is_alias(alias) {
-                return Err(ApiError::invalid(format!(
-                    "{object}: alias {alias:?} on network {} is not a valid DNS name",
-                    network.spec.name
-                ))
-                .help("use names such as db, db.example, or *.example for all names with that ending"));
-            }
-        }
         configs[i].target = id.to_owned();
-    }
-    Ok(())
-}
-
-/// Checks a service on its nodes' host network. Its tasks cannot be on other networks, not even that of the
-/// routing mesh.
-fn host_network(state: &State, object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {
-    if !spec.task.is_on_host_network() {
-        return Ok(());
-    }
-    if let [first, second, ..] = spec.task.networks.as_slice() {
-        let other = if first.target == HOST_NETWORK { second } else { first };
-        return Err(ApiError::invalid(format!(
-            "{object}: network host cannot be combined with another network ({})",
-            state.networks.get(other.target.as_str()).map_or(other.target.as_str(), |n| &n.spec.name)
-        ))
-        .help(
-            "use only one of the two; tasks in their node's own network can reach other services at their \
-             published ports",
-        ));
-    }
-    if let Some(port) = spec.endpoint.ports.iter().find(|port| port.mode == PublishMode::Ingress) {
-        return Err(ApiError::invalid(format!(
-            "{object}: port {} cannot be published through the routing mesh with network host",
-            port.target
-        ))
-        .help("leave it out, or use mode=host: the program's ports are already open on its node"));
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proto::{
     error::Kind,
     model::{
-        ContainerSpec, FailureAction, Meta, NetworkId, NetworkSpec, Placement, PortConfig, Resources,
-        Revision, TaskSpec,
+        ContainerSpec, FailureAction, Meta, NetworkId, NetworkSpec, Placement, PortConfig, PublishMode,
+        Resources, Revision, TaskSpec,
     },
 };
 
@@ -100,20 +100,12 @@ fn each_mistake_is_named() {
     assert!(
         messages(|s| s.task.networks = vec![attachment("host"), attachment("host")]).contains("given twice")
     );
-    assert!(messages(|s| s.task.networks = vec![attachment("app"), attachment("host")]).contains("combined"));
     assert!(
         messages(|s| {
             s.task.networks = vec![attachment("host")];
             s.task.container.sysctls.insert("net.core.somaxconn".into(), "1024".into());
         })
         .contains("\"net.core.somaxconn\" not allowed in host network namespace")
-    );
-    assert!(
-        messages(|s| {
-            s.task.networks =
-                vec![NetworkAttachmentConfig { aliases: vec!["a b".into()], ..attachment("app") }];
-        })
-        .contains("alias")
     );
     assert!(
         messages(|s| s.task.placement.constraints = vec!["node.role".into()]).contains("invalid constraint")

@@ -158,7 +158,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let container = Context::example(&spec.name, &spec.labels).container(&task.container);
     let container = container.map_err(|why| ApiError::invalid(format!("{object}: {why}")))?;
     rules::image(&object, &container.image)?;
-    rules::container(&object, &container, task.is_on_host_network())?;
+    rules::container(&object, &container, made.is_on_host_network())?;
     rules::resources(&object, &task.limits, &task.reservations)?;
     rules::shares(&object, &task.container.machine.shares, &task.limits)
 }
