@@ -18,14 +18,12 @@ fn a_container_is_put_on_networks_and_taken_off_them_at_rest_and_running() -> Re
 
     // Like docker-compose: disconnect the container, and connect it again with an alias and an address.
     host.docker(&["network", "disconnect", "front", "one"])?;
-    host.docker_says(&["start", "one"], 1, &["has no network"])?;
     host.docker(&["network", "connect", "--alias", "db", "--ip", "10.9.1.77", "front", "one"])?;
     let back = host.docker(&["network", "inspect", "--format", "{{.Id}}", "back"])?;
     host.docker(&["network", "connect", &back, "one"])?;
 
     let error = "Error response from daemon";
     for (args, words) in [
-        (["connect", "nosuch", "one"], "network nosuch not found"),
         (["connect", "front", "nosuch"], "No such container: nosuch"),
         (["connect", "closed", "one"], "not manually attachable"),
         (["connect", "ingress", "one"], "routing mesh"),

@@ -126,15 +126,19 @@ fn leaving_the_swarm_takes_its_networks_from_a_container() -> Result<()> {
     let cluster = attached(1, &[0])?;
     let host = cluster.manager();
     ensure!(inspect(host, "c1", "{{json .NetworkSettings.Networks.ovnet}}")? != "null");
+    host.rnctl(&["create", "--name", "idle", "--network", "ovnet", IMAGE, "true"])?;
     host.rnctl(&["swarm", "leave", "--force"])?;
     let left = inspect(host, "c1", "{{json .NetworkSettings.Networks}}")?;
     ensure!(!left.contains("ovnet"), "{left}");
     ensure!(!networks(host)?.contains(&"ovnet".to_owned()));
     ensure!(running(host, "c1")?, "it goes on");
+    ensure!(!host.exec("c1", &["ip", "link"])?.contains("eth"));
+    host.rnctl(&["network", "connect", "bridge", "c1"])?;
+    host.exec("c1", &["ping", "-c", "1", "172.17.0.1"])?;
     host.rnctl(&["stop", "-t", "1", "c1"])?;
     ensure!(!running(host, "c1")?);
-    host.says(&["start", "c1"], &["no network"])?;
-    host.rnctl(&["rm", "c1"])?;
+    host.says(&["start", "idle"], &["network ovnet not found"])?;
+    host.rnctl(&["rm", "c1", "idle"])?;
     ensure!(host.rnctl(&["ps", "-a", "-q"])?.is_empty());
     Ok(())
 }

@@ -212,3 +212,27 @@ fn bridges_survive_a_restart_a_swarm_and_a_reboot() -> Result<()> {
     ensure!(!links.contains("br-") && !links.contains("rnb"), "something is left: {links}");
     Ok(())
 }
+
+#[test]
+fn container_starts_without_a_network_and_is_connected_to_one_before_it_exists() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let (host, client) = (&mut cluster.hosts[0], Client::Rnctl);
+    client.run(host, &format!("create --name one -p 8080:80 {IMAGE} rn-testd"))?;
+    client.run(host, "network disconnect bridge one")?;
+    client.run(host, "start one")?;
+    host.wait_served("one")?;
+    ensure!(!client.run(host, "exec one ip link")?.contains("eth"));
+    ensure!(client.run(host, "port one")?.is_empty());
+    client.fails(host, "network connect later one", "network later not found")?;
+
+    client.run(host, &format!("create --name two {IMAGE} sleep 600"))?;
+    client.run(host, "network connect --alias db later two")?;
+    client.fails(host, "start two", "later not found")?;
+    host.stop(Signal::SIGTERM)?;
+    host.start()?;
+    client.run(host, "network create later")?;
+    client.run(host, "start two")?;
+    client.run(host, "network connect later one")?;
+    ensure!(client.pings(host, "one", "db"));
+    probe::is_open(&cluster.client.path(), cluster.hosts[0].at(8080)[0])
+}

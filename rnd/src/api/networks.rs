@@ -1,7 +1,12 @@
 //! Networks of the swarm and of this machine.
 
-use axum::{extract::State, response::Response};
+use axum::{
+    RequestExt,
+    extract::{Request, State},
+    response::Response,
+};
 use docker_api::{
+    error::PAGE_NOT_FOUND,
     network::{
         self, NetworkCreateRequest, NetworkPruneResponse,
         connect::{Connect, Disconnect},
@@ -10,7 +15,10 @@ use docker_api::{
 };
 use http::StatusCode;
 use node::engine::Engine;
-use proto::model::{IpamConfig, Network, NetworkScope, Timestamp};
+use proto::{
+    error::{ApiError, Kind},
+    model::{IpamConfig, Network, NetworkScope, Timestamp},
+};
 use serde_json::Value;
 
 use super::{
@@ -76,30 +84,43 @@ pub async fn update(
     json(&network::network(&networks.add_subnets(key, subnets).await?))
 }
 
-/// `POST /networks/{id}/connect`.
-pub async fn connect(
+/// `POST /networks/{id}/connect` and `/disconnect`. A network's name may contain slashes.
+pub async fn to_one(
     State(networks): State<Networks>,
     State(engine): State<Engine>,
-    Key(key): Key,
-    Json(body): Json<Value>,
+    Key(rest): Key,
+    request: Request,
 ) -> Answer {
-    let connect = Connect::read(body)?;
-    let target = networks.find(key).await?;
-    let id = engine.containers().by_hand(&connect.container)?;
-    target.check_attachable()?;
-    let endpoint =
-        connect.endpoint_config.on(target.name_in(&engine.containers().inspect(&id)?.definition))?;
-    engine.containers().connect(&id, endpoint).await?;
+    match rest.rsplit_once('/') {
+        Some((key, "connect")) => {
+            let Json(body) = request.extract::<Json<Value>, _>().await?;
+            connect(&networks, &engine, key.to_owned(), Connect::read(body)?).await
+        }
+        Some((key, "disconnect")) => {
+            let Json(body) = request.extract::<Json<Disconnect>, _>().await?;
+            disconnect(&networks, &engine, key.to_owned(), body).await
+        }
+        _ => Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
+    }
+}
+
+async fn connect(networks: &Networks, engine: &Engine, key: String, body: Connect) -> Answer {
+    let id = engine.containers().by_hand(&body.container)?;
+    let container = engine.containers().inspect(&id)?;
+    let name = match networks.find(key.clone()).await {
+        Ok(target) => {
+            target.check_attachable()?;
+            target.name_in(&container.definition)
+        }
+        // It has to exist by the container's next start.
+        Err(error) if error.kind == Kind::NotFound && !container.run.state.is_active() => key,
+        Err(error) => return Err(error.into()),
+    };
+    engine.containers().connect(&id, body.endpoint_config.on(name)?).await?;
     Ok(Response::default())
 }
 
-/// `POST /networks/{id}/disconnect`.
-pub async fn disconnect(
-    State(networks): State<Networks>,
-    State(engine): State<Engine>,
-    Key(key): Key,
-    Json(body): Json<Disconnect>,
-) -> Answer {
+async fn disconnect(networks: &Networks, engine: &Engine, key: String, body: Disconnect) -> Answer {
     body.check()?;
     let id = engine.containers().by_hand(&body.container)?;
     let names = match networks.find(key.clone()).await {

@@ -52,16 +52,17 @@ pub(super) enum SwarmAccess {
 }
 
 impl Containers {
-    /// The workloads of running containers that are on local networks, or whose attachments are among
-    /// `assigned`. Their sandboxes are kept when a membership begins or when there is none.
+    /// The workloads of running containers that are on local networks or on none, or whose attachments are
+    /// among `assigned`. Their sandboxes are kept when a membership begins or when there is none.
     pub fn returning(&self, assigned: &Assigned) -> Vec<Arc<Workload>> {
         let alive = self.0.runtime.list().into_iter().filter(|c| is_alive(&c.state));
         let known = alive.filter_map(|container| {
             let seen = self.watch(&container.record.id)?.borrow().clone();
             let task = seen.definition.task.as_ref().and_then(|task| assigned.tasks.get(task));
-            Some(Arc::new(run::running(&seen.definition, task.map(|task| &**task), &container.record)))
+            let workload = run::running(&seen.definition, task.map(|task| &**task), &container.record);
+            (!workload.endpoints.is_empty() || seen.definition.networks.is_empty())
+                .then(|| Arc::new(workload))
         });
-        let known = known.filter(|workload| !workload.endpoints.is_empty());
         known.chain(self.0.cni.returning(assigned)).collect()
     }
 

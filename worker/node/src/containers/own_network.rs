@@ -14,7 +14,7 @@ use runtime::{NameServers, Runtime};
 use super::guest;
 use crate::tasks::{Network, NetworkError, TaskNetwork};
 
-/// The host's network. Also what remains for a container whose swarm's networks are gone.
+/// The host's network.
 pub(super) struct OwnNetwork;
 
 /// Its `/etc/resolv.conf` lists the machine's name servers, although it cannot reach them.
@@ -28,11 +28,8 @@ fn isolated(netns: PathBuf) -> TaskNetwork {
 
 #[async_trait]
 impl Network for OwnNetwork {
-    async fn up(&self, workload: &Arc<Workload>, _: &ContainerId) -> Result<TaskNetwork, NetworkError> {
-        if workload.host_network {
-            return Ok(TaskNetwork::default());
-        }
-        Err(NetworkError::LeftSwarm)
+    async fn up(&self, _: &Arc<Workload>, _: &ContainerId) -> Result<TaskNetwork, NetworkError> {
+        Ok(TaskNetwork::default())
     }
 
     async fn created(&self, _: &Arc<Workload>, _: &ContainerId) {}

@@ -38,8 +38,6 @@ pub(super) struct Run {
     /// When it is killed, after it was told to stop.
     pub(super) kill_at: Option<Instant>,
     pub(super) up: bool,
-    /// It has a network namespace to which interfaces can be added.
-    pub(super) has_sandbox: bool,
 }
 
 impl Run {
@@ -65,10 +63,9 @@ impl Run {
             NetworkMode::Container(other) => {
                 Arc::new(OthersNetwork::new(containers.clone(), other.to_owned()))
             }
-            NetworkMode::Networks if !workload.endpoints.is_empty() => shared.network.clone(),
-            NetworkMode::Networks | NetworkMode::Host => Arc::new(OwnNetwork),
+            NetworkMode::Networks => shared.network.clone(),
+            NetworkMode::Host => Arc::new(OwnNetwork),
         };
-        let has_sandbox = !workload.endpoints.is_empty();
         let defaults = shared.defaults.clone();
         let deps =
             Deps::new(node, defaults, shared.runtime.clone(), network, gossip, Arc::new(sink), assigned);
@@ -76,7 +73,7 @@ impl Run {
         let settling = containers.settling().clone().filter(|_| up);
         let actor = AbortOnDropHandle::new(supervise(deps, workload.clone(), wished, found, settling));
         let (began, kill_at) = (Instant::now(), None);
-        Self { workload, desired, statuses, actor, swarm, began, kill_at, up, has_sandbox }
+        Self { workload, desired, statuses, actor, swarm, began, kill_at, up }
     }
 
     /// The task that holds its addresses on the swarm's networks, if any.

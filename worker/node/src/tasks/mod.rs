@@ -124,12 +124,6 @@ pub enum NetworkError {
     /// It has no interfaces of its own.
     #[error("a container without its own network namespace cannot be connected to networks")]
     Fixed,
-    /// Its networks belonged to a swarm that this node has left.
-    #[error(
-        "the container has no network: its networks belonged to a swarm that this node has left; create it \
-         again"
-    )]
-    LeftSwarm,
 }
 
 impl From<NetworkError> for ApiError {
@@ -137,7 +131,7 @@ impl From<NetworkError> for ApiError {
         match error {
             NetworkError::Sandbox(error) => error.into(),
             NetworkError::LocalNetwork(error) | NetworkError::Joining(error) => error,
-            NetworkError::Fixed | NetworkError::LeftSwarm => Self::precondition(error.to_string()),
+            NetworkError::Fixed => Self::precondition(error.to_string()),
             NetworkError::NoHostGateway => {
                 Self::internal(error.to_string()).help("set host-gateway-ips in the daemon's settings")
             }

@@ -428,7 +428,10 @@ impl State {
                 .collect(),
             gateway_addrs: sandbox.gateway.iter().flat_map(|l| &l.addrs).map(|a| a.addr).collect(),
             host_ports: wanted.map(|s| s.host_ports.clone()).unwrap_or_default(),
-            is_internal: !networks.is_empty() && networks.iter().all(|n| n.spec.internal),
+            is_internal: match networks.is_empty() {
+                true => sandbox.gateway.is_none(),
+                false => networks.iter().all(|n| n.spec.internal),
+            },
             interfaces: sandbox.interfaces.iter().chain(&sandbox.gateway).cloned().collect(),
         })
     }

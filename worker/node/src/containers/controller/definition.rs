@@ -36,7 +36,7 @@ impl ContainerController {
         if renamed.is_err() {
             self.definition.name = before;
             self.save();
-        } else if let Some(run) = self.run.as_ref().filter(|run| run.has_sandbox && run.up) {
+        } else if let Some(run) = self.run.as_ref().filter(|run| run.up && self.definition.has_sandbox()) {
             // Local networks resolve the new name at once.
             let workload = Workload { name: self.definition.name.clone(), ..(*run.workload).clone() };
             if let Err(error) = self.rewire(workload).await {

@@ -6,13 +6,10 @@ use runtime::Container;
 use tokio::time::Instant;
 
 use super::ContainerController;
-use crate::{
-    containers::{
-        is_alive,
-        membership::SwarmAccess,
-        run::{released, running},
-    },
-    tasks::Network as _,
+use crate::containers::{
+    is_alive,
+    membership::SwarmAccess,
+    run::{released, running},
 };
 
 /// After a membership has begun, no container is started automatically for this long.
@@ -64,22 +61,19 @@ impl ContainerController {
         if let Some(run) = self.run.take()
             && let Some((swarm, task)) = run.attachment().map(|(swarm, task)| (swarm.clone(), task.clone()))
         {
-            let id = run.workload.id.clone();
             drop(run);
-            // Local networks stay connected.
-            if self.definition.interfaces.iter().all(|i| i.local.is_none()) {
-                self.containers.0.network.down(&id).await;
-            }
             swarm.reports.report(task, released("the node has left the swarm"));
         }
         self.definition.task = None;
         self.definition.interfaces.retain(|i| i.local.is_some());
-        let own = self.containers.0.networks.clone();
-        self.definition.networks.retain(|n| own.find(&n.network).is_some());
+        // One that does not run keeps their names, and needs such networks again to start.
+        if alive.is_some() {
+            let own = self.containers.0.networks.clone();
+            self.definition.networks.retain(|n| own.find(&n.network).is_some());
+        }
         self.save();
-        match alive {
-            Some(container) => self.adopt_here(container),
-            None => self.restart_at = self.restart_at.filter(|_| !self.definition.networks.is_empty()),
+        if let Some(container) = alive {
+            self.adopt_here(container);
         }
     }
 }

@@ -26,8 +26,7 @@ impl ContainerController {
     pub(super) fn needs_swarm(&self) -> bool {
         let networks = &self.containers.0.networks;
         let is_own = |name: &str| networks.find(name).is_some();
-        let on = &self.definition.networks;
-        self.definition.has_sandbox() && (on.is_empty() || !on.iter().all(|n| is_own(&n.network)))
+        self.definition.has_sandbox() && !self.definition.networks.iter().all(|n| is_own(&n.network))
     }
 
     /// Assigns an interface on each of its networks.
@@ -163,14 +162,14 @@ impl ContainerController {
     fn changeable(&self) -> Result<&Run, ApiError> {
         let name = &self.definition.name;
         match &self.run {
-            Some(run) if run.up && run.has_sandbox => Ok(run),
-            Some(run) if !run.has_sandbox => Err(ApiError::precondition(format!(
+            Some(_) if !self.definition.has_sandbox() => Err(ApiError::precondition(format!(
                 "container {name} runs without a network, which can only change while it is stopped"
             ))
             .help(format!(
                 "stop it first: rnctl stop {name}; then disconnect it from network none, if necessary, and \
                  connect it to others"
             ))),
+            Some(run) if run.up => Ok(run),
             _ => Err(self.in_transition()),
         }
     }

@@ -77,7 +77,7 @@ impl ContainerController {
         }
         let access = self.access.borrow().clone();
         match access {
-            SwarmAccess::Member(swarm) if !self.definition.networks.is_empty() => {
+            SwarmAccess::Member(swarm) => {
                 self.attaching = Some(NetworkAttach::begin(swarm, &self.definition));
             }
             _ => self.failed(without_network(&self.definition)),
@@ -211,14 +211,6 @@ impl ContainerController {
 /// The error if it needs the swarm's networks and there is no swarm.
 fn without_network(definition: &Definition) -> ApiError {
     let names: Vec<&str> = definition.networks.iter().map(|n| n.network.as_str()).collect();
-    if names.is_empty() {
-        return ApiError::precondition(format!(
-            "container {} has no network: it was disconnected, or its networks belonged to a swarm that \
-             this node has left",
-            definition.name
-        ))
-        .help("create it again with --network");
-    }
     ApiError::not_found(format!("network {} not found", names.join(", ")))
         .help("create it: rnctl network create; for attachable overlays, this node must be in a swarm")
 }
