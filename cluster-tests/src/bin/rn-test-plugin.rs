@@ -3,7 +3,9 @@
 //! Each network is a Linux bridge, and each container is connected to it by a veth pair. The parts of a swarm's network
 //! are connected by VXLAN between the machines that the daemon has announced. Devices are created with `ip` and named
 //! after the ids in the requests, so a restarted plugin finds them again. `--opt lie=WHAT` and `--ipam-opt lie=WHAT`
-//! make the plugin misbehave.
+//! make the plugin misbehave. On a network without subnets it chooses addresses itself, unless `--opt addresses=none`.
+//!
+//! `rn-test-plugin FILE tls` listens on TCP with mutual TLS, and writes its description to the JSON file.
 //!
 //! `rn-test-plugin SOCKET volumes DIR` is a volume driver instead. Its volumes are in `DIR/volumes`, and `DIR/mounts` has a
 //! file for each `Mount` without its `Unmount`. An `Unmount` without a `Mount` leaves one there too.
@@ -13,7 +15,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::{IpAddr, Ipv4Addr, TcpListener, TcpStream},
-    os::unix::net::{UnixListener, UnixStream},
+    os::unix::net::UnixListener,
     path::{Path, PathBuf},
     process::Command,
     sync::{
@@ -26,15 +28,20 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::lan::ip;
+use rustls::{
+    RootCertStore, ServerConfig, ServerConnection, StreamOwned, crypto::ring, server::WebPkiClientVerifier,
+};
 use serde_json::{Value, json};
 
 const PORT_MAP: &str = "com.docker.network.portmap";
+/// The first three numbers of the addresses that it chooses itself.
+const OWN_SUBNET: &str = "10.67.0";
 
 #[derive(Default)]
 struct State {
     /// The options of each network: the user's (`lie`) and the `vni` that `AllocateNetwork` returned.
     networks: HashMap<String, BTreeMap<String, String>>,
-    gateways: HashMap<String, String>,
+    gateways: HashMap<String, Vec<String>>,
     addrs: HashMap<String, String>,
     peers: BTreeSet<IpAddr>,
     /// Published ports of each endpoint, and the flags that stop their listeners.
@@ -75,8 +82,8 @@ impl Plugin {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lie(&self, network: &str) -> String {
-        self.state().networks.get(network).and_then(|o| o.get("lie")).cloned().unwrap_or_default()
+    fn option(&self, network: &str, name: &str) -> String {
+        self.state().networks.get(network).and_then(|o| o.get(name)).cloned().unwrap_or_default()
     }
 
     fn answer(&self, method: &str, request: &Value) -> Result<Value> {
@@ -102,7 +109,7 @@ impl Plugin {
                 Ok(json!({}))
             }
             "NetworkDriver.CreateEndpoint" => {
-                if self.lie(network) == "address" {
+                if self.option(network, "lie") == "address" {
                     return Ok(json!({"Interface": {"Address": "10.99.99.99/24"}}));
                 }
                 let (port, device) = (port(endpoint), device(endpoint));
@@ -110,8 +117,11 @@ impl Plugin {
                 ip(&format!("link set {port} master {} up", bridge(network)))?;
                 let addr =
                     text(&request["Interface"], "Address").split('/').next().unwrap_or_default().to_owned();
-                self.state().addrs.insert(endpoint.to_owned(), addr);
-                Ok(json!({}))
+                let chooses = addr.is_empty() && self.option(network, "addresses") != "none";
+                let addrs = &mut self.state().addrs;
+                let addr = if chooses { format!("{OWN_SUBNET}.{}", addrs.len() + 2) } else { addr };
+                addrs.insert(endpoint.to_owned(), addr.clone());
+                Ok(if chooses { json!({"Interface": {"Address": format!("{addr}/24")}}) } else { json!({}) })
             }
             "NetworkDriver.DeleteEndpoint" => {
                 ip(&format!("link show {}", device(endpoint))).context("the interface has not come back")?;
@@ -144,7 +154,9 @@ impl Plugin {
             "IpamDriver.GetDefaultAddressSpaces" => {
                 Ok(json!({"LocalDefaultAddressSpace": "here", "GlobalDefaultAddressSpace": "there"}))
             }
-            "IpamDriver.GetCapabilities" => Ok(json!({"RequiresMACAddress": true})),
+            "IpamDriver.GetCapabilities" => {
+                Ok(json!({"RequiresMACAddress": true, "RequiresRequestReplay": true}))
+            }
             "IpamDriver.RequestPool" => self.pool(request),
             "IpamDriver.ReleasePool" => {
                 let known = self.state().pools.remove(text(request, "PoolID"));
@@ -176,10 +188,15 @@ impl Plugin {
             ip(&format!("link set {} master {bridge} up", tunnel(network)))?;
             self.state().peers.iter().for_each(|addr| lead(network, *addr, true));
         } else {
-            let gateway = text(&request["IPv4Data"][0], "Gateway").to_owned();
-            ip(&format!("addr add {gateway} dev {bridge}"))?;
-            let gateway = gateway.split('/').next().unwrap_or_default().to_owned();
-            self.state().gateways.insert(network.to_owned(), gateway);
+            for data in request["IPv4Data"].as_array().into_iter().flatten() {
+                let gateway = match text(data, "Pool") {
+                    "0.0.0.0/0" => format!("{OWN_SUBNET}.1/24"),
+                    _ => text(data, "Gateway").to_owned(),
+                };
+                ip(&format!("addr add {gateway} dev {bridge}"))?;
+                let gateway = gateway.split('/').next().unwrap_or_default().to_owned();
+                self.state().gateways.entry(network.to_owned()).or_default().push(gateway);
+            }
         }
         self.state().networks.insert(network.to_owned(), said);
         Ok(json!({}))
@@ -189,12 +206,15 @@ impl Plugin {
         // Real plugins may enter the sandbox, so it must exist.
         let sandbox = text(request, "SandboxKey");
         ensure!(Path::new(sandbox).exists(), "there is no sandbox at {sandbox}");
-        let gateway = self.state().gateways.get(network).cloned().unwrap_or_default();
+        let addr = self.state().addrs.get(endpoint).cloned().unwrap_or_default();
+        let is_near = |gateway: &String| gateway.split('.').take(3).eq(addr.split('.').take(3));
+        let gateways = self.state().gateways.get(network).cloned().unwrap_or_default();
+        let gateway = gateways.into_iter().find(is_near).unwrap_or_default();
         let named = |device: String, gateway: String| {
             json!({"InterfaceName": {"SrcName": device, "DstPrefix": "eth"}, "Gateway": gateway,
                    "StaticRoutes": [{"Destination": "10.123.0.0/16", "RouteType": 1}]})
         };
-        Ok(match self.lie(network).as_str() {
+        Ok(match self.option(network, "lie").as_str() {
             "device" => named("nothing0".into(), gateway),
             "uplink" => named("eth0".into(), gateway),
             "gateway" => named(device(endpoint), "10.99.99.1".into()),
@@ -247,7 +267,10 @@ impl Plugin {
             wanted => wanted.to_owned(),
         };
         let lie = text(&request["Options"], "lie").to_owned();
-        state.pools.insert(n.to_string(), (format!("{subnet} {lie}"), BTreeSet::new()));
+        ensure!(!state.pools.values().any(|(pool, _)| pool.starts_with(&subnet)), "{subnet} is taken");
+        // The only range that it knows is the first /30.
+        let beyond = (4..255).filter(|_| !text(request, "SubPool").is_empty()).collect();
+        state.pools.insert(n.to_string(), (format!("{subnet} {lie}"), beyond));
         Ok(json!({"PoolID": n.to_string(), "Pool": subnet}))
     }
 
@@ -257,7 +280,7 @@ impl Plugin {
         let (subnet, lie) = pool.split_once(' ').context("a pool")?;
         let is_gateway = text(&request["Options"], "RequestAddressType") == "com.docker.network.gateway";
         let has_mac = !text(&request["Options"], "com.docker.network.endpoint.macaddress").is_empty();
-        ensure!(is_gateway || has_mac, "the MAC is missing");
+        ensure!(is_gateway || has_mac || !text(request, "Address").is_empty(), "the MAC is missing");
         let base: Ipv4Addr = subnet.split('/').next().unwrap_or_default().parse()?;
         let [a, b, c, _] = base.octets();
         let last = match text(request, "Address") {
@@ -316,7 +339,7 @@ fn relay(client: TcpStream, to: &str) {
     let _ = client.shutdown(std::net::Shutdown::Write);
 }
 
-fn serve(plugin: &Plugin, mut stream: UnixStream) -> Result<()> {
+fn serve(plugin: &Plugin, mut stream: impl Read + Write) -> Result<()> {
     let mut request = Vec::new();
     let (head, body) = loop {
         let mut piece = [0; 4096];
@@ -347,11 +370,39 @@ fn serve(plugin: &Plugin, mut stream: UnixStream) -> Result<()> {
     )?)
 }
 
+/// Serves clients that have its own certificate, which the description names as theirs and as the CA.
+fn serve_tls(plugin: &Plugin, description: &Path) -> Result<()> {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let (cert, key) = (description.with_extension("crt"), description.with_extension("key"));
+    fs::write(&cert, own.cert.pem())?;
+    fs::write(&key, own.signing_key.serialize_pem())?;
+    let (provider, mut clients) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    clients.add(own.cert.der().clone())?;
+    let clients = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone()).build()?;
+    let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let der = own.signing_key.serialize_der().try_into().map_err(anyhow::Error::msg)?;
+    let config =
+        config.with_client_cert_verifier(clients).with_single_cert(vec![own.cert.der().clone()], der)?;
+    let (config, listener) = (Arc::new(config), TcpListener::bind("127.0.0.1:0")?);
+    let tls = json!({"CAFile": cert, "CertFile": cert, "KeyFile": key});
+    let addr = format!("https://{}", listener.local_addr()?);
+    fs::write(description, json!({"Addr": addr, "TLSConfig": tls}).to_string())?;
+    for stream in listener.incoming() {
+        if let Err(error) = serve(plugin, StreamOwned::new(ServerConnection::new(config.clone())?, stream?)) {
+            eprintln!("{error:#}");
+        }
+    }
+    Ok(())
+}
+
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
-    let socket = args.next().context("rn-test-plugin SOCKET local|global|volumes DIR")?;
-    let (global, volumes) = (args.next().as_deref() == Some("global"), args.next().map(PathBuf::from));
-    let plugin = Arc::new(Plugin { global, volumes, state: Mutex::default() });
+    let socket = args.next().context("rn-test-plugin SOCKET local|global|tls|volumes DIR")?;
+    let (mode, volumes) = (args.next().unwrap_or_default(), args.next().map(PathBuf::from));
+    let plugin = Arc::new(Plugin { global: mode == "global", volumes, state: Mutex::default() });
+    if mode == "tls" {
+        return serve_tls(&plugin, Path::new(&socket));
+    }
     let _ = fs::remove_file(&socket);
     let listener = UnixListener::bind(&socket)?;
     for stream in listener.incoming() {

@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Client, Cluster, Host, host::binary, image::IMAGE, probe, wait};
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -119,6 +120,102 @@ fn plugin_network_works_like_a_built_in_one() -> Result<()> {
     })?;
     drop(plugin);
     Ok(())
+}
+
+#[test]
+fn ipam_plugin_reserves_addresses_fills_subnets_in_turn_and_learns_again_what_it_forgot() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let (host, client) = (&mut cluster.hosts[0], Client::Rnctl);
+    let mut plugin = start(host, "local")?;
+    let served = |host: &Host, name: &str, network: &str| -> Result<String> {
+        client.serve(host, name, &format!("--network {network}"))?;
+        Ok(client.address(host, name, true)?.to_string())
+    };
+    let first = "--subnet 10.66.8.0/24 --ip-range 10.66.8.0/30 --aux-address printer=10.66.8.2";
+    client.run(
+        host,
+        &format!("network create -d third --ipam-driver third {first} --subnet 10.66.9.0/24 two"),
+    )?;
+    ensure!(served(host, "last", "two")? == "10.66.8.3" && served(host, "next", "two")? == "10.66.9.2");
+    ensure!(client.pings(host, "last", "next"));
+    client.run(host, "rm -f last next")?;
+    client.run(host, "network rm two")?;
+
+    client.run(
+        host,
+        "network create --ipam-driver third --subnet 10.66.7.0/24 --aux-address a=10.66.7.2 kept",
+    )?;
+    ensure!(served(host, "c3", "kept")? == "10.66.7.3");
+    // First the plugin outlives the daemon, then neither remembers the other.
+    for (forgets, name, addr) in [(false, "c4", "10.66.7.4"), (true, "c5", "10.66.7.5")] {
+        host.stop(Signal::SIGTERM)?;
+        if forgets {
+            drop(plugin);
+            plugin = start(host, "local")?;
+        }
+        host.start()?;
+        ensure!(served(host, name, "kept")? == addr && client.pings(host, name, "c3"));
+    }
+    client.run(host, "rm -f c3 c4 c5")?;
+    client.run(host, "network rm kept").map(drop)
+}
+
+#[test]
+fn null_ipam_leaves_addresses_to_the_networks_plugin() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let (host, client) = (&mut cluster.hosts[0], Client::Rnctl);
+    let _plugin = start(host, "local")?;
+    client.fails(host, "network create --ipam-driver null own", "ipv4 pool is empty")?;
+    client.run(host, "network create -d third --ipam-driver null own")?;
+    client.run(host, "network create -d third --ipam-driver null -o addresses=none bare")?;
+    for (name, addr) in [("one", "10.99.0.1/24"), ("two", "10.99.0.2/24")] {
+        client.serve(host, name, "--cap-add NET_ADMIN --network own --network bare")?;
+        client.run(host, &format!("exec {name} ip addr add {addr} dev eth1"))?;
+    }
+    for restarts in [false, true] {
+        if restarts {
+            host.stop(Signal::SIGTERM)?;
+            host.start()?;
+        }
+        wait::until("it is found by its name", LIMIT, || host.exec("one", &["rn-testd", "get", "two:80"]))?;
+        ensure!(client.pings(host, "one", "10.99.0.2"), "at an address of its own choice");
+        ensure!(client.run(host, "exec two ip route")?.contains("default via 10.67.0.1"));
+        for (line, words) in [("inspect two", "\"10.67.0.4\""), ("network inspect own", "10.67.0.4/24")] {
+            let shown = client.run(host, line)?;
+            ensure!(shown.contains(words), "{shown}");
+        }
+    }
+    client.run(host, "rm -f one two")?;
+    client.run(host, "network rm own bare")?;
+    ensure!(!links(host)?.contains("tp"), "{}", links(host)?);
+    Ok(())
+}
+
+#[test]
+fn plugin_over_tls_checks_and_is_checked() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let (host, client) = (cluster.manager(), Client::Rnctl);
+    let dir = host.data_root().join("plugins");
+    fs::create_dir_all(&dir)?;
+    let file = dir.join("third.json");
+    let mut command = host.ns.command(binary("rn-test-plugin")?);
+    let _plugin = Running(command.arg(&file).arg("tls").stdout(Stdio::null()).spawn()?);
+    let described: Value =
+        wait::until("it listens", LIMIT, || Ok(serde_json::from_slice(&fs::read(&file)?)?))?;
+    client.run(host, "network create -d third net3")?;
+    client.run(host, &format!("run --rm --network net3 {IMAGE} true"))?;
+
+    let create_with = |member: &str, value: Value| {
+        let mut changed = described.clone();
+        changed["TLSConfig"][member] = value;
+        fs::write(&file, changed.to_string())?;
+        client.run(host, "network create -d third more")
+    };
+    let stranger = dir.join("stranger.crt");
+    fs::write(&stranger, rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?.cert.pem())?;
+    ensure!(create_with("CAFile", json!(stranger)).is_err_and(|e| format!("{e:#}").contains("certificate")));
+    ensure!(create_with("CertFile", json!("")).is_err(), "the plugin knows its clients");
+    create_with("CAFile", json!("")).map(drop).context("without a CA, any server will do")
 }
 
 /// If a plugin returns nonsense, hangs or dies, the error names it, and other networks are not affected.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
-    Cluster, Host,
+    Client, Cluster, Host,
     docker::CLIENT,
     image::IMAGE,
     lan::{self, run},
@@ -210,4 +210,39 @@ fn replacement_task_keeps_its_slots_address() -> Result<()> {
         ensure!(addrs(&now) == addrs(&before), "{now:?}, not {before:?}");
         Ok(())
     })
+}
+
+#[test]
+fn aliases_and_local_networks_may_have_names_that_are_no_host_names() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
+    let long = "x".repeat(70);
+    let odd = format!("alias=_a,alias=b-,alias=c/d,alias=h:80,alias=e f,alias=g.,alias={long}");
+    cluster.service(&["--name", "web", "--network", &format!("name=app,{odd},alias=")])?;
+    cluster.wait_running("web", 1)?;
+    host.rnctl(&["run", "-d", "--name", "asks", "--network", "app", IMAGE, "sleep", "600"])?;
+    let finds_all = |own: &str| {
+        let addrs = dig(host, "asks", own)?;
+        for alias in ["_a", "b-", "c/d", "h:80"] {
+            ensure!(!addrs.is_empty() && dig(host, "asks", alias)? == addrs, "{alias}: not {addrs:?}");
+        }
+        Ok(())
+    };
+    wait::until("the service is found", wait::SHORT, || finds_all("web"))?;
+    ensure!(dig(host, "asks", ".").unwrap_or_default().is_empty(), "the root is nobody's name");
+    host.rnctl(&["network", "disconnect", "app", "asks"])?;
+
+    for client in Client::all() {
+        client.run(host, "network create team/connect")?;
+        client.run(host, "network connect team/connect asks")?;
+        let network = format!("name=team/connect,{odd}");
+        client.ask(host, &["run", "-d", "--name", "db", "--network", &network, IMAGE, "sleep", "600"])?;
+        finds_all("db.team/connect")?;
+        ensure!(client.run(host, "network inspect -f {{.Name}} team/connect")? == "team/connect");
+        client.run(host, "network disconnect team/connect asks")?;
+        client.run(host, "rm -f db")?;
+        client.run(host, "network rm team/connect")?;
+    }
+    Ok(())
 }

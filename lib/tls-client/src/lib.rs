@@ -1,5 +1,7 @@
-//! Which TLS servers a client trusts, as Docker's programs decide it: registries, log servers and daemons. Nodes trust each
-//! other by the stricter rules of `certs`.
+//! Which TLS servers a client trusts, as Docker's programs decide it: registries, log servers, plugins and daemons. Nodes
+//! trust each other by the stricter rules of `certs`.
+
+mod files;
 
 use std::sync::Arc;
 
@@ -14,6 +16,8 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
+
+pub use files::TlsFiles;
 
 /// Begins the settings of a client that trusts these authorities. With `None`, it accepts any server.
 ///

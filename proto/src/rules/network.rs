@@ -52,6 +52,9 @@ pub fn attachable(network: &Network) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The IPAM driver that assigns nothing. It leaves addresses to the network's plugin.
+pub const NULL_IPAM: &str = "null";
+
 /// Whether this is the built-in IPAM driver, as opposed to a plugin.
 pub fn is_own_ipam(driver: &str) -> bool {
     matches!(driver, "" | "default")

@@ -7,6 +7,7 @@ use std::{
 };
 
 use serde::Deserialize;
+use tls_client::TlsFiles;
 
 use crate::PluginError;
 
@@ -22,6 +23,8 @@ pub enum Address {
     Unix(PathBuf),
     /// A TCP address: `host:port`.
     Tcp(String),
+    /// The same with TLS.
+    Tls(String, TlsFiles),
 }
 
 /// Directories to search, in this order.
@@ -93,27 +96,47 @@ impl fmt::Display for Directories {
 struct File {
     addr: String,
     #[serde(default, rename = "TLSConfig")]
-    tls: Option<serde_json::Value>,
+    tls: Option<TlsConfig>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "PascalCase")]
+struct TlsConfig {
+    insecure_skip_verify: bool,
+    #[serde(rename = "CAFile")]
+    ca_file: String,
+    cert_file: String,
+    key_file: String,
+}
+
+impl From<TlsConfig> for TlsFiles {
+    /// As in Docker, any certificate will do if these settings name no CA.
+    fn from(config: TlsConfig) -> Self {
+        let file = |path: String| (!path.is_empty()).then(|| PathBuf::from(path));
+        Self {
+            skip_verify: config.insecure_skip_verify || config.ca_file.is_empty(),
+            ca: file(config.ca_file),
+            own: file(config.cert_file).zip(file(config.key_file)),
+        }
+    }
 }
 
 /// Parses a description file.
 fn address(path: &Path, text: &str) -> Result<Address, String> {
-    let written = match path.extension().is_some_and(|end| end == "json") {
-        false => text.trim().to_owned(),
-        true => {
-            let file: File = serde_json::from_str(text).map_err(|e| e.to_string())?;
-            if file.tls.is_some() {
-                return Err("TLSConfig is not supported: let the plugin listen on a unix socket".to_owned());
-            }
-            file.addr
-        }
+    let File { addr, tls } = match path.extension().is_some_and(|end| end == "json") {
+        false => File { addr: text.trim().to_owned(), tls: None },
+        true => serde_json::from_str(text).map_err(|e| e.to_string())?,
     };
-    match written.split_once("://") {
+    match addr.trim_end_matches('/').split_once("://") {
         Some(("unix", path)) if path.starts_with('/') => Ok(Address::Unix(path.into())),
-        Some(("tcp" | "http", host)) if host.contains(':') => {
-            Ok(Address::Tcp(host.trim_end_matches('/').to_owned()))
+        // Only the scheme turns TLS on, as in Docker.
+        Some(("tcp" | "http", host)) if host.contains(':') => Ok(Address::Tcp(host.to_owned())),
+        Some(("https", host)) if host.contains(':') => {
+            Ok(Address::Tls(host.to_owned(), tls.map(Into::into).unwrap_or_default()))
         }
-        _ => Err(format!("{written:?} is not an address: write unix:///path or tcp://host:port")),
+        _ => Err(format!(
+            "{addr:?} is not an address: write unix:///path, tcp://host:port or https://host:port"
+        )),
     }
 }
 
@@ -141,7 +164,7 @@ mod tests {
             (data.join("plugins/three.spec"), "unix:///run/three.sock\n"),
             (data.join("plugins/four.json"), r#"{"Name":"four","Addr":"tcp://127.0.0.1:9000"}"#),
             (data.join("plugins/five/five.spec"), "tcp://[::1]:9000"),
-            (data.join("plugins/six.json"), r#"{"Addr":"tcp://a:1","TLSConfig":{"CAFile":"x"}}"#),
+            (data.join("plugins/six.json"), r#"{"Addr":"https://a:1","TLSConfig":{"CAFile":"x"}}"#),
             (data.join("plugins/seven.spec"), "somewhere"),
         ] {
             fs::write(file, text).unwrap();
@@ -155,8 +178,9 @@ mod tests {
         for name in ["eight", "", "../one", "a/b", ".one"] {
             assert_eq!(all.find(name), Ok(None), "{name}");
         }
-        assert_eq!(Vec::from_iter(all.names()), ["five", "four", "one", "three", "two"]);
-        assert!(all.find("six").unwrap_err().to_string().contains("TLSConfig"));
+        assert_eq!(Vec::from_iter(all.names()), ["five", "four", "one", "six", "three", "two"]);
+        let tls = TlsFiles { ca: Some("x".into()), ..TlsFiles::default() };
+        assert_eq!(all.find("six"), Ok(Some(Address::Tls("a:1".into(), tls))));
         assert!(all.find("seven").unwrap_err().to_string().contains("seven.spec"));
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
-use proto::model::{Mac, SubnetAddr};
+use proto::model::{IpamConfig, Mac, SubnetAddr};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -13,6 +13,7 @@ use crate::{Empty, Plugin, PluginError, error::CallError};
 const GATEWAY: &str = "com.docker.network.gateway";
 const ADDRESS_TYPE: &str = "RequestAddressType";
 const MAC: &str = "com.docker.network.endpoint.macaddress";
+const REQUEST_POOL: &str = "IpamDriver.RequestPool";
 
 /// An IPAM plugin.
 #[derive(Debug, Clone)]
@@ -27,6 +28,8 @@ pub struct PluginPool {
     pub subnet: IpNet,
     /// Its gateway.
     pub gateway: IpAddr,
+    /// Addresses that the user has reserved in it.
+    pub auxiliary: Vec<IpAddr>,
 }
 
 #[derive(Deserialize, Default)]
@@ -40,6 +43,7 @@ struct AddressSpaces {
 struct IpamCapabilities {
     #[serde(rename = "RequiresMACAddress")]
     requires_mac_address: bool,
+    requires_request_replay: bool,
 }
 
 #[derive(Deserialize)]
@@ -58,25 +62,35 @@ struct RequestedAddress {
     address: SubnetAddr,
 }
 
+fn unless_refused<T>(answer: Result<T, PluginError>) -> Result<Option<T>, PluginError> {
+    match answer {
+        Err(error) if !error.is_open() => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
 impl IpamDriver {
     fn garbled(&self, method: &str, why: String) -> PluginError {
         self.0.failed(method, CallError::Garbled(why))
     }
 
-    /// Requests a subnet of one family: a given one, or any. Addresses may be limited to `range`.
-    ///
-    /// # Errors
-    /// None is available, or the answer is invalid.
-    pub async fn request_pool(
+    async fn capabilities(&self) -> Result<IpamCapabilities, PluginError> {
+        match self.0.call("IpamDriver.GetCapabilities", &Empty {}).await {
+            Err(PluginError::Call { trouble: CallError::UnknownMethod, .. }) => {
+                Ok(IpamCapabilities::default())
+            }
+            said => said,
+        }
+    }
+
+    async fn pool(
         &self,
         v6: bool,
         wanted: Option<IpNet>,
         range: Option<IpNet>,
-        gateway: Option<IpAddr>,
         options: &BTreeMap<String, String>,
-    ) -> Result<PluginPool, PluginError> {
+    ) -> Result<RequestedPool, PluginError> {
         let spaces: AddressSpaces = self.0.call("IpamDriver.GetDefaultAddressSpaces", &Empty {}).await?;
-        let method = "IpamDriver.RequestPool";
         let written = |net: Option<IpNet>| net.map(|net| net.to_string()).unwrap_or_default();
         let request = json!({
             "AddressSpace": spaces.local_default_address_space,
@@ -85,48 +99,114 @@ impl IpamDriver {
             "Options": options,
             "V6": v6,
         });
-        let given: RequestedPool = self.0.call(method, &request).await?;
-        let (id, subnet) = (given.pool_id, given.pool);
-        let wrong = match subnet {
-            _ if subnet != subnet.trunc() => Some(format!("{subnet} is not a subnet")),
-            _ if subnet.addr().is_ipv6() != v6 => {
-                Some(format!("{subnet} belongs to the other address family"))
-            }
-            _ if wanted.is_some_and(|wanted| wanted != subnet) => {
-                Some(format!("{subnet} is not the requested subnet"))
-            }
-            _ => None,
-        };
-        if let Some(why) = wrong {
-            _ = self.release_pool(&id).await;
-            return Err(self.garbled(method, why));
+        self.0.call(REQUEST_POOL, &request).await
+    }
+
+    /// Requests a subnet of one family, a given one or any, with its gateway and auxiliary addresses.
+    ///
+    /// # Errors
+    /// None is available, or the answer is invalid.
+    pub async fn request_pool(
+        &self,
+        v6: bool,
+        config: &IpamConfig,
+        options: &BTreeMap<String, String>,
+    ) -> Result<PluginPool, PluginError> {
+        let given = self.pool(v6, config.subnet, config.ip_range, options).await?;
+        let id = given.pool_id.clone();
+        let gateway = self.gateway(v6, config, &given).await;
+        if gateway.is_err() {
+            _ = self.release(&id).await;
         }
-        let named = given.data.unwrap_or_default().remove(GATEWAY);
-        let gateway = match (gateway, named) {
-            (None, Some(named)) => {
-                let named = named.split('/').next().unwrap_or_default().parse::<IpAddr>();
-                named.map_err(|e| self.garbled(method, format!("{GATEWAY}: {e}")))
+        let mut pool = PluginPool { id, subnet: given.pool, gateway: gateway?, auxiliary: Vec::new() };
+        for addr in config.aux_addresses.values() {
+            if let Err(error) = self.address(&pool.id, pool.subnet, Some(*addr), json!({})).await {
+                _ = self.release_pool(&pool).await;
+                return Err(error);
             }
-            (wanted, _) => {
-                self.address(&id, subnet, wanted, json!({ADDRESS_TYPE: GATEWAY})).await.map(|a| a.addr)
-            }
+            pool.auxiliary.push(*addr);
+        }
+        Ok(pool)
+    }
+
+    /// Checks a new subnet, and finds or requests its gateway.
+    async fn gateway(
+        &self,
+        v6: bool,
+        config: &IpamConfig,
+        given: &RequestedPool,
+    ) -> Result<IpAddr, PluginError> {
+        let subnet = given.pool;
+        let wrong = |why: String| Err(self.garbled(REQUEST_POOL, why));
+        if subnet != subnet.trunc() {
+            return wrong(format!("{subnet} is not a subnet"));
+        }
+        if subnet.addr().is_ipv6() != v6 {
+            return wrong(format!("{subnet} belongs to the other address family"));
+        }
+        if config.subnet.is_some_and(|wanted| wanted != subnet) {
+            return wrong(format!("{subnet} is not the requested subnet"));
+        }
+        let named = given.data.as_ref().and_then(|data| data.get(GATEWAY));
+        let Some(named) = named.filter(|_| config.gateway.is_none()) else {
+            let requested =
+                self.address(&given.pool_id, subnet, config.gateway, json!({ADDRESS_TYPE: GATEWAY}));
+            return Ok(requested.await?.addr);
         };
-        match gateway {
-            Ok(gateway) if subnet.contains(&gateway) => Ok(PluginPool { id, subnet, gateway }),
-            other => {
-                _ = self.release_pool(&id).await;
-                let outside =
-                    |gateway| self.garbled(method, format!("the gateway {gateway} is not in {subnet}"));
-                Err(other.map_or_else(|error| error, outside))
-            }
+        match named.split('/').next().unwrap_or_default().parse::<IpAddr>() {
+            Ok(gateway) if subnet.contains(&gateway) => Ok(gateway),
+            Ok(gateway) => wrong(format!("the gateway {gateway} is not in {subnet}")),
+            Err(error) => wrong(format!("{GATEWAY}: {error}")),
         }
     }
 
-    /// Returns a subnet.
+    /// Whether the plugin stores nothing, and relies on each new daemon to [`Self::replay`] what it holds.
+    ///
+    /// # Errors
+    /// It does not say.
+    pub async fn needs_replay(&self) -> Result<bool, PluginError> {
+        Ok(self.capabilities().await?.requires_request_replay)
+    }
+
+    /// Requests a subnet again, which may get another id, and all addresses in use there. `held` are those of containers.
+    /// Refusals do not count: a plugin that has outlived the last daemon still has them.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub async fn replay(
+        &self,
+        pool: &mut PluginPool,
+        range: Option<IpNet>,
+        options: &BTreeMap<String, String>,
+        held: &[IpAddr],
+    ) -> Result<(), PluginError> {
+        let v6 = pool.subnet.addr().is_ipv6();
+        if let Some(given) = unless_refused(self.pool(v6, Some(pool.subnet), range, options).await)? {
+            pool.id = given.pool_id;
+        }
+        let auxiliary = pool.auxiliary.iter().map(|addr| (*addr, json!({})));
+        for (addr, options) in auxiliary.chain([(pool.gateway, json!({ADDRESS_TYPE: GATEWAY}))]) {
+            unless_refused(self.address(&pool.id, pool.subnet, Some(addr), options).await)?;
+        }
+        for addr in held.iter().filter(|addr| pool.subnet.contains(*addr)) {
+            let Some(mac) = Mac::of_any([*addr]) else { continue };
+            unless_refused(self.request_address(pool, Some(*addr), mac).await)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a subnet, with its gateway and auxiliary addresses.
     ///
     /// # Errors
     /// The plugin may still hold it.
-    pub async fn release_pool(&self, pool: &str) -> Result<(), PluginError> {
+    pub async fn release_pool(&self, pool: &PluginPool) -> Result<(), PluginError> {
+        for addr in pool.auxiliary.iter().chain([&pool.gateway]) {
+            _ = self.release_address(&pool.id, *addr).await;
+        }
+        self.release(&pool.id).await
+    }
+
+    async fn release(&self, pool: &str) -> Result<(), PluginError> {
         self.0.notify("IpamDriver.ReleasePool", &json!({"PoolID": pool})).await
     }
 
@@ -140,12 +220,9 @@ impl IpamDriver {
         wanted: Option<IpAddr>,
         mac: Mac,
     ) -> Result<SubnetAddr, PluginError> {
-        let can = self.0.call::<IpamCapabilities>("IpamDriver.GetCapabilities", &Empty {}).await;
-        let options = match can {
-            Ok(can) if can.requires_mac_address => json!({MAC: mac.to_string()}),
-            // A plugin without capabilities does not need the MAC.
-            Ok(_) | Err(PluginError::Call { trouble: CallError::UnknownMethod, .. }) => json!({}),
-            Err(error) => return Err(error),
+        let options = match self.capabilities().await?.requires_mac_address {
+            true => json!({MAC: mac.to_string()}),
+            false => json!({}),
         };
         self.address(&pool.id, pool.subnet, wanted, options).await
     }

@@ -179,6 +179,10 @@ struct Allocated {
 
 impl NetworkRequest {
     fn data(&self, v4: bool) -> Vec<Value> {
+        // Drivers know a network with the IPAM driver `null` by this subnet.
+        if v4 && self.subnets.is_empty() {
+            return vec![json!({"AddressSpace": "null", "Pool": "0.0.0.0/0"})];
+        }
         let subnets = self.subnets.iter().filter(|(subnet, _)| subnet.addr().is_ipv4() == v4);
         let data = subnets.map(|(subnet, gateway)| {
             let there = self.auxiliary.iter().filter(|(_, addr)| subnet.contains(*addr));
@@ -236,16 +240,17 @@ impl NetworkDriver {
     /// # Errors
     /// The driver refuses.
     pub async fn create_network(&self, network: &NetworkRequest) -> Result<(), PluginError> {
+        let (v4, v6) = (network.data(true), network.data(false));
         let request = json!({
             "NetworkID": network.id,
             "Options": {
                 GENERIC: network.options,
-                IPV4: network.subnets.iter().any(|(subnet, _)| subnet.addr().is_ipv4()),
-                IPV6: network.subnets.iter().any(|(subnet, _)| subnet.addr().is_ipv6()),
+                IPV4: !v4.is_empty(),
+                IPV6: !v6.is_empty(),
                 INTERNAL: network.internal,
             },
-            "IPv4Data": network.data(true),
-            "IPv6Data": network.data(false),
+            "IPv4Data": v4,
+            "IPv6Data": v6,
         });
         self.0.notify("NetworkDriver.CreateNetwork", &request).await
     }
@@ -258,11 +263,15 @@ impl NetworkDriver {
         self.0.notify("NetworkDriver.DeleteNetwork", &json!({"NetworkID": network})).await
     }
 
-    /// Creates a container's endpoint on a network. Returns the MAC if the driver has chosen one.
+    /// Creates a container's endpoint on a network. Returns its MAC, if it has one yet, and the addresses that the
+    /// driver has chosen for families without one.
     ///
     /// # Errors
     /// The driver refuses, or has changed the given addresses.
-    pub async fn create_endpoint(&self, endpoint: &EndpointRequest) -> Result<Option<Mac>, PluginError> {
+    pub async fn create_endpoint(
+        &self,
+        endpoint: &EndpointRequest,
+    ) -> Result<(Option<Mac>, Vec<SubnetAddr>), PluginError> {
         let method = "NetworkDriver.CreateEndpoint";
         let addr = |v4: bool| endpoint.addrs.iter().find(|a| a.addr.is_ipv4() == v4).copied();
         let written = |addr: Option<SubnetAddr>| addr.map(|a| a.to_string()).unwrap_or_default();
@@ -278,17 +287,23 @@ impl NetworkDriver {
         });
         let made: CreatedEndpoint = self.0.call(method, &request).await?;
         let made = made.interface.unwrap_or_default();
-        for (given, made) in [(addr(true), made.address), (addr(false), made.address_v6)] {
-            if made.is_some() && made != given {
-                let (given, made) = (written(given), written(made));
-                return Err(self.garbled(method, format!("it has changed the address {given:?} to {made}")));
+        let mut chosen = Vec::new();
+        for made in [made.address, made.address_v6].into_iter().flatten() {
+            match addr(made.addr.is_ipv4()) {
+                None => chosen.push(made),
+                Some(given) if given == made => {}
+                Some(given) => {
+                    return Err(
+                        self.garbled(method, format!("it has changed the address \"{given}\" to {made}"))
+                    );
+                }
             }
         }
         match (endpoint.mac, made.mac_address) {
             (Some(given), Some(made)) if given != made => {
                 Err(self.garbled(method, format!("it has changed the MAC {given} to {made}")))
             }
-            (given, made) => Ok(given.or(made)),
+            (given, made) => Ok((given.or(made), chosen)),
         }
     }
 

@@ -70,7 +70,10 @@ async fn what_a_driver_says_is_understood() {
     let driver = fake.plugins.network("x").await.unwrap();
     assert_eq!(driver.scope().await, Ok(NetworkScope::Swarm));
     driver.create_network(&NetworkRequest::default()).await.unwrap();
-    assert_eq!(driver.create_endpoint(&endpoint()).await.unwrap().unwrap().to_string(), "02:00:00:00:00:01");
+    assert_eq!(
+        driver.create_endpoint(&endpoint()).await.unwrap().0.unwrap().to_string(),
+        "02:00:00:00:00:01"
+    );
     let joined = driver.join("n", "e", "/run/x").await.unwrap();
     assert_eq!((joined.device.as_str(), joined.gateways.len(), joined.no_gateway_bridge), ("v1", 1, true));
     assert_eq!(joined.routes, [PluginRoute { destination: "10.9.0.0/16".parse().unwrap(), next_hop: None }]);
@@ -111,8 +114,9 @@ async fn one_that_lies_is_named() {
         id: "p".into(),
         subnet: "10.1.0.0/24".parse().unwrap(),
         gateway: "10.1.0.1".parse().unwrap(),
+        auxiliary: Vec::new(),
     };
-    let none = Default::default();
+    let (any, none) = Default::default();
     let errors = [
         (driver.scope().await.map(drop), "galaxy"),
         (driver.create_network(&NetworkRequest::default()).await, "no room"),
@@ -123,8 +127,8 @@ async fn one_that_lies_is_named() {
         ),
         (driver.join("n", "e", "").await.map(drop), "returned no interface"),
         (driver.leave("n", "e").await, "cannot be used"),
-        (ipam.request_pool(false, None, None, None, &none).await.map(drop), "10.2.0.1 is not in 10.1.0.0/24"),
-        (ipam.request_pool(true, None, None, None, &none).await.map(drop), "other address family"),
+        (ipam.request_pool(false, &any, &none).await.map(drop), "10.2.0.1 is not in 10.1.0.0/24"),
+        (ipam.request_pool(true, &any, &none).await.map(drop), "other address family"),
     ];
     for (error, words) in errors {
         let error = error.unwrap_err().of("network app").to_string();

@@ -36,6 +36,12 @@ pub(crate) async fn post(
             Address::Tcp(host) => {
                 exchange(TcpStream::connect(host).await.map_err(unreachable)?, method, body).await
             }
+            Address::Tls(host, settings) => {
+                let stream = TcpStream::connect(host).await.map_err(unreachable)?;
+                let name = host.rsplit_once(':').map_or("", |(name, _)| name.trim_matches(['[', ']']));
+                let stream = settings.connect(stream, name).await.map_err(unreachable)?;
+                exchange(stream, method, body).await
+            }
         }
     };
     timeout(patience, call).await.unwrap_or(Err(CallError::Silent(patience.as_secs())))

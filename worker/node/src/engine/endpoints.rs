@@ -23,10 +23,15 @@ impl Endpoints<'_> {
         let addresses = networks.addresses(&network.id);
         let members = addresses.iter().filter_map(|(workload, addrs)| {
             let WorkloadId::Container(id) = workload else { return None };
+            let mut addrs = addrs.clone();
             let (name, chosen) = if let Some(status) = containers.watch(id) {
                 let status = status.borrow().clone();
                 let workload = status.workload.as_ref().map(|workload| networks.with_addresses(workload));
                 let endpoint = workload.iter().flat_map(|w| &w.endpoints).find(|e| e.network == network.id);
+                // A plugin may have chosen them.
+                if let Some(endpoint) = endpoint.filter(|_| addrs.is_empty()) {
+                    addrs.clone_from(&endpoint.addrs);
+                }
                 (status.definition.name.clone(), endpoint.and_then(|e| e.mac))
             } else if let Some(foreign) = containers.cni().get(id) {
                 let interface = foreign.interfaces.iter().find(|i| i.network == network.id);
@@ -38,8 +43,8 @@ impl Endpoints<'_> {
                 container: id.to_string(),
                 name,
                 endpoint: endpoint_id(&network.id, id.as_str()),
-                mac: chosen.or_else(|| derived_mac(network, addrs)),
-                addrs: addrs.to_vec(),
+                mac: chosen.or_else(|| derived_mac(network, &addrs)),
+                addrs,
             })
         });
         members.collect()
@@ -113,8 +118,10 @@ impl Endpoints<'_> {
             };
             // A plugin knows a task by its own id, any other container by the container's.
             let workloads = [WorkloadId::from(&endpoint.task), WorkloadId::from(container)];
-            let chosen =
-                workloads.iter().find_map(|workload| self.0.plugins().mac(id, workload)).or_else(|| {
+            let chosen = workloads
+                .iter()
+                .find_map(|workload| Some(self.0.plugins().interface(id, workload)?.mac))
+                .or_else(|| {
                     let workload = self.0.containers().watch(container)?.borrow().workload.clone()?;
                     workload.endpoints.iter().find(|e| e.network == *id)?.mac
                 });

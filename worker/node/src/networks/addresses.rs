@@ -52,6 +52,7 @@ impl LocalNetworks {
             }
             network
         };
+        self.inform_plugin(&network.spec).await?;
         let addrs = self.0.plugins.addresses(&network, endpoint).await?;
         let joined = self.registry().join_with(id, container, &addrs);
         if joined.is_err() {

@@ -334,6 +334,10 @@ impl LocalNetworks {
     /// # Errors
     /// A running container uses it, or it is a predefined network.
     pub async fn remove(&self, id: &NetworkId) -> Result<(), ApiError> {
+        if let Some(network) = self.get(id) {
+            // A plugin that does not answer is dealt with below.
+            _ = self.inform_plugin(&network.spec).await;
+        }
         let mut stored = self.0.stored.lock().await;
         let gone = || ApiError::not_found(format!("network {id} not found"));
         let network = stored.networks.get(id).cloned().ok_or_else(gone)?;

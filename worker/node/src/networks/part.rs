@@ -25,14 +25,14 @@ fn default_bridge_of(workload: &Workload, registry: &Registry) -> Option<Network
 }
 
 impl LocalNetworks {
-    /// The workload, completed with addresses that this node has assigned and MACs that plugins have chosen.
+    /// The workload, completed with addresses that this node has assigned and what plugins have chosen.
     pub fn with_addresses(&self, workload: &Arc<Workload>) -> Arc<Workload> {
         let registry = self.registry();
         let is_part = |e: &Endpoint| registry.networks().get(&e.network).is_some_and(|n| n.spec.swarm_scoped);
-        let mac = |e: &Endpoint| self.0.plugins.mac(&e.network, &workload.id);
+        let given = |e: &Endpoint| self.0.plugins.interface(&e.network, &workload.id);
         let bridge = default_bridge_of(workload, &registry);
         let bridge = bridge.filter(|id| workload.endpoints.iter().all(|e| e.network != *id));
-        if bridge.is_none() && !workload.endpoints.iter().any(|e| is_part(e) || mac(e).is_some()) {
+        if bridge.is_none() && !workload.endpoints.iter().any(|e| is_part(e) || given(e).is_some()) {
             return Arc::clone(workload);
         }
         let mut completed = Workload::clone(workload);
@@ -41,7 +41,9 @@ impl LocalNetworks {
                 endpoint.addrs =
                     registry.addresses_of(&endpoint.network, &workload.id).cloned().unwrap_or_default();
             }
-            endpoint.mac = mac(endpoint).or(endpoint.mac);
+            if let Some(interface) = given(endpoint) {
+                interface.complete(endpoint);
+            }
         }
         if let Some(id) = bridge
             && let Some(addrs) = registry.addresses_of(&id, &workload.id)

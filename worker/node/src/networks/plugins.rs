@@ -6,10 +6,11 @@ use ipam::pool::conflict;
 use proto::{
     error::ApiError,
     model::{Network, NetworkAllocation, NetworkDriver, NetworkSpec},
+    rules::network::is_own_ipam,
 };
 
 use super::{LocalNetworks, Networks, disk, new, wanted};
-use crate::{internal, plugins::PluginNetworks};
+use crate::internal;
 
 /// The error if a plugin assigns a subnet that another bridge already has.
 fn overlapping(others: &Networks, network: &Network) -> Option<ApiError> {
@@ -34,7 +35,7 @@ impl LocalNetworks {
             let mut stored = self.0.stored.lock().await;
             wanted::name(&spec, &stored.taken())?;
             let mut network = new(self.possible(&stored, spec).await?);
-            if !PluginNetworks::gives_addresses(&network.spec) {
+            if is_own_ipam(&network.spec.ipam_driver) {
                 network = self.allocated(&stored, network).await?;
             }
             stored.coming.insert(network.id.clone(), Arc::new(network.clone()));
@@ -59,10 +60,20 @@ impl LocalNetworks {
         installed
     }
 
+    /// Makes sure that a network's IPAM plugin, if it has one, knows what was held before this start of the daemon.
+    pub(super) async fn inform_plugin(&self, spec: &NetworkSpec) -> Result<(), ApiError> {
+        let with_addresses = |network: Arc<Network>| {
+            let addrs = self.addresses(&network.id).into_values().flatten().map(|a| a.addr).collect();
+            (network, addrs)
+        };
+        self.0.plugins.replay(spec, || self.list().into_iter().map(with_addresses).collect()).await
+    }
+
     /// Requests subnets from the IPAM plugin first, then creates the network.
     async fn ask_plugins(&self, network: &mut Network) -> Result<(), ApiError> {
-        let subnets = self.0.plugins.subnets(network).await?;
-        if !subnets.is_empty() {
+        if network.allocation.is_none() {
+            self.inform_plugin(&network.spec).await?;
+            let subnets = self.0.plugins.subnets(network).await?;
             network.allocation =
                 Some(NetworkAllocation { subnets, ..wanted::without_subnets(&network.spec) });
         }

@@ -9,9 +9,9 @@ use proto::{
     error::ApiError,
     model::{
         BRIDGE_NETWORK, DriverError, GatewayMode, HOST_NETWORK, NO_NETWORK, Network, NetworkAllocation,
-        NetworkDriver, NetworkId, NetworkSpec, OF_CONTAINER, Routing, Vni,
+        NetworkDriver, NetworkId, NetworkSpec, OF_CONTAINER, Vni,
     },
-    rules,
+    rules::{self, network::NULL_IPAM},
 };
 
 use super::{Networks, lan};
@@ -60,14 +60,13 @@ pub(super) fn name(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiError
             .help("choose another name"));
     }
     // It has to fit into a path of the API, and into a line of a table.
-    let is_odd = |c: char| c == '/' || c.is_control();
     if name.trim() != name
         || matches!(name.as_str(), "" | "." | "..")
-        || name.contains(is_odd)
+        || name.contains(char::is_control)
         || name.len() > 255
     {
         return Err(ApiError::invalid(format!("invalid name: {name:?} cannot be a network's name"))
-            .help("use up to 255 bytes, without '/', and without blanks at the ends"));
+            .help("use up to 255 bytes, without control characters, and without blanks at the ends"));
     }
     if let Some(holder) = others.values().find(|n| n.spec.name == *name) {
         return Err(ApiError::conflict(format!("network with name {} already exists", holder.spec.name))
@@ -90,16 +89,8 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
     }
     if rules::network::is_own_ipam(&spec.ipam_driver) || spec.is_configuration() {
         rules::network::ipam_driver(&object, spec)?;
-    } else {
-        // A plugin is asked for one subnet per family, and for its gateway.
-        rules::network::one_of_each_family(&object, &spec.ipam)?;
-        if spec.ipam.iter().any(|config| !config.aux_addresses.is_empty()) {
-            let plugin = &spec.ipam_driver;
-            return Err(ApiError::unsupported(format!(
-                "{object}: auxiliary addresses cannot be used with IPAM plugin {plugin}"
-            ))
-            .help(format!("leave out --aux-address, and reserve the addresses in {plugin}")));
-        }
+    } else if spec.ipam_driver == NULL_IPAM {
+        without_addresses(&object, spec)?;
     }
     for config in &spec.ipam {
         // The gateway bridge numbers its hosts from 1.
@@ -110,7 +101,7 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
         // The rest depends on the networks that will refer to it.
         return Ok(());
     }
-    if spec.driver.routing() == Routing::Segment {
+    if matches!(spec.driver, NetworkDriver::Bridge(_)) {
         rules::network::one_of_each_family(&object, &spec.ipam)?;
     }
     if spec.ipv6 && (1..rules::network::V6_LEAST_MTU).contains(&mtu(spec)) {
@@ -135,6 +126,24 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
                 holder.spec.name
             )));
         }
+    }
+    Ok(())
+}
+
+/// Checks a network with [`NULL_IPAM`]. The messages begin with Docker's.
+fn without_addresses(object: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
+    if !matches!(spec.driver, NetworkDriver::Plugin(_)) {
+        let driver = spec.driver.name();
+        return Err(ApiError::invalid(format!(
+            "ipv4 pool is empty: {object}: driver {driver} needs a subnet"
+        ))
+        .help("leave out --ipam-driver null, which is for plugins that choose addresses themselves"));
+    }
+    if spec.ipam.iter().any(|config| config.subnet.is_some()) {
+        return Err(ApiError::invalid(format!(
+            "null ipam driver does not handle specific address pool requests: {object}"
+        ))
+        .help("leave out --subnet"));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use kernel::{Link, Ns, Scope};
 use network::{desired::way_out, reconciler::SandboxRequest};
 use plugin::{CallError, EndpointRequest, JoinInfo, NetworkDriver, PluginError, PortBinding};
 use proto::model::{
-    Endpoint, Mac, Network, NetworkId, NetworkScope, PluginDevice, PortConfig, PublishMode, Workload,
-    WorkloadId,
+    Endpoint, Mac, Network, NetworkId, NetworkScope, PluginDevice, PortConfig, PublishMode, SubnetAddr,
+    Workload, WorkloadId,
 };
 
 use super::{
@@ -33,6 +33,7 @@ fn check(
     joined: &JoinInfo,
     device: Option<&Link>,
     network: &Network,
+    chosen: &[SubnetAddr],
 ) -> Result<(), PluginError> {
     let name = &joined.device;
     let Some(device) = device else {
@@ -48,7 +49,8 @@ fn check(
             if is_ours { "rn".to_owned() } else { format!("the machine itself ({})", addrs.join(", ")) };
         return Err(garbled(plugin, format!("it returned the interface {name}, which {whose} uses")));
     }
-    let subnets = || network.allocation.iter().flat_map(|a| &a.subnets).map(|s| s.subnet);
+    let allocated = || network.allocation.iter().flat_map(|a| &a.subnets).map(|s| s.subnet);
+    let subnets = || allocated().chain(chosen.iter().map(|addr| addr.subnet()));
     let on_link = || joined.routes.iter().filter(|r| r.next_hop.is_none()).map(|r| r.destination);
     let outside = |via: &&IpAddr| !subnets().chain(on_link()).any(|net| net.contains(*via));
     match joined.gateways.iter().find(outside) {
@@ -57,13 +59,14 @@ fn check(
     }
 }
 
-fn plugin_interface(joined: JoinInfo, mac: Mac) -> PluginInterface {
+fn plugin_interface(joined: JoinInfo, mac: Mac, addrs: Vec<SubnetAddr>) -> PluginInterface {
     let JoinInfo { device, prefix, gateways, routes, no_gateway_bridge } = joined;
     let routes = routes.into_iter().map(|r| (r.destination, r.next_hop)).collect();
     PluginInterface {
         device: PluginDevice { name: device, gateways, routes, no_gateway_bridge },
         prefix,
         mac,
+        addrs,
     }
 }
 
@@ -129,7 +132,8 @@ impl PluginNetworks {
             *found = false;
             let prefix = if interface.prefix.is_empty() { PREFIX } else { &interface.prefix };
             endpoint.interface.name.get_or_insert_with(|| format!("{prefix}{}", endpoint.number));
-            (endpoint.mac, endpoint.device) = (Some(interface.mac), Some(interface.device.clone()));
+            endpoint.device = Some(interface.device.clone());
+            interface.complete(endpoint);
             true
         });
         if wired.endpoints.len() < workload.endpoints.len() {
@@ -215,20 +219,20 @@ impl PluginNetworks {
         network: &Network,
         netns: &Path,
     ) -> Result<PluginInterface, PluginError> {
-        let chosen = driver.create_endpoint(wanted).await?;
+        let (chosen, addrs) = driver.create_endpoint(wanted).await?;
         let joined = driver.join(&wanted.network, &wanted.endpoint, &netns.display().to_string()).await?;
         let kernel = self.0.kernel.clone();
         let seen = tokio::task::spawn_blocking(move || kernel.observe(&Scope::host())).await;
         let seen =
             seen.map_err(|e| garbled(plugin, e.to_string()))?.map_err(|e| garbled(plugin, e.to_string()))?;
         let device = seen.link(&Ns::Host, &joined.device);
-        check(plugin, &joined, device, network)?;
+        check(plugin, &joined, device, network, &addrs)?;
         let mac = chosen
             .or(device.and_then(|device| device.mac))
             .or(Mac::of_any(wanted.addrs.iter().map(|a| a.addr)));
         let mac = mac
             .ok_or_else(|| garbled(plugin, format!("its interface {} has no MAC address", joined.device)))?;
-        Ok(plugin_interface(joined, mac))
+        Ok(plugin_interface(joined, mac, addrs))
     }
 
     /// The workload's sandbox without the plugins' interfaces; none if it has no such interfaces.
@@ -240,11 +244,11 @@ impl PluginNetworks {
         Some(SandboxRequest { workload: Arc::new(bare), networks, guest: None })
     }
 
-    /// The MAC of the interface that a plugin has created for a workload, if any.
-    pub fn mac(&self, network: &NetworkId, workload: &WorkloadId) -> Option<Mac> {
+    /// The interface that a plugin has created for a workload, if any.
+    pub(crate) fn interface(&self, network: &NetworkId, workload: &WorkloadId) -> Option<PluginInterface> {
         let created = self.created();
         let (record, _) = created.endpoints.get(&(workload.clone(), network.clone()))?;
-        record.interface.as_ref().map(|interface| interface.mac)
+        record.interface.clone()
     }
 
     /// Returns interfaces to their plugins, except on the networks in `but`. They are back in the host's namespace already.
@@ -381,7 +385,7 @@ mod tests {
                 gateways: vec![gateway.parse().unwrap()],
                 ..JoinInfo::default()
             };
-            check("x", &joined, seen.link(&Ns::Host, device), network).map_err(|e| e.to_string())
+            check("x", &joined, seen.link(&Ns::Host, device), network, &[]).map_err(|e| e.to_string())
         };
         assert_eq!(told("free", "172.20.0.1"), Ok(()));
         for (device, gateway, words) in [

@@ -11,7 +11,7 @@ mod networks;
 mod record;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     io,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
@@ -36,6 +36,8 @@ struct Created {
     endpoints: BTreeMap<(WorkloadId, NetworkId), (EndpointRecord, bool)>,
     /// Sandbox requests of workloads with plugin interfaces, as last applied to the kernel.
     wired: HashMap<WorkloadId, SandboxRequest>,
+    /// IPAM plugins that know what was held before this start of the daemon.
+    informed: BTreeSet<String>,
 }
 
 struct Shared {
@@ -45,6 +47,8 @@ struct Shared {
     created: Mutex<Created>,
     /// Serialises creation and removal of a swarm's network on this machine.
     locks: KeyedLocks<NetworkId>,
+    /// Holds up requests to an IPAM plugin while it is being informed.
+    informing: KeyedLocks<String>,
 }
 
 /// Networks and addresses that are managed by plugins. Cheap to clone.
@@ -72,7 +76,7 @@ impl PluginNetworks {
                 .into_iter()
                 .map(|e| ((e.workload.clone(), e.network.clone()), (e, true)))
                 .collect(),
-            wired: HashMap::new(),
+            ..Created::default()
         };
         Ok(Self(Arc::new(Shared {
             plugins,
@@ -80,6 +84,7 @@ impl PluginNetworks {
             records,
             created: Mutex::new(created),
             locks: KeyedLocks::default(),
+            informing: KeyedLocks::default(),
         })))
     }
 

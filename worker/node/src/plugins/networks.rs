@@ -1,22 +1,22 @@
 //! Creates networks through plugins, and gets subnets and addresses from them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use futures::future::join_all;
-use plugin::{NetworkRequest, PluginError, PluginPool};
+use plugin::{IpamDriver, NetworkRequest, PluginError, PluginPool};
 use proto::{
     error::ApiError,
     model::{
         EndpointSettings, IpamConfig, Mac, Network, NetworkId, NetworkScope, NetworkSpec, Subnet, SubnetAddr,
     },
-    rules,
+    rules::{self, network::NULL_IPAM},
 };
 
 use super::{NetworkRecord, PluginNetworks, driver_of};
 
 /// The plugin that assigns a network's addresses, if any.
 fn ipam_of(spec: &NetworkSpec) -> Option<&str> {
-    Some(spec.ipam_driver.as_str()).filter(|name| !rules::network::is_own_ipam(name))
+    Some(spec.ipam_driver.as_str()).filter(|name| !rules::network::is_own_ipam(name) && *name != NULL_IPAM)
 }
 
 /// A random, locally administered unicast MAC.
@@ -24,6 +24,28 @@ fn random_mac() -> Mac {
     let [first, rest @ ..]: [u8; 6] = rand::random();
     let [a, b, c, d, e] = rest;
     Mac([first & 0xfc | 0x02, a, b, c, d, e])
+}
+
+/// Requests an address of one family: the wanted one, or any from the first subnet that has one. None if no subnet fits.
+async fn address(
+    driver: &IpamDriver,
+    pools: &[PluginPool],
+    v4: bool,
+    wanted: &[IpAddr],
+    mac: Mac,
+) -> Result<Option<SubnetAddr>, PluginError> {
+    let wanted = wanted.iter().copied().find(|addr| addr.is_ipv4() == v4);
+    let fits = |pool: &&PluginPool| {
+        pool.subnet.addr().is_ipv4() == v4 && wanted.is_none_or(|addr| pool.subnet.contains(&addr))
+    };
+    let mut given = Ok(None);
+    for pool in pools.iter().filter(fits) {
+        given = driver.request_address(pool, wanted, mac).await.map(Some);
+        if !given.as_ref().is_err_and(|error| !error.is_open()) {
+            break;
+        }
+    }
+    given
 }
 
 /// The network in the plugins' protocol.
@@ -58,6 +80,38 @@ impl PluginNetworks {
         Ok(())
     }
 
+    /// Before the first request to a network's IPAM plugin, requests again what earlier daemons have got from it, if it
+    /// wants that. Not at the daemon's start, since the plugin may run in a container. `held`: all local networks, with the
+    /// addresses of their containers.
+    ///
+    /// # Errors
+    /// The plugin does not answer. The next request begins again then.
+    pub(crate) async fn replay(
+        &self,
+        spec: &NetworkSpec,
+        held: impl FnOnce() -> Vec<(Arc<Network>, Vec<IpAddr>)>,
+    ) -> Result<(), ApiError> {
+        let Some(name) = ipam_of(spec).map(str::to_owned) else { return Ok(()) };
+        let _mine = self.0.informing.lock(&name).await;
+        if self.created().informed.contains(&name) {
+            return Ok(());
+        }
+        let failed = |error: PluginError| error.of(&format!("network {}", spec.name));
+        let driver = self.0.plugins.ipam(&name).await.map_err(failed)?;
+        if driver.needs_replay().await.map_err(failed)? {
+            for (network, addrs) in held().into_iter().filter(|(n, _)| n.spec.ipam_driver == name) {
+                let Some(mut record) = self.created().networks.get(&network.id).cloned() else { continue };
+                for pool in record.ipam.iter_mut().flat_map(|(_, pools)| pools) {
+                    let range = network.subnet_of(pool.gateway).and_then(|subnet| subnet.ip_range);
+                    driver.replay(pool, range, &network.spec.ipam_options, &addrs).await.map_err(failed)?;
+                }
+                self.remember(record)?;
+            }
+        }
+        self.created().informed.insert(name);
+        Ok(())
+    }
+
     /// Gets the subnets of a new network, if an IPAM plugin provides them.
     ///
     /// # Errors
@@ -71,13 +125,17 @@ impl PluginNetworks {
         let mut pools = Vec::new();
         for v6 in [false, true].into_iter().filter(|v6| if *v6 { spec.ipv6 } else { spec.ipv4 }) {
             let is_it = |config: &&IpamConfig| config.subnet.is_some_and(|s| s.addr().is_ipv6() == v6);
-            let wanted = spec.ipam.iter().find(is_it).cloned().unwrap_or_default();
-            let IpamConfig { subnet, ip_range, gateway, .. } = wanted;
-            match driver.request_pool(v6, subnet, ip_range, gateway, &spec.ipam_options).await {
-                Ok(pool) => pools.push((pool, ip_range)),
-                Err(error) => {
-                    join_all(pools.iter().map(|(pool, _)| driver.release_pool(&pool.id))).await;
-                    return Err(failed(error));
+            let mut wanted: Vec<IpamConfig> = spec.ipam.iter().filter(is_it).cloned().collect();
+            if wanted.is_empty() {
+                wanted.push(IpamConfig::default());
+            }
+            for config in wanted {
+                match driver.request_pool(v6, &config, &spec.ipam_options).await {
+                    Ok(pool) => pools.push((pool, config.ip_range)),
+                    Err(error) => {
+                        join_all(pools.iter().map(|(pool, _)| driver.release_pool(pool))).await;
+                        return Err(failed(error));
+                    }
                 }
             }
         }
@@ -133,8 +191,7 @@ impl PluginNetworks {
         {
             let driver = self.0.plugins.ipam(plugin).await.map_err(failed)?;
             for pool in pools {
-                _ = driver.release_address(&pool.id, pool.gateway).await;
-                driver.release_pool(&pool.id).await.map_err(failed)?;
+                driver.release_pool(pool).await.map_err(failed)?;
             }
         }
         self.created().networks.remove(id);
@@ -175,10 +232,9 @@ impl PluginNetworks {
         // Some plugins derive the address from it, so it has to be unique.
         let mac = wanted.mac.unwrap_or_else(random_mac);
         let mut addrs: Vec<SubnetAddr> = Vec::new();
-        for pool in &pools {
-            let own = wanted.addrs.iter().find(|addr| addr.is_ipv4() == pool.subnet.addr().is_ipv4());
-            match driver.request_address(pool, own.copied(), mac).await {
-                Ok(addr) => addrs.push(addr),
+        for v4 in [true, false] {
+            match address(&driver, &pools, v4, &wanted.addrs, mac).await {
+                Ok(addr) => addrs.extend(addr),
                 Err(error) => {
                     self.release(&network.id, addrs);
                     return Err(failed(error));

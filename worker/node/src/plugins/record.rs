@@ -4,6 +4,7 @@ use std::{
     fs, io,
     net::IpAddr,
     path::{Path, PathBuf},
+    str::FromStr,
 };
 
 use ipnet::IpNet;
@@ -11,7 +12,7 @@ use plugin::PluginPool;
 use prost::Message;
 use proto::{
     error::ApiError,
-    model::{Mac, NetworkId, PluginDevice, WorkloadId},
+    model::{Endpoint, Mac, NetworkId, PluginDevice, SubnetAddr, WorkloadId},
     pb,
 };
 
@@ -40,11 +41,22 @@ pub(super) struct EndpointRecord {
 
 /// An interface created by a plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PluginInterface {
+pub(crate) struct PluginInterface {
     pub device: PluginDevice,
     /// Prefix of its name in the container.
     pub prefix: String,
     pub mac: Mac,
+    /// Addresses that the plugin has chosen, for families in which it was given none.
+    pub addrs: Vec<SubnetAddr>,
+}
+
+impl PluginInterface {
+    /// Gives an endpoint what the plugin has chosen.
+    pub fn complete(&self, endpoint: &mut Endpoint) {
+        endpoint.mac = Some(self.mac);
+        endpoint.addrs.retain(|addr| !self.addrs.contains(addr));
+        endpoint.addrs.extend(&self.addrs);
+    }
 }
 
 /// 64 hexadecimal digits that identify a container's endpoint on a network.
@@ -60,12 +72,17 @@ fn name(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
+fn parsed<T: FromStr<Err: std::fmt::Display>>(texts: &[String]) -> Result<Vec<T>, ApiError> {
+    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
+}
+
 impl NetworkRecord {
     fn encode(&self) -> Vec<u8> {
         let pool = |pool: &PluginPool| pb::PluginPool {
             id: pool.id.clone(),
             subnet: pool.subnet.to_string(),
             gateway: pool.gateway.to_string(),
+            auxiliary: pool.auxiliary.iter().map(ToString::to_string).collect(),
         };
         let (ipam_driver, pools) = self.ipam.clone().unwrap_or_default();
         let message = pb::PluginNetwork {
@@ -82,7 +99,12 @@ impl NetworkRecord {
         let pool = |pool: pb::PluginPool| {
             let (subnet, gateway) =
                 (pool.subnet.parse().map_err(invalid)?, pool.gateway.parse().map_err(invalid)?);
-            Ok::<_, ApiError>(PluginPool { id: pool.id, subnet, gateway })
+            Ok::<_, ApiError>(PluginPool {
+                id: pool.id,
+                subnet,
+                gateway,
+                auxiliary: parsed(&pool.auxiliary)?,
+            })
         };
         let pools = message.pools.into_iter().map(pool).collect::<Result<_, _>>()?;
         Ok(Self {
@@ -110,10 +132,11 @@ impl EndpointRecord {
             driver: self.driver.clone(),
             ..pb::PluginEndpoint::default()
         };
-        if let Some(PluginInterface { device, prefix, mac }) = &self.interface {
+        if let Some(PluginInterface { device, prefix, mac, addrs }) = &self.interface {
             message.device.clone_from(&device.name);
             message.prefix.clone_from(prefix);
             message.mac = mac.to_string();
+            message.addrs = addrs.iter().map(ToString::to_string).collect();
             message.gateways = device.gateways.iter().map(ToString::to_string).collect();
             message.routes = device.routes.iter().map(route).collect();
             message.no_gateway_bridge = device.no_gateway_bridge;
@@ -132,17 +155,13 @@ impl EndpointRecord {
             Some(device) => Some(PluginInterface {
                 device: PluginDevice {
                     name: device,
-                    gateways: message
-                        .gateways
-                        .iter()
-                        .map(|g| g.parse())
-                        .collect::<Result<_, _>>()
-                        .map_err(invalid)?,
+                    gateways: parsed(&message.gateways)?,
                     routes: message.routes.into_iter().map(route).collect::<Result<_, _>>()?,
                     no_gateway_bridge: message.no_gateway_bridge,
                 },
                 prefix: message.prefix,
                 mac: message.mac.parse().map_err(invalid)?,
+                addrs: parsed(&message.addrs)?,
             }),
         };
         Ok(Self {
@@ -231,6 +250,7 @@ mod tests {
             id: "p".into(),
             subnet: "10.1.0.0/24".parse().unwrap(),
             gateway: "10.1.0.1".parse().unwrap(),
+            auxiliary: vec!["10.1.0.2".parse().unwrap()],
         };
         let network = NetworkRecord {
             network: NetworkId::of_machine(),
@@ -251,7 +271,12 @@ mod tests {
             workload: WorkloadId::from(&ContainerId::random()),
             network: network.network.clone(),
             driver: "weave".into(),
-            interface: Some(PluginInterface { device, prefix: "eth".into(), mac }),
+            interface: Some(PluginInterface {
+                device,
+                prefix: "eth".into(),
+                mac,
+                addrs: vec!["10.1.0.3/24".parse().unwrap()],
+            }),
         };
         let begun = EndpointRecord {
             workload: WorkloadId::from(&ContainerId::random()),

@@ -3,14 +3,13 @@
 use std::{io, path::Path, time::Duration};
 
 use futures::FutureExt;
-use proto::model::LogAddress;
+use proto::model::{LogAddress, LogTls};
+use tls_client::TlsFiles;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, UdpSocket, UnixDatagram, UnixStream},
     time::timeout,
 };
-
-use super::tls;
 
 /// Sockets of the local syslog server; the first that exists is used (`/dev/log` is that of `syslog(3)`).
 const MACHINE: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
@@ -109,7 +108,8 @@ async fn connect(address: &LogAddress) -> io::Result<Socket> {
         }
         LogAddress::Tls(host, port, settings) => {
             let stream = TcpStream::connect((host.as_str(), *port)).await?;
-            Socket::Stream(Box::new(tls::connect(stream, host, settings).await?))
+            let LogTls { ca, own, skip_verify } = settings.clone();
+            Socket::Stream(Box::new(TlsFiles { ca, own, skip_verify }.connect(stream, host).await?))
         }
     })
 }

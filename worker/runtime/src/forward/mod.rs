@@ -10,7 +10,6 @@ mod fluentd;
 mod gelf;
 mod journal;
 mod syslog;
-mod tls;
 
 use std::{
     collections::BTreeMap,
