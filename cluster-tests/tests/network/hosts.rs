@@ -41,6 +41,10 @@ pub(crate) fn has_failed(cluster: &Cluster, host: &Host, words: &str) -> Result<
 fn web_on_both(cluster: &Cluster) -> Result<()> {
     cluster.import()?;
     cluster.form(1)?;
+    web(cluster)
+}
+
+fn web(cluster: &Cluster) -> Result<()> {
     Client::Rnctl.run(cluster.manager(), "network create -d overlay app")?;
     cluster.service(&[
         "--name",
@@ -164,9 +168,12 @@ fn the_mesh_passes_reverse_path_filtering_and_leaves_it_as_it_is() -> Result<()>
 
 #[test]
 fn the_mesh_goes_before_other_programs_routing_rules_or_says_that_it_cannot() -> Result<()> {
-    let cluster = Cluster::daemons(2)?;
-    web_on_both(&cluster)?;
+    let cluster = Cluster::with_image(2)?;
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
+    // Replies to a node have its address in their mark, here 0x0008c253 for the first: bits of all the programs below.
+    Client::Rnctl.confirm(first, "network rm ingress")?;
+    Client::Rnctl.run(first, "network create -d overlay --ingress --subnet 10.0.8.192/26 ingress")?;
+    web(&cluster)?;
     let on_both = |script: &str| cluster.hosts.iter().try_for_each(|host| sh(&host.ns, script).map(drop));
     let works = |what| {
         first.at(8080).into_iter().try_for_each(|addr| comes_to_answer(what, &cluster.client, addr, 2))
@@ -186,6 +193,20 @@ fn the_mesh_goes_before_other_programs_routing_rules_or_says_that_it_cannot() ->
         "ip route add local default dev lo table 2004; ip rule add pref 9 fwmark 0x200/0xf00 table 2004",
     )?;
     works("beside Cilium")?;
+    // What Tailscale and kube-proxy do with their marks.
+    on_both(
+        "ip rule add pref 5210 fwmark 0x80000/0xff0000 table main
+         ip rule add pref 5250 fwmark 0x80000/0xff0000 unreachable
+         nft 'table inet kube {
+             chain postrouting {
+                 type nat hook postrouting priority srcnat;
+                 meta mark & 0x4000 != 0 meta mark set meta mark ^ 0x4000 masquerade;
+             };
+             chain input { type filter hook input priority 0; meta mark & 0x8000 != 0 drop; };
+             chain output { type filter hook output priority 0; meta mark & 0x8000 != 0 drop; };
+         }'",
+    )?;
+    works("beside Tailscale and kube-proxy")?;
 
     sh(&second.ns, "ip rule add pref 0 table main")?;
     has_failed(&cluster, second, "routing rule with priority 0")?;
