@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::{Result, ensure};
 use cluster_tests::{
     Client,
-    bench::Running,
+    bench::running::Running,
     image::IMAGE,
     probe,
     vm::{self, Machines},
