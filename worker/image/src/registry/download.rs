@@ -27,7 +27,7 @@ impl Registries {
         let url = Url::parse(address).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url =
             url.ok_or_else(|| ImageError::Invalid(format!("{address:?} is not an HTTP or HTTPS address")))?;
-        let name = url.path().rsplit('/').next().unwrap_or_default().to_owned();
+        let name = file_name(&url);
         // Without password and query, which may be secrets.
         let shown = url.origin().ascii_serialization() + url.path();
         let fetching = async {
@@ -61,5 +61,28 @@ impl Registries {
         let modified = modified.map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
         file.set_modified(modified).and_then(|()| file.rewind()).map_err(disk)?;
         Ok(file)
+    }
+}
+
+/// The last part of the decoded path, unless that is no name of a file.
+fn file_name(url: &Url) -> String {
+    let path = percent_encoding::percent_decode_str(url.path()).decode_utf8_lossy();
+    path.rsplit('/').next().filter(|name| !matches!(*name, "." | "..")).unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_name_is_decoded_and_stays_in_its_directory() {
+        for (path, name) in
+            [("v1/a%20b%2B1.jar?c=d", "a b+1.jar"), ("..%2Fa", "a"), ("a%2F..", ""), ("a/", "")]
+        {
+            assert_eq!(
+                Url::parse(&format!("http://host/{path}")).map(|url| file_name(&url)),
+                Ok(name.into())
+            );
+        }
     }
 }
