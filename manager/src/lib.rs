@@ -46,5 +46,7 @@ pub mod scheduler;
 pub mod store;
 mod term;
 
+pub use orchestrator::is_outdated;
+
 #[cfg(test)]
 mod tests;

@@ -363,6 +363,9 @@ fn services_show_progress_and_answer() -> Result<()> {
     let env =
         host.docker(&["service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "web"])?;
     ensure!(env == "[A=1]", "{env}");
+    // No task is replaced for a constraint that its node meets, and the client must not wait for that.
+    let same = host.docker(&["service", "update", "--constraint-add", "node.platform.os==linux", "web"])?;
+    ensure!(same.contains("converged"), "{same}");
 
     let logs = host.docker(&["service", "logs", "web"])?;
     ensure!(

@@ -281,18 +281,14 @@ pub struct FilterObjects<'a> {
     pub services: Option<BTreeSet<ServiceId>>,
     /// The nodes in the filter, if there is one.
     pub nodes: Option<BTreeSet<model::NodeId>>,
-    /// All services, if a filter needs their labels and versions.
+    /// All services, if a filter needs their labels.
     pub all: BTreeMap<&'a ServiceId, &'a model::Service>,
 }
 
-/// Whether a task matches the filters.
+/// Whether a task matches the filters, apart from `_up-to-date`, for which the orchestrator has the rule.
 pub fn matches(task: &model::Task, filters: &Filters, meant: &FilterObjects<'_>) -> bool {
     let service = meant.all.get(&task.service_id);
     let labels = service.map(|s| s.spec.labels.clone()).unwrap_or_default();
-    let up_to_date = |wanted: bool| {
-        let is = service.is_some_and(|s| s.spec_version == task.spec_version || s.spec.task == task.spec);
-        is == wanted
-    };
     filters.begins("id", task.id.as_str())
         && (filters.begins("name", &task.name()) || filters.begins("name", &task.service_name))
         && filters.labels("label", &labels)
@@ -300,5 +296,4 @@ pub fn matches(task: &model::Task, filters: &Filters, meant: &FilterObjects<'_>)
         && meant.nodes.as_ref().is_none_or(|wanted| task.node_id.as_ref().is_some_and(|n| wanted.contains(n)))
         && filters.any("desired-state", |state| state.eq_ignore_ascii_case(&desired(task)))
         && filters.exact("runtime", "container")
-        && filters.switch("_up-to-date").ok().flatten().is_none_or(up_to_date)
 }

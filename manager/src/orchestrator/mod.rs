@@ -22,6 +22,7 @@ use crate::{
     control_loop::Plan,
     store::{command::Command, state::State},
 };
+pub use rolling::is_outdated;
 use slot::{Key, Slot};
 
 /// Creates and stops tasks so that every service approaches its spec. `new_id` generates ids for new tasks.

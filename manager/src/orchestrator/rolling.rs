@@ -8,8 +8,8 @@
 use std::cmp::Reverse;
 
 use proto::model::{
-    Availability, ContainerSpec, FailureAction, Millis, NetworkAttachmentConfig, PortConfig, PublishMode,
-    Service, Task, TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    Availability, ContainerSpec, FailureAction, Millis, NetworkAttachmentConfig, Node, PortConfig,
+    PublishMode, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 
 use super::{
@@ -52,21 +52,27 @@ fn is_container_changed(task: &Task, new: &ContainerSpec) -> bool {
 
 /// Whether a task has to be replaced because of the service's current spec. Not so for changes of replicas, labels, update
 /// settings, mesh ports (which do not affect the container), or placement that the task's node still satisfies.
-pub(super) fn is_outdated(task: &Task, service: &Service, state: &State) -> bool {
+/// `node` is the task's, if it has one.
+pub fn is_outdated(task: &Task, service: &Service, node: Option<&Node>) -> bool {
     if task.spec_version == service.spec_version {
         return false;
     }
     is_task_spec_changed(task, service)
-        || is_misplaced(task, service, state)
+        || is_misplaced(task, service, node)
         || needs_other_ports(task, service)
 }
 
-fn is_misplaced(task: &Task, service: &Service, state: &State) -> bool {
+fn is_current(pass: &Pass<'_>, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| pass.state.nodes.get(id));
+    !is_outdated(task, pass.service, node.map(|node| &**node))
+}
+
+fn is_misplaced(task: &Task, service: &Service, node: Option<&Node>) -> bool {
     let (old, new) = (&task.spec.placement, &service.spec.task.placement);
     if old == new {
         return false;
     }
-    match task.node_id.as_ref().and_then(|id| state.nodes.get(id)) {
+    match node {
         Some(node) => !constraint::all_match(&new.constraints, node),
         // Still waiting for a node under the old constraints.
         None => true,
@@ -94,8 +100,8 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
     let mut outdated: Vec<&Slot<'_>> = Vec::new();
     let mut current: Vec<(&Slot<'_>, &Task)> = Vec::new();
     for slot in quiet.iter().filter(|s| s.has_live()) {
-        let is_current = |t: &&Task| !is_outdated(t, pass.service, pass.state);
-        match slot.live().filter(is_current).max_by_key(|t| t.status.state == TaskState::Running) {
+        match slot.live().filter(|t| is_current(pass, t)).max_by_key(|t| t.status.state == TaskState::Running)
+        {
             Some(task) => {
                 finish_start_first(pass, slot, task);
                 current.push((slot, task));
@@ -258,7 +264,7 @@ fn complete(
 /// Whether it is the slot's first task since the spec changed in a way that replaces tasks. Later ones are restarts, which do
 /// not delay the update. Other changes, such as scaling, may have come in between.
 fn is_first(pass: &Pass<'_>, slot: &Slot<'_>, task: &Task) -> bool {
-    let mut since = slot.tasks.iter().take_while(|t| !is_outdated(t, pass.service, pass.state));
+    let mut since = slot.tasks.iter().take_while(|t| is_current(pass, t));
     !since.any(|t| t.id != task.id && restart::has_ended(t))
 }
 

@@ -9,7 +9,7 @@ use docker_api::{
 };
 use proto::{
     error::{ApiError, Kind},
-    model::Service,
+    model::{Service, Task},
     pb,
 };
 
@@ -78,7 +78,7 @@ pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
     };
     let selected =
         FilterObjects { services, nodes, all: all.iter().map(|s| (&s.id, s)).collect::<BTreeMap<_, _>>() };
-    let tasks = match narrowed(&filters, &selected) {
+    let mut tasks = match narrowed(&filters, &selected) {
         Some(request) => match managers.tasks(request).await {
             // One of the services or nodes was just removed. The others' tasks still count.
             Err(error) if error.kind == Kind::NotFound => {
@@ -88,10 +88,31 @@ pub async fn list(State(managers): State<Managers>, query: Params) -> Answer {
         },
         None => Vec::new(),
     };
+    if let Some(wanted) = filters.switch("_up-to-date")? {
+        keep_up_to_date(&managers, &mut tasks, &selected, wanted).await?;
+    }
     let networks = managers.networks().await?;
     let wanted = tasks.iter().filter(|t| task::matches(t, &filters, &selected));
     let templates = Templates::of(&all);
     json(&wanted.map(|t| templates.task(t, &networks)).collect::<Vec<_>>())
+}
+
+/// Keeps the tasks that no update will replace or, if not `wanted`, the others. Clients wait until enough of them run.
+async fn keep_up_to_date(
+    managers: &Managers,
+    tasks: &mut Vec<Task>,
+    selected: &FilterObjects<'_>,
+    wanted: bool,
+) -> Result<(), ApiError> {
+    let service = |task: &Task| selected.all.get(&task.service_id).copied();
+    let has_moved = |task: &Task| service(task).is_some_and(|s| s.spec.task.placement != task.spec.placement);
+    let nodes = if tasks.iter().any(has_moved) { managers.nodes().await? } else { Vec::new() };
+    let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, node)).collect();
+    tasks.retain(|task| {
+        let node = task.node_id.as_ref().and_then(|id| nodes.get(id).copied());
+        service(task).is_some_and(|service| !manager::is_outdated(task, service, node)) == wanted
+    });
+    Ok(())
 }
 
 /// `GET /tasks/{id}`.
