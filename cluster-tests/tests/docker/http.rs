@@ -53,10 +53,13 @@ fn versions_paths_and_bodies_that_are_not_there_are_refused_in_dockers_words() -
         ensure!(answer.status == status && message.contains(words), "{path}: {} {message}", answer.status);
         ensure!(answer.head.contains("api-version: 1."), "{path}: {}", answer.head);
     }
-    for (path, words) in [("/build?version=2", "BuildKit"), ("/session", "BuildKit")] {
+    for (path, words) in
+        [("/build?version=2", "BuildKit"), ("/session", "BuildKit"), ("/build/cancel", "build ID")]
+    {
         let answer = host.http("POST", path)?;
         ensure!(answer.status == 400 && answer.message()?.contains(words), "{path}: {answer:?}");
     }
+    ensure!(host.http("POST", "/build/cancel?id=any")?.status == 200);
     ensure!(host.http("DELETE", "/info")?.status == 404, "a method that a path does not have");
     ensure!(host.http("GET", "/v1.30/plugins")?.body == "[]\n");
     for body in ["", "[]", "{", "{\"username\":7}", "nul"] {

@@ -1,11 +1,15 @@
 //! What BuildKit's clients are told.
 
-use axum::{body::Body, response::Response};
+use axum::{
+    body::Body,
+    response::{IntoResponse, Response},
+};
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use proto::error::ApiError;
 
-use super::Answer;
+use super::{Answer, request::Params};
 
 /// `POST /grpc` and `POST /session`.
 ///
@@ -31,4 +35,13 @@ async fn fail_calls(upgrading: OnUpgrade) -> Option<()> {
         let status = tonic::Status::unimplemented(docker_api::build::no_buildkit().message);
         let _ = respond.send_response(status.into_http::<()>(), true);
     }
+}
+
+/// `POST /build/cancel`: it only knows the ids of BuildKit's builds, so it never finds one. A classic build ends when its
+/// client disconnects.
+pub async fn cancel(query: Params) -> Answer {
+    if query.text("id").is_empty() {
+        return Err(ApiError::invalid("build ID not provided").into());
+    }
+    Ok(StatusCode::OK.into_response())
 }

@@ -34,6 +34,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/plugins", get(system::plugins))
         .route("/plugins/{*rest}", axum::routing::any(system::no_plugins))
         .route("/build", post(images::build))
+        .route("/build/cancel", post(buildkit::cancel))
         .route("/build/prune", post(system::prune_builds))
         .route("/commit", post(images::commit))
         .route("/session", post(buildkit::refuse))
