@@ -151,18 +151,33 @@ fn volume(mount: &Mount) -> Result<(), ApiError> {
 /// Checks options for the driver `local`.
 ///
 /// # Errors
-/// One is unknown or missing.
+/// One is unknown, missing or invalid.
 pub fn local_options(options: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
+    if let Some(key) = options.keys().find(|key| !["type", "o", "device", "size"].contains(&key.as_str())) {
         return Err(ApiError::invalid(format!("invalid option: {key:?}"))
             .help("the local driver supports type, o and device, as in mount(8)"));
     }
-    let is_missing = |key: &&str| !options.is_empty() && !options.contains_key(*key);
+    if let Some(text) = options.get("size") {
+        size::bytes(text).map_err(|e| ApiError::invalid(format!("invalid size: {e}")))?;
+    }
+    let is_mounted = options.keys().any(|key| key != "size");
+    let is_missing = |key: &&str| is_mounted && !options.contains_key(*key);
     match ["device", "type"].into_iter().find(is_missing) {
         Some(key) => Err(ApiError::invalid(format!("missing required option: {key:?}"))
             .help(format!("add volume-opt={key}=…: the local driver needs type and device, as in mount(8)"))),
         None => Ok(()),
     }
+}
+
+/// A warning if a local volume is given a size. Docker enforces one only by the project quotas of XFS.
+pub fn warning(mount: &Mount) -> Option<String> {
+    let size = mount.driver_options.get("size").filter(|_| mount.plugin().is_none())?;
+    size::bytes(size).is_ok_and(|bytes| bytes > 0).then(|| {
+        format!(
+            "option size={size} of volume {:?} has no effect: local volumes share the space of the data root",
+            mount.source
+        )
+    })
 }
 
 /// The part of a volume that is mounted; empty for all of it.

@@ -39,7 +39,7 @@ const FLAGS: [(&str, u64, u64); 22] = [
 /// The file system to mount as a volume, as Docker's local driver does; `None` for a plain directory.
 pub fn file_system(mount: &Mount, dir: &Path) -> Option<VolumeMount> {
     let option = |key: &str| mount.driver_options.get(key).cloned().unwrap_or_default();
-    if mount.driver_options.is_empty() || mount.plugin().is_some() {
+    if !mount.driver_options.contains_key("device") || mount.plugin().is_some() {
         return None;
     }
     let (mut flags, mut data) = (0, Vec::new());

@@ -23,7 +23,7 @@ use plugin::{Directories, Plugins};
 use proto::{
     error::ApiError,
     model::{ContainerId, Event, EventKind, Mount, MountKind, MountPoint, Volume},
-    rules::mount::{LOCAL_DRIVER, local_options},
+    rules::mount::{LOCAL_DRIVER, local_options, warning},
 };
 use serde::de::DeserializeOwned;
 
@@ -166,6 +166,9 @@ impl Volumes {
             None => {
                 let named = |e: ApiError| ApiError { message: format!("create {name}: {}", e.message), ..e };
                 local_options(options).map_err(named).map_err(RuntimeError::VolumeDriver)?;
+                if let Some(warning) = warning(wanted) {
+                    tracing::warn!("{warning}");
+                }
                 (blocking(|| local::create(&self.root, name, labels, options))?, true)
             }
         };

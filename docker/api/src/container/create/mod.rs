@@ -44,6 +44,7 @@ pub fn read(body: Value, name: &str) -> Result<ContainerCreateRequest, ApiError>
     let (as_written, warnings) = (as_written::of(&body), ignored::warnings(&body["HostConfig"]));
     let mut wanted = json::typed::<ContainerConfig>(body)?.wanted(name)?;
     wanted.warnings.extend(warnings);
+    wanted.warnings.extend(wanted.definition.spec.mounts.iter().filter_map(proto::rules::mount::warning));
     wanted.definition.as_written = as_written;
     Ok(wanted)
 }
