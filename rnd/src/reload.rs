@@ -63,7 +63,9 @@ impl Reloader {
         (self.log)(&live.log_level);
         swarm.context.engine.images().configure(registries(&live));
         self.defaults.send_modify(|now| *now = defaults(&live, now.docker_paths.clone()));
-        swarm.with_member(|member| member.worker.set_labels(&live.labels)).await;
+        swarm
+            .with_member(|member| member.worker.redescribe(|d| d.engine_labels.clone_from(&live.labels)))
+            .await;
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
             .with("name", &swarm.context.machine.hostname)
             .with("changed", now.join(","));

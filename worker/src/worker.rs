@@ -2,7 +2,6 @@
 //! machine's engine.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -211,14 +210,12 @@ impl Worker {
         })
     }
 
-    /// Replaces the node's engine labels. The managers are told at once, or in the next session.
-    pub fn set_labels(&self, labels: &BTreeMap<String, String>) {
+    /// Changes the node's description. The managers are told at once, or in the next session.
+    pub fn redescribe(&self, change: impl FnOnce(&mut NodeDescription)) {
         self.description.send_if_modified(|description| {
-            let differ = description.engine_labels != *labels;
-            if differ {
-                description.engine_labels.clone_from(labels);
-            }
-            differ
+            let before = description.clone();
+            change(description);
+            *description != before
         });
     }
 

@@ -137,6 +137,34 @@ fn plugin_volumes_work_like_local_ones() -> Result<()> {
 }
 
 #[test]
+fn tasks_go_to_the_node_that_has_got_their_plugin() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let (manager, worker) = (cluster.manager(), &cluster.hosts[1]);
+    let _plugin = Plugin::start(worker)?;
+    let mount = "source=data,target=/data,volume-driver=far";
+    wait::until("no task is tried on the other node", wait::LONG, || {
+        cluster.service(&[
+            "--name",
+            "db",
+            "--replicas",
+            "2",
+            "--restart-condition",
+            "none",
+            "--mount",
+            mount,
+        ])?;
+        let states = wait::until("both have had their turn", wait::LONG, || {
+            let states = run(manager, "service ps --format {{.CurrentState}} db")?;
+            ensure!(states.matches("Running").count() + states.matches("Rejected").count() == 2, "{states}");
+            Ok(states)
+        })?;
+        run(manager, "service rm db")?;
+        ensure!(!states.contains("Rejected"), "{states}");
+        Ok(())
+    })
+}
+
+#[test]
 fn plugin_mounts_end_whatever_happens_to_daemon_and_plugin() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     let host = &mut cluster.hosts[0];
@@ -258,6 +286,16 @@ fn local_volumes_are_created_shared_and_removed_as_dockers() -> Result<()> {
         mounted.contains("noatime") && mounted.contains("nr_inodes=100") && !mounted.contains("nosuid"),
         "{mounted}"
     );
+
+    // A size is taken, and leaves a plain directory.
+    refused(run(host, "volume create -o size=much sized"), "invalid size")?;
+    let mount = json!({"Type": "volume", "Source": "sized", "Target": "/s", "VolumeOptions": {"DriverConfig": {"Options": {"size": "1G"}}}});
+    let body = json!({"Image": IMAGE, "Cmd": ["true"], "HostConfig": {"Mounts": [mount]}});
+    let made = host.http_json("POST", "/containers/create", &body.to_string())?;
+    ensure!(made.status == 201 && made.body.contains("size=1G of volume"), "{made:?}");
+    ensure!(run(host, "volume inspect -f {{.Options.size}} sized")? == "1G");
+    script(host, "--rm -v sized:/s", "touch /s/file")?;
+    ensure!(host.data_root().join("volumes/sized/_data/file").exists());
 
     // Only plain directories are pruned: all of them up to version 1.41.
     run(host, "volume create plain")?;

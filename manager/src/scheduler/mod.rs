@@ -1,6 +1,7 @@
 //! The scheduler chooses a node for each task. Filters exclude nodes and say why; the spread chooses among the rest.
 
 pub mod constraint;
+mod equipment;
 mod filter;
 mod node_info;
 mod plan;

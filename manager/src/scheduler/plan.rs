@@ -6,6 +6,7 @@ use proto::model::{ConditionCode::NoSuitableNode, Task, TaskState, Timestamp};
 
 use super::{
     NodeInfo,
+    equipment::is_equipped,
     filter::{self, Refusal},
     spread,
 };
@@ -88,10 +89,12 @@ fn place_group(group: &[&Arc<Task>], state: &State, nodes: &mut [NodeInfo], plan
             }
         }
     }
+    let mut equipped = suitable.clone();
+    equipped.retain(|i| is_equipped(&nodes[*i].node, &first.spec));
     // Once no node is suitable, the reason is the same for the rest of the group, which may be thousands of tasks.
     let mut why: Option<String> = None;
     for task in group {
-        let picked = spread::pick(task, nodes, &suitable);
+        let picked = spread::pick(task, nodes, if equipped.is_empty() { &suitable } else { &equipped });
         let explained = || explain(&refusals.values().cloned().collect::<Vec<_>>());
         let result = picked.ok_or_else(|| why.get_or_insert_with(explained).clone());
         place(task, result, nodes, plan, now);
@@ -99,6 +102,7 @@ fn place_group(group: &[&Arc<Task>], state: &State, nodes: &mut [NodeInfo], plan
             && let Err(refusal) = filter::check(task, &nodes[i], state)
         {
             suitable.retain(|s| *s != i);
+            equipped.retain(|s| *s != i);
             refusals.insert(i, refusal);
         }
     }

@@ -5,8 +5,8 @@
 //! that nobody asked for are left out. **Whatever is added to a command or a replicated object needs a line here.**
 
 use proto::model::{
-    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, OPTION_VIP, PortConfig,
-    Revision, SeccompProfile, ServiceSpec, TaskSpec,
+    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription, OPTION_VIP,
+    PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -67,17 +67,24 @@ fn without_extras(level: Level, mut command: Command) -> Command {
             network.spec.written_options.clear();
             network.spec.ipv6_by_default = false;
         }
-        Command::ReportNode { description: Some(ref mut description), .. } if first => {
-            description.gossip_port = None;
-            description.generic_resources.0.clear();
-            description.own_subnets.clear();
-        }
+        Command::ReportNode { description: Some(ref mut description), .. } => trim_node(level, description),
         Command::SetClusterSpec { ref mut spec, .. } if level < Level::NODE_KEYS => spec.force_rotate = 0,
         Command::CreateService(ref mut service) => trim_service(level, &mut service.spec),
         Command::SetServiceSpec { ref mut spec, .. } => trim_service(level, spec),
         _ => {}
     }
     command
+}
+
+fn trim_node(level: Level, description: &mut NodeDescription) {
+    if level == Level::FIRST {
+        description.gossip_port = None;
+        description.generic_resources.0.clear();
+        description.own_subnets.clear();
+    }
+    if level < Level::NODE_KEYS {
+        description.drivers.clear();
+    }
 }
 
 fn trim_service(level: Level, spec: &mut ServiceSpec) {
@@ -87,6 +94,7 @@ fn trim_service(level: Level, spec: &mut ServiceSpec) {
     if level < Level::NODE_KEYS {
         // It can only be switched off, which the dispatcher also finds in `as_written`.
         spec.task.container.machine.confinement.apparmor = None;
+        spec.task.placement.platforms.clear();
     }
 }
 

@@ -42,6 +42,40 @@ fn a_service_spreads_and_the_next_one_fills_the_emptiest() {
 }
 
 #[test]
+fn nodes_with_the_platform_come_first_and_the_others_remain() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    for (name, arch) in [("n1", "x86_64"), ("n2", "aarch64"), ("n3", "armv7l")] {
+        redescribe(&mut world, name, |d| (d.os, d.arch) = ("linux".into(), arch.into()));
+    }
+    for (name, platforms, most, expected) in [
+        ("a", &["linux/amd64", "unknown/unknown"][..], 0, &["n1"][..]),
+        ("b", &["linux/arm64", "linux/arm"], 0, &["n2", "n3"]),
+        ("c", &["linux/"], 0, &["n1", "n2", "n3"]),
+        ("d", &["windows/amd64"], 0, &["n1", "n2", "n3"]),
+        ("e", &["linux/x86_64"], 1, &["n1", "n2", "n3"]),
+    ] {
+        let id = serve_as(&mut world, name, 3, |s| {
+            s.task.placement.platforms = platforms.iter().map(ToString::to_string).collect();
+            s.task.placement.max_replicas = most;
+        });
+        world.run();
+        assert_eq!(world.spread(&id).keys().map(ToString::to_string).collect::<Vec<_>>(), expected, "{name}");
+    }
+}
+
+#[test]
+fn nodes_known_to_lack_a_volume_plugin_are_avoided() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    redescribe(&mut world, "n1", |d| d.drivers = vec!["local".into()]);
+    redescribe(&mut world, "n2", |d| d.drivers = vec!["local".into(), "ebs".into()]);
+    let mount =
+        proto::model::Mount { driver: "rexray/ebs:latest".into(), target: "/d".into(), ..Default::default() };
+    let id = serve_as(&mut world, "db", 4, |s| s.task.container.mounts = vec![mount]);
+    world.run();
+    assert_eq!(world.spread(&id).keys().map(ToString::to_string).collect::<Vec<_>>(), ["n2", "n3"]);
+}
+
+#[test]
 fn what_administrators_name_is_given_to_one_task_each() {
     let mut world = World::new(&["n1", "n2"]);
     let has = |terms: &[&str]| proto::parse::generic::resources(terms).unwrap();

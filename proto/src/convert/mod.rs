@@ -157,7 +157,7 @@ same_fields! {
     DeviceMapping { path, inside, access }
     LogDriver { name, options }
     NetworkAttachmentConfig { target, aliases, driver_opts }
-    Placement { constraints, preferences, max_replicas }
+    Placement { constraints, preferences, max_replicas, platforms }
     RegistryAuth { server, username, password }
     Resources { nano_cpus, memory_bytes, pids }
     Ulimit { name, soft, hard }

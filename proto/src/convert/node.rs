@@ -39,6 +39,7 @@ impl From<model::NodeDescription> for pb::NodeDescription {
             gossip_port: m.gossip_port.map_or(0, u32::from),
             generic_resources: m.generic_resources.into(),
             own_subnets: texts(m.own_subnets),
+            drivers: m.drivers,
         }
     }
 }
@@ -62,6 +63,7 @@ impl TryFrom<pb::NodeDescription> for model::NodeDescription {
             gossip_port: u16::try_from(p.gossip_port).ok().filter(|port| *port != 0),
             generic_resources: p.generic_resources.into(),
             own_subnets: parse_all("own_subnets", &p.own_subnets)?,
+            drivers: p.drivers,
         })
     }
 }

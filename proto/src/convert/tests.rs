@@ -142,6 +142,7 @@ fn task_spec() -> TaskSpec {
             constraints: vec!["node.role==worker".into()],
             preferences: vec!["spread=node.labels.z".into()],
             max_replicas: 2,
+            platforms: vec!["linux/amd64".into()],
         },
         networks: vec![NetworkAttachmentConfig {
             target: "app".into(),
@@ -283,6 +284,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
             gossip_port: Some(7947),
             generic_resources: generic_resources(),
             own_subnets: vec!["10.0.0.0/24".parse().unwrap(), "fd00::/64".parse().unwrap()],
+            drivers: vec!["local".into()],
         }),
         status: NodeStatus {
             state: NodeState::Ready,

@@ -100,6 +100,6 @@ pub use task::{
 pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
-pub use volume::Volume;
+pub use volume::{Volume, plugin_name};
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

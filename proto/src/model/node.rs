@@ -120,6 +120,8 @@ pub struct NodeDescription {
     pub generic_resources: GenericResources,
     /// Subnets that it has routes to, except default routes. Address pools avoid them while other subnets are free.
     pub own_subnets: Vec<IpNet>,
+    /// `local` and the names of its plugins, of whatever kind; none = unknown.
+    pub drivers: Vec<String>,
 }
 
 /// The dispatcher's view of a node.

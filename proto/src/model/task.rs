@@ -157,6 +157,8 @@ pub struct Placement {
     pub preferences: Vec<String>,
     /// Maximum number of replicas per node; 0 = unlimited.
     pub max_replicas: u64,
+    /// The image's platforms as `os/arch`, where an empty part matches all; none = unknown. Nodes of these come first.
+    pub platforms: Vec<String>,
 }
 
 /// Connects tasks to a network.

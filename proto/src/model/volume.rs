@@ -16,6 +16,13 @@ pub(super) fn is_plugin(driver: &str) -> bool {
     !["", LOCAL_DRIVER].contains(&driver)
 }
 
+/// The name by which a driver's plugin is found. Stack files name plugins as `docker plugin install` does:
+/// `rexray/ebs:latest` is the plugin `ebs`.
+pub fn plugin_name(driver: &str) -> &str {
+    let last = driver.rsplit('/').next().unwrap_or(driver);
+    last.split([':', '@']).next().unwrap_or(last)
+}
+
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {

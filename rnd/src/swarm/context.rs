@@ -462,13 +462,21 @@ impl NodeContext {
 
     /// The description of this node for the managers.
     fn describe(&self, membership: &Membership) -> NodeDescription {
-        self.machine.describe(
+        let machine = self.machine.describe(
             membership.advertise_addr.ip(),
             membership.data_path_addr,
             self.live.borrow().labels.clone(),
             self.config.gossip_port,
             self.config.generic_resources.clone(),
-        )
+        );
+        NodeDescription { drivers: self.drivers(), ..machine }
+    }
+
+    /// The volume drivers that this node may have. A plugin tells its kind only when it is activated, which is left to
+    /// its first user.
+    pub fn drivers(&self) -> Vec<String> {
+        let plugins = concurrency::blocking(|| self.engine.plugins().plugins().names());
+        [proto::rules::mount::LOCAL_DRIVER.to_owned()].into_iter().chain(plugins).collect()
     }
 
     fn gossip_port(&self) -> u16 {

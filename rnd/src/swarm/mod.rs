@@ -50,8 +50,8 @@ const UNANSWERED_AFTER: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval at which the daemon checks whether the machine still has its advertised addresses.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which the disk's space is checked for the managers.
-const DISK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which the disk's space and the plugins are checked for the managers.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// This node, in a swarm or not. Cheap to clone.
 #[derive(Clone)]
@@ -320,12 +320,17 @@ impl Swarm {
         }
     }
 
-    /// Keeps the node's condition `disk` up to date. Never returns.
-    pub async fn watch_disk(self) {
+    /// Keeps the node's condition `disk` and its list of drivers up to date. Never returns.
+    pub async fn watch_machine(self) {
         loop {
             let warning = disk::warning(&self.context.paths.data_root).await;
-            self.with_member(|member| member.worker.set_disk_warning(warning)).await;
-            tokio::time::sleep(DISK_INTERVAL).await;
+            let drivers = self.context.drivers();
+            self.with_member(|member| {
+                member.worker.set_disk_warning(warning);
+                member.worker.redescribe(|description| description.drivers = drivers);
+            })
+            .await;
+            tokio::time::sleep(WATCH_INTERVAL).await;
         }
     }
 }

@@ -22,13 +22,14 @@ use std::{
     time::Duration,
 };
 
+use proto::model::plugin_name;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use discovery::{Address, Directories};
 pub use error::{CallError, PluginError};
 pub use ipam::{IpamDriver, PluginPool};
 pub use network::{EndpointRequest, JoinInfo, NetworkDriver, NetworkRequest, PluginRoute, PortBinding};
-pub use volume::{PluginVolume, VolumeDriver, plugin_name};
+pub use volume::{PluginVolume, VolumeDriver};
 
 /// Kinds of plugins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

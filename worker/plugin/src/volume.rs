@@ -38,13 +38,6 @@ struct Answer {
     capabilities: Value,
 }
 
-/// The name by which a driver's plugin is found. Stack files name plugins as `docker plugin install` does:
-/// `rexray/ebs:latest` is the plugin `ebs`.
-pub fn plugin_name(driver: &str) -> &str {
-    let last = driver.rsplit('/').next().unwrap_or(driver);
-    last.split([':', '@']).next().unwrap_or(last)
-}
-
 impl VolumeDriver {
     pub(crate) fn new(plugin: Plugin) -> Self {
         Self(Plugin { patience: PATIENCE, ..plugin })

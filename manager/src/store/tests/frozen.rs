@@ -94,6 +94,26 @@ fn network_as_written() -> Command {
     Command::CreateNetwork(Box::new(network))
 }
 
+fn service_for(platforms: &[&str]) -> Command {
+    let mut service = crate::store::fixtures::service(1, &[1], Vec::new());
+    service.spec.task.placement.platforms = platforms.iter().map(ToString::to_string).collect();
+    Command::CreateService(Box::new(service))
+}
+
+fn node_with(drivers: &[&str]) -> Command {
+    let drivers = drivers.iter().map(ToString::to_string).collect();
+    let description = proto::model::NodeDescription { drivers, ..Default::default() };
+    let id = crate::store::fixtures::id("node", 1);
+    Command::ReportNode { id, status: None, description: Some(Box::new(description)) }
+}
+
+#[test]
+fn level_1_gets_no_platforms_and_no_drivers() {
+    let fit = |command| crate::store::level::fit(Level::SECRETS, command);
+    assert_eq!(fit(service_for(&["linux/amd64"])), Ok(service_for(&[])));
+    assert_eq!(fit(node_with(&["local"])), Ok(node_with(&[])));
+}
+
 #[test]
 fn frozen_fields_of_level_2_are_read() {
     let mut service = crate::store::fixtures::service(1, &[1], Vec::new());
@@ -106,6 +126,8 @@ fn frozen_fields_of_level_2_are_read() {
     let spec = ClusterSpec { force_rotate: 3, ..ClusterSpec::default() };
     for (name, command) in [
         ("create_network_as_written", network_as_written()),
+        ("create_service_with_platforms", service_for(&["linux/amd64", "linux/"])),
+        ("report_node_with_drivers", node_with(&["local", "far"])),
         ("create_service_with_profiles", Command::CreateService(Box::new(service))),
         ("set_cluster_spec_with_force_rotate", Command::SetClusterSpec { expect: Revision(1), spec }),
     ] {

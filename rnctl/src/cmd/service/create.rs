@@ -174,7 +174,8 @@ pub async fn run(
     }
     let pinned = image.pin(rn, &spec.task.container.image, true).await?;
     spec.task.container.image = pinned.image.unwrap_or(spec.task.container.image);
-    let spec = references::with_ids(rn, (&spec).into()).await?;
+    let mut spec = references::with_ids(rn, (&spec).into()).await?;
+    spec.task_template.placement.get_or_insert_default().platforms = pinned.platforms;
     let asked = rn.post(&["services", "create"]).body(&spec);
     let asked = match &pinned.auth {
         Some(auth) => asked.header(AUTH, auth),

@@ -1,6 +1,7 @@
 //! Determines the digest of a service's image, and the credentials for pulling it.
 
 use clap::{Args, ValueEnum};
+use docker_api::{image::distribution::DistributionInspect, node::Platform};
 use proto::parse::reference::Reference;
 use serde_json::Value;
 
@@ -42,6 +43,8 @@ pub struct ImageFlags {
 pub struct Pinned {
     /// The image with its digest; `None` to leave it unchanged.
     pub image: Option<String>,
+    /// The image's platforms, if the registry has named them.
+    pub platforms: Vec<Platform>,
     /// The credentials in the format of the header [`AUTH`]; `None` to leave them unchanged.
     pub auth: Option<String>,
 }
@@ -51,7 +54,7 @@ impl ImageFlags {
     /// warning.
     pub async fn pin(&self, rn: &Client, image: &str, changed: bool) -> Result<Pinned, Failure> {
         let name = if changed { tagged(image) } else { without_digest(image).to_owned() };
-        let mut pinned = Pinned { image: changed.then(|| name.clone()), auth: None };
+        let mut pinned = Pinned { image: changed.then(|| name.clone()), ..Pinned::default() };
         if self.with_registry_auth {
             pinned.auth = credentials(image)?;
         }
@@ -61,8 +64,8 @@ impl ImageFlags {
                 Resolve::Changed => changed,
                 Resolve::Never => false,
             };
-        if ask {
-            pinned.image = resolved(rn, &name, pinned.auth.as_deref()).await.or(pinned.image);
+        if ask && let Some((image, platforms)) = resolved(rn, &name, pinned.auth.as_deref()).await {
+            (pinned.image, pinned.platforms) = (Some(image), platforms);
         }
         Ok(pinned)
     }
@@ -73,12 +76,12 @@ impl ImageFlags {
     }
 }
 
-/// The image with its current digest, so that all nodes run the same one. `None` if it does not come from a registry, or,
-/// with a warning, if the registry does not answer.
-pub async fn resolved(rn: &Client, image: &str, auth: Option<&str>) -> Option<String> {
+/// The image with its current digest, so that all nodes run the same one, and its platforms. `None` if it does not come from a
+/// registry, or, with a warning, if the registry does not answer.
+pub async fn resolved(rn: &Client, image: &str, auth: Option<&str>) -> Option<(String, Vec<Platform>)> {
     let reference: Reference = image.parse().ok()?;
     if reference.digest().is_some() {
-        return Some(image.to_owned());
+        return Some((image.to_owned(), Vec::new()));
     }
     if !reference.names_registry() && is_own(rn, image).await {
         return None;
@@ -88,11 +91,18 @@ pub async fn resolved(rn: &Client, image: &str, auth: Option<&str>) -> Option<St
         Some(auth) => asked.header(AUTH, auth),
         None => asked,
     };
-    let why = match asked.object().await {
-        Ok(answer) => match answer.get("Descriptor").and_then(|d| d.get("digest")?.as_str()) {
-            Some(digest) => return Some(format!("{}@{digest}", reference.tagged())),
-            None => Failure::local("the registry does not say its digest"),
-        },
+    let why = match asked.json::<DistributionInspect>().await {
+        Ok(answer) if answer.descriptor.digest.is_empty() => {
+            Failure::local("the registry does not say its digest")
+        }
+        Ok(DistributionInspect { descriptor, platforms }) => {
+            let platforms = platforms.into_iter().map(|p| {
+                // Docker's managers would find no node for `arm`, since nodes call it `armv7l`.
+                let architecture = if p.architecture == "arm" { String::new() } else { p.architecture };
+                Platform { architecture, os: p.os }
+            });
+            return Some((format!("{}@{}", reference.tagged(), descriptor.digest), platforms.collect()));
+        }
         Err(failure) => failure,
     };
     // Docker's message.

@@ -32,6 +32,9 @@ pub struct UpdateArgs {
     /// New image
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
+    /// Those of the new image.
+    #[arg(skip)]
+    platforms: Vec<docker_api::node::Platform>,
     /// New arguments of the command, split as by a shell
     #[arg(long, value_name = "ARGS", value_parser = shell::command)]
     args: Option<String>,
@@ -111,12 +114,8 @@ impl UpdateArgs {
             return Err(Failure::usage("service update", message));
         }
         edited.labels.extend(of_ports);
-        // If the image changes, remove what dockerd stored about the old one.
-        if spec.task.container.image == before.task.container.image
-            && let (Some(now), Some(noted)) =
-                (&mut edited.task_template.placement, &service.spec.task_template.placement)
-        {
-            now.platforms.clone_from(&noted.platforms);
+        if spec.task.container.image != before.task.container.image {
+            edited.task_template.placement.get_or_insert_default().platforms.clone_from(&self.platforms);
         }
         Ok(Edit::Spec(Box::new(edited)))
     }
@@ -211,7 +210,7 @@ pub async fn run(rn: &Client, mut args: UpdateArgs) -> Result<(), Failure> {
         }
         None => Pinned::default(),
     };
-    args.image = pinned.image;
+    (args.image, args.platforms) = (pinned.image, pinned.platforms);
     let service = change(rn, &args.service, pinned.auth.as_deref(), |s| args.edit(s, &removed)).await?;
     follow(rn, &service, &args.service, args.wait).await
 }

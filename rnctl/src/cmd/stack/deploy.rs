@@ -262,7 +262,14 @@ impl Deploy<'_> {
         };
         let as_before = before.filter(|_| !is_new).and_then(|s| s.spec.task_template.container_spec.as_ref());
         let kept = || unpinned(&image, as_before.map(|c| c.image.as_str()), self.args.resolve_image);
-        container.image = pinned.unwrap_or_else(kept);
+        let platforms;
+        (container.image, platforms) = pinned.unwrap_or_else(|| (kept(), Vec::new()));
+        let noted = before.filter(|_| as_before.is_some_and(|c| c.image == container.image));
+        let noted = noted.and_then(|service| service.spec.task_template.placement.as_ref());
+        let platforms = noted.map_or(platforms, |placement| placement.platforms.clone());
+        if !platforms.is_empty() {
+            spec.task_template.placement.get_or_insert_default().platforms = platforms;
+        }
         let auth = if self.args.with_registry_auth { image::credentials(&image)? } else { None };
         let Some(before) = before else {
             output::line(&format!("Creating service {name}"));

@@ -12,8 +12,11 @@ use std::{
 use chrono::DateTime;
 use concurrency::blocking;
 use futures::future::join_all;
-use plugin::{PluginError, PluginVolume, Plugins, VolumeDriver, plugin_name};
-use proto::{error::ApiError, model::Volume};
+use plugin::{PluginError, PluginVolume, Plugins, VolumeDriver};
+use proto::{
+    error::ApiError,
+    model::{Volume, plugin_name},
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -157,8 +157,7 @@ pub struct Placement {
     /// Maximum number of tasks per node; 0 for no limit.
     #[serde(skip_serializing_if = "empty")]
     pub max_replicas: u64,
-    /// The image's platforms, if the client asked a registry. Not used: each node pulls the image for its own platform, and
-    /// if there is none, the task reports it.
+    /// The image's platforms, if the client asked a registry.
     #[serde(skip_serializing_if = "empty")]
     pub platforms: Vec<Platform>,
 }
@@ -241,6 +240,7 @@ impl From<Placement> for model::Placement {
             constraints: p.constraints,
             preferences: p.preferences.into_iter().map(spread).collect(),
             max_replicas: p.max_replicas,
+            platforms: p.platforms.iter().map(|p| format!("{}/{}", p.os, p.architecture)).collect(),
         }
     }
 }
@@ -250,11 +250,15 @@ impl From<&model::Placement> for Placement {
         let spread = |text: &String| PlacementPreference {
             spread: Spread { spread_descriptor: text.strip_prefix("spread=").unwrap_or(text).to_owned() },
         };
+        let platform = |text: &String| {
+            let (os, architecture) = text.split_once('/').unwrap_or_default();
+            Platform { architecture: architecture.to_owned(), os: os.to_owned() }
+        };
         Self {
             constraints: p.constraints.clone(),
             preferences: p.preferences.iter().map(spread).collect(),
             max_replicas: p.max_replicas,
-            platforms: Vec::new(),
+            platforms: p.platforms.iter().map(platform).collect(),
         }
     }
 }
@@ -413,6 +417,7 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
             "generic resource {name} cannot be reserved by its name, so no task will run: ask for a number"
         )
     });
+    let of_mounts = spec.task.container.mounts.iter().filter_map(proto::rules::mount::warning);
     let log_driver = spec.task.container.log_driver.as_ref().and_then(model::LogDriver::warning);
     let preferences = spec.task.placement.preferences.iter().filter(idle).map(warning);
     let host = spec.ignores_host_network().then(|| {
@@ -420,7 +425,7 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
          tasks in their node's own network"
             .to_owned()
     });
-    preferences.chain(host).chain(of_networks).chain(named).chain(log_driver).collect()
+    preferences.chain(host).chain(of_networks).chain(named).chain(log_driver).chain(of_mounts).collect()
 }
 
 /// Default time limit for stopping a task.

@@ -227,6 +227,7 @@ prop_compose! {
                     constraints: vec!["node.role==worker".into()],
                     preferences: vec!["spread=node.labels.a".into()],
                     max_replicas: attempts,
+                    platforms: Vec::new(),
                 },
                 networks: vec![model::NetworkAttachmentConfig { target: "n".into(), aliases: vec!["a".into()], driver_opts: BTreeMap::new() }],
                 force_update: force,
