@@ -243,6 +243,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn frozen_records_are_read() {
+        let network =
+            b"\x0a\x01n\x1a\x01i\x22\x24\x0a\x01p\x12\x0b10.1.0.0/24\x1a\x0810.1.0.1\x22\x0810.1.0.2";
+        let read = NetworkRecord::decode(network).unwrap();
+        assert_eq!(read.ipam.as_ref().unwrap().1[0].auxiliary, ["10.1.0.2".parse::<IpAddr>().unwrap()]);
+        assert_eq!(read.encode(), network);
+        let endpoint = b"\x0a\x01w\x12\x01n\x1a\x01d\x22\x01v\x32\x1102:00:00:00:00:01\x52\x0b10.1.0.3/24";
+        let read = EndpointRecord::decode(endpoint).unwrap();
+        assert_eq!(read.interface.as_ref().unwrap().addrs, ["10.1.0.3/24".parse().unwrap()]);
+        assert_eq!(read.encode(), endpoint);
+    }
+
+    #[test]
     fn what_was_made_is_known_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let (records, ..) = Records::open(dir.path().join("x")).unwrap();
