@@ -54,6 +54,8 @@ pub enum Reason {
     ContainerRunning,
     /// The container cannot be removed while it waits for its restart.
     ContainerRestarting,
+    /// The container is being started or stopped, and the request can be repeated afterwards.
+    ContainerInTransition,
     /// The program of a container or an exec does not exist.
     ProgramNotFound,
     /// The program exists but cannot be executed.

@@ -74,3 +74,29 @@ fn a_container_is_put_on_networks_and_taken_off_them_at_rest_and_running() -> Re
     ensure!(addresses.contains("10.9.1.77/24") && !addresses.contains("10.9.2."), "{addresses}");
     Ok(())
 }
+
+/// The program ends at once, so the changes meet starts and ends.
+#[test]
+fn networks_change_while_a_container_starts_and_ends() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["network", "create", "near"])?;
+    host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "far"])?;
+    host.rnctl(&["create", "--name", "brief", IMAGE, "true"])?;
+    std::thread::scope(|scope| {
+        let starts =
+            scope.spawn(|| (0..20).try_for_each(|_| host.rnctl(&["start", "-a", "brief"]).map(drop)));
+        while !starts.is_finished() {
+            for network in ["near", "far"] {
+                host.rnctl(&["network", "connect", network, "brief"])?;
+                host.rnctl(&["network", "disconnect", network, "brief"])?;
+            }
+        }
+        starts.join().unwrap()
+    })?;
+
+    // When the swarm's networks are gone, it starts on those that it has left.
+    host.rnctl(&["network", "connect", "far", "brief"])?;
+    host.rnctl(&["swarm", "leave", "--force"])?;
+    host.rnctl(&["start", "-a", "brief"]).map(drop)
+}

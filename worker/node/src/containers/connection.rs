@@ -1,12 +1,12 @@
 //! Connects containers to networks and disconnects them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{ContainerId, Definition, EndpointSettings, Task},
 };
-use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
 
 use super::{
     ContainerStatus, Containers, SwarmServices,
@@ -15,6 +15,9 @@ use super::{
     membership::SwarmAccess,
     no_such,
 };
+
+/// How long a change of networks waits for a start or a stop. Either can take longer: with a slow plugin, or a long grace period.
+const TRANSITION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A change of a running container's networks that the managers have accepted.
 pub(super) struct Rejoin {
@@ -33,7 +36,10 @@ impl Containers {
     /// # Errors
     /// It is connected already, or cannot be.
     pub async fn connect(&self, id: &ContainerId, endpoint: EndpointSettings) -> Result<(), ApiError> {
-        let _lock = self.lock_networks(id).await?;
+        self.change_networks(id, || self.try_connect(id, endpoint.clone())).await
+    }
+
+    async fn try_connect(&self, id: &ContainerId, endpoint: EndpointSettings) -> Result<(), ApiError> {
         let seen = self.status(id)?;
         if !seen.active || self.0.networks.find(&endpoint.network).is_some() {
             return self.send(id, |reply| ContainerCommand::Connect(endpoint, reply)).await?;
@@ -47,7 +53,10 @@ impl Containers {
     /// # Errors
     /// It is not connected.
     pub async fn disconnect(&self, id: &ContainerId, names: Vec<String>) -> Result<(), ApiError> {
-        let _lock = self.lock_networks(id).await?;
+        self.change_networks(id, || self.try_disconnect(id, names.clone())).await
+    }
+
+    async fn try_disconnect(&self, id: &ContainerId, names: Vec<String>) -> Result<(), ApiError> {
         let seen = self.status(id)?;
         let of_swarm = |name: &String| self.0.networks.find(name).is_none();
         if !seen.active || !names.iter().all(of_swarm) {
@@ -57,10 +66,23 @@ impl Containers {
         self.rejoin(id, seen, after).await
     }
 
-    /// Locks the container's networks against other changes.
-    async fn lock_networks(&self, id: &ContainerId) -> Result<OwnedMutexGuard<()>, ApiError> {
+    /// Makes one change of the container's networks at a time. One that meets a start or an end is repeated after it.
+    async fn change_networks<F: Future<Output = Result<(), ApiError>>>(
+        &self,
+        id: &ContainerId,
+        change: impl Fn() -> F,
+    ) -> Result<(), ApiError> {
         let changing = self.table().get(id).map(|handle| handle.changing.clone());
-        Ok(changing.ok_or_else(|| no_such(id))?.lock_owned().await)
+        let (changing, mut status) = changing.zip(self.watch(id)).ok_or_else(|| no_such(id))?;
+        let _lock = changing.lock().await;
+        loop {
+            status.mark_unchanged();
+            let done = change().await;
+            let is_early = done.as_ref().is_err_and(|error| error.is(Reason::ContainerInTransition));
+            if !is_early || timeout(TRANSITION_TIMEOUT, status.changed()).await.is_err() {
+                return done;
+            }
+        }
     }
 
     /// The managers may take a while, so they are asked outside of the controller, which gets the result.

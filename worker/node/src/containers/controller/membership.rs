@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use proto::model::EndpointSettings;
 use runtime::Container;
 use tokio::time::Instant;
 
@@ -66,10 +67,11 @@ impl ContainerController {
         }
         self.definition.task = None;
         self.definition.interfaces.retain(|i| i.local.is_some());
-        // One that does not run keeps their names, and needs such networks again to start.
-        if alive.is_some() {
-            let own = self.containers.0.networks.clone();
-            self.definition.networks.retain(|n| own.find(&n.network).is_some());
+        // One that does not run and has no other network keeps their names, rather than start cut off from everything.
+        let own = self.containers.0.networks.clone();
+        let is_own = |n: &EndpointSettings| own.find(&n.network).is_some();
+        if alive.is_some() || self.definition.networks.iter().any(is_own) {
+            self.definition.networks.retain(is_own);
         }
         self.save();
         if let Some(container) = alive {

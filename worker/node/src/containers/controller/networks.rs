@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use proto::{
-    error::ApiError,
+    error::{ApiError, Reason},
     model::{
         AttachmentId, BRIDGE_NETWORK, ContainerId, ContainerInterface, Definition, Endpoint,
         EndpointSettings, NetworkId, Owner, TaskState, Workload,
@@ -114,11 +114,7 @@ impl ContainerController {
         let Rejoin { before, after, task: attachment, swarm } = rejoin;
         let (is, was) = (&self.definition, &before.definition);
         if (&is.networks, &is.interfaces, &is.task) != (&was.networks, &was.interfaces, &was.task) {
-            return Err(ApiError::conflict(format!(
-                "container {} has changed while it was being attached to its networks",
-                is.name
-            ))
-            .help("try again"));
+            return Err(self.in_transition());
         }
         let run = self.changeable()?;
         let (old, began) = (run.workload.clone(), run.began);
@@ -228,6 +224,7 @@ impl ContainerController {
             "container {name} is being started or stopped: its networks cannot change now"
         ))
         .help("try again in a moment")
+        .because(Reason::ContainerInTransition)
     }
 
     /// Removes a link on the default bridge by its alias.
@@ -246,7 +243,11 @@ impl ContainerController {
             let mut workload = Workload::clone(&run.workload);
             let stays = |id: &ContainerId| self.definition.links().iter().any(|l| l.container == id.as_str());
             workload.endpoints.iter_mut().for_each(|endpoint| endpoint.linked.retain(stays));
-            self.rewire(workload).await?;
+            match self.rewire(workload).await {
+                // It has ended, and its next run has no such link.
+                Err(error) if error.is(Reason::ContainerInTransition) => return Ok(()),
+                done => done?,
+            }
             let edits = vec![HostsEdit::Unlink(alias.to_owned())];
             self.runtime().edit_resolution(&self.definition.id, edits, false).await?;
         }
