@@ -230,7 +230,6 @@ pub struct ServiceCreateResponse {
     #[serde(rename = "ID")]
     pub id: String,
     /// Warnings for the user.
-    #[serde(skip_serializing_if = "empty")]
     pub warnings: Vec<String>,
 }
 
