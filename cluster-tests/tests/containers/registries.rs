@@ -154,6 +154,8 @@ fn token_registry_works_with_passwords_identity_tokens_and_helpers() -> Result<(
         &[],
     )?;
     cluster.wait_running("web", 1)?;
+    let platforms = ["service", "inspect", "-f", "{{json .Spec.TaskTemplate.Placement.Platforms}}", "web"];
+    expect(host, &platforms, true, &[r#""OS":"linux""#])?;
     logout()?;
     pull(false, &["pull access denied"])?;
 

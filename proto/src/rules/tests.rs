@@ -168,7 +168,7 @@ fn mounts_that_cannot() {
         ("opt.type=nfs", "missing required option: \"device\""),
         ("opt.o=rw opt.device=x", "missing required option: \"type\""),
         ("opt.type=nfs opt.device=x opt.nope=1", "invalid option: \"nope\""),
-        ("opt.size=1g", "invalid option: \"size\""),
+        ("opt.size=much", "invalid size"),
         ("label=", "volume-label without a name"),
         ("volume-subpath=a", "anonymous volumes"),
         ("source=data volume-subpath=/a", "relative path within the volume"),
