@@ -30,6 +30,7 @@ mod mount;
 mod network;
 mod node;
 mod path;
+mod platform;
 mod publish;
 mod restart;
 mod service;
@@ -85,6 +86,7 @@ pub use node::{
     Reachability, Role,
 };
 pub use path::{Change, ChangeKind, PathStat};
+pub use platform::go_arch;
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use restart::{RestartRule, restart_delay};
 pub use service::{

@@ -245,11 +245,7 @@ impl ImageDocument {
 
 /// The architecture of this machine, as Go names it.
 pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+    proto::model::go_arch(std::env::consts::ARCH)
 }
 
 /// The current time in UTC, RFC 3339, to the second.

@@ -51,11 +51,7 @@ impl Platform {
         let mut parts = text.split('/');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
             (Some(os), Some(arch), variant, None) if !os.is_empty() && !arch.is_empty() => {
-                let architecture = match arch {
-                    "x86_64" | "x86-64" => "amd64",
-                    "aarch64" => "arm64",
-                    other => other,
-                };
+                let architecture = proto::model::go_arch(arch);
                 let variant = match (architecture, variant.unwrap_or_default()) {
                     ("amd64", "v1") | ("arm64", "v8") => "",
                     (_, variant) => variant,

@@ -5,7 +5,7 @@ pub mod event;
 
 use std::collections::BTreeMap;
 
-use proto::model::{DRIVERS, GenericResources, LOG_DRIVERS, Timestamp};
+use proto::model::{DRIVERS, GenericResources, LOG_DRIVERS, Timestamp, go_arch};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -67,17 +67,6 @@ pub struct ComponentVersion {
     pub version: String,
     /// Details that clients print.
     pub details: BTreeMap<String, String>,
-}
-
-/// The name that Go, and therefore Docker, uses for an architecture.
-pub fn go_arch(arch: &str) -> &str {
-    match arch {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        "i386" | "i686" => "386",
-        "armv7l" | "armv6l" => "arm",
-        other => other,
-    }
 }
 
 /// The data for [`version`].

@@ -6,8 +6,9 @@ mod prune;
 use clap::{Args, Subcommand};
 use docker_api::{
     request::version::ApiVersion,
-    system::{SystemInfo, SystemVersion, go_arch},
+    system::{SystemInfo, SystemVersion},
 };
+use proto::model::go_arch;
 
 use super::events;
 use crate::{
