@@ -6,10 +6,11 @@ use std::{
     io::{self, IoSlice, IoSliceMut},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::AsRawFd,
-    sync::{Arc, mpsc},
+    sync::{Arc, LazyLock, mpsc},
     time::Duration,
 };
 
+use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recv, recvmsg, sendmsg, setsockopt,
     sockopt,
@@ -20,7 +21,7 @@ use tokio::{
     io::{Interest, copy_bidirectional},
     net::{TcpListener, TcpStream, UdpSocket},
     runtime::Handle,
-    sync::Semaphore,
+    sync::{Semaphore, SemaphorePermit},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -29,6 +30,12 @@ use crate::desired::Relayed;
 
 /// Most connections, or UDP clients, of one port at a time. Further connections wait, further clients are ignored.
 const MOST_FLOWS: usize = 2048;
+/// Room for the flows of all ports together, each of which takes up to two descriptors. Anybody can cause them, so they get a
+/// quarter of the daemon's. Further connections are closed, further clients ignored.
+static ALL_FLOWS: LazyLock<Semaphore> = LazyLock::new(|| {
+    let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(now, _)| now);
+    Semaphore::new(usize::try_from(descriptors / 8).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS))
+});
 /// A UDP client is forgotten when the container has not answered it for this long.
 const IDLE: Duration = Duration::from_secs(90);
 /// Pause after a failed `accept`, which usually lacks a file descriptor.
@@ -124,13 +131,14 @@ async fn streams(front: Front<TcpListener>, to: Vec<SocketAddr>) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        let Ok(share) = ALL_FLOWS.try_acquire() else { continue };
         let to = to.clone();
         tokio::spawn(async move {
             if stream(&mut client, &to).await.is_err() {
                 // A reset, since a plain end would look like a complete answer.
                 _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
             }
-            drop(place);
+            drop((place, share));
         });
     }
 }
@@ -172,8 +180,9 @@ async fn datagrams(front: Front<UdpSocket>, to: Vec<SocketAddr>) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if is_full => continue,
             Entry::Vacant(new) => {
+                let Ok(share) = ALL_FLOWS.try_acquire() else { continue };
                 let Ok(back) = connect(to).await.map(Arc::new) else { continue };
-                answering.spawn(answers(Arc::clone(&front), Arc::clone(&back), client));
+                answering.spawn(answers(Arc::clone(&front), Arc::clone(&back), client, share));
                 new.insert(back)
             }
         };
@@ -208,7 +217,12 @@ fn receive(front: &UdpSocket, datagram: &mut Vec<u8>) -> io::Result<Client> {
 }
 
 /// Passes the container's answers on, until there are none. Returns the client.
-async fn answers(front: Arc<Front<UdpSocket>>, back: Arc<UdpSocket>, client: Client) -> Client {
+async fn answers(
+    front: Arc<Front<UdpSocket>>,
+    back: Arc<UdpSocket>,
+    client: Client,
+    _share: SemaphorePermit<'static>,
+) -> Client {
     let next = || back.async_io(Interest::READABLE, || answer(&front.socket, &back, &client));
     while let Ok(Ok(())) = timeout(IDLE, next()).await {}
     client
