@@ -42,7 +42,8 @@ fn labels(document: &Value) -> BTreeMap<String, String> {
 
 /// An entry of `GET /images/json`.
 pub fn summary(image: &ImageView, version: ApiVersion) -> Value {
-    let or_none = |list: &[String], none: &str| match list.is_empty() && version < NAMELESS {
+    let is_nameless = image.tags.is_empty() && image.digests.is_empty();
+    let or_none = |list: &[String], none: &str| match is_nameless && version < NAMELESS {
         true => vec![none.to_owned()],
         false => list.to_vec(),
     };
