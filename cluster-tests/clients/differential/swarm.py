@@ -158,7 +158,7 @@ def swarm_task(s: Session) -> None:
     s.delete(path)
     s.post(f"{path}/stop", t=0)
     s.post(f"{path}/wait")
-    s.until(f"/tasks/{task['ID']}", lambda it: it["Status"]["State"] == "failed")
+    s.until(f"/tasks/{task['ID']}", lambda it: (it["Status"]["State"], it["DesiredState"]) == ("failed", "shutdown"))
     s.get(f"/tasks/{task['ID']}")
     s.post("/containers/prune", filters={"label": [f"com.docker.swarm.service.name={s.name}"]})
     s.delete(f"/services/{s.name}")
