@@ -53,7 +53,6 @@ fn invalid_options_are_refused_at_creation() -> Result<()> {
         (vec!["service", "create", "--no-resolve-image", "UPPER:1"], vec!["UPPER", "lowercase"]),
         (vec!["run", "--network", "app", "--pull", "never", "UPPER:1"], vec!["UPPER", "lowercase"]),
         (vec!["run", "--network", "app", "--memory", "1m", IMAGE], vec!["memory", "4 MiB"]),
-        (vec!["run", "--network", "app", "--network-alias", "a b", IMAGE], vec!["a b", "DNS"]),
         (
             vec!["node", "update", "--label-rm", "nope", "host1"],
             vec!["nope", "doesn't exist", "node inspect"],

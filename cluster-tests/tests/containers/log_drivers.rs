@@ -132,7 +132,9 @@ fn rotated_logs_are_compressed_and_readable() -> Result<()> {
         let numbers = text.lines().map(str::parse).collect::<Result<Vec<u32>, _>>()?;
         let first = *numbers.first().context("no lines")?;
         ensure!(numbers.iter().copied().eq(first..=20_000), "{name}: lines are missing after {first}");
-        ensure!(host.rnctl(&["logs", "--tail", "700", name])?.lines().count() == 700);
+        // How many lines fit depends on the lengths of their times.
+        let tail = host.rnctl(&["logs", "--tail", &(numbers.len() - 1).to_string(), name])?;
+        ensure!(tail.lines().eq(text.lines().skip(1)), "{name}: the tail through all three files");
     }
     Ok(())
 }
