@@ -14,7 +14,7 @@ suite=${2:-$VERSION_CODENAME}
 packages=(
     systemd-sysv udev dbus sudo kmod procps iproute2 iputils-ping
     # needed by rn
-    nftables libseccomp2 libstdc++6 ca-certificates tini
+    nftables libseccomp2 libstdc++6 ca-certificates tini passwd
     # Debian installs it with its kernel
     apparmor
     # needed to build the test image
