@@ -123,8 +123,11 @@ fn frozen_fields_of_level_2_are_read() {
     let reply = pb::CheckServicesReply { refusals: vec!["why".into()] };
     assert_eq!(Message::decode(&*frozen("check_services_reply", &reply.encode_to_vec())), Ok(reply));
 
+    let staying =
+        proto::model::RootRotation { cert_pem: "root".into(), key_pem: "key".into(), ..Default::default() };
     let spec = ClusterSpec { force_rotate: 3, ..ClusterSpec::default() };
     for (name, command) in [
+        ("begin_rotation_to_the_current_root", Command::BeginRootRotation(Box::new(staying))),
         ("create_network_as_written", network_as_written()),
         ("create_service_with_platforms", service_for(&["linux/amd64", "linux/"])),
         ("report_node_with_drivers", node_with(&["local", "far"])),
