@@ -158,7 +158,7 @@ pub fn local_options(options: &BTreeMap<String, String>) -> Result<(), ApiError>
             .help("the local driver supports type, o and device, as in mount(8)"));
     }
     if let Some(text) = options.get("size") {
-        size::bytes(text).map_err(|e| ApiError::invalid(format!("invalid size: {e}")))?;
+        size::bytes(text).map_err(|e| ApiError::invalid(e.to_string()))?;
     }
     let is_mounted = options.keys().any(|key| key != "size");
     let is_missing = |key: &&str| is_mounted && !options.contains_key(*key);
