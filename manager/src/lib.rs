@@ -11,7 +11,7 @@
 //! * `term`: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. `logs`: logs of services.
 //! * [`level`]: when the cluster level rises. `replica`: questions about each manager's own copy of the state.
-//! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them.
+//! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them. `tunnels`: from managers to nodes.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
 
@@ -45,6 +45,7 @@ pub mod run;
 pub mod scheduler;
 pub mod store;
 mod term;
+mod tunnels;
 
 pub use orchestrator::is_outdated;
 

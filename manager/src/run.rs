@@ -46,6 +46,7 @@ use crate::{
     raft::{AddressLookup, PeerTransport, Threads},
     replica::{IsLockedWith, Replica},
     store::{CommandError, OpenDatabase, OpenError, ProposeError, Store, StoreConfig, error::Shortage},
+    tunnels::TunnelBroker,
 };
 
 /// How long a stopping manager waits for its connections to close. The whole stop takes at most 8 s.
@@ -280,7 +281,7 @@ impl Manager {
         &self.store
     }
 
-    /// The `Control` and `Logs` services for the local daemon: a tower service that handles HTTP/2 requests, or forwards
+    /// The `Control`, `Logs` and `Tunnels` services for the local daemon: a tower service that handles HTTP/2 requests, or forwards
     /// them to the leader. The role table does not apply to its callers.
     pub fn local(&self) -> LeaderProxy {
         self.local.clone()
@@ -375,7 +376,9 @@ impl Services {
         let api = Api::new(store.clone(), limits, ca.clone(), dispatcher.clone())
             .with_plugins(plugins)
             .with_replica(replica.clone());
-        let control = Routes::new(ControlServer::new(api)).add_service(LogsServer::new(logs.clone()));
+        let control = Routes::new(ControlServer::new(api))
+            .add_service(LogsServer::new(logs.clone()))
+            .add_service(TunnelBroker::server(store.clone(), streams.clone()));
         let stale = Routes::new(ControlServer::new(Api::stale(store.clone())));
         let local = LeaderProxy::new(Exposure::Local, control.clone(), store.clone(), identity.clone())
             .or_stale(stale);

@@ -27,6 +27,7 @@ use Does::{Checked, Reads, Refused, Switch, Text};
 const ROWS: &[(&str, Does)] = &[
     // Options that mean something else in certain commands, or before the command.
     (" --config", Text),
+    (" --node", Reads("host2", "")),
     ("container run --attach", Reads("STDERR", "out")),
     ("container create --attach", Reads("stdin", "out")),
     ("run --attach", Reads("STDERR", "out")),
@@ -69,6 +70,7 @@ const ROWS: &[(&str, Does)] = &[
     ("--add-host", Reads("db:10.0.0.1", "db")),
     ("--advertise-addr", Checked("rnd::swarm")),
     ("--all", Switch),
+    ("--all-nodes", Switch),
     ("--all-tags", Switch),
     ("--allow-from", Reads("label=tier=front", "label=")),
     ("--allow-from-add", Reads("api", "a b")),
@@ -299,6 +301,7 @@ const ROWS: &[(&str, Does)] = &[
     ("--signal", Checked("proto::parse::signal, by the daemon")),
     ("--since", Reads("10m", "yesterday")),
     ("--size", Switch),
+    ("--slot", Reads("2", "x")),
     ("--snapshot-interval", Reads("1000", "x")),
     ("--skip-interpolation", Switch),
     ("--stop-grace-period", Reads("0s", "10")),

@@ -11,10 +11,11 @@ use node::{
 use runtime::{LogLimits, ShimConfig, ShimRuntime};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::watch,
+    sync::{mpsc, watch},
     task::JoinSet,
 };
 use tokio_util::task::AbortOnDropHandle;
+use worker::agent::InboundTunnel;
 
 use crate::{
     api,
@@ -42,6 +43,7 @@ async fn start(
     daemon_id: String,
     live: watch::Receiver<Arc<Live>>,
     defaults: CurrentDefaults,
+    tunnels: mpsc::Sender<InboundTunnel>,
 ) -> Result<(Swarm, Arc<ShimRuntime>)> {
     let machine = tokio::task::spawn_blocking(Machine::detect).await?;
     for warning in machine.missing.iter().chain(&config.warnings) {
@@ -93,7 +95,8 @@ async fn start(
     for open in config.hosts.iter().filter(|l| l.is_open()) {
         tracing::warn!("{}", host::warning(open));
     }
-    let context = NodeContext { config, live, paths, machine, daemon_id, engine, translation, fast_path };
+    let context =
+        NodeContext { config, live, paths, machine, daemon_id, engine, tunnels, translation, fast_path };
     Ok((Swarm::start(context).await, runtime))
 }
 
@@ -126,10 +129,12 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
 
     let live = watch::Sender::new(Arc::new(config.live.clone()));
     let defaults = watch::Sender::new(reload::defaults(&config.live, docker_paths::take(&config)));
-    let (swarm, runtime) = start(config, paths, daemon_id, live.subscribe(), defaults.subscribe()).await?;
+    let (tunnels, inbound) = mpsc::channel(1);
+    let (swarm, runtime) =
+        start(config, paths, daemon_id, live.subscribe(), defaults.subscribe(), tunnels).await?;
     let config = &swarm.context.config;
     mounted_sockets::renew(&config.hosts, &*runtime).await;
-    let serving = api::serve(swarm.clone(), listeners);
+    let serving = api::serve(swarm.clone(), listeners, inbound);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
     upkeep.spawn(swarm.clone().follow_addresses());

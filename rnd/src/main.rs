@@ -2,7 +2,7 @@
 //!
 //! * [`daemon`]: starts all parts, serves the API, and stops.
 //! * [`api`]: Docker's API over HTTP. Its handlers call the engine, or the swarm's [`managers`], or for
-//!   [`networks`] both.
+//!   [`networks`] both. [`nodes`]: a client for the API of other nodes.
 //! * [`swarm`]: this node's membership: init, join, leave, and its certificate and role.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files. [`docker_paths`]: Docker's. [`format`]: the data root's version.
@@ -25,6 +25,7 @@ mod managers;
 mod metrics;
 mod mounted_sockets;
 mod networks;
+mod nodes;
 mod paths;
 mod port;
 mod reload;

@@ -23,9 +23,15 @@ use proto::{
     model::{ClusterId, NetworkKey, NodeDescription, Port},
     pb,
 };
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
 
-use crate::{agent::Agent, agent::AgentConfig, agent::LeaveNotice, agent::Progress, agent::WorkerDir};
+use crate::{
+    agent::Agent, agent::AgentConfig, agent::InboundTunnel, agent::LeaveNotice, agent::Progress,
+    agent::WorkerDir,
+};
 
 /// How long a leaving node tries to deliver its last task statuses.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -85,6 +91,8 @@ pub struct WorkerConfig {
     pub wireguard_port: Port,
     /// The machine's engine.
     pub engine: Engine,
+    /// Takes the managers' connections to this node's API.
+    pub tunnels: mpsc::Sender<InboundTunnel>,
 }
 
 /// A running worker.
@@ -121,7 +129,8 @@ impl Worker {
             own_manager: config.own_manager,
             given_managers: config.given_managers,
         })
-        .map_err(|e| internal(&e))?;
+        .map_err(|e| internal(&e))?
+        .with_tunnels(config.tunnels);
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {
             Some(session) => session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect(),

@@ -15,7 +15,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 40] = [
+const MANAGERS: [&str; 41] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -48,6 +48,7 @@ const MANAGERS: [&str; 40] = [
     "Control/RemoveConfig",
     "Control/Convergence",
     "Logs/Subscribe",
+    "Tunnels/Open",
     "Raft/AppendEntries",
     "Raft/Replicate",
     "Raft/Vote",
@@ -59,7 +60,7 @@ const MANAGERS: [&str; 40] = [
 ];
 
 /// The RPCs that any node may call.
-const NODES: [&str; 10] = [
+const NODES: [&str; 12] = [
     "Dispatcher/Session",
     "Dispatcher/Heartbeat",
     "Dispatcher/Assignments",
@@ -69,6 +70,8 @@ const NODES: [&str; 10] = [
     "Dispatcher/Leave",
     "LogBroker/Listen",
     "LogBroker/Publish",
+    "Tunnels/Listen",
+    "Tunnels/Accept",
     "Ca/IssueCertificate",
 ];
 

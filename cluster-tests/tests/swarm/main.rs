@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod any_node;
 mod clocks;
 mod external_ca;
 mod identity;

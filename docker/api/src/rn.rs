@@ -15,6 +15,11 @@ use crate::{
     time,
 };
 
+/// The header that names the node which is to answer a request. In the answer it has that node's id.
+pub const NODE_HEADER: &str = "rn-node";
+/// The header of `/_ping` by which a daemon says that it knows [`NODE_HEADER`]. Others would carry out the request themselves.
+pub const FORWARDS_HEADER: &str = "rn-forwards";
+
 /// A reason why an object is not in its desired state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -7,6 +7,12 @@ use crate::{context::endpoint::Endpoint, exit::Failure};
 
 /// Copies data in both directions until both sides have closed.
 pub async fn run(endpoint: &Endpoint) -> Result<(), Failure> {
+    if endpoint.node.is_some() {
+        return Err(Failure::usage(
+            "system dial-stdio",
+            "--node cannot be used here: send the header Rn-Node instead",
+        ));
+    }
     let failed = |e: std::io::Error| {
         Failure::local(format!("cannot connect to the rn daemon at {}: {e}", endpoint.host))
     };

@@ -30,7 +30,7 @@ mod transport;
 
 use std::{pin::pin, time::Duration};
 
-use docker_api::request::version::ApiVersion;
+use docker_api::{request::version::ApiVersion, rn::FORWARDS_HEADER};
 use http::{Method, header};
 use tokio::time::timeout;
 
@@ -59,6 +59,10 @@ pub struct Client {
     connections: Connections,
     version: ApiVersion,
     is_rnd: bool,
+    /// Whether the daemon can pass requests to other nodes.
+    forwards: bool,
+    /// The node that is to answer.
+    node: Option<String>,
 }
 
 impl Client {
@@ -70,15 +74,52 @@ impl Client {
         let transport = Transport::of(endpoint)?;
         let is_local = matches!(transport, Transport::Unix(_));
         let connections = Connections::new(&endpoint.host, transport);
-        let mut client = Self { connections, version: ApiVersion::OLDEST, is_rnd: false };
-        let ping = client.ping(is_local).await?;
+        let mut client =
+            Self { connections, version: ApiVersion::OLDEST, is_rnd: false, forwards: false, node: None };
+        client.negotiate(is_local).await?;
+        if let Some(node) = &endpoint.node {
+            client = client.on_node(node);
+            client.negotiate(false).await?;
+        }
+        Ok(client)
+    }
+
+    /// A client whose requests the daemon passes to this node, by name or id. They fail if the daemon cannot do that.
+    pub fn on_node(&self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self.clone() }
+    }
+
+    /// How many requests to send at the same time. Each has a connection, and sshd refuses more than ten logins at once.
+    pub fn parallel_requests(&self) -> usize {
+        if self.host().starts_with("ssh://") { 8 } else { 128 }
+    }
+
+    /// Checks that the daemon would not carry out a request for another node itself.
+    ///
+    /// # Errors
+    /// It is dockerd, or an earlier release.
+    pub fn needs_forwarding(&self) -> Result<(), Failure> {
+        if self.forwards {
+            return Ok(());
+        }
+        let what = if self.is_rnd { "an earlier release of rnd" } else { "not rnd" };
+        Err(Failure::local(format!(
+            "the daemon at {} cannot pass requests to other nodes: it is {what}",
+            self.host()
+        ))
+        .with_help("ask a manager with a current rnd, or the node itself: rnctl -H ssh://NODE"))
+    }
+
+    /// Learns what the daemon is and what it supports.
+    async fn negotiate(&mut self, is_local: bool) -> Result<(), Failure> {
+        let ping = self.ping(is_local).await?;
         let header = |name: &str| ping.headers().get(name).and_then(|value| value.to_str().ok());
         let theirs = header("api-version").and_then(|text| text.parse().ok());
-        client.version = theirs.unwrap_or(ApiVersion::OLDEST).min(ApiVersion::NEWEST);
-        client.is_rnd = header(header::SERVER.as_str()).is_some_and(|server| server.starts_with("rn/"));
+        self.version = theirs.unwrap_or(ApiVersion::OLDEST).min(ApiVersion::NEWEST);
+        self.forwards = header(FORWARDS_HEADER).is_some();
+        self.is_rnd = header(header::SERVER.as_str()).is_some_and(|server| server.starts_with("rn/"));
         // Read to the end, so that the next request can reuse the connection.
-        ping.text().await?;
-        Ok(client)
+        ping.text().await.map(drop)
     }
 
     /// systemd keeps the socket open while the daemon starts, so this waits for it, even if it cannot start. Then the user is told where

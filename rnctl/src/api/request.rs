@@ -3,6 +3,7 @@
 use std::{fmt::Display, io};
 
 use bytes::Bytes;
+use docker_api::rn::NODE_HEADER;
 use futures::{Stream, StreamExt};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
@@ -137,7 +138,12 @@ impl<'a> Request<'a> {
     }
 
     /// Sends the request and waits for the headers of the answer. A status of 400 and above is an error.
-    pub async fn send(self) -> Result<Response, Failure> {
+    pub async fn send(mut self) -> Result<Response, Failure> {
+        let client = self.client;
+        if let Some(node) = &client.node {
+            client.needs_forwarding()?;
+            self = self.header(NODE_HEADER, node);
+        }
         if let Some(bad) = self.bad {
             return Err(bad);
         }

@@ -162,7 +162,8 @@ const OF_ENVIRONMENT: &str = "Current RN_HOST based configuration";
 /// The context that uses flags and environment variables.
 fn default_context(connection: &Connection) -> Result<Context, Failure> {
     let usual = Connection { context: Some(DEFAULT.into()), host: None, ..connection.clone() };
-    let Endpoint { host, tls } = usual.resolve(&variable, &Contexts::default(), &|path| fs::read(path))?;
+    let Endpoint { host, tls, .. } =
+        usual.resolve(&variable, &Contexts::default(), &|path| fs::read(path))?;
     let mut context = Context { name: DEFAULT.into(), ..Context::default() };
     context.metadata.description = OF_ENVIRONMENT.into();
     context.endpoints.docker.host = connection.host.clone().unwrap_or(host);

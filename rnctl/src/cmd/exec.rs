@@ -51,16 +51,28 @@ pub struct ExecArgs {
     container_and_command: Vec<String>,
 }
 
+impl ExecArgs {
+    /// The word before the command.
+    pub fn target(&self) -> &str {
+        self.container_and_command.first().map_or("", String::as_str)
+    }
+}
+
 /// Runs `exec`.
 pub async fn run(rn: &Client, args: ExecArgs) -> Result<(), Failure> {
+    let container = args.target().to_owned();
+    run_in(rn, &container, args).await
+}
+
+/// Runs the command in this container.
+pub async fn run_in(rn: &Client, container: &str, args: ExecArgs) -> Result<(), Failure> {
     let (tty, detach) = (args.tty, args.detach);
     let stdin = args.interactive && !detach;
     if !detach {
         check_terminal(args.interactive, tty)?;
     }
     let keys = DetachKeys::parse(&args.detach_keys).map_err(|e| Failure::usage("exec", refusal(e)))?;
-    let mut words = args.container_and_command.into_iter();
-    let container = words.next().unwrap_or_default();
+    let words = args.container_and_command.into_iter().skip(1);
     let env = variables(&args.env_file, args.env, &|name| std::env::var(name).ok())?;
     let size = stdio::console_size(tty);
     let mut wanted = json!({
@@ -73,7 +85,7 @@ pub async fn run(rn: &Client, args: ExecArgs) -> Result<(), Failure> {
         wanted["ConsoleSize"] = json!(size);
         start["ConsoleSize"] = json!(size);
     }
-    let made: Value = rn.post(&["containers", &container, "exec"]).body(&wanted).json().await?;
+    let made: Value = rn.post(&["containers", container, "exec"]).body(&wanted).json().await?;
     let id = made["Id"].as_str().unwrap_or_default().to_owned();
     let start = rn.post(&["exec", &id, "start"]).body(&start);
     if detach {

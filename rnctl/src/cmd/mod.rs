@@ -1,5 +1,6 @@
 //! The commands. Each file has the flags of its commands and their code.
 
+mod all_nodes;
 mod args;
 pub mod attach;
 pub mod confirm;

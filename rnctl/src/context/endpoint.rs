@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::Args;
+use clap::{Args, builder::NonEmptyStringValueParser};
 
 use super::{Contexts, DEFAULT, TLS_FILES};
 use crate::{config, exit::Failure};
@@ -20,6 +20,8 @@ pub struct Endpoint {
     pub host: String,
     /// TLS settings, for tcp.
     pub tls: Option<Tls>,
+    /// The node to which that daemon passes the requests.
+    pub node: Option<String>,
 }
 
 /// Certificates in PEM format.
@@ -51,7 +53,7 @@ impl Endpoint {
     /// An endpoint for a host; an empty one is the default socket.
     pub fn new(host: &str, tls: Option<Tls>) -> Self {
         let host = if host.is_empty() { DEFAULT_HOST } else { host };
-        Self { host: host.to_owned(), tls }
+        Self { host: host.to_owned(), tls, node: None }
     }
 }
 
@@ -66,6 +68,9 @@ pub struct Connection {
     /// Context to use instead of RN_HOST and the current one [env: RN_CONTEXT]
     #[arg(short = 'c', long, value_name = "CONTEXT")]
     pub context: Option<String>,
+    /// Run the command on this node of the swarm, by name or id; the daemon has to be a manager
+    #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    pub node: Option<String>,
     /// Use TLS without verifying the daemon; prefer --tlsverify [env: RN_TLS]
     #[arg(long)]
     pub tls: bool,
@@ -115,7 +120,8 @@ impl Connection {
         // With an explicit host, a damaged contexts file does not matter.
         let named = self.host.is_some() || (self.context.is_none() && Self::overrides(&lookup));
         let contexts = if named && self.context.is_none() { Contexts::default() } else { Contexts::load()? };
-        self.resolve(&lookup, &contexts, &|path| std::fs::read(path))
+        let endpoint = self.resolve(&lookup, &contexts, &|path| std::fs::read(path))?;
+        Ok(Endpoint { node: self.node.clone(), ..endpoint })
     }
 
     /// The same; pure.

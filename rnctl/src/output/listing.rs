@@ -118,6 +118,16 @@ impl Listing {
         flags
     }
 
+    /// Like [`Self::resolved`], with one more field in front of a table that the command line has not described.
+    pub fn with_first_column(&self, field: &str, flags: &ListFlags) -> ListFlags {
+        let mut resolved = self.resolved(flags);
+        if let (None | Some("table"), Style::Table(table)) = (flags.format.as_deref(), self.style(&resolved))
+        {
+            resolved.format = Some(format!("table {{{{.{field}}}}}\\t{table}"));
+        }
+        resolved
+    }
+
     /// Whether it prints as a table.
     pub fn is_table(&self, flags: &ListFlags) -> bool {
         matches!(self.style(&self.resolved(flags)), Style::Table(_))

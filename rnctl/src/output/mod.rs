@@ -20,6 +20,14 @@ pub fn emit(text: &str) {
     bytes(false, text.as_bytes());
 }
 
+/// Like [`emit`], but a terminal is overwritten from its upper left corner.
+pub fn redraw(text: &str) {
+    if !is_terminal() {
+        return emit(text);
+    }
+    bytes(false, format!("\x1b[H{}\x1b[J", printable(text).replace('\n', "\x1b[K\n")).as_bytes());
+}
+
 /// Escapes control characters in text from elsewhere (names, labels, messages of registries), which could otherwise control
 /// the terminal. Line breaks and tabs are kept.
 pub fn printable(text: &str) -> Cow<'_, str> {

@@ -26,6 +26,7 @@ pub const LISTING: Listing = Listing {
         ("State", "STATE"),
         ("Ports", "PORTS"),
         ("Names", "NAMES"),
+        ("Node", "NODE"),
         ("Size", "SIZE"),
         ("Labels", "LABELS"),
         ("Label", "LABEL"),

@@ -18,6 +18,7 @@ pub const LISTING: Listing = Listing {
         ("Container", "CONTAINER"),
         ("ID", "CONTAINER ID"),
         ("Name", "NAME"),
+        ("Node", "NODE"),
         ("CPUPerc", "CPU %"),
         ("MemUsage", "MEM USAGE / LIMIT"),
         ("MemPerc", "MEM %"),
@@ -25,6 +26,12 @@ pub const LISTING: Listing = Listing {
         ("BlockIO", "BLOCK I/O"),
         ("PIDs", "PIDS"),
     ],
+};
+
+/// `service stats`.
+pub const TASK_LISTING: Listing = Listing {
+    table: "{{.Node}}\\t{{.Name}}\\t{{.CPUPerc}}\\t{{.MemUsage}}\\t{{.MemPerc}}\\t{{.NetIO}}\\t{{.BlockIO}}\\t{{.PIDs}}",
+    ..LISTING
 };
 
 /// A row of `stats`. `stats` is null before the first data; `key` is the name or id that was asked for.

@@ -413,3 +413,14 @@ fn wait_ends_once_nothing_is_missing_or_names_what_is() {
     assert_eq!(ran.err, "not converged after 3.0s:\nnode host2: mesh: no VXLAN\n");
     assert_eq!(bench.run(&["wait"]).code, Some(1));
 }
+
+#[test]
+fn node_flag_sends_nothing_to_a_daemon_that_would_ignore_it() {
+    let bench = Bench::new();
+    bench.web();
+    for args in [&["--node", "other", "service", "rm", "web"][..], &["ps", "--all-nodes"]] {
+        let ran = bench.run(args);
+        assert!(ran.code == Some(1) && ran.err.contains("an earlier release"), "{ran:?}");
+    }
+    assert_eq!(bench.fake.state().services.len(), 1);
+}

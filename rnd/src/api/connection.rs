@@ -183,13 +183,14 @@ async fn answer(
         }
         super::routes::answer(router.clone(), request.map(Body::new))
     });
-    http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_LIMIT)
-        .serve_connection(TokioIo::new(stream), service)
-        .with_upgrades()
-        .await
+    server().serve_connection(TokioIo::new(stream), service).with_upgrades().await
+}
+
+/// An HTTP server with the API's limits.
+pub(super) fn server() -> http1::Builder {
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_LIMIT);
+    server
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `/containers/…`: listing, creating, controlling and removing containers.
 
-use std::{pin::pin, time::Duration};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use axum::extract::{Path, State};
 use docker_api::{
@@ -188,6 +188,21 @@ pub async fn stats(State(engine): State<Engine>, Key(key): Key, query: Params) -
             answer(&line(sample))
         }
     }
+}
+
+/// `GET /rn/stats`: one measurement of each `container` that exists.
+pub async fn stats_of_many(State(engine): State<Engine>, query: Params) -> Answer {
+    let ids: BTreeSet<_> =
+        query.texts("container").filter_map(|key| engine.containers().resolve(key).ok()).collect();
+    let measurements = ids.into_iter().map(|id| {
+        // The use of the processor is the difference of two samples.
+        let samples = engine.containers().stats(id.clone()).skip(1);
+        async move {
+            let sample = pin!(samples).next().await?;
+            Some(stats::stats(id.as_str(), &sample.name, sample.now.as_ref(), sample.before.as_ref()))
+        }
+    });
+    answer(&futures::future::join_all(measurements).await.into_iter().flatten().collect::<Vec<_>>())
 }
 
 /// `DELETE /containers/{id}`. With `v`, the container's anonymous volumes too.

@@ -3,6 +3,7 @@
 //! * [`listener`]: sockets and TLS. [`connection`]: connections and their limits.
 //! * [`routes`]: the table of paths. [`request`]: parses requests. [`respond`]: creates responses; an `ApiError` becomes
 //!   Docker's HTTP status and JSON by [`respond::Refusal`].
+//! * [`remote`]: requests that a manager passes to another node.
 //! * One file per group of paths: [`system`], [`swarm`], …. The crate `docker-api` translates the JSON.
 //!
 //! Requests about the swarm go to this node's manager within the process, through the same code as requests from the
@@ -22,6 +23,7 @@ mod listener;
 mod logs;
 mod networks;
 mod nodes;
+mod remote;
 mod request;
 mod respond;
 mod routes;
@@ -40,6 +42,8 @@ use axum::extract::FromRef;
 use futures::FutureExt;
 use node::engine::Engine;
 use proto::error::ApiError;
+use tokio::sync::mpsc;
+use worker::agent::InboundTunnel;
 
 use crate::{
     config::Config, host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets,
@@ -75,11 +79,17 @@ pub fn listen(config: &Config, kept: &mut KeptSockets) -> anyhow::Result<Listene
     Ok(Listeners { all, activated })
 }
 
-/// Serves the sockets until one fails.
-pub fn serve(swarm: Swarm, listeners: Listeners) -> impl Future<Output = ()> {
-    let router = routes::router(swarm);
+/// Serves the sockets and tunnels until one fails.
+pub fn serve(
+    swarm: Swarm,
+    listeners: Listeners,
+    tunnels: mpsc::Receiver<InboundTunnel>,
+) -> impl Future<Output = ()> {
+    let router = routes::router(swarm.clone());
+    let tunnels = remote::inbound::serve(tunnels, router.clone(), swarm.clone());
+    let router = remote::forward::around(router, swarm);
     let all = listeners.all.into_iter().map(move |listener| connection::serve(listener, router.clone()));
-    futures::future::join_all(all).map(drop)
+    futures::future::join(futures::future::join_all(all), tunnels).map(drop)
 }
 
 // A handler takes as its `State` only the part that it calls.

@@ -114,6 +114,7 @@ pub fn router(state: Swarm) -> Router {
         )
         .route("/rn/converged", get(converged::watch))
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
+        .route("/rn/stats", get(containers::stats_of_many))
         .route("/rn/services/check", post(services::check))
         .route("/rn/networks/{id}/update", post(networks::update))
         .route("/rn/cni/add", post(cni::add))
@@ -145,13 +146,18 @@ pub async fn answer(router: Router, mut request: Request<Body>) -> Result<Respon
     ];
     for (name, value) in fixed {
         if let Ok(value) = HeaderValue::from_str(&value) {
-            headers.insert(name, value);
+            // Another node's answer keeps its own.
+            headers.entry(name).or_insert(value);
         }
     }
     // Responses must not be cached, and browsers must not guess the type of streams.
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
     Ok(response)
 }
+
+/// A request's URI as the client has sent it.
+#[derive(Clone)]
+pub struct SentUri(pub Uri);
 
 /// Removes the version from the path, and slashes that clients leave at its end or before a container's name.
 fn versioned(request: &mut Request<Body>) -> Result<(), ApiError> {
@@ -163,7 +169,8 @@ fn versioned(request: &mut Request<Body>) -> Result<(), ApiError> {
         text.extend(["?", query]);
     }
     let path = PathAndQuery::try_from(text).map_err(|e| ApiError::invalid(e.to_string()))?;
-    *request.uri_mut() = Uri::from(path);
+    let sent = std::mem::replace(request.uri_mut(), Uri::from(path));
+    request.extensions_mut().insert(SentUri(sent));
     request.extensions_mut().insert(named);
     Ok(())
 }

@@ -36,6 +36,7 @@ pub async fn ping(State(swarm): State<Swarm>) -> Response {
         (header::PRAGMA, "no-cache"),
         // 1 = the classic builder. Clients then use /build instead of BuildKit.
         (header::HeaderName::from_static("builder-version"), "1"),
+        (header::HeaderName::from_static(docker_api::rn::FORWARDS_HEADER), "1"),
     ];
     for (name, value) in fixed {
         headers.insert(name, HeaderValue::from_static(value));

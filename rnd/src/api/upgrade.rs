@@ -11,6 +11,7 @@ use tokio::{
     sync::oneshot,
     time::sleep,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Answer, connection::ClientSocket, respond};
 
@@ -32,10 +33,15 @@ pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 /// Completes when the client has disconnected, even if nothing is sent to it.
 pub(super) type Gone = BoxFuture<'static, ()>;
 
+/// Tells that the client of a request without a socket is gone.
+#[derive(Clone)]
+pub(super) struct TunnelClosed(pub CancellationToken);
+
 /// A request's connection, which can be upgraded to a raw stream.
 pub(super) struct Connection {
     upgrading: Option<hyper::upgrade::OnUpgrade>,
     socket: Option<ClientSocket>,
+    tunnel: Option<TunnelClosed>,
     is_careful: bool,
 }
 
@@ -46,7 +52,8 @@ impl Connection {
         let agent = request.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
         let is_careful = CAREFUL_CLIENTS.iter().any(|name| agent.starts_with(name.as_bytes()));
         let socket = request.extensions_mut().remove();
-        Self { upgrading: wants.then(|| hyper::upgrade::on(request)), socket, is_careful }
+        let tunnel = request.extensions_mut().remove();
+        Self { upgrading: wants.then(|| hyper::upgrade::on(request)), socket, tunnel, is_careful }
     }
 
     /// Upgrades the connection to a raw stream in both directions. A client that has not asked for an upgrade gets the
@@ -64,15 +71,18 @@ impl Connection {
             let pieces = tokio_util::io::ReaderStream::new(theirs).inspect(move |_| _ = there.is_closed());
             return respond::stream(media_type, pieces.map(|piece| piece.map(Vec::from)));
         };
-        let Self { socket, is_careful, .. } = self;
+        let Self { socket, tunnel, is_careful, .. } = self;
         tokio::spawn(async move {
             // Disconnects are normal.
             let Ok(upgraded) = upgrading.await else { return };
             if !is_careful {
                 let_head_go_first(socket.as_ref()).await;
             }
-            let gone =
-                socket.map_or_else(|| std::future::pending().boxed(), |socket| socket.hung_up().boxed());
+            let gone = match (socket, tunnel) {
+                (Some(socket), _) => socket.hung_up().boxed(),
+                (None, Some(TunnelClosed(closed))) => closed.cancelled_owned().boxed(),
+                (None, None) => std::future::pending().boxed(),
+            };
             let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
             work(Box::new(reader), Box::new(writer), gone).await;
         });

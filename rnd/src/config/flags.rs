@@ -130,6 +130,9 @@ pub struct Flags {
     /// Accept VXLAN packets only from the data-path addresses of the swarm's members [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub vxlan_members_only: Option<bool>,
+    /// Answer API requests that the swarm's managers pass to this node, as for `rnctl --node` [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub manager_access: Option<bool>,
     /// Deliver TCP connections of the routing mesh from other nodes to this node's tasks by eBPF, without conntrack
     /// [default: true, if the kernel supports it]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]

@@ -146,6 +146,8 @@ pub struct Live {
     pub log_level: String,
     /// Engine labels.
     pub labels: BTreeMap<String, String>,
+    /// Answer API requests that managers pass to this node.
+    pub manager_access: bool,
     /// Registries (`host[:port]`) and subnets that may be accessed without TLS.
     pub insecure_registries: Vec<String>,
     /// Mirrors of Docker Hub.
@@ -248,7 +250,7 @@ impl Config {
             swarm_default_advertise_addr "swarm-default-advertise-addr", shared_namespace "shared-namespace",
             network_key_rotation "network-key-rotation", unpack_limit "unpack-limit", metrics_addr "metrics-addr",
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
-            firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only",
+            firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only", manager_access "manager-access",
             mesh_fast_path "mesh-fast-path", mesh_flowtable "mesh-flowtable", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
@@ -286,6 +288,7 @@ impl Config {
         let live = Live {
             log_level: if debug == Some(true) { "debug".into() } else { level },
             labels,
+            manager_access: manager_access.unwrap_or(true),
             insecure_registries,
             registry_mirrors: mirrors
                 .iter()

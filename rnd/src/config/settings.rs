@@ -16,6 +16,7 @@ const RELOADED: &[&str] = &[
     "debug",
     "log-level",
     "labels",
+    "manager-access",
     "insecure-registries",
     "registry-mirrors",
     "proxies",

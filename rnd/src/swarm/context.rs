@@ -30,8 +30,8 @@ use proto::{
     pb::{self, control_client::ControlClient},
 };
 use serde::Serialize;
-use tokio::sync::watch;
-use worker::agent::WorkerDir;
+use tokio::sync::{mpsc, watch};
+use worker::agent::{InboundTunnel, WorkerDir};
 use worker::worker::{Worker, WorkerConfig};
 
 use super::{
@@ -80,6 +80,8 @@ pub struct NodeContext {
     pub daemon_id: String,
     /// Runs containers and networks.
     pub engine: Engine,
+    /// Takes connections to the API that come from no socket.
+    pub tunnels: mpsc::Sender<InboundTunnel>,
     /// How virtual IPs are translated.
     pub translation: TranslatorChoice,
     /// Whether the routing mesh has its fast path.
@@ -456,6 +458,7 @@ impl NodeContext {
             data_path_port: membership.data_path_port,
             wireguard_port: self.config.wireguard_port,
             engine: self.engine.clone(),
+            tunnels: self.tunnels.clone(),
         })
         .await
     }

@@ -5,6 +5,7 @@
 //!   [`assignments`]: folds the received messages into [`Assigned`], with their `roster`.
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
 //!   to the swarm's networks. [`leave_notice`]: tells the managers that this node leaves.
+//! * `tunnels`: accepts managers' connections to this node's API.
 //! * `digest`: detects endpoints that gossip has missed. `progress`: how far this node has applied its assignments.
 //! * [`persist`]: what is stored on disk, so that a node can run its tasks after a reboot even if no manager answers.
 
@@ -21,6 +22,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod tunnels;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -31,12 +33,16 @@ use proto::{
     model::{NetworkKey, NodeDescription},
     pb,
 };
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
 
 pub use leave_notice::LeaveNotice;
 pub use persist::{PersistError, WorkerDir};
 pub use progress::Progress;
 pub use session::SessionError;
+pub use tunnels::InboundTunnel;
 
 use gossip::{Gossip, KeyRing};
 use session::Sessions;
@@ -67,6 +73,7 @@ pub struct Agent {
     attachments: (Attachments, attachments::Inbox),
     leave_notice: (LeaveNotice, leave_notice::Inbox),
     description: watch::Sender<NodeDescription>,
+    tunnels: Option<mpsc::Sender<InboundTunnel>>,
 }
 
 impl Agent {
@@ -89,7 +96,13 @@ impl Agent {
             attachments: attachments::channel(),
             leave_notice: leave_notice::channel(),
             description,
+            tunnels: None,
         })
+    }
+
+    /// Accepts the managers' tunnels, and sends them to `api`.
+    pub fn with_tunnels(self, api: mpsc::Sender<InboundTunnel>) -> Self {
+        Self { tunnels: Some(api), ..self }
     }
 
     /// The current assignments; initially those stored on disk.
@@ -157,6 +170,7 @@ impl Agent {
             leave_notice: self.leave_notice.1,
             gossip,
             logs,
+            tunnels: self.tunnels,
             progress,
             pace: Default::default(),
         };

@@ -24,7 +24,7 @@ use proto::{
 };
 use rand::{Rng, seq::IndexedRandom};
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout, timeout_at},
 };
 use tonic::{Status, transport::Channel};
@@ -38,6 +38,7 @@ use super::{
     persist::{self, WorkerDir},
     progress::Progress,
     timeouts::{BACKOFF, CALL, RequestTimeouts},
+    tunnels::{self, InboundTunnel},
 };
 
 /// Interval between heartbeats when there is something new to report.
@@ -109,6 +110,7 @@ pub(super) struct Sessions {
     pub(super) leave_notice: leave_notice::Inbox,
     pub(super) gossip: Gossip,
     pub(super) logs: Arc<dyn TaskLogs>,
+    pub(super) tunnels: Option<mpsc::Sender<InboundTunnel>>,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -253,6 +255,7 @@ impl Sessions {
             async { Ok(attach::serve(&self.attachments, client.clone(), &session, CALL).await?) },
             async { Ok(self.leave_notice.serve(client.clone(), &session, CALL).await?) },
             self.settle_doubts(client.clone(), &session),
+            tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
             logs::serve(channel, session.clone(), self.logs.clone()),
             async {
                 match description.changed().await {

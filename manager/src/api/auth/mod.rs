@@ -81,6 +81,9 @@ pub const ROLES: &[(&str, Access)] = {
         ("Dispatcher/Leave", Node),
         ("LogBroker/Listen", Node),
         ("LogBroker/Publish", Node),
+        ("Tunnels/Open", Manager),
+        ("Tunnels/Listen", Node),
+        ("Tunnels/Accept", Node),
         ("Raft/AppendEntries", Manager),
         ("Raft/Replicate", Manager),
         ("Raft/Vote", Manager),
@@ -94,8 +97,8 @@ pub const ROLES: &[(&str, Access)] = {
 
 /// Services that only the leader answers. Other managers forward these requests. The rest (`Raft`, `Replica`, and the
 /// root certificate) is answered by every manager, and only for direct callers.
-const LEADERS: [&str; 6] =
-    ["Control/", "Dispatcher/", "LogBroker/", "Logs/", "Membership/", "Ca/IssueCertificate"];
+const LEADERS: [&str; 7] =
+    ["Control/", "Dispatcher/", "LogBroker/", "Logs/", "Membership/", "Tunnels/", "Ca/IssueCertificate"];
 
 /// Whether only the leader answers this RPC (`Service/Method`).
 pub fn is_leaders(rpc: &str) -> bool {

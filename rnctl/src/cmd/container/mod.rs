@@ -15,6 +15,7 @@ use proto::model::Timestamp;
 use serde_json::Value;
 
 use super::{
+    all_nodes::{self, Node},
     args::{InspectArgs, names},
     attach, exec, stdio,
 };
@@ -101,6 +102,9 @@ pub struct ListArgs {
     /// Show stopped containers too
     #[arg(short, long)]
     all: bool,
+    /// Show the containers of all nodes of the swarm; on a manager
+    #[arg(long)]
+    all_nodes: bool,
     /// Show only some: id=, name=, status=, label=, health=, network=, ancestor=, publish=, volume=, before=, …
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
@@ -208,11 +212,25 @@ pub async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     let flags = LISTING.resolved(&args.list);
     // Sizes take time, so the daemon only determines them on request.
     let size = args.size || flags.uses("Size");
-    let asked = rn.get(&["containers", "json"]).flag("all", args.all).flag("size", size);
-    let containers: Vec<Value> = asked.query_opt("limit", last).filters(&filters).json().await?;
-    let now = Timestamp::now();
-    let rows: Vec<Row> = containers.iter().map(|c| view::container::row(c, args.no_trunc, now)).collect();
-    if args.size { LISTING_SIZE } else { LISTING }.print(&rows, &flags)
+    let rows_of = async |rn: &Client| -> Result<Vec<Row>, Failure> {
+        let asked = rn.get(&["containers", "json"]).flag("all", args.all).flag("size", size);
+        let containers: Vec<Value> = asked.query_opt("limit", last).filters(&filters).json().await?;
+        let now = Timestamp::now();
+        Ok(containers.iter().map(|c| view::container::row(c, args.no_trunc, now)).collect())
+    };
+    let listing = if args.size { LISTING_SIZE } else { LISTING };
+    if !args.all_nodes {
+        return listing.print(&rows_of(rn).await?, &flags);
+    }
+    let rows_of = async |node: &Node| {
+        let mut rows = rows_of(&node.rn).await?;
+        for row in &mut rows {
+            row.insert("Node".into(), node.name.as_str().into());
+        }
+        Ok(rows)
+    };
+    let flags = listing.with_first_column("Node", &args.list);
+    all_nodes::print(&all_nodes::list(rn).await?, &listing, &flags, rows_of).await
 }
 
 /// Since this version, logs can be requested up to a point in time.

@@ -10,7 +10,7 @@ use crate::{
     api::Client,
     exit::Failure,
     output::{
-        self, is_terminal,
+        self,
         listing::{ListFlags, Row},
     },
     view::stats::{LISTING, row},
@@ -88,10 +88,7 @@ pub async fn run(rn: &Client, args: StatsArgs) -> Result<(), Failure> {
                 // Follow a container again after a restart.
                 followed.retain(|key, task| keys.contains(key) && !task.is_finished());
                 seen.retain(|key, _| keys.contains(key));
-                let text = show(&keys, &seen)?;
-                // Overwrite the previous table, from the upper left corner.
-                let text = if is_terminal() { format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n")) } else { text };
-                output::bytes(false, text.as_bytes());
+                output::redraw(&show(&keys, &seen)?);
             }
             _ = tokio::signal::ctrl_c() => return Ok(()),
         }

@@ -1,6 +1,7 @@
 //! `service`.
 
 pub mod create;
+pub mod exec;
 pub mod flags;
 pub mod health;
 pub mod image;
@@ -12,6 +13,7 @@ pub mod progress;
 pub mod ps;
 pub mod references;
 pub mod scale;
+pub mod stats;
 pub mod update;
 
 use std::collections::BTreeMap;
@@ -59,6 +61,14 @@ pub enum Command {
     Rollback(update::RollbackArgs),
     /// Show the logs of a service or a task
     Logs(logs::LogsArgs),
+    /// Run a command in a task of a service, on any node
+    #[command(after_help = exec::EXAMPLES)]
+    #[command(mut_arg("container_and_command", |arg| {
+        arg.value_names(["SERVICE", "COMMAND"]).help("The service, by name or id, then the command")
+    }))]
+    Exec(exec::ServiceExecArgs),
+    /// Show the resource usage of services' tasks on all nodes, continuously
+    Stats(stats::StatsArgs),
     /// Remove services
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
@@ -84,6 +94,8 @@ pub struct RemoveArgs {
 
 pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
     let rn = Client::connect(host);
+    // For commands about tasks, `--node` chooses among them. That node may be a worker.
+    let manager = async || Client::connect(&Endpoint { node: None, ..host.clone() }).await;
     match command {
         Command::Create(args) => {
             // Check the arguments before contacting the daemon.
@@ -98,6 +110,8 @@ pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
         Command::Update(args) => update::run(&rn.await?, *args).await,
         Command::Rollback(args) => update::rollback(&rn.await?, args).await,
         Command::Logs(args) => logs::run(&rn.await?, args).await,
+        Command::Exec(args) => exec::run(&manager().await?, host.node.as_deref(), args).await,
+        Command::Stats(args) => stats::run(&manager().await?, host.node.as_deref(), args).await,
         Command::Rm(args) => remove(&rn.await?, args).await,
     }
 }
