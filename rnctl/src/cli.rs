@@ -10,7 +10,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use crate::{
     cmd::{
-        attach, container, context, events, exec, file, image, inspect, login, network, node, plugin,
+        attach, container, context, events, exec, file, image, inspect, login, network, node, plugin, report,
         service, stack, swarm, system, volume, wait,
     },
     context::endpoint::Connection,
@@ -198,6 +198,8 @@ pub enum Command {
     System(system::Command),
     /// Show the versions of the client and the daemon
     Version(system::VersionArgs),
+    /// Write an archive for a bug report, from all nodes and without secrets
+    Report(report::ReportArgs),
     /// Print a completion script for a shell
     ///
     /// For instance: rnctl completion bash > /etc/bash_completion.d/rnctl

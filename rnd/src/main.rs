@@ -9,7 +9,7 @@
 //! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
 //!   those in containers. [`disk`]: free space.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
-//! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log.
+//! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log. [`recent_log`]: its end.
 
 mod api;
 mod config;
@@ -28,6 +28,7 @@ mod networks;
 mod nodes;
 mod paths;
 mod port;
+mod recent_log;
 mod reload;
 mod swarm;
 mod systemd;
@@ -36,7 +37,7 @@ mod virtual_addresses;
 use std::{process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, Parser};
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing_subscriber::{EnvFilter, fmt, fmt::writer::MakeWriterExt};
 
 use config::{Flags, LogFormat, Settings};
 use log_line::OneLine;
@@ -63,8 +64,11 @@ fn filter(level: &str) -> EnvFilter {
 
 /// Starts logging. The returned function changes the filter.
 fn start_log(format: LogFormat, level: &str) -> LogFilter {
-    let log =
-        fmt().with_env_filter(filter(level)).with_writer(|| OneLine(std::io::stderr())).with_ansi(false);
+    let recent = (|| OneLine(&recent_log::LOG)).with_filter(recent_log::keeps);
+    let log = fmt()
+        .with_env_filter(filter(level))
+        .with_writer(recent.and(|| OneLine(std::io::stderr())))
+        .with_ansi(false);
     match format {
         LogFormat::Text => {
             let log = log.with_target(false).with_filter_reloading();

@@ -109,7 +109,7 @@ fn count<K: Ord>(keys: impl IntoIterator<Item = K>) -> BTreeMap<K, usize> {
     counts
 }
 
-async fn collect(swarm: &Swarm) -> Registry {
+pub async fn collect(swarm: &Swarm) -> Registry {
     let mut numbers = Numbers(Registry::with_prefix("rn"));
     let (machine, engine) = (&swarm.context.machine, &swarm.context.engine);
     numbers.0.register(

@@ -11,6 +11,7 @@ mod leaks;
 mod level;
 mod manual;
 mod monitoring;
+mod report;
 mod restarts;
 mod settings;
 mod shared_host;

@@ -47,7 +47,7 @@ fn any_manager_reaches_any_node() -> Result<()> {
     let answer = follower.raw(request("host3", "GET", "/v1.41/containers/none/json").as_bytes())?;
     ensure!(answer.status == 404 && answer.head.contains(&format!("rn-node: {id}")), "{answer:?}");
 
-    follower.rnctl(&["--node", &id, "run", "-d", "--name=far", IMAGE])?;
+    follower.rnctl(&["--node", &id, "run", "-d", "--name=far", IMAGE, "rn-testd"])?;
     ensure!(worker.rnctl(&words("ps --format {{.Names}}"))? == "far");
     streams_pass(follower)?;
     events_show_changes(follower, worker)?;

@@ -19,6 +19,7 @@ pub mod image;
 pub mod json;
 pub mod network;
 pub mod node;
+pub mod report;
 pub mod request;
 pub mod rn;
 pub mod service;

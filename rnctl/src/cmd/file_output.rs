@@ -42,6 +42,23 @@ impl Target {
         }
     }
 
+    /// Like [`Self::write`], for an archive in memory.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write_all(self, bytes: &[u8]) -> Result<(), Failure> {
+        let Self::File(file) = self else {
+            output::bytes(false, bytes);
+            return Ok(());
+        };
+        let written = match file.exists() && (file.is_symlink() || !file.is_file()) {
+            true => std::fs::File::create(&file)
+                .and_then(|mut device| std::io::Write::write_all(&mut device, bytes)),
+            false => durable::replace(&file, bytes, durable::PRIVATE),
+        };
+        written.map_err(|e| Failure::local(format!("cannot write {}: {e}", file.display())))
+    }
+
     /// Writes the archive. An existing file is replaced only when the new one is complete.
     ///
     /// # Errors

@@ -16,6 +16,7 @@ pub mod login;
 pub mod network;
 pub mod node;
 pub mod plugin;
+pub mod report;
 pub mod service;
 pub mod stack;
 pub mod stdio;
@@ -60,6 +61,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Service(command) => service::run(&connection.endpoint()?, command).await,
         Command::Stack(command) => stack::run(&connection.endpoint()?, command).await,
         Command::Node(command) => node::run(&connection.endpoint()?, command).await,
+        Command::Report(args) => report::run(&connection.endpoint()?, args).await,
         Command::System(command) => system::run(&connection.endpoint()?, command).await,
         Command::Version(args) => system::version(&connection.endpoint()?, args).await,
 

@@ -24,6 +24,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod remote;
+mod report;
 mod request;
 mod respond;
 mod routes;

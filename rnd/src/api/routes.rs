@@ -17,7 +17,7 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, buildkit, cni, containers, converged, exec, files, images, info, logs, networks, nodes,
+    archive, buildkit, cni, containers, converged, exec, files, images, info, logs, networks, nodes, report,
     respond::Refusal, services, streams, swarm, system, tasks, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
@@ -115,6 +115,9 @@ pub fn router(state: Swarm) -> Router {
         .route("/rn/converged", get(converged::watch))
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
         .route("/rn/stats", get(containers::stats_of_many))
+        .route("/rn/log", get(report::log))
+        .route("/rn/kernel", get(report::kernel_objects))
+        .route("/rn/metrics", get(report::metrics))
         .route("/rn/services/check", post(services::check))
         .route("/rn/networks/{id}/update", post(networks::update))
         .route("/rn/cni/add", post(cni::add))

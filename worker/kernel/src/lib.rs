@@ -22,6 +22,7 @@ mod conntrack;
 pub mod copies;
 mod delete;
 mod display;
+pub mod dump;
 pub mod error;
 pub mod esp;
 pub mod events;
