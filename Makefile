@@ -112,7 +112,7 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
-BENCHES := containers published docker_api convergence throughput round_trips names footprint readiness scale failover starved updates \
+BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
            sandbox backends kernel raft_writes control_plane
 
 bench: deps ## run the benchmarks, each with a baseline (needs root; about half an hour)

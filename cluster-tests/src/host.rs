@@ -37,7 +37,7 @@ pub fn binary(name: &str) -> Result<PathBuf> {
 }
 
 /// The flag `--virtual-addresses` with the value of `RN_TEST_VIRTUAL_ADDRESSES`, unless the test sets it itself. With
-/// `nftables`, all tests run without eBPF.
+/// `nftables`, no test translates by eBPF.
 fn way(flags: &[String]) -> Option<String> {
     let wanted = std::env::var("RN_TEST_VIRTUAL_ADDRESSES").ok()?;
     let is_said = flags.iter().any(|flag| flag.starts_with("--virtual-addresses"));

@@ -10,8 +10,8 @@ use std::{ffi::OsString, path::PathBuf};
 
 use crate::{
     cmd::{
-        attach, container, context, events, exec, file, image, inspect, login, network, node, plugin, report,
-        service, stack, swarm, system, volume, wait,
+        attach, container, context, events, exec, file, flows, image, inspect, login, network, node, plugin,
+        report, service, stack, swarm, system, volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -186,6 +186,8 @@ pub enum Command {
     Logout(login::LogoutArgs),
     /// Print events of this machine and, on a manager, of the swarm
     Events(events::EventsArgs),
+    /// Show who connects to whom, names that did not resolve, and dropped packets
+    Flows(flows::FlowsArgs),
     /// Wait until all changes have taken effect everywhere, or until containers have ended
     Wait(wait::WaitArgs),
     /// Show information about the daemon and its swarm

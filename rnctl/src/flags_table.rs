@@ -48,6 +48,7 @@ const ROWS: &[(&str, Does)] = &[
     ("system events --until", Checked("cmd::events")),
     ("network connect --alias", Text),
     ("events --until", Checked("cmd::events")),
+    ("flows --format", Reads("json", "yaml")),
     ("secret create --driver", Refused),
     ("stack deploy --detach", Reads("false", "maybe")),
     ("stack import --from", Checked("api::transport::Transport, context::Contexts::get")),

@@ -22,6 +22,7 @@ use crate::{
     config::{Config, Live, Settings},
     docker_paths,
     fast_path::FastPathChoice,
+    flows::Counting,
     format,
     host::{self, Listen},
     machine::Machine,
@@ -57,6 +58,8 @@ async fn start(
     }
     let wanted = config.mesh_fast_path;
     let fast_path = tokio::task::spawn_blocking(move || FastPathChoice::choose(wanted)).await?;
+    let (wanted, id) = (config.count_connections, daemon_id.clone());
+    let counting = tokio::task::spawn_blocking(move || Counting::choose(wanted, &id)).await?;
     let runtime = ShimRuntime::open(ShimConfig {
         data_root: paths.data_root.clone(),
         exec_root: paths.exec_root.clone(),
@@ -67,6 +70,7 @@ async fn start(
         registries: reload::registries(&config.live),
         unpack_limit: config.unpack_limit,
         needs_group: translation.needs_group(),
+        keeps_group: counting.counter().is_some(),
     })
     .await?;
     let runtime = Arc::new(runtime);
@@ -87,6 +91,7 @@ async fn start(
         translator: translation.translator.clone(),
         fast_path: fast_path.programs(),
         flowtable: config.mesh_flowtable,
+        connection_counter: counting.counter(),
         starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
         listen_timeout: config.listen_timeout.into(),
         runtime: runtime.clone(),
@@ -95,8 +100,18 @@ async fn start(
     for open in config.hosts.iter().filter(|l| l.is_open()) {
         tracing::warn!("{}", host::warning(open));
     }
-    let context =
-        NodeContext { config, live, paths, machine, daemon_id, engine, tunnels, translation, fast_path };
+    let context = NodeContext {
+        config,
+        live,
+        paths,
+        machine,
+        daemon_id,
+        engine,
+        tunnels,
+        translation,
+        fast_path,
+        counting,
+    };
     Ok((Swarm::start(context).await, runtime))
 }
 
@@ -183,6 +198,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
         let _ = std::fs::remove_file(pidfile);
     }
     if !runtime.is_busy() {
+        swarm.context.counting.end();
         swarm.context.translation.clone().clear(true);
     }
     result

@@ -9,6 +9,7 @@
 //! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
 //!   those in containers. [`disk`]: free space.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
+//! * [`flows`]: what this node has counted.
 //! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log. [`recent_log`]: its end.
 
 mod api;
@@ -17,6 +18,7 @@ mod daemon;
 mod disk;
 mod docker_paths;
 mod fast_path;
+mod flows;
 mod format;
 mod host;
 mod log_line;

@@ -21,6 +21,7 @@ use worker::worker::Worker;
 
 use crate::{
     disk::Space,
+    flows,
     swarm::{Swarm, SwarmState},
 };
 
@@ -138,6 +139,7 @@ pub async fn collect(swarm: &Swarm) -> Registry {
         let is_short = space.pressure().is_some();
         numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
     }
+    flows_part(&mut numbers, engine).await;
     if let SwarmState::Active(member) = &*swarm.state.read().await {
         worker_part(&mut numbers, &member.worker, engine);
         let store = member.local_manager.store();
@@ -149,6 +151,29 @@ pub async fn collect(swarm: &Swarm) -> Registry {
         }
     }
     numbers.0
+}
+
+async fn flows_part(numbers: &mut Numbers, engine: &Engine) {
+    let labels = |[kind, name]: [&'static str; 2], end| {
+        let end = flows::end(end);
+        vec![(kind, end.kind), (name, end.name)]
+    };
+    let connections = engine.flows().connections().into_iter().flat_map(|flow| {
+        let ends = [labels(["from_kind", "from"], flow.from), labels(["to_kind", "to"], flow.to)].concat();
+        let results = [
+            ("opened", flow.outcomes.opened),
+            ("refused", flow.outcomes.refused),
+            ("failed", flow.outcomes.failed),
+        ];
+        results.map(|(result, n)| ([ends.clone(), vec![("result", result.to_owned())]].concat(), n))
+    });
+    numbers.many("connections", "TCP connections of containers since the daemon started", connections);
+    let unresolved = engine.dns_counts().unresolved.by_caller().into_iter();
+    let unresolved = unresolved.map(|(from, n)| (labels(["from_kind", "from"], from), n));
+    numbers.many("dns_unresolved", "Queries for names that did not resolve", unresolved);
+    let drops = flows::drops(engine).await.into_iter();
+    let drops = drops.map(|(reason, n)| (vec![("reason", reason.to_string())], n));
+    numbers.many("dropped_packets", "Packets that rn's rules have dropped or rejected", drops);
 }
 
 fn worker_part(numbers: &mut Numbers, worker: &Worker, engine: &Engine) {

@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-env-changed=CLANG");
     compile("translate")?;
     compile("mesh")?;
+    compile("connections")?;
     let mut digest = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
     for file in MAPS {
         for byte in fs::read(file)? {

@@ -285,12 +285,18 @@ fn a_task_reaches_neither_other_tasks_nor_nodes_from_an_entry_address() -> Resul
             socket.bind(&SocketAddr::new(connection.server.local_addr()?.ip().to_canonical(), 7).into())?;
             ensure!(socket.connect_timeout(&SocketAddr::from(to).into(), Duration::from_millis(10)).is_err());
         }
+        let entry_addr = connection.server.local_addr()?.ip().to_canonical();
+        enter(&mesh.task, || {
+            std::net::UdpSocket::bind((entry_addr, 7))?.send_to(b"no TCP", (entry.v4(), 7))
+        })??;
         // What was sent after the SYNs has arrived.
         connection.works()?;
         for ns in &victims {
             let counted = sh(ns, "nft list table ip t")?;
             ensure!(counted.contains("packets 0 "), "{counted}");
         }
+        let drops = mesh.tasks_host().rnctl(&["flows"])?;
+        ensure!(drops.contains("mesh-invalid-reply"), "{drops}");
         Ok(())
     })
 }

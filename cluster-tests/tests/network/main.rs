@@ -11,6 +11,7 @@ mod encrypted;
 mod endpoints;
 mod fast_path;
 mod firewall;
+mod flows;
 mod flowtable;
 mod gateway_bridge;
 mod host_ports;

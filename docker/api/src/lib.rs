@@ -13,6 +13,7 @@ pub mod container;
 pub mod error;
 pub mod exec;
 pub mod file;
+pub mod flows;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod image;

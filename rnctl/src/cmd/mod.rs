@@ -10,6 +10,7 @@ pub mod events;
 pub mod exec;
 pub mod file;
 pub mod file_output;
+pub mod flows;
 pub mod image;
 pub mod inspect;
 pub mod login;
@@ -74,6 +75,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Inspect(args) => inspect::run(&connect().await?, args).await,
         Command::Wait(args) => wait::run(&connect().await?, args).await,
         Command::Events(args) => events::run(&connect().await?, args).await,
+        Command::Flows(args) => flows::run(&connect().await?, args).await,
         Command::Info(args) => system::info(&connect().await?, args).await,
         Command::Search(args) => image::search(&connect().await?, args).await,
         Command::Login(args) => login::login(&connect().await?, args).await,

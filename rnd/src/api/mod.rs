@@ -17,6 +17,7 @@ mod containers;
 mod converged;
 mod exec;
 mod files;
+mod flows;
 mod images;
 mod info;
 mod listener;

@@ -17,8 +17,8 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, buildkit, cni, containers, converged, exec, files, images, info, logs, networks, nodes, report,
-    respond::Refusal, services, streams, swarm, system, tasks, volumes, web_socket,
+    archive, buildkit, cni, containers, converged, exec, files, flows, images, info, logs, networks, nodes,
+    report, respond::Refusal, services, streams, swarm, system, tasks, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -120,6 +120,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/rn/metrics", get(report::metrics))
         .route("/rn/services/check", post(services::check))
         .route("/rn/networks/{id}/update", post(networks::update))
+        .route("/rn/flows", get(flows::list))
         .route("/rn/cni/add", post(cni::add))
         .route("/rn/cni/check", post(cni::check))
         .route("/rn/cni/del", post(cni::delete))

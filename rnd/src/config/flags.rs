@@ -141,6 +141,9 @@ pub struct Flags {
     /// [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub mesh_flowtable: Option<bool>,
+    /// Count the TCP connections of containers for `rnctl flows` and metrics [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub count_connections: Option<bool>,
     /// Where connections to virtual IPs and DNS queries of containers are redirected: at their sockets (eBPF), or by
     /// nftables in each container's network namespace [default: auto: sockets, if the kernel supports it]
     #[arg(long, value_name = "auto|sockets|nftables", hide_possible_values = true)]

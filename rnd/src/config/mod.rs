@@ -129,6 +129,8 @@ pub struct Config {
     pub mesh_fast_path: bool,
     /// Let the mesh use a flowtable if the kernel supports it.
     pub mesh_flowtable: bool,
+    /// Count the connections of containers if the kernel supports it.
+    pub count_connections: bool,
     /// How virtual IPs are translated.
     pub virtual_addresses: VirtualAddresses,
     /// The default network; none = disabled.
@@ -251,6 +253,7 @@ impl Config {
             network_key_rotation "network-key-rotation", unpack_limit "unpack-limit", metrics_addr "metrics-addr",
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
             firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only", manager_access "manager-access",
+            count_connections "count-connections",
             mesh_fast_path "mesh-fast-path", mesh_flowtable "mesh-flowtable", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
@@ -346,6 +349,7 @@ impl Config {
             vxlan_members_only: vxlan_members_only.unwrap_or(true),
             mesh_fast_path: mesh_fast_path.unwrap_or(true),
             mesh_flowtable: mesh_flowtable.unwrap_or(false),
+            count_connections: count_connections.unwrap_or(true),
             virtual_addresses: virtual_addresses.unwrap_or_default(),
             default_bridge: network.default_bridge(&mut warnings)?,
             bridge_settings: network.bridge_settings()?,

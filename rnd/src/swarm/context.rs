@@ -44,6 +44,7 @@ use super::{
 use crate::{
     config::{Config, GOSSIP_PORT, Live},
     fast_path::FastPathChoice,
+    flows::Counting,
     machine::Machine,
     paths::Paths,
     port,
@@ -86,6 +87,8 @@ pub struct NodeContext {
     pub translation: TranslatorChoice,
     /// Whether the routing mesh has its fast path.
     pub fast_path: FastPathChoice,
+    /// Whether connections are counted.
+    pub counting: Counting,
 }
 
 /// The error for a file of the membership. Only damage is a reason to leave the swarm.

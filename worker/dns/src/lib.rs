@@ -7,6 +7,7 @@
 //! * [`answer`]: answers a question from the service table, or decides to forward it. Pure.
 //! * [`links`]: the same for `--link` names, which only one container resolves. Pure.
 //! * [`server`]: the sockets, and which container asks through each. `hold`: when they are first read.
+//! * `unresolved`: the names that did not resolve.
 //! * [`upstream`]: forwards questions, with a cache and limits per container.
 
 // Tests write and damage files directly.
@@ -22,11 +23,13 @@ mod hold;
 pub mod links;
 mod resolv_conf;
 pub mod server;
+mod unresolved;
 pub mod upstream;
 
 pub use hold::Hold;
 pub use links::LinkedName;
 pub use server::{Counts as DnsCounts, DnsServer, DnsSockets, Requester};
+pub use unresolved::{Unresolved, UnresolvedCause, UnresolvedNames};
 pub use upstream::{Forwarder, Inside, UpstreamConfig};
 
 /// TTL of our own answers in seconds. With Swarm's 600, caching resolvers keep addresses of tasks that are long gone.

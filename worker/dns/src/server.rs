@@ -13,7 +13,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use hickory_proto::op::{Message, ResponseCode};
-use network::{desired::DnsPorts, services::ServiceTable};
+use network::{desired::DnsPorts, flows::End, services::ServiceTable};
 use proto::model::{NetworkId, WorkloadId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
@@ -28,6 +28,7 @@ use super::{
     datagrams::{self, Batch, Datagram},
     hold::Hold,
     links::{self, LinkedName},
+    unresolved::{UnresolvedCause, UnresolvedNames},
     upstream::{Client, Forwarder, Inside},
 };
 
@@ -71,6 +72,8 @@ impl DnsSockets {
 /// Settings for the workload that asks through a sandbox's sockets.
 #[derive(Debug, Clone)]
 pub struct Requester {
+    /// What it counts as.
+    pub caller: End,
     /// Its networks, in the order in which names are looked up.
     pub networks: Vec<NetworkId>,
     /// Its linked names (`--link`).
@@ -110,6 +113,8 @@ pub struct Counts {
     pub answered: AtomicU64,
     /// Forwarded to upstream servers.
     pub forwarded: AtomicU64,
+    /// Those of either kind whose names did not resolve.
+    pub unresolved: UnresolvedNames,
 }
 
 /// The node's resolver. It runs on a thread of its own, since answers take microseconds and should neither wait for the
@@ -249,14 +254,18 @@ impl Service {
         let table = self.table.load();
         let linked = links::answer(&table, &requester.links, query, turn);
         match linked.unwrap_or_else(|| answer::answer(&table, &requester.networks, query, turn)) {
-            Answer::Records(data) => Now::Reply(answer::records(request, data)),
-            // There is no server to ask, and others would not know a container's name anyway.
-            Answer::Forward if !requester.asks() && answer::is_short(request) => {
-                Now::Reply(answer::reply(request, ResponseCode::NXDomain))
+            Answer::Records(data) => {
+                if data.is_empty() && answer::has_no_address(&table, &requester.networks, query) {
+                    self.counts.unresolved.note(&requester.caller, query, UnresolvedCause::NoTask);
+                }
+                Now::Reply(answer::records(request, data))
             }
-            // There is no server to ask.
             Answer::Forward if !requester.asks() => {
-                Now::Reply(answer::reply(request, ResponseCode::ServFail))
+                self.counts.unresolved.note(&requester.caller, query, UnresolvedCause::NoServer);
+                // Other servers would not know a container's name anyway.
+                let code =
+                    if answer::is_short(request) { ResponseCode::NXDomain } else { ResponseCode::ServFail };
+                Now::Reply(answer::reply(request, code))
             }
             Answer::Forward => Now::Forward,
         }
@@ -302,15 +311,17 @@ impl Service {
         let inside = Some(&requester.inside).filter(|_| !requester.servers.is_empty());
         let servers = self.reachable(&requester);
         let asked = self.forwarder.ask(&self.sandbox.client, &servers, inside, request);
-        if !answer::is_short(request) {
-            return asked.await;
-        }
-        let reply = match self.forwarder.is_reachable(&servers, inside) {
+        let is_short = answer::is_short(request);
+        let reply = match !is_short || self.forwarder.is_reachable(&servers, inside) {
             true => Some(asked.await),
             false => tokio::time::timeout(SHORT, asked).await.ok(),
         };
+        let code = reply.as_ref().map_or(ResponseCode::ServFail, |reply| reply.metadata.response_code);
+        if let Some((query, cause)) = request.queries.first().zip(UnresolvedCause::of(code)) {
+            self.counts.unresolved.note(&requester.caller, query, cause);
+        }
         match reply {
-            Some(reply) if reply.metadata.response_code != ResponseCode::ServFail => reply,
+            Some(reply) if !is_short || code != ResponseCode::ServFail => reply,
             _ => answer::reply(request, ResponseCode::NXDomain),
         }
     }

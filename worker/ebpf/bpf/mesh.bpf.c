@@ -57,6 +57,25 @@ struct {
     __type(value, struct task);
 } rn_by_port SEC(".maps");
 
+enum reason { INVALID_REPLY, FAILED_REWRITE, REASONS };
+
+#define BPF_MAP_TYPE_ARRAY 2
+
+struct {
+    __uint(type, BPF_MAP_TYPE_ARRAY);
+    __uint(max_entries, REASONS);
+    __type(key, __u32);
+    __type(value, __u64);
+} rn_dropped SEC(".maps");
+
+static __always_inline int drop(enum reason reason)
+{
+    __u64 *packets = bpf_map_lookup_elem(&rn_dropped, &reason);
+    if (packets)
+        __sync_fetch_and_add(packets, 1);
+    return TC_ACT_SHOT;
+}
+
 // `struct bpf_sock`, of which only the state is read.
 struct socket {
     __u32 other_fields[18], state;
@@ -128,7 +147,7 @@ static __always_inline int same_address(struct address a, struct address b)
 static __always_inline int deliver(struct __sk_buff *skb, const struct task *task)
 {
     if (bpf_skb_store_bytes(skb, offsetof(struct ethernet, dst), &task->mac, sizeof task->mac, 0))
-        return TC_ACT_SHOT;
+        return drop(FAILED_REWRITE);
     // Straight to the task's end of the pair, without another turn in the CPU's queue.
     return bpf_redirect_peer(task->port, 0);
 }
@@ -151,9 +170,9 @@ static __always_inline int segment_to_task(struct __sk_buff *skb, const struct t
             return TC_ACT_UNSPEC;
         // The other node clamps what it forwards, but not its own connections.
         if (clamp_mss(skb, ip, &tcp, task->mesh_mtu))
-            return TC_ACT_SHOT;
+            return drop(FAILED_REWRITE);
     }
-    return set_tcp_address(skb, ip, DST, entry) ? TC_ACT_SHOT : deliver(skb, task);
+    return set_tcp_address(skb, ip, DST, entry) ? drop(FAILED_REWRITE) : deliver(skb, task);
 }
 
 // Path MTU discovery depends on these. The task finds its socket by the quoted reply, so that is translated too.
@@ -169,7 +188,7 @@ static __always_inline int error_to_task(struct __sk_buff *skb, const struct tas
     // ICMP for IPv4 has no pseudo header, and the sum of a correct IPv4 header never changes.
     __u32 checksum = ip->v4 ? 0 : ip->payload + offsetof(struct icmp, checksum);
     if (set_address(skb, &reply, SRC, entry, checksum, 0) || set_address(skb, ip, DST, entry, checksum, BPF_F_PSEUDO_HDR))
-        return TC_ACT_SHOT;
+        return drop(FAILED_REWRITE);
     return deliver(skb, task);
 }
 
@@ -217,11 +236,11 @@ static __always_inline int from_task(struct __sk_buff *skb, int v4)
     if (!same_address(ip.src, entry_address(v4, node)))
         return to_bridge(skb, task, &ip);
     if (!task || ip.protocol != TCP || ip.is_fragment || bpf_skb_load_bytes(skb, ip.payload, &tcp, sizeof tcp))
-        return TC_ACT_SHOT;
+        return drop(INVALID_REPLY);
     struct mac macs[] = {node_mac(task, node), REPLY_MAC};
     if (clamp_mss(skb, &ip, &tcp, task->mesh_mtu) || set_tcp_address(skb, &ip, SRC, task->ingress) ||
         bpf_skb_store_bytes(skb, 0, macs, sizeof macs, 0))
-        return TC_ACT_SHOT;
+        return drop(FAILED_REWRITE);
     return bpf_redirect(task->mesh, 0);
 }
 

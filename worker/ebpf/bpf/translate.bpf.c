@@ -5,6 +5,9 @@
 // of backends includes it, and emptied after that number has excluded it.
 #include "maps.h"
 
+#define PAIRS 1024
+#include "counts.h"
+
 #define TCP 6
 #define UDP 17
 #define ECONNREFUSED 111
@@ -203,7 +206,9 @@ static __always_inline int choose(struct bpf_sock_addr *ctx, struct address *to,
         }
     }
     if (!backend) {
-        // Refused at once, like a port on which nobody listens.
+        // Refused at once, like a port on which nobody listens. No handshake begins, which connections.bpf.c would count.
+        if (connects && ctx->protocol == TCP)
+            count(ctx, to->word, WAS_REFUSED);
         bpf_set_retval(-ECONNREFUSED);
         return REFUSED;
     }

@@ -74,6 +74,20 @@ pub enum MeshError {
     Map(String),
 }
 
+/// Why connections cannot be counted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CounterError {
+    /// The kernel rejects the program.
+    #[error("this kernel rejects the eBPF program ({0}), which needs Linux 6.1, and CAP_SYS_ADMIN for rnd")]
+    Load(String),
+    /// It could not be attached.
+    #[error("cannot attach the eBPF program to the containers' cgroup: {0}")]
+    Attach(String),
+    /// A map could not be written.
+    #[error("cannot write an eBPF map: {0}")]
+    Map(String),
+}
+
 /// An error with its causes, without repetitions. The library's errors contain the name of a system call, and the kernel's
 /// error as their cause.
 pub(super) fn reason(error: &dyn Error) -> String {

@@ -12,7 +12,7 @@ use std::{
 
 use aya::{
     Ebpf, EbpfLoader, Pod, VerifierLogLevel, include_bytes_aligned,
-    maps::{HashMap, MapData},
+    maps::{Array, HashMap, Map, MapData},
     programs::SchedClassifier,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -131,6 +131,15 @@ impl Program {
     }
 }
 
+/// Numbers of packets that the programs have dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Dropped {
+    /// From an entry address, but no whole TCP segment of a known task.
+    pub invalid_replies: u64,
+    /// The kernel could not change them.
+    pub failed_rewrites: u64,
+}
+
 /// Both programs, and the maps that they share.
 #[derive(Debug)]
 pub struct MeshPrograms {
@@ -145,6 +154,7 @@ pub struct MeshPrograms {
 struct Maps {
     by_address: HashMap<MapData, RawAddr, RawTask>,
     by_port: HashMap<MapData, [u32; 2], RawTask>,
+    dropped: Map,
 }
 
 impl MeshPrograms {
@@ -162,6 +172,7 @@ impl MeshPrograms {
             let maps = Maps {
                 by_address: map("rn_by_address")?.try_into()?,
                 by_port: map("rn_by_port")?.try_into()?,
+                dropped: map("rn_dropped")?,
             };
             Ok(Self { to_task, from_task, maps: Mutex::new(maps) })
         };
@@ -188,6 +199,14 @@ impl MeshPrograms {
     pub fn pass_requests(&self, task: &Task) -> Result<(), MeshError> {
         let done = insert(&mut self.maps().by_address, &raw(task.ingress), task.raw());
         done.map_err(|error| MeshError::Map(reason(&error)))
+    }
+
+    /// What they have dropped since they were loaded.
+    pub fn dropped(&self) -> Dropped {
+        let read = |reason| Array::try_from(&self.maps().dropped).and_then(|all| all.get(&reason, 0));
+        // An array has all its elements.
+        let [invalid_replies, failed_rewrites] = [0, 1].map(|reason| read(reason).unwrap_or_default());
+        Dropped { invalid_replies, failed_rewrites }
     }
 
     /// Removes the task from both maps.

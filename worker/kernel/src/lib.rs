@@ -14,12 +14,14 @@
 // Tests may write and damage files.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod accounting;
 mod changes;
 #[cfg(test)]
 mod conformance;
 pub mod connections;
 mod conntrack;
 pub mod copies;
+pub mod counters;
 mod delete;
 mod display;
 pub mod dump;

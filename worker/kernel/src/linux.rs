@@ -215,7 +215,7 @@ impl LinuxKernel {
     }
 
     pub(super) fn template(&self, ruleset: &Ruleset) -> Option<Arc<Template>> {
-        lock(&self.templates).get(&(ruleset.family, ruleset.table.clone(), ruleset.digest())).cloned()
+        lock(&self.templates).get(&(ruleset.family, ruleset.table.clone(), ruleset.body.clone())).cloned()
     }
 
     fn apply_ruleset(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
@@ -239,7 +239,8 @@ impl LinuxKernel {
             if templates.len() >= TEMPLATES {
                 templates.clear();
             }
-            templates.insert((ruleset.family, ruleset.table.clone(), ruleset.digest()), Arc::new(template));
+            templates
+                .insert((ruleset.family, ruleset.table.clone(), ruleset.body.clone()), Arc::new(template));
         }
         Ok(())
     }

@@ -7,6 +7,8 @@ use std::{
 
 use proto::model::{Mac, Vni};
 
+use crate::accounting;
+
 /// A table's family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
@@ -266,7 +268,7 @@ pub struct Ruleset {
     pub family: Family,
     /// The table's name.
     pub table: String,
-    /// The text between the table's braces.
+    /// The text between the table's braces, with notes about what is counted (`accounting.rs`).
     pub body: String,
     /// Initial elements, by set.
     pub elements: Vec<(String, Vec<Element>)>,
@@ -275,11 +277,20 @@ pub struct Ruleset {
 /// Prefix of the marker chain's name.
 pub const DIGEST_PREFIX: &str = "rn-digest-";
 
+fn hash(text: &str) -> String {
+    let sum = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    sum.as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect()
+}
+
 impl Ruleset {
     /// The digest of the fixed part: 16 hexadecimal digits.
     pub fn digest(&self) -> String {
-        let sum = ring::digest::digest(&ring::digest::SHA256, self.body.as_bytes());
-        sum.as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect()
+        hash(&accounting::without(&self.body))
+    }
+
+    /// The name of an empty chain that tells whether a table with this digest also counts the same; none if nothing is counted.
+    pub fn accounting_chain(&self) -> Option<String> {
+        accounting::is_in(&self.body).then(|| format!("rn-counts-{}", hash(&self.body)))
     }
 
     /// The elements that [`Self::script`] leaves out.
@@ -295,6 +306,8 @@ impl Ruleset {
     /// The nft script that replaces the table in one transaction.
     pub fn script(&self) -> String {
         let Self { family, table, body, elements } = self;
+        let marker = self.accounting_chain().map(|name| format!("chain {name} {{ }}\n"));
+        let body = marker.unwrap_or_default() + &accounting::expanded(body);
         let mut out = format!("add table {family} {table}\ndelete table {family} {table}\n");
         out +=
             &format!("table {family} {table} {{\nchain {DIGEST_PREFIX}{} {{ }}\n{body}\n}}\n", self.digest());

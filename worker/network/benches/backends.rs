@@ -152,6 +152,7 @@ async fn measure(translator: Translator, size: Size, node: usize, together: &Bar
         translator,
         fast_path: load_fast_path().ok(),
         flowtable: true,
+        connection_counter: None,
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

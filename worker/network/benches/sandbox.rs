@@ -93,6 +93,7 @@ async fn ours(translator: Translator) -> [Vec<Duration>; 3] {
         translator,
         fast_path: load_fast_path().ok(),
         flowtable: true,
+        connection_counter: None,
     };
     let (kernel, shutdown) = (Arc::new(LinuxKernel::new()), CancellationToken::new());
     let on_applied = Box::new(|_: network::reconciler::Applied<'_>| {});

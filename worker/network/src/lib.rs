@@ -5,6 +5,7 @@
 //! * [`desired`]: the desired state, computed from assignments, gossip records and local facts. Pure.
 //! * [`plan`]: the steps from the observed state to the desired one, with one planner per kind of object. Pure.
 //! * [`reconciler`]: the loop that observes, plans and executes.
+//! * [`flows`]: who talks to whom, and what our rules drop.
 //! * [`keys`]: the keys for ESP-encrypted overlays.
 
 // Tests write and damage files directly.
@@ -14,6 +15,7 @@ pub mod assigned;
 mod cursor;
 pub mod desired;
 pub mod error;
+pub mod flows;
 pub mod keys;
 pub mod plan;
 pub mod reconciler;

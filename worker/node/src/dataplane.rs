@@ -20,6 +20,7 @@ use kernel::{
 use network::{
     assigned::Assigned,
     desired::netns_file,
+    flows::End,
     reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest, Status},
 };
 use proto::model::{
@@ -231,6 +232,7 @@ impl DataPlane {
         });
         let ns = Ns::Path(info.netns.clone());
         Requester {
+            caller: End::of(workload),
             networks: info.networks.clone(),
             links: links.collect(),
             servers: servers.into_iter().map(|addr| SocketAddr::new(addr, DNS_PORT)).collect(),

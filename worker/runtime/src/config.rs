@@ -28,6 +28,8 @@ pub struct ShimConfig {
     /// Containers must be in [`ShimConfig::unified_group`], because eBPF programs are attached to it; it stays as long as
     /// the daemon runs.
     pub needs_group: bool,
+    /// That group stays as well for a program that containers can do without.
+    pub keeps_group: bool,
 }
 
 impl ShimConfig {

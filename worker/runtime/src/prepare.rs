@@ -379,7 +379,7 @@ pub fn discard(shim_config: &ShimConfig, id: &str) {
 pub fn remove_empty_groups(shim_config: &ShimConfig) {
     let group = cgroup::of_daemon(&shim_config.daemon_id);
     for hierarchy in cgroup::hierarchies() {
-        if !(shim_config.needs_group && hierarchy.unified) {
+        if !((shim_config.needs_group || shim_config.keeps_group) && hierarchy.unified) {
             let _ = fs::remove_dir(hierarchy.group(&group));
         }
     }

@@ -41,6 +41,13 @@ pub fn answer(table: &ServiceTable, networks: &[NetworkId], query: &Query, turn:
     found.map_or(Answer::Forward, |addrs| addresses(&addrs, query.query_type(), turn))
 }
 
+/// Whether a question is for one of our names that has no address of either family.
+pub(super) fn has_no_address(table: &ServiceTable, networks: &[NetworkId], query: &Query) -> bool {
+    table
+        .resolve(networks, &key(query.name()))
+        .is_some_and(|addrs| addrs.v4.is_empty() && addrs.v6.is_empty())
+}
+
 /// The addresses of the requested type.
 pub(super) fn addresses(addrs: &Addresses, kind: RecordType, turn: usize) -> Answer {
     let v4 = turned(&addrs.v4, turn).map(|a| RData::A(rdata::A(*a)));

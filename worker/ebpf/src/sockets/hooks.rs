@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     address::{RawAddr, raw, read},
+    counts::{CountMaps, Counted},
     error::{SocketsError, reason},
     map::{errno, insert},
 };
@@ -127,6 +128,7 @@ struct Open {
     ports: HashMap<MapData, RawPublished, RawTarget>,
     peers: HashMap<MapData, u64, RawPeer>,
     sockets: MapData,
+    refused: CountMaps,
 }
 
 impl Sockets {
@@ -218,6 +220,14 @@ impl Sockets {
         Ok(open.peers.iter().filter_map(Result::ok).map(read_one).collect())
     }
 
+    /// The TCP connections to virtual IPs without a backend since the last call.
+    ///
+    /// # Errors
+    /// A map cannot be read.
+    pub fn take_refused(&self) -> io::Result<Vec<Counted>> {
+        self.lock().refused.take()
+    }
+
     /// The map that marks translated sockets, by which `sock_diag` can find them.
     ///
     /// # Errors
@@ -269,7 +279,7 @@ impl Open {
         }
         let pins = paths.pins.join(LAYOUT);
         make(&pins)?;
-        let programs = attach(&paths.group, &pins)?;
+        let (programs, refused) = attach(&paths.group, &pins)?;
         let map = |name: &'static str| MapData::from_pin(pins.join(name)).map_err(of_map(name));
         Ok(Self {
             ended: false,
@@ -280,6 +290,7 @@ impl Open {
             ports: Map::HashMap(map(PORTS)?).try_into().map_err(of_map(PORTS))?,
             peers: Map::LruHashMap(map(PEERS)?).try_into().map_err(of_map(PEERS))?,
             sockets: map(SOCKETS)?,
+            refused,
         })
     }
 
@@ -323,9 +334,9 @@ impl Open {
     }
 }
 
-/// Loads all programs, then attaches each in place of the one that is pinned. Returns their ids.
-fn attach(group: &Path, pins: &Path) -> Result<Vec<u32>, SocketsError> {
-    if let Some((group, hook)) = query::taken(group) {
+/// Loads all programs, then attaches each in place of the one that is pinned. Returns their ids, and the maps that are not pinned.
+fn attach(group: &Path, pins: &Path) -> Result<(Vec<u32>, CountMaps), SocketsError> {
+    if let Some((group, hook)) = query::taken(group, &HOOKS) {
         return Err(SocketsError::Taken { group, hook });
     }
     let target = File::open(group).map_err(SocketsError::file("open", group))?;
@@ -344,6 +355,7 @@ fn attach(group: &Path, pins: &Path) -> Result<Vec<u32>, SocketsError> {
         });
         loaded.map_err(|error| SocketsError::Load(reason(&error)))?;
     }
+    let counts = CountMaps::of(&mut object).map_err(|error| SocketsError::Load(reason(&*error)))?;
     let refused = |hook, cause| SocketsError::Attach { hook, group: group.to_owned(), cause };
     let mut numbers = Vec::with_capacity(HOOKS.len());
     for (hook, _) in HOOKS {
@@ -358,7 +370,7 @@ fn attach(group: &Path, pins: &Path) -> Result<Vec<u32>, SocketsError> {
         #[allow(clippy::disallowed_methods)]
         fs::rename(&new, &pin).map_err(SocketsError::file("rename", &new))?;
     }
-    Ok(numbers)
+    Ok((numbers, counts))
 }
 
 fn program<'a>(object: &'a mut Ebpf, hook: &str) -> Result<&'a mut Program, ProgramError> {

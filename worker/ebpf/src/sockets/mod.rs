@@ -13,7 +13,7 @@
 mod entries;
 mod hooks;
 mod layout;
-mod query;
+pub(crate) mod query;
 
 pub use crate::error::SocketsError;
 pub use entries::{Cookie, Entries, NetworkKey, Resolver, Sandbox, Target, Vip, Write, writes};

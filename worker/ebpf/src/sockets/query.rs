@@ -64,13 +64,13 @@ pub(super) fn attached(group: &File, hook: u32) -> io::Result<(Vec<u32>, u32)> {
 
 /// A cgroup, this one or an ancestor, with a program that allows no others on its hook. Also one that allows overriding,
 /// since ours would silently replace it.
-pub(super) fn taken(group: &Path) -> Option<(PathBuf, &'static str)> {
+pub(crate) fn taken(group: &Path, hooks: &[(&'static str, u32)]) -> Option<(PathBuf, &'static str)> {
     let groups = group.ancestors().take_while(|dir| dir.join("cgroup.procs").exists());
     groups.filter_map(|dir| Some((dir, File::open(dir).ok()?))).find_map(|(dir, file)| {
         // If the kernel does not tell, attaching will show.
         let alone = |(_, hook): &&(&str, u32)| {
             attached(&file, *hook).is_ok_and(|(all, flags)| !all.is_empty() && flags & BPF_F_ALLOW_MULTI == 0)
         };
-        HOOKS.iter().find(alone).map(|(name, _)| (dir.to_owned(), *name))
+        hooks.iter().find(alone).map(|(name, _)| (dir.to_owned(), *name))
     })
 }

@@ -24,7 +24,7 @@ impl Model {
         }
         let table = Table {
             digest: Some(ruleset.digest()),
-            chains: names("chain"),
+            chains: names("chain").into_iter().chain(ruleset.accounting_chain()).collect(),
             elements: Some(sets),
             ..Table::default()
         };

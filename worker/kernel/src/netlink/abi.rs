@@ -74,6 +74,7 @@ pub const NFTA_EXPR_DATA: u16 = 2;
 pub const NFTA_EXTENSION_NAME: u16 = 1;
 /// `NFTA_MATCH_INFO` and `NFTA_TARGET_INFO`.
 pub const NFTA_EXTENSION_INFO: u16 = 3;
+pub const NFTA_COUNTER_PACKETS: u16 = 2;
 pub const NFTA_CT_DREG: u16 = 1;
 pub const NFTA_CT_KEY: u16 = 2;
 pub const NFT_CT_STATE: u32 = 0;
@@ -102,6 +103,7 @@ pub const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 pub const NFTA_LIST_ELEM: u16 = 1;
 pub const NFTA_SET_ELEM_KEY: u16 = 1;
 pub const NFTA_SET_ELEM_DATA: u16 = 2;
+pub const NFTA_SET_ELEM_EXPR: u16 = 7;
 pub const NFTA_SET_ELEM_KEY_END: u16 = 10;
 pub const NFTA_DATA_VALUE: u16 = 1;
 pub const NFTA_DATA_VERDICT: u16 = 2;

@@ -104,7 +104,7 @@ fn find(nested: &[u8], wanted: u16) -> Option<&[u8]> {
 }
 
 /// The comment in a rule's user data, which is a list of one byte of type, one byte of length, and the value.
-fn comment(mut data: &[u8]) -> Option<String> {
+pub(crate) fn comment(mut data: &[u8]) -> Option<String> {
     while let [kind, len, rest @ ..] = data {
         let value = rest.get(..usize::from(*len))?;
         if *kind == UDATA_COMMENT {

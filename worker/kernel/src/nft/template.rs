@@ -42,13 +42,17 @@ fn copy(kind: u16, flags: u16, payload: &[u8], keep: impl Fn(u16) -> bool) -> Me
     m
 }
 
-/// A rule's expressions, unchanged but for one: for an expression that writes a header option, the kernel reports a flags
+/// A rule's expressions, with counters at zero. For an expression that writes a header option, the kernel reports a flags
 /// attribute that it refuses when the rule is created (`nft_exthdr_dump_set` and `nft_exthdr_tcp_set_init`).
 fn expressions(rule: &mut Message, list: &[u8]) {
     rule.nest(NFTA_RULE_EXPRESSIONS | NLA_F_NESTED, |rule| {
         for (_, expression) in attrs(list, 0) {
             let part = |wanted| attrs(expression, 0).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);
             let data = part(NFTA_EXPR_DATA).unwrap_or_default();
+            if part(NFTA_EXPR_NAME).is_some_and(|name| text(name) == "counter") {
+                rule.nest(NFTA_LIST_ELEM | NLA_F_NESTED, |rule| _ = rule.text(NFTA_EXPR_NAME, "counter"));
+                continue;
+            }
             let writes = part(NFTA_EXPR_NAME).is_some_and(|name| text(name) == "exthdr")
                 && attrs(data, 0).any(|(kind, _)| kind == NFTA_EXTHDR_SREG);
             if !writes {

@@ -185,8 +185,10 @@ impl<'a> Diff<'a> {
     ) -> (TableKey, Layers) {
         let key: TableKey = (self.ns.clone(), ruleset.family, ruleset.table.clone());
         let seen = self.seen.and_then(|s| s.tables.get(&(ruleset.family, ruleset.table.clone())));
-        let in_place =
-            seen.is_some_and(|t| t.digest.as_deref() == Some(&ruleset.digest()) && !t.altered && sound(t));
+        let counts = |t: &Table| ruleset.accounting_chain().is_none_or(|chain| t.chains.contains(&chain));
+        let in_place = seen.is_some_and(|t| {
+            t.digest.as_deref() == Some(&ruleset.digest()) && !t.altered && counts(t) && sound(t)
+        });
         let ns = self.ns.clone();
         if in_place {
             let observed = seen.and_then(|t| t.elements.as_ref()).map(|e| Arc::new(e.clone()));

@@ -189,7 +189,7 @@ impl Plan {
     }
 
     /// The plan with the elements that a replaced table has, as far as none take their place. For the same node as
-    /// [`Plan::without_removals`], if it finds a table that was altered, or that an earlier version has not sealed.
+    /// [`Plan::without_removals`], if it finds a table that was altered, or that an earlier version has not sealed or given counters.
     pub fn keeping_elements(mut self, observed: &Observed) -> Self {
         for step in self.units.iter_mut().flat_map(|unit| &mut unit.steps) {
             let Step::ApplyRuleset { ns, ruleset } = step else { continue };

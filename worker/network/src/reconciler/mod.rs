@@ -35,6 +35,7 @@ use crate::{
     assigned::Assigned,
     desired::{BridgeSettings, DnsPorts, GatewaySubnets, Interface, PairKey},
     error::{Fault, NetworkError, UnitFailure},
+    flows::{ConnectionCounter, Flows},
     keys::DataKeys,
     plan::{firewall::DroppingChain, names::Names},
     services::ServiceTable,
@@ -98,6 +99,8 @@ pub struct Config {
     pub fast_path: Option<Arc<MeshPrograms>>,
     /// The mesh may use a flowtable.
     pub flowtable: bool,
+    /// The program that counts connections, if they are counted.
+    pub connection_counter: Option<Arc<ConnectionCounter>>,
 }
 
 /// A request for a workload's sandbox.
@@ -224,18 +227,20 @@ pub struct Reconciler {
     requests: mpsc::UnboundedSender<Request>,
     table: Arc<ArcSwap<ServiceTable>>,
     status: watch::Receiver<Arc<Status>>,
+    flows: Arc<Flows>,
 }
 
 impl Reconciler {
     /// Starts the loop. It ends with `shutdown` and leaves the kernel as it is.
     pub fn start(config: Config, kernel: Arc<dyn Kernel>, shutdown: CancellationToken) -> Self {
         let state = State::new(config, kernel);
+        let flows = state.flows();
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
         let (status_out, status) = watch::channel(Arc::new(state.status()));
         let control_loop = ControlLoop::new(state, inbox, Arc::clone(&table), status_out);
         tokio::spawn(control_loop.run(shutdown));
-        Self { requests, table, status }
+        Self { requests, table, status, flows }
     }
 
     /// Starts or resumes a membership. Removes sandboxes on its networks that are not to be kept, and returns once the
@@ -324,6 +329,11 @@ impl Reconciler {
     /// The service table for the resolver. Replaced after the kernel was updated.
     pub fn table(&self) -> Arc<ArcSwap<ServiceTable>> {
         Arc::clone(&self.table)
+    }
+
+    /// Connections and dropped packets.
+    pub fn flows(&self) -> Arc<Flows> {
+        Arc::clone(&self.flows)
     }
 
     /// The status after each pass.

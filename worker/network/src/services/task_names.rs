@@ -65,8 +65,8 @@ impl TaskNames {
         found
     }
 
-    /// The name of the task with this address. A replacement may have it while its predecessor is still known: the last wins.
-    pub(super) fn name(&self, addr: IpAddr) -> Option<&str> {
-        indexes(&self.by_addr, addr).last().map(|index| self.all[index].task_name.as_str())
+    /// The task with this address. A replacement may have it while its predecessor is still known: the last wins.
+    pub(crate) fn at(&self, addr: IpAddr) -> Option<&EndpointRecord> {
+        indexes(&self.by_addr, addr).last().map(|index| &*self.all[index])
     }
 }

@@ -8,12 +8,14 @@ mod endpoints;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use dns::{DnsCounts, DnsServer, Forwarder, Hold, UpstreamConfig};
+pub use dns::{Unresolved, UnresolvedCause};
 use futures::stream::BoxStream;
 use gossip::Gossip;
 use kernel::LinuxKernel;
 use network::{
     assigned::Assigned,
     desired::{BridgeSettings, Member, Underlay},
+    flows::{ConnectionCounter, Flows},
     keys::DataKeys,
     plan::names::{Marks, Names},
     reconciler::{self, Applied, MeshPrograms, OnApplied, Reconciler, Translator},
@@ -81,6 +83,8 @@ pub struct EngineConfig {
     pub fast_path: Option<Arc<MeshPrograms>>,
     /// The mesh may use a flowtable.
     pub flowtable: bool,
+    /// The program that counts connections, if they are counted.
+    pub connection_counter: Option<Arc<ConnectionCounter>>,
     /// Limits how many tasks start at the same time.
     pub starts: StartLimiter,
     /// How long to wait for a task without a health check to listen. After that it counts as ready. Zero = do not wait.
@@ -196,6 +200,7 @@ impl Engine {
                 vxlan_members_only: config.vxlan_members_only,
                 fast_path: config.fast_path.clone(),
                 flowtable: config.flowtable,
+                connection_counter: config.connection_counter.clone(),
                 networks: stored.with_subnets(),
                 translator: config.translator.clone(),
             },
@@ -349,6 +354,16 @@ impl Engine {
     /// The resolver's counters.
     pub fn dns_counts(&self) -> &DnsCounts {
         &self.0.dns_counts
+    }
+
+    /// The latest names that did not resolve for containers of this machine.
+    pub fn unresolved_names(&self) -> Vec<Unresolved> {
+        self.0.dns_counts.unresolved.list()
+    }
+
+    /// Connections and dropped packets.
+    pub fn flows(&self) -> Arc<Flows> {
+        self.0.reconciler.flows()
     }
 
     /// What has happened on this machine and, on a manager, in the swarm.

@@ -39,6 +39,7 @@ async fn daemon_role() {
         registries: Default::default(),
         unpack_limit: Default::default(),
         needs_group: false,
+        keeps_group: false,
     };
     let runtime = ShimRuntime::open(config).await.unwrap();
     for (name, script) in [

@@ -131,6 +131,7 @@ impl Lab {
             registries: Default::default(),
             unpack_limit,
             needs_group: false,
+            keeps_group: false,
         };
         let runtime = Arc::new(ShimRuntime::open(config.clone()).await.unwrap());
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -3,6 +3,7 @@
 use kernel::{Family, Ruleset};
 
 use super::{BALANCER_TABLE, sandbox::virtual_addresses};
+use crate::flows::DropReason::{IcmpRedirect, NoTask};
 
 /// TCP, UDP and SCTP. By name, nft would need `/etc/protocols`.
 const TRANSPORTS: &str = "{ 6, 17, 132 }";
@@ -24,8 +25,8 @@ pub fn balancer() -> Ruleset {
   ip6 daddr vmap @service6
  }}
  chain refuse {{
-  meta l4proto 6 reject with tcp reset
-  reject
+  meta l4proto 6 reject with tcp reset # {NoTask}
+  reject # {NoTask}
  }}
  chain input {{
   type filter hook input priority 0
@@ -39,7 +40,7 @@ pub fn balancer() -> Ruleset {
  }}
  chain redirects {{
   type filter hook output priority 0
-  icmpv6 type nd-redirect drop
+  icmpv6 type nd-redirect drop # {IcmpRedirect}
  }}
  chain postrouting {{
   type nat hook postrouting priority srcnat

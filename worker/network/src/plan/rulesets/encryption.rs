@@ -3,7 +3,10 @@
 use kernel::{Family, Ruleset};
 use proto::model::Port;
 
-use crate::plan::names::Names;
+use crate::{
+    flows::DropReason::{UnencryptedIn, UnencryptedOut},
+    plan::names::Names,
+};
 
 /// The table in the namespace of an encrypted overlay.
 pub const OVERLAY_TABLE: &str = "rn";
@@ -27,7 +30,7 @@ pub fn clear_text(names: &Names, vxlan: Port) -> Ruleset {
  }}
  chain outgoing {{
   ipsec out reqid {esp} return
-  counter drop
+  counter drop # {UnencryptedOut}
  }}
  chain input {{
   type filter hook input priority -10
@@ -36,7 +39,7 @@ pub fn clear_text(names: &Names, vxlan: Port) -> Ruleset {
  chain incoming {{
   ipsec in reqid {esp} return
   ipsec in spnum 1 reqid {esp} return
-  counter drop
+  counter drop # {UnencryptedIn}
  }}
 "
     );

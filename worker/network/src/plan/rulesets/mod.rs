@@ -10,6 +10,8 @@
 //! Load balancing needs no rule per service either. `numgen random mod N` needs a constant N, so there is a small chain for
 //! each N in [`SLOTS`]. A verdict map sends a service to the chain for its number of backends, and that chain picks the
 //! slot. A service with three backends takes four elements.
+//!
+//! Each rule that drops or rejects ends in `# {Reason}`, which gives it a counter.
 
 use std::{fmt::Write, net::Ipv4Addr};
 
@@ -17,7 +19,10 @@ use kernel::{Family, Ruleset};
 use proto::model::Port;
 
 use super::names::{Marks, Names};
-use crate::desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh, Underlay};
+use crate::{
+    desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh, Underlay},
+    flows::DropReason::*,
+};
 
 mod balancer;
 mod encryption;
@@ -40,6 +45,8 @@ pub const BALANCER_TABLE: &str = "rn";
 const MOVED_TABLE: &str = "rn-moved";
 /// The table that restricts a task's callers.
 pub const CALLERS_TABLE: &str = "rn-callers";
+/// The set in the mesh's table that counts connections to ports without a backend.
+pub const REFUSED_PORTS: &str = "refused";
 /// The administrator's table.
 pub const USER_TABLE: &str = "rn-user";
 
@@ -108,7 +115,7 @@ fn input(bridges: &str, unruled: &str) -> String {
     format!(
         " chain loopback {{
 {unruled}  ct status snat,dnat return
-  drop
+  drop # {HostLoopback}
  }}
  chain prerouting_early_nat {{
   type nat hook prerouting priority mangle
@@ -116,7 +123,7 @@ fn input(bridges: &str, unruled: &str) -> String {
  }}
  chain strays {{
   socket transparent <= 1 return
-  drop
+  drop # {InvalidState}
  }}
  chain input {{
   type filter hook input priority 0
@@ -141,7 +148,7 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
             format!(
                 "  oifname != \"{gw}\" ip saddr {v4} masquerade\n  oifname != \"{gw}\" ip6 saddr {v6} masquerade\n"
             ),
-            format!("  ct state invalid iifname \"{gw}\" drop\n"),
+            format!("  ct state invalid iifname \"{gw}\" drop # {InvalidState}\n"),
         ),
         false => Default::default(),
     };
@@ -155,13 +162,13 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
   type filter hook forward priority 0
   tcp flags & (syn | rst) == syn jump clamp
   ct state established,related accept
-  ct state invalid iifname \"{mesh}\" drop
-{untranslated}  ct state new {from_beyond}oifname \"{gw}\" ct status & dnat == 0 drop
+  ct state invalid iifname \"{mesh}\" drop # {InvalidState}
+{untranslated}  ct state new {from_beyond}oifname \"{gw}\" ct status & dnat == 0 drop # {NotPublished}
  }}
  chain redirects {{
   type filter hook output priority 0
-  icmp type redirect oifname \"{gw}\" drop
-  icmpv6 type nd-redirect oifname \"{gw}\" drop
+  icmp type redirect oifname \"{gw}\" drop # {IcmpRedirect}
+  icmpv6 type nd-redirect oifname \"{gw}\" drop # {IcmpRedirect}
  }}
  chain postrouting {{
   type nat hook postrouting priority 101
@@ -225,24 +232,24 @@ pub fn bridges(names: &Names, settings: &BridgeSettings, exceptions: bool) -> Ru
 {sets} chain forward {{
   type filter hook forward priority 0
 {unruled}  ct state established,related accept
-{marked}  ct state invalid meta nfproto ipv4 iifname @masquerade4 drop
-  ct state invalid meta nfproto ipv6 iifname @masquerade6 drop
+{marked}  ct state invalid meta nfproto ipv4 iifname @masquerade4 drop # {InvalidState}
+  ct state invalid meta nfproto ipv6 iifname @masquerade6 drop # {InvalidState}
   iifname . oifname @within accept
-{linked}  iifname . oifname @itself ct status & dnat == 0 drop
-  iifname @internal drop
-  oifname @internal drop
+{linked}  iifname . oifname @itself ct status & dnat == 0 drop # {IccDisabled}
+  iifname @internal drop # {InternalNetwork}
+  oifname @internal drop # {InternalNetwork}
   oifname != @bridges accept
   ct status dnat accept
   meta nfproto ipv4 oifname @open4 accept
   meta nfproto ipv6 oifname @open6 accept
   ip daddr . meta l4proto . th dport @routed4 accept
   ip6 daddr . meta l4proto . th dport @routed6 accept
-{trusted}  drop
+{trusted}  drop # {NotPublished}
  }}
  chain redirects {{
   type filter hook output priority 0
-{unruled}  icmp type redirect oifname @bridges drop
-  icmpv6 type nd-redirect oifname @bridges drop
+{unruled}  icmp type redirect oifname @bridges drop # {IcmpRedirect}
+  icmpv6 type nd-redirect oifname @bridges drop # {IcmpRedirect}
  }}
  chain postrouting {{
   type nat hook postrouting priority 101
@@ -362,7 +369,7 @@ pub fn mesh(
     let _ = write!(
         body,
         " chain from_node {{
-  ip daddr 127.0.0.0/8 drop
+  ip daddr 127.0.0.0/8 drop # {HostLoopback}
   {first_mark}
   ct original zone set ether saddr map @node_zone
  }}
@@ -377,11 +384,11 @@ pub fn mesh(
  }}
  chain new_from_node {{
   ct mark set ether saddr map @node_mark
-  ct mark & {mask:#010x} != {came:#010x} drop
+  ct mark & {mask:#010x} != {came:#010x} drop # {MeshUnknownNode}
   dnat ip to ip daddr map @task4
   dnat ip6 to ip6 daddr map @task6
   meta l4proto {{ 1, 58 }} fib daddr type local accept
-  drop
+  drop # {MeshUnknownTask}
  }}
  chain prerouting_early_nat {{
   type nat hook prerouting priority mangle
@@ -412,9 +419,11 @@ pub fn mesh(
   type nat hook output priority -100
   jump published_ports
  }}
+ set {REFUSED_PORTS} {{ typeof tcp dport; flags dynamic, timeout; timeout 10s; size 4096; counter; }} # counts
  chain refuse {{
-  meta l4proto tcp reject with tcp reset
-  reject
+  tcp flags & (syn | ack) == syn update @{REFUSED_PORTS} {{ tcp dport }} # counts
+  meta l4proto tcp reject with tcp reset # {NoTask}
+  reject # {NoTask}
  }}
  chain input {{
   type filter hook input priority 0
@@ -463,18 +472,18 @@ pub fn underlay(names: &Names, vxlan: Port) -> Ruleset {
   udp dport {vxlan} jump members
  }}
  chain members {{
-  iifname @bridges counter drop
+  iifname @bridges counter drop # {VxlanFromContainer}
   ip saddr @member4 return
   ip6 saddr @member6 return
-  counter drop
+  counter drop # {VxlanFromStranger}
  }}
  chain forward {{
   type filter hook forward priority -10
   udp dport {vxlan} iifname @bridges jump containers
  }}
  chain containers {{
-  ip daddr @member4 counter drop
-  ip6 daddr @member6 counter drop
+  ip daddr @member4 counter drop # {VxlanFromContainer}
+  ip6 daddr @member6 counter drop # {VxlanFromContainer}
  }}
 "
     );

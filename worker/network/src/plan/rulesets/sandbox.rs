@@ -8,7 +8,10 @@ use std::{
 use kernel::{Element, Family, Part, Ruleset};
 
 use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS};
-use crate::plan::succession::Opening;
+use crate::{
+    flows::DropReason::{CallerNotAllowed, CallerUnknown, InvalidState, NoTask},
+    plan::succession::Opening,
+};
 
 /// The source that questions to the resolver get on `lo`, by which their answers are recognised.
 const ASKER: Ipv4Addr = Ipv4Addr::new(127, 0, 53, 1);
@@ -63,12 +66,12 @@ pub fn sandbox() -> Ruleset {
  chain unknown_connections {{
   type filter hook output priority -150
   ct state established,related,untracked accept
-  ip daddr @vip4 tcp flags & (fin | syn | rst | ack) != syn ct state new,invalid reject with tcp reset
-  ip6 daddr @vip6 tcp flags & (fin | syn | rst | ack) != syn ct state new,invalid reject with tcp reset
+  ip daddr @vip4 tcp flags & (fin | syn | rst | ack) != syn ct state new,invalid reject with tcp reset # {InvalidState}
+  ip6 daddr @vip6 tcp flags & (fin | syn | rst | ack) != syn ct state new,invalid reject with tcp reset # {InvalidState}
  }}
  chain refuse {{
-  meta l4proto tcp reject with tcp reset
-  reject
+  meta l4proto tcp reject with tcp reset # {NoTask}
+  reject # {NoTask}
  }}
  chain virtual_addresses {{
   type nat hook output priority -100
@@ -130,21 +133,23 @@ pub fn moved(connections: &[(Opening, IpAddr)]) -> Ruleset {
 /// Restricts who may open connections to a task. Applies to interfaces on overlays (`guarded`), not to the gateway bridge,
 /// where published ports arrive. Known callers are accepted or refused; others are dropped, so that they try again.
 pub fn callers() -> Ruleset {
-    let body = " set guarded { typeof iifname; }
- map caller4 { typeof ip saddr : verdict; }
- map caller6 { typeof ip6 saddr : verdict; }
- chain refuse {
-  meta l4proto tcp reject with tcp reset
-  reject
- }
- chain input {
+    let body = format!(
+        " set guarded {{ typeof iifname; }}
+ map caller4 {{ typeof ip saddr : verdict; }}
+ map caller6 {{ typeof ip6 saddr : verdict; }}
+ chain refuse {{
+  meta l4proto tcp reject with tcp reset # {CallerNotAllowed}
+  reject # {CallerNotAllowed}
+ }}
+ chain input {{
   type filter hook input priority 0
   ct state established,related,untracked accept
   iifname != @guarded accept
   ip saddr vmap @caller4
   ip6 saddr vmap @caller6
-  drop
- }
-";
-    Ruleset { family: Family::Inet, table: CALLERS_TABLE.into(), body: body.into(), elements: Vec::new() }
+  drop # {CallerUnknown}
+ }}
+"
+    );
+    Ruleset { family: Family::Inet, table: CALLERS_TABLE.into(), body, elements: Vec::new() }
 }

@@ -17,6 +17,7 @@ use crate::{
 };
 
 mod borrowed;
+mod counters;
 mod encryption;
 mod firewalls;
 mod hosts;

@@ -33,6 +33,7 @@ use crate::{
         NodeDesired, Translation, needs_gateway_bridge, netns_file,
     },
     error::{NetworkError, UnitError, UnitFailure},
+    flows::{Collector, Flows},
     keys::DataKeys,
     plan::{
         self, Known, Obstacle, UnitKey, firewall::DroppingChain, names::Names, overlay,
@@ -82,6 +83,7 @@ pub(super) struct State {
     at_sockets: AtSockets,
     fast_path: FastPath,
     flowtable: MeshFlowtable,
+    collector: Collector,
     known: Known,
     /// The last desired state, and the gossip view from which it was computed.
     last: Option<(NodeDesired, Arc<PeerView>)>,
@@ -139,6 +141,7 @@ impl State {
             at_sockets: AtSockets::new(config.translator.clone()),
             fast_path: FastPath::new(config.fast_path.clone()),
             flowtable: MeshFlowtable::new(config.flowtable),
+            collector: Collector::new(&config),
             ports: Ports::open(&config.state_dir),
             config,
             local,
@@ -471,6 +474,10 @@ impl State {
     pub fn gateway_fault(&self) -> Option<NetworkError> {
         let error = self.failed.get(&UnitKey::Gateway)?.clone();
         Some(NetworkError::Unit(UnitFailure { key: UnitKey::Gateway, error }))
+    }
+
+    pub fn flows(&self) -> Arc<Flows> {
+        Arc::clone(&self.collector.flows)
     }
 
     pub fn status(&self) -> Status {

@@ -53,8 +53,10 @@ impl State {
 
         self.warm_up.take_if(|warm_up| swarm.is_some_and(|swarm| warm_up.is_over(swarm, Instant::now())));
         let may_remove = !self.undecided && self.warm_up.is_none();
+        self.collector.before_pass(&desired);
         self.apply(&desired, depth, may_remove);
         self.update_socket_maps(&desired, depth, may_remove);
+        self.collector.after_pass(&desired, &self.local, may_remove);
         self.ports.relay(&desired.ports.relayed);
         self.forget_removed(&desired);
         // Until removals begin, tables may contain more than desired. So their content is read each time, including the
@@ -345,6 +347,7 @@ impl State {
                 && steps.iter().any(makes_namespace)
             {
                 self.at_sockets.forget(id);
+                self.collector.forget(id);
             }
             match &result {
                 Ok(()) => self.known.extend(known),
@@ -462,6 +465,7 @@ mod tests {
             vxlan_members_only: false,
             fast_path: None,
             flowtable: false,
+            connection_counter: None,
             networks: BTreeMap::new(),
             translator: Translator::Tables(None),
         };

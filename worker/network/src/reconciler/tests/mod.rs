@@ -156,6 +156,7 @@ impl Host {
             vxlan_members_only: true,
             fast_path: load_fast_path().ok(),
             flowtable: true,
+            connection_counter: None,
             networks: host.world.local.networks.clone(),
             translator,
         };

@@ -225,8 +225,8 @@ impl NetworkTable {
 
     /// The PTR name of an address.
     pub(super) fn reverse(&self, addr: IpAddr) -> Option<String> {
-        if let Some(task) = self.tasks.name(addr) {
-            return Some(format!("{task}.{}", self.name));
+        if let Some(task) = self.tasks.at(addr) {
+            return Some(format!("{}.{}", task.task_name, self.name));
         }
         let found = self.names.reverse.get(&addr).or_else(|| self.services.names.reverse.get(&addr));
         found.map(ToString::to_string)

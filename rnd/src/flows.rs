@@ -1,0 +1,104 @@
+//! Whether this node counts connections, and what it has counted.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use docker_api::{flows as json, time::rfc3339};
+use network::flows::{ConnectionCounter, DropReason, End};
+use node::engine::Engine;
+use runtime::ShimConfig;
+
+use crate::swarm::NodeContext;
+
+/// The choice that was made when the daemon started.
+#[derive(Debug, Clone)]
+pub enum Counting {
+    /// Connections are counted.
+    On(Arc<ConnectionCounter>),
+    /// They are not, for this reason.
+    Off(String),
+}
+
+impl Counting {
+    /// Attaches the program if it is wanted. Blocks for some milliseconds.
+    pub fn choose(wanted: bool, daemon_id: &str) -> Self {
+        if !wanted {
+            return Self::Off("the setting count-connections is false".into());
+        }
+        let why = match ShimConfig::unified_group(daemon_id).map(ConnectionCounter::open) {
+            Some(Ok(counter)) => return Self::On(Arc::new(counter)),
+            Some(Err(error)) => error.to_string(),
+            None => "no cgroup v2 hierarchy is mounted".into(),
+        };
+        tracing::warn!("connections are not counted: {why}");
+        Self::Off(why)
+    }
+
+    /// The program for the engine.
+    pub fn counter(&self) -> Option<Arc<ConnectionCounter>> {
+        match self {
+            Self::On(counter) => Some(Arc::clone(counter)),
+            Self::Off(_) => None,
+        }
+    }
+
+    /// Leaves nothing behind, when the daemon ends and no container runs.
+    pub fn end(&self) {
+        if let Self::On(counter) = self {
+            counter.end();
+        }
+    }
+}
+
+/// Everything that this node has counted.
+pub async fn of_node(context: &NodeContext) -> json::Flows {
+    let (engine, node) = (&context.engine, &context.machine.hostname);
+    let drops = drops(engine).await.into_iter().filter(|(_, packets)| *packets > 0);
+    let drops = drops.map(|(reason, packets)| json::Dropped {
+        node: node.clone(),
+        reason: reason.to_string(),
+        packets,
+    });
+    let flows = engine.flows().connections().into_iter().map(|flow| json::Flow {
+        from: end(flow.from),
+        to: end(flow.to),
+        opened: flow.outcomes.opened,
+        refused: flow.outcomes.refused,
+        failed: flow.outcomes.failed,
+    });
+    let unresolved = engine.unresolved_names().into_iter().map(|name| json::Unresolved {
+        from: end(name.from),
+        name: name.name,
+        cause: name.cause.as_str().into(),
+        count: name.count,
+        last_seen: rfc3339(name.last_seen),
+    });
+    json::Flows {
+        flows: flows.collect(),
+        unresolved: unresolved.collect(),
+        drops: drops.collect(),
+        unanswered: Vec::new(),
+        uncounted: match &context.counting {
+            Counting::On(_) => Vec::new(),
+            Counting::Off(why) => vec![json::Gap { node: node.clone(), error: why.clone() }],
+        },
+    }
+}
+
+/// The dropped packets, for every reason.
+pub async fn drops(engine: &Engine) -> BTreeMap<DropReason, u64> {
+    let flows = engine.flows();
+    // An error means that the daemon is ending.
+    tokio::task::spawn_blocking(move || flows.drops()).await.unwrap_or_default()
+}
+
+/// An end as the API and metrics name it.
+pub fn end(end: End) -> json::End {
+    let (kind, name) = match end {
+        End::Service(name) => ("service", name),
+        End::Container(name) => ("container", name),
+        End::Network(name) => ("network", name),
+        End::Outside => ("outside", String::new()),
+        End::Other => ("other", String::new()),
+    };
+    json::End { kind: kind.into(), name }
+}

@@ -1,0 +1,52 @@
+// Connections by container and peer. The daemon empties the map every second; src/counts.rs has the same types.
+//
+// Nothing here is pinned, so this file may change without the maps of maps.h. The including file defines PAIRS.
+#pragma once
+#include "kernel.h"
+
+#define BPF_MAP_TYPE_ARRAY 2
+#define BPF_NOEXIST 1
+
+struct pair {
+    __u64 netns;
+    __u32 peer[4]; // IPv4 as ::ffff:a.b.c.d; :: = on none of this node's networks
+};
+
+enum outcome { WAS_OPENED, WAS_REFUSED, HAS_FAILED, WAS_ACCEPTED, OUTCOMES };
+
+struct counts {
+    __u32 of[OUTCOMES];
+};
+
+// Allocated in advance: otherwise a burst of new pairs can find the kernel's cache of elements empty.
+struct {
+    __uint(type, BPF_MAP_TYPE_HASH);
+    __uint(max_entries, PAIRS);
+    __type(key, struct pair);
+    __type(value, struct counts);
+} rn_counts SEC(".maps");
+
+// The sum of the pairs that have found no room.
+struct {
+    __uint(type, BPF_MAP_TYPE_ARRAY);
+    __uint(max_entries, 1);
+    __type(key, __u32);
+    __type(value, struct counts);
+} rn_overflow SEC(".maps");
+
+static __always_inline void count(void *ctx, const __u32 peer[4], enum outcome outcome)
+{
+    struct pair pair = {bpf_get_netns_cookie(ctx), {peer[0], peer[1], peer[2], peer[3]}};
+    struct counts *counts = bpf_map_lookup_elem(&rn_counts, &pair);
+    if (!counts) {
+        struct counts first = {};
+        first.of[outcome] = 1;
+        if (!bpf_map_update_elem(&rn_counts, &pair, &first, BPF_NOEXIST))
+            return;
+        // Another CPU was faster, or the map is full.
+        __u32 only = 0;
+        counts = bpf_map_lookup_elem(&rn_counts, &pair) ?: bpf_map_lookup_elem(&rn_overflow, &only);
+    }
+    if (counts)
+        __sync_fetch_and_add(&counts->of[outcome], 1);
+}

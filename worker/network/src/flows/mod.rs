@@ -1,0 +1,149 @@
+//! Who talks to whom, and what our rules drop.
+//!
+//! The kernel counts connections by namespace and address. Addresses change hands, so after each pass the reconciler takes
+//! these counts (`collector`), gives their ends names (`directory`), and adds them to [`Flows`]. A connection counts where it
+//! is opened; one from outside, where it is accepted. The counters of rules are read when somebody asks (`drops`).
+
+mod collector;
+mod directory;
+mod drops;
+mod reason;
+
+use std::{
+    collections::BTreeMap,
+    num::NonZeroUsize,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+pub(crate) use collector::Collector;
+pub use ebpf::connections::ConnectionCounter;
+use ebpf::mesh::MeshPrograms;
+use lru::LruCache;
+use proto::model::Workload;
+pub use reason::DropReason;
+
+use drops::Drops;
+
+/// With more pairs, the one that has been quiet for longest is forgotten.
+const PAIRS: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+
+/// One end of a connection.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum End {
+    /// A service's virtual IP, or one of its tasks.
+    Service(String),
+    /// A container that is no task.
+    Container(String),
+    /// An address on this network that neither a service nor a container has.
+    Network(String),
+    /// Anything beyond the container's networks, including the nodes themselves.
+    Outside,
+    /// The kernel had no room to tell.
+    Other,
+}
+
+impl End {
+    /// What a workload counts as.
+    pub fn of(workload: &Workload) -> Self {
+        match workload.task() {
+            Some(task) => Self::Service(task.service_name.clone()),
+            None => Self::Container(workload.name.clone()),
+        }
+    }
+}
+
+/// TCP connections from one end to another, by how their handshakes have ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flow {
+    /// The client.
+    pub from: End,
+    /// The server.
+    pub to: End,
+    /// How many.
+    pub outcomes: Outcomes,
+}
+
+/// Numbers of connections.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Outcomes {
+    /// Established.
+    pub opened: u64,
+    /// Nobody listens, no task is ready, or the caller is not allowed.
+    pub refused: u64,
+    /// Timed out, unreachable, or given up by the client.
+    pub failed: u64,
+}
+
+/// What this node has counted.
+pub struct Flows {
+    pairs: Mutex<LruCache<(End, End), Outcomes>>,
+    drops: Mutex<Drops>,
+    fast_path: Option<Arc<MeshPrograms>>,
+}
+
+impl Flows {
+    fn new(fast_path: Option<Arc<MeshPrograms>>) -> Self {
+        Self { pairs: Mutex::new(LruCache::new(PAIRS)), drops: Mutex::default(), fast_path }
+    }
+
+    fn add(&self, flows: impl IntoIterator<Item = Flow>) {
+        let mut pairs = locked(&self.pairs);
+        for Flow { from, to, outcomes } in flows {
+            let sum = pairs.get_or_insert_mut((from, to), Outcomes::default);
+            sum.opened += outcomes.opened;
+            sum.refused += outcomes.refused;
+            sum.failed += outcomes.failed;
+        }
+    }
+
+    /// The connections since the daemon's start, up to about a second ago.
+    pub fn connections(&self) -> Vec<Flow> {
+        let pairs = locked(&self.pairs);
+        pairs
+            .iter()
+            .map(|((from, to), sum)| Flow { from: from.clone(), to: to.clone(), outcomes: *sum })
+            .collect()
+    }
+
+    /// The packets that were dropped or rejected, for every reason. Blocks, since it asks each namespace that has such rules.
+    pub fn drops(&self) -> BTreeMap<DropReason, u64> {
+        let namespaces = locked(&self.drops).namespaces();
+        // One at a time, so that a pass does not have to wait for all.
+        namespaces.iter().for_each(|ns| locked(&self.drops).read(ns));
+        let mut all = BTreeMap::from(DropReason::ALL.map(|reason| (reason, 0)));
+        all.extend(&locked(&self.drops).totals);
+        if let Some(dropped) = self.fast_path.as_deref().map(MeshPrograms::dropped) {
+            all.insert(DropReason::MeshInvalidReply, dropped.invalid_replies);
+            all.insert(DropReason::MeshRewriteFailed, dropped.failed_rewrites);
+        }
+        all
+    }
+}
+
+/// By how much a counter of the kernel has grown. It begins again when its table is replaced.
+fn growth(before: Option<&u64>, now: u64) -> u64 {
+    before.and_then(|before| now.checked_sub(*before)).unwrap_or(now)
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pairs_beyond_the_limit_displace_the_quietest() {
+        let flows = Flows::new(None);
+        let from = |name: String, opened| Flow {
+            from: End::Container(name),
+            to: End::Outside,
+            outcomes: Outcomes { opened, ..Outcomes::default() },
+        };
+        flows.add((0..5000).flat_map(|n| [from(n.to_string(), 1), from("busy".into(), 1)]));
+        let kept = flows.connections();
+        assert_eq!(kept.len(), PAIRS.get());
+        assert!(kept.contains(&from("busy".into(), 5000)) && !kept.contains(&from("0".into(), 1)));
+    }
+}
