@@ -120,14 +120,19 @@ impl Nodes {
         }
         let (pending, frames) = PendingTunnel::new(tunnel_frame::Kind::NodeId(node.to_string()));
         let mut leader = TunnelsClient::new(Managers(self.0.clone())).max_decoding_message_size(MAX_FRAME);
-        match leader.open(frames).boxed().await.map_err(|status| explain(&status)) {
-            Ok(reply) => Ok(pending.start(reply.into_inner())),
+        // Completed even if the caller gives up. A dropped call is reset, and after a burst of resets the leader closes the
+        // connection, with all other tunnels on it.
+        let opening = tokio::spawn(async move {
+            let reply = leader.open(frames).boxed().await.map_err(|status| explain(&status))?;
+            Ok::<_, ApiError>(pending.start(reply.into_inner()))
+        });
+        match opening.await.map_err(|panic| ApiError::internal(panic.to_string()))? {
             // That is how earlier releases answer a call that they do not know.
             Err(error) if error.kind == Kind::Denied && error.help.is_none() => {
                 Err(ApiError::unsupported(format!("the leader does not pass requests to nodes: {error}"))
                     .help("upgrade all managers, or run the command on the node itself"))
             }
-            Err(error) => Err(error),
+            opened => opened,
         }
     }
 }

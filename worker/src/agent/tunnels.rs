@@ -15,8 +15,9 @@ use super::timeouts::CALL;
 
 /// Delay before listening again.
 const RETRY: Duration = Duration::from_secs(1);
-/// Offers that are being accepted at the same time.
-const ACCEPTING: usize = 32;
+/// Offers that are being accepted at the same time. If they all time out, their resets must not make HTTP/2 close the session's
+/// connection, which it does at 20.
+const ACCEPTING: usize = 16;
 
 /// A connection to this node's Engine API.
 #[derive(Debug)]
