@@ -229,7 +229,10 @@ pub fn parse() -> Result<Cli, Failure> {
         _ => {
             let text = error.render().to_string();
             let text = text.replace("For more information, try '--help'.", "").trim_end().to_owned();
-            let text = text.strip_prefix("error: ").unwrap_or(&text).to_owned();
+            let mut text = text.strip_prefix("error: ").unwrap_or(&text).to_owned();
+            if error.get(ContextKind::InvalidArg) == Some(&ContextValue::String("--node".into())) {
+                text = "--node goes before the command: rnctl --node NODE COMMAND".into();
+            }
             let args: Vec<String> = args.iter().skip(1).map(|a| a.to_string_lossy().into_owned()).collect();
             let failure = Failure::usage(&path(&args), text);
             if is_about_a_flag(&error) { failure.of_flag() } else { failure }
