@@ -40,11 +40,12 @@ fn plant_secrets(cluster: &Cluster) -> Result<()> {
     for line in [
         "swarm update --autolock",
         "node update --label-add pin=canary-node host2",
-        "network create -d overlay --label a=canary-network app",
+        "network create -d overlay --label name=canary-network app",
         "service create -q --name web --mode global --network app --secret secret --config config -e DB_PASSWORD=canary-old \
          --label auth=canary-label --container-label auth=canary-container baked:1",
         "service update -q --env-add DB_PASSWORD=canary-new web",
-        "service create -d --name lost --restart-condition none -e WHO=canary-user --user canary-user baked:1 sh canary-argument",
+        "service create -d --name lost --constraint node.hostname==host2 \
+         --restart-condition none -e WHO=canary-user --user canary-user baked:1 sh canary-argument",
     ] {
         rnctl(manager, line)?;
     }

@@ -1,10 +1,10 @@
 //! What `rnctl report` needs beyond the rest of the API.
 
 use axum::{extract::State, response::IntoResponse};
-use docker_api::report::KernelDump;
+use docker_api::{report::KernelDump, task::task};
 use kernel::dump::{Dump, dump};
 use prometheus_client::encoding::text::encode;
-use proto::error::ApiError;
+use proto::{error::ApiError, model::Network};
 
 use super::{Answer, respond::json};
 use crate::{metrics::collect, recent_log, swarm::Swarm};
@@ -12,6 +12,14 @@ use crate::{metrics::collect, recent_log, swarm::Swarm};
 /// `GET /rn/log`.
 pub async fn log() -> String {
     recent_log::LOG.text()
+}
+
+/// `GET /rn/assignments`.
+pub async fn assignments(State(swarm): State<Swarm>) -> Answer {
+    let assigned = swarm.context.engine.assigned();
+    let networks =
+        assigned.networks.iter().map(|(id, network)| (id.clone(), Network::clone(network))).collect();
+    json(&assigned.tasks.values().map(|assigned| task(assigned, &networks)).collect::<Vec<_>>())
 }
 
 /// `GET /rn/kernel`.

@@ -116,6 +116,7 @@ pub fn router(state: Swarm) -> Router {
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
         .route("/rn/stats", get(containers::stats_of_many))
         .route("/rn/log", get(report::log))
+        .route("/rn/assignments", get(report::assignments))
         .route("/rn/kernel", get(report::kernel_objects))
         .route("/rn/metrics", get(report::metrics))
         .route("/rn/services/check", post(services::check))

@@ -23,9 +23,10 @@ const PIECES: usize = 64;
 
 /// Beginnings of the labels and options that rn itself interprets.
 const OWN_PREFIXES: [&str; 4] = ["com.docker.swarm.", "com.docker.stack.", "com.docker.network.", "rn."];
-/// Options of networks, and attributes of events. The other attributes are labels.
-const OWN_KEYS: &str = "encrypted encryption parent macvlan_mode ipvlan_mode \
-    name image container driver type exitCode signal execID execDuration manager method changed \
+/// Its options of networks and volumes without such a beginning.
+const OWN_OPTIONS: &str = "encrypted encryption parent macvlan_mode ipvlan_mode type";
+/// The attributes of events that are not labels.
+const OWN_ATTRIBUTES: &str = "name image container driver type exitCode signal execID execDuration manager method path changed \
     state.old state.new role.old role.new availability.old availability.new \
     replicas.old replicas.new image.old image.new updatestate.old updatestate.new";
 
@@ -45,8 +46,8 @@ const CREDENTIALS: [&str; 7] = [
 enum Holds {
     /// Nothing that may be shown.
     Secrets,
-    /// Names with values, as an object or as a list of `NAME=VALUE`.
-    Pairs,
+    /// Names with values, as an object or as a list of `NAME=VALUE`. The values of these names stay.
+    Pairs(&'static str),
     /// A name, an address or a state. It stays even if a variable has the same value, as in `DB_HOST=database`.
     Identifier,
     Other,
@@ -54,13 +55,17 @@ enum Holds {
 
 fn holds(parent: &str, member: &str) -> Holds {
     match (parent, member) {
+        ("GraphDriver", _) => Holds::Other,
         (_, "Args" | "Cmd" | "Entrypoint" | "Test" | "Output" | "Data" | "CredentialSpec")
         | (_, "JoinTokens" | "SigningCAKey" | "UnlockKey")
         | ("ContainerSpec", "Command")
         | ("", "Path")
         | ("Volumes", "Status") => Holds::Secrets,
-        (_, "Env" | "Labels" | "Annotations" | "Attributes" | "Options" | "DriverOpts" | "StorageOpt")
-        | ("LogConfig", "Config") => Holds::Pairs,
+        (_, "Env" | "Labels" | "Annotations" | "DriverOpts" | "StorageOpt") | ("LogConfig", "Config") => {
+            Holds::Pairs("")
+        }
+        (_, "Options") => Holds::Pairs(OWN_OPTIONS),
+        (_, "Attributes") => Holds::Pairs(OWN_ATTRIBUTES),
         // A program may have taken anything for a host name.
         ("Unresolved", _) => Holds::Other,
         (_, "ID" | "Id" | "Name" | "Hostname" | "Image" | "Addr" | "Subnet")
@@ -92,7 +97,7 @@ impl<'a> Survey<'a> {
                 for (member, value) in members {
                     match (holds(name, member), value) {
                         (Holds::Secrets, value) => self.remove(value),
-                        (Holds::Pairs, value) => self.remove_values(value),
+                        (Holds::Pairs(kept), value) => self.remove_values(value, kept),
                         (Holds::Identifier, Value::String(text)) => _ = self.identifiers.insert(text),
                         (_, value) => self.visit(member, value),
                     }
@@ -111,14 +116,14 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn remove_values(&mut self, pairs: &'a mut Value) {
+    fn remove_values(&mut self, pairs: &'a mut Value, kept: &str) {
         match pairs {
             Value::String(pair) => self.remove_from(pair, pair.find('=').map_or(pair.len(), |at| at + 1)),
-            Value::Array(all) => all.iter_mut().for_each(|pair| self.remove_values(pair)),
+            Value::Array(all) => all.iter_mut().for_each(|pair| self.remove_values(pair, kept)),
             Value::Object(members) => {
                 for (key, value) in members {
                     let is_own = OWN_PREFIXES.iter().any(|own| key.starts_with(own))
-                        || OWN_KEYS.split(' ').any(|own| own == key);
+                        || kept.split_whitespace().any(|own| own == key);
                     if is_own { self.visit(key, value) } else { self.remove(value) }
                 }
             }
