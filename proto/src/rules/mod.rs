@@ -10,6 +10,7 @@ mod file;
 pub mod interface;
 mod machine;
 pub mod mount;
+pub mod names;
 pub mod network;
 mod resources;
 pub mod sysctl;
