@@ -11,6 +11,7 @@
 //! * `term`: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. `logs`: logs of services.
 //! * [`level`]: when the cluster level rises. `replica`: questions about each manager's own copy of the state.
+//! * `dry_run`: the same loops on a copy of the state, to tell what a change would do.
 //! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them. `tunnels`: from managers to nodes.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
@@ -27,6 +28,7 @@ pub mod ca;
 mod control_loop;
 mod dispatcher;
 pub mod divergence;
+mod dry_run;
 pub mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -11,7 +11,7 @@ use std::{ffi::OsString, path::PathBuf};
 use crate::{
     cmd::{
         attach, container, context, events, exec, file, flows, image, inspect, login, network, node, plugin,
-        report, service, stack, swarm, system, volume, wait,
+        report, service, stack, swarm, system, trace, volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -184,6 +184,8 @@ pub enum Command {
     Login(login::LoginArgs),
     /// Remove the stored credentials for a registry
     Logout(login::LogoutArgs),
+    /// Follow a connection hop by hop, and say where and why it fails
+    Trace(trace::TraceArgs),
     /// Print events of this machine and, on a manager, of the swarm
     Events(events::EventsArgs),
     /// Show who connects to whom, names that did not resolve, and dropped packets

@@ -28,6 +28,7 @@ const ROWS: &[(&str, Does)] = &[
     // Options that mean something else in certain commands, or before the command.
     (" --config", Text),
     (" --node", Reads("host2", "")),
+    ("trace --format", Reads("json", "yaml")),
     ("container run --attach", Reads("STDERR", "out")),
     ("container create --attach", Reads("stdin", "out")),
     ("run --attach", Reads("STDERR", "out")),

@@ -4,6 +4,7 @@
 //! * [`api`]: Docker's API over HTTP. Its handlers call the engine, or the swarm's [`managers`], or for
 //!   [`networks`] both. [`nodes`]: a client for the API of other nodes.
 //! * [`swarm`]: this node's membership: init, join, leave, and its certificate and role.
+//! * [`trace`]: the way of a connection. [`taken_ports`]: what a dry run asks the nodes.
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files. [`docker_paths`]: Docker's. [`format`]: the data root's version.
 //! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
@@ -34,6 +35,8 @@ mod recent_log;
 mod reload;
 mod swarm;
 mod systemd;
+mod taken_ports;
+mod trace;
 mod virtual_addresses;
 
 use std::{process::ExitCode, time::Duration};

@@ -20,8 +20,8 @@ use proto::{
     error::{ApiError, Kind, Reason},
     model::{
         BRIDGE_NETWORK, ContainerView, Definition, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK,
-        Network, NetworkAttachmentConfig, NetworkDriver, NetworkId, NetworkScope, NodeId, OverlayOptions,
-        RunState,
+        Network, NetworkAttachmentConfig, NetworkDriver, NetworkId, NetworkScope, NetworkSpec, NodeId,
+        OverlayOptions, RunState,
     },
     pb,
     rules::{self, network::is_gateway},
@@ -235,30 +235,16 @@ impl Networks {
 
     /// Creates a network in the swarm or on this machine, depending on the driver. Names are unique across both.
     pub async fn create(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
-        let request = request.with_options(&self.swarm.context.live.borrow().network_options);
-        let plugin = match request.plugin() {
-            Some(driver) => Some(self.scope_of_plugin(driver, &request).await?),
-            None => None,
-        };
-        let spec = request.spec(plugin)?;
-        let taken = |name: &str| {
-            ApiError::conflict(format!("network with name {name} already exists")).help("choose another name")
-        };
+        let spec = self.spec_of(request).await?;
         let own = self.engine.networks();
         let mut warnings = Vec::new();
         let id = match spec.scope() {
             NetworkScope::Local => {
-                if self.swarm_networks().await?.values().any(|n| n.spec.name == spec.name) {
-                    return Err(taken(&spec.name));
-                }
                 let made = own.create(spec).await?;
                 warnings.extend(network::warnings(&made.spec, &[]));
                 made.id.to_string()
             }
             NetworkScope::Swarm => {
-                if own.list().iter().any(|n| n.spec.name == spec.name) {
-                    return Err(taken(&spec.name));
-                }
                 let is_here = |name: &String| own.find(name).is_some_and(|n| n.spec.is_configuration());
                 if let Some(from) = spec.config_from.as_ref().filter(|name| !is_here(name)) {
                     warnings.push(format!(
@@ -281,6 +267,25 @@ impl Networks {
             }
         };
         Ok(NetworkCreateResponse { id, warning: warnings.join("; ") })
+    }
+
+    /// The spec of a new network, with this daemon's defaults. Refuses the name of a network of the other scope.
+    pub async fn spec_of(&self, request: NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
+        let request = request.with_options(&self.swarm.context.live.borrow().network_options);
+        let plugin = match request.plugin() {
+            Some(driver) => Some(self.scope_of_plugin(driver, &request).await?),
+            None => None,
+        };
+        let spec = request.spec(plugin)?;
+        let is_taken = match spec.scope() {
+            NetworkScope::Local => self.swarm_networks().await?.values().any(|n| n.spec.name == spec.name),
+            NetworkScope::Swarm => self.engine.networks().list().iter().any(|n| n.spec.name == spec.name),
+        };
+        if is_taken {
+            let message = format!("network with name {} already exists", spec.name);
+            return Err(ApiError::conflict(message).help("choose another name"));
+        }
+        Ok(spec)
     }
 
     /// The scope of a plugin's network. If the driver's scope is the swarm, a local network is created outside of a swarm or

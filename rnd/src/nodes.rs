@@ -37,7 +37,6 @@ impl FromRef<Swarm> for Nodes {
 }
 
 /// The daemon's own requests, which publish no event.
-#[allow(dead_code)]
 impl Nodes {
     /// Reads JSON from a node.
     pub async fn get<T: DeserializeOwned>(

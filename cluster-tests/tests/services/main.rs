@@ -4,6 +4,7 @@
 
 mod converged;
 mod drain;
+mod dry_run;
 mod flags;
 mod health;
 mod jobs;
@@ -12,4 +13,5 @@ mod placement;
 mod readiness;
 mod refusals;
 mod secrets;
+mod trace;
 mod update;

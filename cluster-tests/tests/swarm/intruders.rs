@@ -15,7 +15,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 41] = [
+const MANAGERS: [&str; 42] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -30,6 +30,7 @@ const MANAGERS: [&str; 41] = [
     "Control/RemoveNetwork",
     "Control/CreateService",
     "Control/CheckServices",
+    "Control/DryRun",
     "Control/ListServices",
     "Control/GetService",
     "Control/UpdateService",

@@ -10,6 +10,7 @@
 
 pub mod build;
 pub mod container;
+pub mod dry_run;
 pub mod error;
 pub mod exec;
 pub mod file;
@@ -28,4 +29,5 @@ pub mod swarm;
 pub mod system;
 pub mod task;
 pub mod time;
+pub mod trace;
 pub mod volume;

@@ -14,7 +14,7 @@ use crate::dispatcher::faults;
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Returns a mandatory part of a request.
-fn given<T>(what: &str, part: Option<T>) -> Result<T, ApiError> {
+pub(super) fn given<T>(what: &str, part: Option<T>) -> Result<T, ApiError> {
     part.ok_or_else(|| ApiError::invalid(format!("the request has no {what}")))
 }
 
@@ -108,6 +108,10 @@ impl Control for Api {
         Ok(Response::new(pb::CheckServicesReply {
             refusals: refusals.iter().map(ToString::to_string).collect(),
         }))
+    }
+
+    async fn dry_run(&self, request: Request<pb::DryRunRequest>) -> Reply<pb::DryRunReply> {
+        Ok(Response::new(self.forecast(request.into_inner()).await?))
     }
 
     async fn list_services(&self, _: Request<pb::ListServicesRequest>) -> Reply<pb::ListServicesReply> {

@@ -8,7 +8,7 @@ use proto::{
     pb,
 };
 
-use super::{Api, idempotency::Attempt, validate};
+use super::{Api, Validated, idempotency::Attempt, validate};
 use crate::store::{
     apply::file::{FileKind, holders},
     command::Command,
@@ -73,12 +73,7 @@ impl Api {
         attempt: &Attempt,
         spec: FileSpec,
     ) -> Result<Arc<K>, ApiError> {
-        let created = self.once(attempt, async {
-            self.judged(|state| validate::file::create::<K>(state, &spec, K::MAX_DATA)).await?;
-            let object = K::new(spec);
-            Ok((object.id_str().to_owned(), object.creation()))
-        });
-        let id = created.await?;
+        let id = self.once(attempt, self.judged(|state| creation::<K>(state, &spec))).await?;
         self.store.read().find::<K>(&id)
     }
 
@@ -100,8 +95,7 @@ impl Api {
     ) -> Result<Arc<K>, ApiError> {
         let labelled = self.once(attempt, async {
             let object = self.fresh().await?.find::<K>(key)?;
-            validate::file::update(&*object, &spec)?;
-            Ok((object.id_str().to_owned(), K::labelling(object.id().clone(), version, spec.labels)))
+            labelling(&*object, version, spec)
         });
         let id = labelled.await?;
         self.store.read().find::<K>(&id)
@@ -128,6 +122,17 @@ impl Api {
         });
         Ok(pb::RemoveReply { id: removed.await? })
     }
+}
+
+pub(super) fn creation<K: Served>(state: &State, spec: &FileSpec) -> Validated {
+    validate::file::create::<K>(state, spec, K::MAX_DATA)?;
+    let object = K::new(spec.clone());
+    Ok((object.id_str().to_owned(), object.creation()))
+}
+
+pub(super) fn labelling<K: Served>(object: &K, version: Revision, spec: FileSpec) -> Validated {
+    validate::file::update(object, &spec)?;
+    Ok((object.id_str().to_owned(), K::labelling(object.id().clone(), version, spec.labels)))
 }
 
 fn list<K: Served>(state: &State, request: &pb::ListFilesRequest) -> Vec<Arc<K>> {

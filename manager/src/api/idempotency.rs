@@ -128,6 +128,7 @@ mod tests {
             dispatcher,
             plugins: None,
             replica: None,
+            dry_running: Default::default(),
         }
     }
 

@@ -7,6 +7,7 @@
 pub(crate) mod auth;
 mod cluster;
 mod control;
+mod dry_run;
 mod files;
 pub mod forward;
 mod idempotency;
@@ -34,9 +35,12 @@ use crate::{
     dispatcher::{Dispatcher, convergence::Unsettled},
     plugins::NetworkPlugins,
     replica::Replica,
-    store::{Store, state::State},
+    store::{Store, command::Command, state::State},
     term::no_longer_leads,
 };
+
+/// A validated change: the id of its object, and the command that makes it.
+type Validated = Result<(String, Command), ApiError>;
 
 /// The control API. Cheap to clone.
 #[derive(Clone)]
@@ -53,6 +57,8 @@ pub struct Api {
     plugins: Option<Arc<dyn NetworkPlugins>>,
     /// Knows whether the managers' disks are locked.
     replica: Option<Replica>,
+    /// Held during a dry run, so that they take one core at most.
+    dry_running: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Api {
@@ -66,6 +72,7 @@ impl Api {
             dispatcher: Some(dispatcher),
             plugins: None,
             replica: None,
+            dry_running: Arc::default(),
         }
     }
 
@@ -89,6 +96,7 @@ impl Api {
             dispatcher: None,
             plugins: None,
             replica: None,
+            dry_running: Arc::default(),
         }
     }
 

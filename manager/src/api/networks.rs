@@ -9,7 +9,7 @@ use proto::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::{Api, idempotency::Attempt, validate};
+use super::{Api, Validated, idempotency::Attempt, validate};
 use crate::{
     allocator::further_subnets,
     plugins,
@@ -28,18 +28,7 @@ impl Api {
         spec: NetworkSpec,
     ) -> Result<Network, ApiError> {
         let is_plugins = matches!(spec.driver, NetworkDriver::Plugin(_));
-        let created = self.once(attempt, async {
-            self.judged(|state| validate::network::create(state, &spec)).await?;
-            let network = Network {
-                id: NetworkId::random(),
-                meta: Meta::default(),
-                spec,
-                allocation: None,
-                conditions: Vec::new(),
-            };
-            Ok((network.id.to_string(), Command::CreateNetwork(Box::new(network))))
-        });
-        let id = created.await?;
+        let id = self.once(attempt, self.judged(|state| creation(state, spec.clone()))).await?;
         if is_plugins {
             let network = self.store.read().find_network(&id)?;
             plugins::allocate(self.plugins.as_ref(), &self.store, &network.id).await?;
@@ -101,6 +90,18 @@ impl Api {
         }
         Ok(pb::RemoveReply { id })
     }
+}
+
+pub(super) fn creation(state: &State, spec: NetworkSpec) -> Validated {
+    validate::network::create(state, &spec)?;
+    let network = Network {
+        id: NetworkId::random(),
+        meta: Meta::default(),
+        spec,
+        allocation: None,
+        conditions: Vec::new(),
+    };
+    Ok((network.id.to_string(), Command::CreateNetwork(Box::new(network))))
 }
 
 enum Use {

@@ -6,8 +6,8 @@ use proto::{
     pb,
 };
 
-use super::{Api, idempotency::Attempt, validate};
-use crate::store::command::Command;
+use super::{Api, Validated, idempotency::Attempt, validate};
+use crate::store::{command::Command, state::State};
 
 impl Api {
     /// All nodes.
@@ -30,17 +30,25 @@ impl Api {
         version: Revision,
         spec: NodeSpec,
     ) -> Result<Node, ApiError> {
-        let updated = self.once(attempt, async {
-            let state = self.fresh().await?;
-            let node = state.find_node(key)?;
-            validate::node::update(&state, &node, &spec)?;
-            if node.raft_id != 0 && spec.role == Role::Worker {
-                self.quorum_without(&node)?;
-            }
-            Ok((node.id.to_string(), Command::SetNodeSpec { id: node.id.clone(), expect: version, spec }))
-        });
+        let updated =
+            self.once(attempt, async { self.node_update(&*self.fresh().await?, key, version, spec) });
         let id = updated.await?;
         self.node(&id).await
+    }
+
+    pub(super) fn node_update(
+        &self,
+        state: &State,
+        key: &str,
+        version: Revision,
+        spec: NodeSpec,
+    ) -> Validated {
+        let node = state.find_node(key)?;
+        validate::node::update(state, &node, &spec)?;
+        if node.raft_id != 0 && spec.role == Role::Worker {
+            self.quorum_without(&node)?;
+        }
+        Ok((node.id.to_string(), Command::SetNodeSpec { id: node.id.clone(), expect: version, spec }))
     }
 
     /// Removes a node from the swarm.

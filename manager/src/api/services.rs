@@ -6,7 +6,7 @@ use proto::{
     pb,
 };
 
-use super::{Api, idempotency::Attempt, redact, validate};
+use super::{Api, Validated, idempotency::Attempt, redact, validate};
 use crate::{
     dispatcher::faults,
     orchestrator::is_present,
@@ -20,12 +20,7 @@ impl Api {
         attempt: &Attempt,
         spec: ServiceSpec,
     ) -> Result<Service, ApiError> {
-        let created = self.once(attempt, async {
-            let spec = self.judged(|state| validate::service::create(state, spec.clone())).await?;
-            let service = Service::new(ServiceId::random(), spec);
-            Ok((service.id.to_string(), Command::CreateService(Box::new(service))))
-        });
-        let id = created.await?;
+        let id = self.once(attempt, self.judged(|state| creation(state, spec.clone()))).await?;
         Ok((*self.store.read().find_service(&id)?).clone())
     }
 
@@ -37,16 +32,7 @@ impl Api {
         version: Revision,
         spec: ServiceSpec,
     ) -> Result<Service, ApiError> {
-        let updated = self.once(attempt, async {
-            let judged = self.judged(|state| {
-                let service = state.find_service(key)?;
-                let spec = redact::with_known_auth(spec.clone(), &service.spec);
-                Ok((service.id.clone(), Box::new(validate::service::update(state, &service, spec)?)))
-            });
-            let (id, spec) = judged.await?;
-            Ok((id.to_string(), Command::SetServiceSpec { id, expect: version, spec }))
-        });
-        let id = updated.await?;
+        let id = self.once(attempt, self.judged(|state| update(state, key, version, spec.clone()))).await?;
         Ok((*self.store.read().find_service(&id)?).clone())
     }
 
@@ -57,24 +43,7 @@ impl Api {
         key: &str,
         version: Revision,
     ) -> Result<Service, ApiError> {
-        let rolled_back = self.once(attempt, async {
-            let state = self.fresh().await?;
-            let service = state.find_service(key)?;
-            let name = &service.spec.name;
-            let Some(previous) = service.previous_spec.as_deref().cloned() else {
-                return Err(ApiError::precondition(format!("service {name} does not have a previous spec")));
-            };
-            // The previous spec was valid once, but something it refers to may have been removed since.
-            let spec = Box::new(validate::service::update(&state, &service, previous)?);
-            let (id, message) = (service.id.clone(), "manually requested rollback".to_owned());
-            let command = match spec.mode.is_job() {
-                // A job has no tasks to replace: its previous spec is another run.
-                true => Command::SetServiceSpec { id, expect: version, spec },
-                false => Command::RollbackService { id, expect: version, automatic: false, message },
-            };
-            Ok((service.id.to_string(), command))
-        });
-        let id = rolled_back.await?;
+        let id = self.once(attempt, async { rollback(&*self.fresh().await?, key, version) }).await?;
         Ok((*self.store.read().find_service(&id)?).clone())
     }
 
@@ -84,12 +53,43 @@ impl Api {
         attempt: &Attempt,
         key: &str,
     ) -> Result<pb::RemoveReply, ApiError> {
-        let removed = self.once(attempt, async {
-            let id = self.fresh().await?.find_service(key)?.id.clone();
-            Ok((id.to_string(), Command::RemoveService(id)))
-        });
+        let removed = self.once(attempt, async { removal(&*self.fresh().await?, key) });
         Ok(pb::RemoveReply { id: removed.await? })
     }
+}
+
+pub(super) fn creation(state: &State, spec: ServiceSpec) -> Validated {
+    let service = Service::new(ServiceId::random(), validate::service::create(state, spec)?);
+    Ok((service.id.to_string(), Command::CreateService(Box::new(service))))
+}
+
+pub(super) fn update(state: &State, key: &str, version: Revision, spec: ServiceSpec) -> Validated {
+    let service = state.find_service(key)?;
+    let spec = redact::with_known_auth(spec, &service.spec);
+    let spec = Box::new(validate::service::update(state, &service, spec)?);
+    Ok((service.id.to_string(), Command::SetServiceSpec { id: service.id.clone(), expect: version, spec }))
+}
+
+pub(super) fn rollback(state: &State, key: &str, version: Revision) -> Validated {
+    let service = state.find_service(key)?;
+    let name = &service.spec.name;
+    let Some(previous) = service.previous_spec.as_deref().cloned() else {
+        return Err(ApiError::precondition(format!("service {name} does not have a previous spec")));
+    };
+    // The previous spec was valid once, but something it refers to may have been removed since.
+    let spec = Box::new(validate::service::update(state, &service, previous)?);
+    let (id, message) = (service.id.clone(), "manually requested rollback".to_owned());
+    let command = match spec.mode.is_job() {
+        // A job has no tasks to replace: its previous spec is another run.
+        true => Command::SetServiceSpec { id, expect: version, spec },
+        false => Command::RollbackService { id, expect: version, automatic: false, message },
+    };
+    Ok((service.id.to_string(), command))
+}
+
+pub(super) fn removal(state: &State, key: &str) -> Validated {
+    let id = state.find_service(key)?.id.clone();
+    Ok((id.to_string(), Command::RemoveService(id)))
 }
 
 /// A service with the numbers that `service ls` shows. For jobs these are Docker's: how many tasks run at the same time,

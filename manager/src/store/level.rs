@@ -31,7 +31,7 @@ impl State {
 }
 
 /// The version of `apply`'s rules that entries have at a level.
-pub(super) fn rules(level: Level) -> u32 {
+pub(crate) fn rules(level: Level) -> u32 {
     match level {
         Level::FIRST => 0,
         Level::SECRETS => 4,
@@ -43,7 +43,7 @@ pub(super) fn rules(level: Level) -> u32 {
 ///
 /// # Errors
 /// It uses a feature of a higher level.
-pub(super) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
+pub(crate) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
     if level == Level::NEWEST {
         return Ok(command);
     }

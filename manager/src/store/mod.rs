@@ -23,7 +23,7 @@ pub(crate) mod format;
 pub(crate) mod index;
 pub mod kind;
 mod leadership;
-mod level;
+pub(crate) mod level;
 mod lookup;
 mod open;
 mod propose;

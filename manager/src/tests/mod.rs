@@ -5,6 +5,7 @@ pub(crate) mod fixture;
 mod addresses;
 mod allocation;
 mod convergence;
+mod dry_run;
 mod job;
 mod live;
 mod orchestration;

@@ -6,6 +6,7 @@ pub mod attach;
 pub mod confirm;
 pub mod container;
 pub mod context;
+mod dry_run;
 pub mod events;
 pub mod exec;
 pub mod file;
@@ -23,6 +24,7 @@ pub mod stack;
 pub mod stdio;
 pub mod swarm;
 pub mod system;
+pub mod trace;
 pub mod volume;
 pub mod wait;
 
@@ -72,6 +74,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Swarm(command) => swarm::run(&connect().await?, command).await,
         Command::Volume(command) => volume::run(&connect().await?, command).await,
         Command::Plugin(command) => plugin::run(&connect().await?, command).await,
+        Command::Trace(args) => trace::run(&connect().await?, args).await,
         Command::Inspect(args) => inspect::run(&connect().await?, args).await,
         Command::Wait(args) => wait::run(&connect().await?, args).await,
         Command::Events(args) => events::run(&connect().await?, args).await,

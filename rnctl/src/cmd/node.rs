@@ -1,12 +1,17 @@
 //! `node`.
 
 use clap::{Args, Subcommand};
-use docker_api::{node::DockerNode, swarm::ClusterInfo};
+use docker_api::{
+    dry_run::{Changes, NodeChange},
+    node::DockerNode,
+    swarm::ClusterInfo,
+};
 use proto::model::Role;
 use serde_json::Value;
 
 use super::{
     args::{ListArgs, PrettyInspectArgs, each, echo_each, help, names},
+    dry_run,
     service::ps,
     swarm::Availability,
 };
@@ -69,6 +74,9 @@ pub struct UpdateArgs {
     /// The node's role
     #[arg(long, value_enum)]
     role: Option<super::swarm::Role>,
+    /// Show what would change and what would go wrong, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Nodes.
@@ -187,6 +195,10 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
             Failure::local(format!("key {key} doesn't exist in node's labels"))
                 .with_help(format!("to see the node's labels: rnctl node inspect {}", args.node))
         })?;
+    }
+    if args.dry_run {
+        let nodes = vec![NodeChange { id: node.id, version: node.meta.version.index, spec: node.spec }];
+        return dry_run::run(rn, &Changes { nodes, ..Changes::default() }).await;
     }
     change(rn, &node).await?;
     output::line(&args.node);

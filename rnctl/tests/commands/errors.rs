@@ -102,3 +102,12 @@ fn a_daemon_that_does_not_answer_has_a_log() {
     drop(socket);
     assert_eq!(child.wait().unwrap().code(), Some(1));
 }
+
+#[test]
+fn daemon_without_dry_runs_changes_nothing() {
+    let bench = Bench::new();
+    let before = bench.run(&["service", "ls", "-q"]).out;
+    let ran = bench.run(&["service", "create", "--dry-run", "--name", "web", "hello:1"]);
+    assert!(ran.code == Some(1) && ran.err.contains("too old for --dry-run"), "{ran:?}");
+    assert_eq!(bench.run(&["service", "ls", "-q"]).out, before);
+}

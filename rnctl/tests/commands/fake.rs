@@ -94,6 +94,7 @@ pub async fn serve(listener: UnixListener, fake: Fake) {
     let router = Router::new()
         .route("/_ping", get(async || "OK"))
         .nest(&format!("/v{VERSION}"), paths)
+        .fallback(async || none(docker_api::error::PAGE_NOT_FOUND.into()))
         .layer(middleware::from_fn_with_state(fake, signed));
     let service = TowerToHyperService::new(router);
     while let Ok((stream, _)) = listener.accept().await {

@@ -17,8 +17,8 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, buildkit, cni, containers, converged, exec, files, flows, images, info, logs, networks, nodes,
-    report, respond::Refusal, services, streams, swarm, system, tasks, volumes, web_socket,
+    archive, buildkit, cni, containers, converged, dry_run, exec, files, flows, images, info, logs, networks,
+    nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -120,6 +120,12 @@ pub fn router(state: Swarm) -> Router {
         .route("/rn/kernel", get(report::kernel_objects))
         .route("/rn/metrics", get(report::metrics))
         .route("/rn/services/check", post(services::check))
+        .route("/rn/dry-run", post(dry_run::run))
+        .route("/rn/dry-run/ports", post(dry_run::ports))
+        .route("/rn/trace", post(trace::run))
+        .route("/rn/trace/route", post(trace::route))
+        .route("/rn/trace/listeners", post(trace::listeners))
+        .route("/rn/trace/connect", post(trace::connect))
         .route("/rn/networks/{id}/update", post(networks::update))
         .route("/rn/flows", get(flows::list))
         .route("/rn/cni/add", post(cni::add))

@@ -60,7 +60,7 @@ pub async fn create(
     json_with(StatusCode::CREATED, &ServiceCreateResponse { id: made.id, warnings })
 }
 
-fn warnings_for(spec: &model::ServiceSpec) -> Vec<String> {
+pub(super) fn warnings_for(spec: &model::ServiceSpec) -> Vec<String> {
     let constraints = spec.task.placement.constraints.iter().filter_map(|text| constraint::warning(text));
     spec::warnings(spec).into_iter().chain(constraints).collect()
 }

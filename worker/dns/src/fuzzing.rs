@@ -68,6 +68,8 @@ pub fn answer(bytes: &[u8]) {
 /// The host's resolv.conf.
 pub fn resolv_conf(bytes: &[u8]) {
     let _ = super::resolv_conf::ResolvConf::parse(&String::from_utf8_lossy(bytes));
+    let _ = super::stub::in_hosts(&String::from_utf8_lossy(bytes), "localhost");
+    let _ = super::stub::questions(&::resolv_conf::Config::parse_with_errors(bytes).0, "web");
 }
 
 /// An answer over UDP must be a valid message and not longer than allowed.

@@ -8,6 +8,7 @@
 //! * [`links`]: the same for `--link` names, which only one container resolves. Pure.
 //! * [`server`]: the sockets, and which container asks through each. `hold`: when they are first read.
 //! * `unresolved`: the names that did not resolve.
+//! * [`stub`]: the other side: looks a name up as a container's program does.
 //! * [`upstream`]: forwards questions, with a cache and limits per container.
 
 // Tests write and damage files directly.
@@ -23,6 +24,7 @@ mod hold;
 pub mod links;
 mod resolv_conf;
 pub mod server;
+pub mod stub;
 mod unresolved;
 pub mod upstream;
 

@@ -15,6 +15,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod accounting;
+pub mod cgroup_socket;
 mod changes;
 #[cfg(test)]
 mod conformance;

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
 use proto::model::{Port, Protocol};
@@ -65,7 +65,15 @@ impl Listeners {
         Ok(serves && tcp.iter().chain(&udp).all(|bound| bound.addr.to_canonical().is_ipv4()))
     }
 
-    fn bound(&mut self, protocol: Protocol) -> Result<Vec<Bound>, KernelError> {
+    /// The addresses of all listening sockets in the namespace, also those on loopback.
+    ///
+    /// # Errors
+    /// Like [`Self::ports`].
+    pub fn addresses(&mut self, protocol: Protocol) -> Result<Vec<SocketAddr>, KernelError> {
+        Ok(self.all(protocol)?.iter().map(|bound| (bound.addr.to_canonical(), bound.port).into()).collect())
+    }
+
+    fn all(&mut self, protocol: Protocol) -> Result<Vec<Bound>, KernelError> {
         let states = match protocol {
             Protocol::Tcp => TCPF_LISTEN,
             Protocol::Udp => TCPF_CLOSE,
@@ -77,6 +85,11 @@ impl Listeners {
             let all = self.socket.dump(message, |m| Ok(read(m.payload)));
             found.extend(all.map_err(|cause| cause.of(In(&self.ns, COMMAND)))?);
         }
+        Ok(found)
+    }
+
+    fn bound(&mut self, protocol: Protocol) -> Result<Vec<Bound>, KernelError> {
+        let mut found = self.all(protocol)?;
         found.retain(|bound| !bound.addr.to_canonical().is_loopback());
         if let Some(first) = self.of.filter(|_| !found.is_empty()) {
             let own = sockets_of(first);

@@ -54,6 +54,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Control/UpdateNetwork", Manager),
         ("Control/CreateService", Manager),
         ("Control/CheckServices", Manager),
+        ("Control/DryRun", Manager),
         ("Control/ListServices", Manager),
         ("Control/GetService", Manager),
         ("Control/UpdateService", Manager),

@@ -115,6 +115,43 @@ fn level_1_gets_no_platforms_and_no_drivers() {
 }
 
 #[test]
+fn frozen_dry_run_is_read() {
+    let file = |name: &str| vec![pb::FileSpec { name: name.into(), ..Default::default() }];
+    let request = pb::DryRunRequest {
+        networks: vec![pb::NetworkSpec::default()],
+        secrets: file("secret"),
+        configs: file("config"),
+        removed_services: vec!["old".into()],
+        services: vec![pb::UpdateServiceRequest { key: "web".into(), ..Default::default() }],
+        nodes: vec![pb::UpdateNodeRequest { key: "host".into(), ..Default::default() }],
+    };
+    assert_eq!(Message::decode(&*frozen("dry_run_request", &request.encode_to_vec())), Ok(request));
+    let [service, name, from, to, code, severity, object, message, help] =
+        std::array::from_fn(|n| n.to_string());
+    let reply = pb::DryRunReply {
+        refusals: vec!["why".into()],
+        before: Some(pb::DryRunObjects::default()),
+        after: Some(pb::DryRunObjects {
+            networks: vec![Default::default()],
+            secrets: file("secret"),
+            configs: file("config"),
+            services: vec![Default::default(); 2],
+            nodes: vec![Default::default(); 3],
+        }),
+        tasks: vec![pb::DryRunTask {
+            action: pb::dry_run_task::Action::Replace.into(),
+            service,
+            name,
+            from,
+            to,
+        }],
+        problems: vec![pb::DryRunProblem { code, severity, object, message, help }],
+        network_names: [("id".into(), "app".into())].into(),
+    };
+    assert_eq!(Message::decode(&*frozen("dry_run_reply", &reply.encode_to_vec())), Ok(reply));
+}
+
+#[test]
 fn frozen_fields_of_level_2_are_read() {
     let mut service = crate::store::fixtures::service(1, &[1], Vec::new());
     service.spec.task.container.machine.confinement = confined();

@@ -1,7 +1,10 @@
 //! `service create`.
 
 use clap::Args;
-use docker_api::service::{ServiceCreateResponse, reach};
+use docker_api::{
+    dry_run::ServiceChange,
+    service::{ServiceCreateResponse, reach},
+};
 use proto::{
     model::{ReplicatedJob, ServiceMode, ServiceSpec, TaskSpec},
     parse::generic,
@@ -16,6 +19,7 @@ use super::{
 };
 use crate::{
     api::Client,
+    cmd::dry_run,
     exit::Failure,
     output::{self, error_line},
     parse::keyval,
@@ -72,6 +76,9 @@ pub struct CreateArgs {
     pub image: ImageFlags,
     #[command(flatten)]
     pub wait: WaitFlags,
+    /// Show what would change and what would go wrong, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
     /// The image, then the command and its arguments
     #[arg(value_names = ["IMAGE", "COMMAND"], num_args = 1.., required = true, trailing_var_arg = true)]
     pub image_and_command: Vec<String>,
@@ -167,6 +174,7 @@ pub async fn run(
     mut spec: ServiceSpec,
     image: &ImageFlags,
     wait: WaitFlags,
+    is_dry_run: bool,
 ) -> Result<(), Failure> {
     if let Some((label, _)) = reach::labels(&spec.endpoint).first_key_value() {
         // dockerd would store the label without any effect.
@@ -176,6 +184,9 @@ pub async fn run(
     spec.task.container.image = pinned.image.unwrap_or(spec.task.container.image);
     let mut spec = references::with_ids(rn, (&spec).into()).await?;
     spec.task_template.placement.get_or_insert_default().platforms = pinned.platforms;
+    if is_dry_run {
+        return dry_run::of_service(rn, ServiceChange::of(None, spec)).await;
+    }
     let asked = rn.post(&["services", "create"]).body(&spec);
     let asked = match &pinned.auth {
         Some(auth) => asked.header(AUTH, auth),

@@ -99,9 +99,9 @@ pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(args) => {
             // Check the arguments before contacting the daemon.
-            let wait = args.wait;
+            let (wait, dry_run) = (args.wait, args.dry_run);
             let (spec, image) = args.spec(&|name| std::env::var(name).ok())?;
-            create::run(&rn.await?, spec, &image, wait).await
+            create::run(&rn.await?, spec, &image, wait, dry_run).await
         }
         Command::Ls(args) => list::run(&rn.await?, args).await,
         Command::Ps(args) => ps::run(&rn.await?, args).await,

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use docker_api::{
+    dry_run::ServiceChange,
     network::NetworkInspect,
     service::{Service, reach},
 };
@@ -18,7 +19,7 @@ use super::{
     log_driver::LogDriverFlags,
     progress,
 };
-use crate::{api::Client, exit::Failure, output, parse::shell, view::service::image_of};
+use crate::{api::Client, cmd::dry_run, exit::Failure, output, parse::shell, view::service::image_of};
 
 /// Flags of `service update`: only what is given changes.
 #[derive(Debug, Args)]
@@ -79,6 +80,9 @@ pub struct UpdateArgs {
     image_flags: ImageFlags,
     #[command(flatten)]
     wait: WaitFlags,
+    /// Show what would change and what would go wrong, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl UpdateArgs {
@@ -211,6 +215,16 @@ pub async fn run(rn: &Client, mut args: UpdateArgs) -> Result<(), Failure> {
         None => Pinned::default(),
     };
     (args.image, args.platforms) = (pinned.image, pinned.platforms);
+    if args.dry_run {
+        let service = fetch(rn, &args.service).await?;
+        let change = match args.edit(&service, &removed)? {
+            Edit::Spec(spec) => ServiceChange::of(Some(&service), *spec),
+            Edit::Rollback => {
+                ServiceChange { rollback: true, ..ServiceChange::of(Some(&service), service.spec.clone()) }
+            }
+        };
+        return dry_run::of_service(rn, change).await;
+    }
     let service = change(rn, &args.service, pinned.auth.as_deref(), |s| args.edit(s, &removed)).await?;
     follow(rn, &service, &args.service, args.wait).await
 }

@@ -7,8 +7,9 @@ use std::{
 
 use compose_file::translate::{self, IMAGE};
 use docker_api::{
+    dry_run::{Changes, ServiceChange},
     file::{File, FileCreateResponse, FileSpec},
-    network::{NetworkCreateResponse, NetworkInspect},
+    network::{NetworkCreateRequest, NetworkCreateResponse, NetworkInspect},
     rn::{CheckedServices, ServicesToCheck},
     service::{Service, ServiceCreateResponse, ServiceUpdateResponse, spec::ServiceSpec},
 };
@@ -17,7 +18,10 @@ use proto::error::Kind;
 use super::{DeployArgs, ResolveImage, files::Stack, members, must_manage, networks, ports, remove, wait};
 use crate::{
     api::Client,
-    cmd::service::image::{self, AUTH},
+    cmd::{
+        dry_run,
+        service::image::{self, AUTH},
+    },
     exit::Failure,
     output::{self, error_line, filter::Filters},
     parse::image::{tagged, without_digest},
@@ -32,6 +36,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn run(rn: &Client, stack: Stack, args: &DeployArgs) -> Result<(), Failure> {
     must_manage(rn).await?;
     let mut deploy = Deploy { rn, stack, args, created: Vec::new(), changed: Vec::new() };
+    if args.dry_run {
+        return dry_run::run(rn, &deploy.changes().await?).await;
+    }
     let services = match deploy.all().await {
         Ok(services) => services,
         Err(failure) => return Err(deploy.give_up(&failure).await),
@@ -94,11 +101,7 @@ impl Deploy<'_> {
             translate::with_ids(spec, &secrets, &configs)
                 .map_err(|what| Failure::local(format!("service {name}: {what}")))?;
         }
-        let there: Vec<Service> =
-            self.rn.get(&["services"]).filters(&members(&self.stack.namespace)?).json().await?;
-        let is_pruned =
-            |s: &Service| self.args.prune && !specs.contains_key(self.stack.namespace.descope(&s.spec.name));
-        let (pruned, there): (Vec<_>, Vec<_>) = there.into_iter().partition(is_pruned);
+        let (pruned, there) = self.existing(&specs).await?;
         self.check(&specs, &pruned).await?;
         self.prune(pruned).await?;
         let mut deployed = BTreeMap::new();
@@ -111,6 +114,35 @@ impl Deploy<'_> {
             deployed.insert(self.put_service(spec, before).await?, last_update);
         }
         Ok(deployed)
+    }
+
+    /// What [`Self::all`] would ask for, in its order. The managers find secrets and configs by their names.
+    async fn changes(mut self) -> Result<Changes, Failure> {
+        self.check_external_networks().await?;
+        let networks = self.missing_networks().await?;
+        let specs = std::mem::take(&mut self.stack.plan.services);
+        let (pruned, there) = self.existing(&specs).await?;
+        let mut services = Vec::new();
+        for mut spec in ports::in_order(specs.into_values().collect(), &there) {
+            let before = there.iter().find(|s| s.spec.name == spec.name);
+            self.complete(&mut spec, before).await;
+            services.push(ServiceChange::of(before, spec));
+        }
+        let removed_services = pruned.into_iter().map(|service| service.id).collect();
+        let Stack { secrets, configs, .. } = self.stack;
+        Ok(Changes { networks, secrets, configs, removed_services, services, nodes: Vec::new() })
+    }
+
+    /// The stack's services so far: those that are to be pruned, and the others.
+    async fn existing(
+        &self,
+        specs: &BTreeMap<String, ServiceSpec>,
+    ) -> Result<(Vec<Service>, Vec<Service>), Failure> {
+        let there: Vec<Service> =
+            self.rn.get(&["services"]).filters(&members(&self.stack.namespace)?).json().await?;
+        let is_pruned =
+            |s: &Service| self.args.prune && !specs.contains_key(self.stack.namespace.descope(&s.spec.name));
+        Ok(there.into_iter().partition(is_pruned))
     }
 
     /// Waits until the ports of a service that others have given up are free. If that takes too long, the managers say who
@@ -183,15 +215,25 @@ impl Deploy<'_> {
         Ok(())
     }
 
-    async fn make_networks(&mut self) -> Result<(), Failure> {
+    /// The networks that have to be created. Warns of changes to the others.
+    async fn missing_networks(&self) -> Result<Vec<NetworkCreateRequest>, Failure> {
         let members = members(&self.stack.namespace)?;
         let there: Vec<NetworkInspect> = self.rn.get(&["networks"]).filters(&members).json().await?;
+        let mut missing = Vec::new();
         for network in &self.stack.plan.networks {
-            let name = &network.name;
-            if let Some(existing) = there.iter().find(|n| n.name == *name) {
-                networks::unapplied(network, existing).iter().for_each(|text| error_line(text));
-                continue;
+            match there.iter().find(|n| n.name == network.name) {
+                Some(existing) => {
+                    networks::unapplied(network, existing).iter().for_each(|text| error_line(text))
+                }
+                None => missing.push(network.clone()),
             }
+        }
+        Ok(missing)
+    }
+
+    async fn make_networks(&mut self) -> Result<(), Failure> {
+        for network in &self.missing_networks().await? {
+            let name = &network.name;
             output::line(&format!("Creating network {name}"));
             let made =
                 self.rn.post(&["networks", "create"]).body(network).json::<NetworkCreateResponse>().await;
@@ -239,13 +281,9 @@ impl Deploy<'_> {
         Ok(found.into_iter().map(|file| (file.spec.name, file.id)).collect())
     }
 
-    /// Creates or updates a service and returns its id.
-    async fn put_service(
-        &mut self,
-        mut spec: ServiceSpec,
-        before: Option<&Service>,
-    ) -> Result<String, Failure> {
-        let name = spec.name.clone();
+    /// Adds what the file does not say: the image's digest and platforms, and the number of forced updates. Returns the
+    /// image as the file names it.
+    async fn complete(&self, spec: &mut ServiceSpec, before: Option<&Service>) -> String {
         let container = spec.task_template.container_spec.get_or_insert_default();
         let image = container.image.clone();
         let is_new = before.is_none_or(|service| service.spec.labels.get(IMAGE) != Some(&image));
@@ -270,6 +308,20 @@ impl Deploy<'_> {
         if !platforms.is_empty() {
             spec.task_template.placement.get_or_insert_default().platforms = platforms;
         }
+        if let Some(before) = before {
+            spec.task_template.force_update = before.spec.task_template.force_update;
+        }
+        image
+    }
+
+    /// Creates or updates a service and returns its id.
+    async fn put_service(
+        &mut self,
+        mut spec: ServiceSpec,
+        before: Option<&Service>,
+    ) -> Result<String, Failure> {
+        let name = spec.name.clone();
+        let image = self.complete(&mut spec, before).await;
         let auth = if self.args.with_registry_auth { image::credentials(&image)? } else { None };
         let Some(before) = before else {
             output::line(&format!("Creating service {name}"));
@@ -284,7 +336,6 @@ impl Deploy<'_> {
             return Ok(made.id);
         };
         output::line(&format!("Updating service {name} (id: {})", before.id));
-        spec.task_template.force_update = before.spec.task_template.force_update;
         let mut request = self.rn.post(&["services", &before.id, "update"]);
         request = request.query("version", before.meta.version.index).body(&spec);
         if let Some(auth) = &auth {

@@ -81,6 +81,9 @@ pub struct DeployArgs {
     /// Send the credentials for the images' registries to the nodes
     #[arg(long)]
     with_registry_auth: bool,
+    /// Show what would change and what would go wrong, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Compose files.

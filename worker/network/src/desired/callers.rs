@@ -6,9 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use proto::model::{NetworkId, ServiceId};
+use proto::model::{NetworkId, ServiceId, ServiceOutline};
 
 use super::{LocalSandbox, Swarm};
+use crate::assigned::Assigned;
 
 /// Known endpoints on a task's overlays, and whether each may open connections to it. Others are not known yet.
 pub type KnownCallers = BTreeMap<IpAddr, bool>;
@@ -23,6 +24,14 @@ pub enum Callers {
     All,
     /// Only those that the service allows.
     Known(Arc<KnownCallers>),
+}
+
+/// Whether the tasks of `other` may open connections to those of `service`.
+pub fn admits(service: &ServiceOutline, other: &ServiceId, assigned: &Assigned) -> bool {
+    let Some(callers) = &service.endpoint.callers else { return true };
+    // Uses the managers' data about the other service, since nodes could claim any name for theirs.
+    let known = assigned.services.get(other);
+    *other == service.id || known.is_some_and(|s| callers.iter().any(|caller| caller.is(&s.name, &s.labels)))
 }
 
 /// Computes the callers, once for all tasks of a service.
@@ -40,13 +49,10 @@ impl<'a> CallerLists<'a> {
         let Some((swarm, task)) = self.swarm.zip(sandbox.workload.task()) else { return Callers::Unsaid };
         // The service may be removed before its tasks.
         let Some(service) = swarm.assigned.services.get(&task.service_id) else { return Callers::Unsaid };
-        let Some(callers) = &service.endpoint.callers else { return Callers::All };
-        let lets_in = |other: &ServiceId| {
-            // Uses the managers' data about the other service, since nodes could claim any name for theirs.
-            let known = swarm.assigned.services.get(other);
-            *other == service.id
-                || known.is_some_and(|s| callers.iter().any(|caller| caller.is(&s.name, &s.labels)))
-        };
+        if service.endpoint.callers.is_none() {
+            return Callers::All;
+        }
+        let lets_in = |other: &ServiceId| admits(service, other, swarm.assigned);
         let networks: Vec<NetworkId> = sandbox.networks.iter().map(|network| network.id.clone()).collect();
         let known = self.known.entry((service.id.clone(), networks.clone()));
         Callers::Known(Arc::clone(

@@ -43,7 +43,7 @@ use crate::{
 };
 
 pub use bridge_settings::BridgeSettings;
-pub use callers::{Callers, KnownCallers};
+pub use callers::{Callers, KnownCallers, admits};
 pub use encryption::{Encryption, Pair, PairKey, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};

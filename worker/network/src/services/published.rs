@@ -33,6 +33,11 @@ impl PortRange {
         self.first == self.last
     }
 
+    /// Whether it has this port.
+    pub fn contains(self, protocol: Protocol, port: Port) -> bool {
+        self.protocol == protocol && (self.first..=self.last).contains(&port)
+    }
+
     /// The rest of the range without some ports.
     pub fn without(self, taken: &BTreeSet<Port>) -> Vec<Self> {
         let (mut left, mut first) = (Vec::new(), self.first);

@@ -3,6 +3,7 @@
 //! it with assignments and gossip ([`Engine::enter`]), until it is suspended or ends ([`Engine::suspend`],
 //! [`Engine::leave`]).
 
+mod dial;
 mod endpoints;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};

@@ -1,0 +1,116 @@
+//! Dry runs. They have a path of their own, since an older daemon would ignore a parameter and make the change.
+
+use axum::extract::State;
+use docker_api::{
+    dry_run::{Changes, Forecast, NodeChange, ServiceChange},
+    network,
+    service::spec,
+};
+use node::engine::Engine;
+use proto::{
+    error::{ApiError, Kind},
+    model::{FileSpec, NetworkScope, Node, NodeSpec, Service, ServiceSpec},
+    pb,
+};
+
+use super::{Answer, request::Json, respond::json, services::warnings_for};
+use crate::{
+    managers::{Managers, all},
+    networks::Networks,
+    nodes::Nodes,
+    taken_ports,
+};
+
+/// `POST /rn/dry-run`.
+pub async fn run(
+    State(managers): State<Managers>,
+    State(networks): State<Networks>,
+    State(nodes): State<Nodes>,
+    Json(changes): Json<Changes>,
+) -> Answer {
+    let members = managers.nodes().await?;
+    let mut translation = Translation { networks, refusals: Vec::new(), warnings: Vec::new() };
+    let request = translation.request(changes, &members).await;
+    let reply = managers.control().dry_run(request).await.map_err(of_leader)?.into_inner();
+    let services: Vec<Service> = all(reply.after.iter().flat_map(|after| after.services.clone()).collect())?;
+    let mut forecast = Forecast::try_from(reply).map_err(ApiError::from)?;
+    let taken = taken_ports::problems(&nodes, &members, &services, &forecast).await;
+    forecast.problems.extend(taken);
+    translation.refusals.append(&mut forecast.refusals);
+    json(&Forecast { refusals: translation.refusals, warnings: translation.warnings, ..forecast })
+}
+
+/// `POST /rn/dry-run/ports`.
+pub async fn ports(State(engine): State<Engine>, Json(wanted): Json<taken_ports::Wanted>) -> Answer {
+    json(&taken_ports::here(&engine, &wanted)?)
+}
+
+/// A manager denies every RPC that its role table does not have.
+fn of_leader(status: tonic::Status) -> ApiError {
+    match ApiError::from(status) {
+        ApiError { kind: Kind::Denied | Kind::Unsupported, message, .. } => {
+            ApiError::unsupported(format!("the leader of the swarm cannot make a dry run: {message}"))
+                .help("nothing was changed; upgrade all managers")
+        }
+        error => error,
+    }
+}
+
+/// Translates changes for the managers, and collects what this daemon itself would answer to them.
+struct Translation {
+    networks: Networks,
+    refusals: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Translation {
+    async fn request(&mut self, changes: Changes, members: &[Node]) -> pb::DryRunRequest {
+        let mut request =
+            pb::DryRunRequest { removed_services: changes.removed_services, ..Default::default() };
+        for wanted in changes.networks {
+            let (name, spec) = (wanted.name.clone(), self.networks.spec_of(wanted).await);
+            let Some(spec) = self.accepted("network", &name, spec) else { continue };
+            self.warnings.extend(network::warnings(&spec, members));
+            match spec.scope() {
+                NetworkScope::Swarm => request.networks.push((&spec).into()),
+                NetworkScope::Local => self.warnings.push(format!(
+                    "network {name} would exist on this machine only, so no service could use it"
+                )),
+            }
+        }
+        for (kind, files, list) in [
+            ("secret", changes.secrets, &mut request.secrets),
+            ("config", changes.configs, &mut request.configs),
+        ] {
+            for file in files {
+                let name = file.name.clone();
+                list.extend(self.accepted(kind, &name, FileSpec::try_from(file)).map(pb::FileSpec::from));
+            }
+        }
+        request.services = changes.services.into_iter().filter_map(|change| self.service(change)).collect();
+        for NodeChange { id, version, spec } in changes.nodes {
+            let Some(spec) = self.accepted("node", &id, NodeSpec::try_from(spec)) else { continue };
+            request.nodes.push(pb::UpdateNodeRequest { key: id, version, spec: Some((&spec).into()) });
+        }
+        request
+    }
+
+    fn service(&mut self, change: ServiceChange) -> Option<pb::UpdateServiceRequest> {
+        let ServiceChange { id: key, version, spec, rollback } = change;
+        if rollback {
+            return Some(pb::UpdateServiceRequest { key, version, spec: None, rollback });
+        }
+        let name = spec.name.clone();
+        let mut spec = self.accepted("service", &name, ServiceSpec::try_from(spec))?;
+        self.networks.name_predefined(&mut spec.task.networks);
+        if key.is_empty() && name.is_empty() {
+            spec.name = spec::invented_name(rand::random());
+        }
+        self.warnings.extend(warnings_for(&spec));
+        Some(pb::UpdateServiceRequest { key, version, spec: Some((&spec).into()), rollback })
+    }
+
+    fn accepted<T>(&mut self, kind: &str, name: &str, result: Result<T, ApiError>) -> Option<T> {
+        result.map_err(|error| self.refusals.push(format!("{kind} {name}: {error}"))).ok()
+    }
+}

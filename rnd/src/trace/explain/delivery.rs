@@ -1,0 +1,235 @@
+//! The hops from there to the program: nodes, firewall, listener, and the connection itself. Paths and firewalls are not
+//! diagnosed here: the nodes do that all the time, and their conditions are cited.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+
+use docker_api::trace::Verdict;
+use proto::model::{ConditionCode, NodeId, NodeState, Protocol};
+
+use super::{Evidence, Inspected, Way, list};
+use crate::trace::{
+    facts::{Attempt, Backend, Outcome},
+    queries::CONNECT_TIMEOUT,
+};
+
+/// Conditions that can stop a handshake between two nodes.
+const PATH_CLOSED: [&str; 7] = [
+    "network-failed",
+    "vxlan-blocked",
+    "vxlan-intercepted",
+    "address-translated",
+    "tcp-blocked",
+    "encryption-blocked",
+    "packet-loss",
+];
+/// Those that let it pass, and do their harm later.
+const PATH_IMPAIRED: [&str; 2] = ["mtu-too-small", "gossip-blocked"];
+/// Those that can stop what a machine forwards.
+const NOT_FORWARDED: [&str; 3] = ["firewall-drops", "forwarding-off", "table-full"];
+
+impl<'a> Way<'a> {
+    /// The source's node, and those of the backends.
+    fn ends(&self) -> BTreeSet<&'a NodeId> {
+        let backends = self.route.backends.iter().filter(|backend| backend.is_ready);
+        backends.flat_map(|backend| &backend.node).chain(&self.evidence.node).collect()
+    }
+
+    fn backend_of(&self, attempt: &Attempt) -> Option<&'a Backend> {
+        self.route.backends.iter().find(|backend| backend.addr == Some(attempt.to.ip()))
+    }
+
+    /// What a fault of this node amounts to: it is a cause only if a connection that may have passed there was lost.
+    fn blame(&self, node: Option<&NodeId>) -> Verdict {
+        let mut lost = self
+            .evidence
+            .attempts
+            .iter()
+            .filter(|a| matches!(a.outcome, Outcome::Silent | Outcome::Failed(_)));
+        let has_passed = |attempt: &Attempt| {
+            node == self.evidence.node.as_ref()
+                || self.backend_of(attempt).map_or(!self.route.is_virtual, |b| b.node.as_ref() == node)
+        };
+        if lost.any(has_passed) { Verdict::Failed } else { Verdict::Warning }
+    }
+
+    fn cite(&mut self, step: &str, node: &NodeId, codes: &[&str], result: Verdict) {
+        let Some(node) = self.directory.nodes.get(node) else { return };
+        for condition in node.conditions.iter().filter(|c| codes.contains(&c.kind.code().as_str())) {
+            let code = condition.kind.code();
+            let message = format!("{} on {}: {}", code.as_str(), node.hostname(), condition.message);
+            self.add(step, result, message, format!("{}; for the repair: rnctl doctor", code.help()));
+        }
+    }
+
+    pub(super) fn nodes(&mut self) {
+        let (ends, directory, before) = (self.ends(), self.directory, self.hops.len());
+        if ends.len() < 2 {
+            return;
+        }
+        for &id in &ends {
+            if let Some(node) = directory.nodes.get(id).filter(|node| node.status.state == NodeState::Down) {
+                self.add(
+                    "nodes",
+                    self.blame(Some(id)),
+                    format!("{} is down", node.hostname()),
+                    "see why: rnctl doctor",
+                );
+            }
+            self.cite("nodes", id, &PATH_CLOSED, self.blame(Some(id)));
+            self.cite("nodes", id, &PATH_IMPAIRED, Verdict::Warning);
+        }
+        let own = self.evidence.node.as_ref();
+        let others = ends.into_iter().map(Some).filter(|id| *id != own).map(|id| directory.name_of(id));
+        let path = format!("{} -> {}", directory.name_of(own), list(others));
+        if directory.is_worker() {
+            self.add(
+                "nodes",
+                Verdict::Unknown,
+                format!("{path}: only a manager knows what the nodes report"),
+                "",
+            );
+        } else if self.hops.len() == before {
+            self.pass("nodes", format!("{path}: no fault is reported"));
+        }
+    }
+
+    pub(super) fn firewall(&mut self) {
+        if self.has_failed() {
+            return;
+        }
+        let (route, own, before) = (self.route, self.evidence.node.as_ref(), self.hops.len());
+        let network = self.directory.networks.values().find(|n| Some(&n.spec.name) == route.network.as_ref());
+        if network.is_some_and(|network| !network.spec.swarm_scoped) {
+            return self.pass("firewall", "the hosts' forward chains do not see traffic within an overlay");
+        }
+        if self.directory.is_manager {
+            for id in self.ends() {
+                self.cite("firewall", id, &NOT_FORWARDED, self.blame(Some(id)));
+            }
+        } else {
+            for chain in &route.firewalls {
+                self.add("firewall", self.blame(own), chain, ConditionCode::FirewallDrops.help());
+            }
+        }
+        if self.hops.len() == before {
+            self.pass("firewall", "no closed forward chain is reported");
+        }
+    }
+
+    pub(super) fn listener(&mut self) {
+        let mut alike: BTreeMap<String, (Verdict, &str, Vec<String>)> = BTreeMap::new();
+        for inspected in &self.evidence.inspected {
+            let (result, finding, help) = listening(inspected, self.evidence);
+            alike
+                .entry(finding)
+                .or_insert((result, help, Vec::new()))
+                .2
+                .push(self.described(&inspected.backend));
+        }
+        for (finding, (result, help, backends)) in alike {
+            self.add("listener", result, format!("{}: {finding}", list(backends)), help);
+        }
+    }
+
+    pub(super) fn connection(&mut self) {
+        let Evidence { attempts, client, protocol, .. } = self.evidence;
+        let is_explained = self.has_failed();
+        let Some(first) = attempts.first() else {
+            if !is_explained {
+                self.add(
+                    "connection",
+                    Verdict::Unknown,
+                    "not tried, because no port is known",
+                    "name one: TO:PORT",
+                );
+            }
+            return;
+        };
+        let from = if self.route.source.is_none() { format!(" from {client}") } else { String::new() };
+        let failed: Vec<&Attempt> = attempts.iter().filter(|a| a.outcome != Outcome::Answered).collect();
+        let shown = failed.first().copied().unwrap_or(first);
+        let share = match failed.len() {
+            _ if attempts.len() == 1 => String::new(),
+            0 => format!("; all {} attempts arrived", attempts.len()),
+            n => {
+                let backends =
+                    list(failed.iter().filter_map(|a| self.backend_of(a)).map(|b| self.described(b)));
+                format!(
+                    "; {n} of {} attempts{}{backends}",
+                    attempts.len(),
+                    if backends.is_empty() { "" } else { ", to " }
+                )
+            }
+        };
+        let elsewhere =
+            "look for a firewall on the way or in the containers; to probe the nodes now: rnctl doctor";
+        let (result, what, help) = match &shown.outcome {
+            Outcome::Answered => {
+                (Verdict::Ok, format!("answered in {:.1} ms", shown.micros as f64 / 1000.0), "")
+            }
+            Outcome::Refused => {
+                (Verdict::Failed, "refused".into(), "nothing listens there, or a firewall rejects it")
+            }
+            Outcome::Silent if *protocol == Protocol::Udp => (
+                Verdict::Unknown,
+                "neither answered nor refused".into(),
+                "it may have arrived: most servers ignore an empty datagram",
+            ),
+            Outcome::Silent => (Verdict::Failed, format!("no answer within {CONNECT_TIMEOUT:?}"), elsewhere),
+            Outcome::Failed(error) => (Verdict::Failed, error.clone(), elsewhere),
+        };
+        self.add(
+            "connection",
+            result,
+            format!("{}/{protocol}{from}: {what}{share}", shown.to),
+            if is_explained { "" } else { help },
+        );
+    }
+}
+
+/// Whether a backend would take the connection, what it does, and what would help.
+fn listening(
+    Inspected { backend, listeners }: &Inspected,
+    evidence: &Evidence,
+) -> (Verdict, String, &'static str) {
+    let all = match listeners {
+        Ok(all) => all,
+        Err(error) => return (Verdict::Unknown, error.message.clone(), ""),
+    };
+    let protocol = evidence.protocol;
+    let Some(port) = backend.port.or(evidence.port).filter(|_| !all.is_empty()) else {
+        return (Verdict::Failed, format!("nothing listens on any {protocol} port"), "see the program's log");
+    };
+    let takes = |bound: &&SocketAddr| match backend.addr {
+        Some(addr) => {
+            bound.ip() == addr || bound.ip().is_unspecified() && (bound.is_ipv6() || addr.is_ipv4())
+        }
+        None => !bound.ip().is_loopback(),
+    };
+    let on_port: Vec<&SocketAddr> = all.iter().filter(|bound| bound.port() == port).collect();
+    match on_port.iter().copied().find(takes) {
+        Some(bound) => (Verdict::Ok, format!("listening on {bound}"), ""),
+        None if on_port.is_empty() => (
+            Verdict::Failed,
+            format!(
+                "nothing listens on port {port}/{protocol}, only on {}",
+                list(all.iter().map(SocketAddr::port))
+            ),
+            if backend.port.is_some() {
+                "publish the port that the program uses"
+            } else if backend.addr.is_some_and(|addr| addr.is_loopback()) {
+                "each container has a localhost of its own; call others by their names"
+            } else {
+                "use the port of the program; published ports are for clients outside"
+            },
+        ),
+        None => (
+            Verdict::Failed,
+            format!("listening only on {}", list(on_port)),
+            "let the program listen on all addresses: 0.0.0.0 or [::]",
+        ),
+    }
+}

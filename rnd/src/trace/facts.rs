@@ -1,0 +1,93 @@
+//! What nodes find out for a trace. They send it to each other as JSON, so fields are only ever added.
+
+use std::net::{IpAddr, SocketAddr};
+
+use proto::model::{NodeId, Port, WorkloadId};
+use serde::{Deserialize, Serialize};
+
+/// The way of a connection according to the node on which it begins.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Route {
+    /// The container; none for a published port.
+    pub source: Option<Party>,
+    /// What the name stands for, or the only address at which the port is published.
+    pub addrs: Vec<IpAddr>,
+    /// Who has resolved the name.
+    pub resolver: Option<String>,
+    /// Why the name has no address, or the port is not published.
+    pub dead_end: Option<String>,
+    /// The source's network that has the addresses.
+    pub network: Option<String>,
+    /// They are virtual IPs.
+    pub is_virtual: bool,
+    /// They are among those that we assign, but nobody has them.
+    pub is_vacant: bool,
+    /// The source has no network with a way out.
+    pub is_confined: bool,
+    /// The network keeps its containers apart.
+    pub is_isolating: bool,
+    /// The services behind the addresses or the port.
+    pub services: Vec<String>,
+    /// Those that do not let the source in.
+    pub denied_by: Vec<String>,
+    pub backends: Vec<Backend>,
+    /// Who has the name or the address, on whatever network.
+    pub owners: Vec<Party>,
+    /// Other firewalls on this machine that drop our traffic.
+    pub firewalls: Vec<String>,
+}
+
+/// A service, or a container started by hand.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Party {
+    pub name: String,
+    pub is_service: bool,
+    pub is_stopped: bool,
+    pub networks: Vec<Membership>,
+}
+
+/// One of its networks.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Membership {
+    pub name: String,
+    /// Services can join it, and find others by name.
+    pub takes_services: bool,
+    /// The same for containers started by hand.
+    pub takes_containers: bool,
+}
+
+/// A container at which the connection may end.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Backend {
+    pub name: String,
+    pub workload: WorkloadId,
+    /// None outside a swarm.
+    pub node: Option<NodeId>,
+    /// None behind a published port.
+    pub addr: Option<IpAddr>,
+    /// The port to which a published one is translated.
+    pub port: Option<Port>,
+    pub is_ready: bool,
+}
+
+/// A real connection.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Attempt {
+    pub to: SocketAddr,
+    pub outcome: Outcome,
+    pub micros: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    Answered,
+    Refused,
+    Silent,
+    Failed(String),
+}

@@ -1,0 +1,206 @@
+//! The three questions of a trace, and how a node answers them.
+
+use std::{
+    io,
+    net::{self, IpAddr, SocketAddr},
+    os::fd::OwnedFd,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use node::engine::Engine;
+use proto::{
+    error::ApiError,
+    model::{ContainerView, NetworkMode, Port, Protocol, WorkloadId},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{
+    io::Interest,
+    net::{TcpSocket, UdpSocket},
+    time::{Instant, timeout},
+};
+
+use super::{
+    facts::{Attempt, Outcome, Route},
+    walk::Snapshot,
+};
+use crate::swarm::Swarm;
+
+/// How long a connection may take. TCP sends its first packet at least three times meanwhile.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The most connections of one question.
+pub const MOST_CONNECTIONS: usize = 32;
+
+/// A question to a node.
+pub trait Query: Serialize + Sync {
+    const PATH: &str;
+    const TIMEOUT: Duration;
+    type Reply: DeserializeOwned;
+
+    /// This node's answer.
+    fn answer(&self, swarm: &Swarm) -> impl Future<Output = Result<Self::Reply, ApiError>> + Send;
+}
+
+/// Where would a connection go?
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase")]
+pub enum RouteQuery {
+    Container { workload: WorkloadId, host: String },
+    Published { port: Port, protocol: Protocol },
+}
+
+/// Where does a container listen?
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListenersQuery {
+    pub workload: WorkloadId,
+    pub protocol: Protocol,
+}
+
+/// Do connections arrive?
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ConnectQuery {
+    /// None = from the machine itself.
+    pub workload: Option<WorkloadId>,
+    pub to: Vec<SocketAddr>,
+    pub protocol: Protocol,
+}
+
+impl Query for RouteQuery {
+    const PATH: &str = "/rn/trace/route";
+    /// Silent name servers take 11 s at most.
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    type Reply = Route;
+
+    async fn answer(&self, swarm: &Swarm) -> Result<Route, ApiError> {
+        let engine = &swarm.context.engine;
+        let (source, host) = match self {
+            Self::Container { workload, host } => (running(engine, workload).await?, host),
+            Self::Published { port, protocol } => {
+                return Ok(snapshot(swarm).await.route_of_port(*port, *protocol, address_of));
+            }
+        };
+        if let Ok(addr) = host.parse() {
+            return Ok(snapshot(swarm).await.route_of_container(&source, host, &[addr]));
+        }
+        let (mut addrs, resolver, dead_end) = match engine.look_up(&source, host) {
+            Ok(found) => {
+                let resolver =
+                    found.server.map_or("/etc/hosts".into(), |server| format!("name server {server}"));
+                (found.addrs, Some(resolver), None)
+            }
+            Err(error) => (Vec::new(), None, Some(error.to_string())),
+        };
+        addrs.truncate(MOST_CONNECTIONS);
+        Ok(Route { resolver, dead_end, ..snapshot(swarm).await.route_of_container(&source, host, &addrs) })
+    }
+}
+
+impl Query for ListenersQuery {
+    const PATH: &str = "/rn/trace/listeners";
+    const TIMEOUT: Duration = Duration::from_secs(6);
+    type Reply = Vec<SocketAddr>;
+
+    async fn answer(&self, swarm: &Swarm) -> Result<Self::Reply, ApiError> {
+        let engine = &swarm.context.engine;
+        engine.listeners(Some(&running(engine, &self.workload).await?), self.protocol)
+    }
+}
+
+impl Query for ConnectQuery {
+    const PATH: &str = "/rn/trace/connect";
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    type Reply = Vec<Attempt>;
+
+    async fn answer(&self, swarm: &Swarm) -> Result<Self::Reply, ApiError> {
+        if self.to.len() > MOST_CONNECTIONS {
+            return Err(ApiError::invalid(format!("a trace makes {MOST_CONNECTIONS} connections at most")));
+        }
+        let engine = &swarm.context.engine;
+        let source = match &self.workload {
+            Some(workload) => Some(running(engine, workload).await?),
+            None => None,
+        };
+        let mut attempts = Vec::new();
+        for &to in &self.to {
+            let socket = engine.socket(source.as_ref(), to, self.protocol);
+            let socket = socket
+                .map_err(|error| ApiError::internal(format!("cannot open a socket for {to}: {error}")))?;
+            attempts.push(attempt(socket, to, self.protocol));
+        }
+        Ok(join_all(attempts).await)
+    }
+}
+
+/// A workload's container or, if it shares the network of another, that one.
+async fn running(engine: &Engine, workload: &WorkloadId) -> Result<ContainerView, ApiError> {
+    let containers = engine.containers();
+    let found = containers.list(false).await.into_iter().find(|container| match workload {
+        WorkloadId::Container(id) => container.definition.id == *id,
+        WorkloadId::Task(id) => container.task.as_ref().or(container.definition.task.as_ref()) == Some(id),
+    });
+    let mut container =
+        found.ok_or_else(|| ApiError::not_found(format!("{workload:?} has no container on its node")))?;
+    if let (NetworkMode::Container(owner), Some(_)) = (container.definition.network_mode(), container.run.pid)
+    {
+        container = containers.inspect(&containers.resolve(owner)?)?;
+    }
+    match container.run.pid {
+        Some(_) => Ok(container),
+        None => Err(ApiError::conflict(format!("container {} is not running", container.definition.name))
+            .help("it has a network only while it runs")),
+    }
+}
+
+async fn snapshot(swarm: &Swarm) -> Snapshot {
+    let engine = &swarm.context.engine;
+    let (me, view) =
+        swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone())).await.unzip();
+    let assigned = engine.assigned();
+    // Of networks that each node sets up by itself, this node knows more than the managers.
+    let of_swarm =
+        assigned.networks.iter().map(|(id, n)| engine.networks().get(id).unwrap_or_else(|| n.clone()));
+    let networks = of_swarm.chain(engine.networks().list()).map(|n| (n.id.clone(), n)).collect();
+    Snapshot {
+        me,
+        table: engine.service_table(),
+        assigned,
+        view: view.unwrap_or_default(),
+        status: engine.network_status(),
+        networks,
+        containers: engine.containers().list(false).await,
+    }
+}
+
+fn address_of(interface: &str) -> Option<IpAddr> {
+    let index = nix::net::if_::if_nametoindex(interface).ok()?;
+    kernel::facts::addresses().ok()?.into_iter().filter(|(of, _)| *of == index).map(|(_, a)| a.addr).min()
+}
+
+async fn attempt(socket: OwnedFd, to: SocketAddr, protocol: Protocol) -> Attempt {
+    let started = Instant::now();
+    let outcome = match timeout(CONNECT_TIMEOUT, connect(socket, to, protocol)).await {
+        Ok(Ok(())) => Outcome::Answered,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Outcome::Refused,
+        Ok(Err(error)) => Outcome::Failed(error.to_string()),
+        Err(_) => Outcome::Silent,
+    };
+    Attempt { to, outcome, micros: started.elapsed().as_micros().try_into().unwrap_or(u64::MAX) }
+}
+
+/// Sends no data: TCP is closed after the handshake, and the datagram is empty.
+async fn connect(socket: OwnedFd, to: SocketAddr, protocol: Protocol) -> io::Result<()> {
+    if protocol == Protocol::Tcp {
+        let socket = net::TcpStream::from(socket);
+        socket.set_nonblocking(true)?;
+        return TcpSocket::from_std_stream(socket).connect(to).await.map(drop);
+    }
+    let socket = net::UdpSocket::from(socket);
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
+    socket.connect(to).await?;
+    socket.send(&[]).await?;
+    socket.ready(Interest::READABLE | Interest::ERROR).await?;
+    socket.take_error()?.map_or(Ok(()), Err)
+}

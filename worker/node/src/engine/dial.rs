@@ -1,0 +1,86 @@
+//! Uses a container's network as its programs do, without any tool in its image. No `container` stands for the machine itself.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    net::SocketAddr,
+    os::fd::OwnedFd,
+    sync::Arc,
+};
+
+use concurrency::blocking;
+use dns::stub::{self, Found};
+use kernel::{Ns, cgroup_socket, listeners::Listeners, netns};
+use network::services::ServiceTable;
+use nix::sys::socket::{AddressFamily, SockType};
+use proto::{
+    error::ApiError,
+    model::{ContainerView, Protocol},
+};
+use runtime::ShimConfig;
+
+use super::Engine;
+use crate::internal;
+
+/// How much of a container's `hosts` and `resolv.conf` is read. It can write both.
+const FILE_LIMIT: u64 = 1 << 20;
+
+fn namespace(container: Option<&ContainerView>) -> Ns {
+    container.and_then(|container| container.run.netns.clone()).map_or(Ns::Host, Ns::Path)
+}
+
+impl Engine {
+    /// The table from which this node balances connections and answers names.
+    pub fn service_table(&self) -> Arc<ServiceTable> {
+        self.0.reconciler.table().load_full()
+    }
+
+    /// Resolves a name by a running container's `hosts` and `resolv.conf`.
+    pub fn look_up(&self, container: &ContainerView, name: &str) -> io::Result<Found> {
+        let etc = self.0.containers.paths(&container.definition.id).etc.ok_or(io::ErrorKind::NotFound)?;
+        let read = |file: &str| {
+            let mut bytes = Vec::new();
+            File::open(etc.join(file))?.take(FILE_LIMIT).read_to_end(&mut bytes)?;
+            io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
+        };
+        blocking(|| {
+            let (hosts, resolv_conf) = (read("hosts")?, read("resolv.conf")?);
+            netns::in_ns(&namespace(Some(container)), || stub::look_up(&hosts, &resolv_conf, name))?
+        })
+    }
+
+    /// Where programs listen, without our resolver. Sorted by port.
+    pub fn listeners(
+        &self,
+        container: Option<&ContainerView>,
+        protocol: Protocol,
+    ) -> Result<Vec<SocketAddr>, ApiError> {
+        let mut all = blocking(|| Listeners::open(&namespace(container), None)?.addresses(protocol))
+            .map_err(internal)?;
+        all.retain(|addr| addr.ip() != dns::server::ADDR);
+        all.sort_by_key(|addr| (addr.port(), addr.ip()));
+        all.dedup();
+        Ok(all)
+    }
+
+    /// An unconnected socket of the family of `to`. Virtual IPs are translated for it as for the container's own.
+    pub fn socket(
+        &self,
+        container: Option<&ContainerView>,
+        to: SocketAddr,
+        protocol: Protocol,
+    ) -> io::Result<OwnedFd> {
+        let family = if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let kind = match protocol {
+            Protocol::Tcp => SockType::Stream,
+            Protocol::Udp => SockType::Datagram,
+            Protocol::Sctp => return Err(io::ErrorKind::Unsupported.into()),
+        };
+        blocking(|| {
+            let group = container
+                .and_then(|_| ShimConfig::unified_group(&self.0.daemon_id))
+                .filter(|group| group.is_dir());
+            netns::in_ns(&namespace(container), || cgroup_socket::open(group.as_deref(), family, kind))?
+        })
+    }
+}
