@@ -101,10 +101,17 @@ fn os_release(prefix: &str) -> Option<String> {
 }
 
 fn memory() -> u64 {
+    meminfo("MemTotal:")
+}
+
+/// Bytes of memory that are not available to new programs.
+pub fn memory_used() -> u64 {
+    memory().saturating_sub(meminfo("MemAvailable:"))
+}
+
+fn meminfo(key: &str) -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let kib = text
-        .lines()
-        .find_map(|l| l.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<u64>().ok());
+    let kib = text.lines().find_map(|l| l.strip_prefix(key)?.split_whitespace().next()?.parse::<u64>().ok());
     kib.unwrap_or(0) * 1024
 }
 

@@ -19,6 +19,7 @@ pub mod flows;
 pub mod fuzzing;
 pub mod image;
 pub mod json;
+pub mod load;
 pub mod network;
 pub mod node;
 pub mod report;

@@ -22,6 +22,7 @@ mod flows;
 mod images;
 mod info;
 mod listener;
+mod load;
 mod logs;
 mod networks;
 mod nodes;

@@ -17,8 +17,9 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, buildkit, cni, containers, converged, dry_run, exec, files, flows, images, info, logs, networks,
-    nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes, web_socket,
+    archive, buildkit, cni, containers, converged, dry_run, exec, files, flows, images, info, load, logs,
+    networks, nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes,
+    web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -128,6 +129,8 @@ pub fn router(state: Swarm) -> Router {
         .route("/rn/trace/connect", post(trace::connect))
         .route("/rn/networks/{id}/update", post(networks::update))
         .route("/rn/flows", get(flows::list))
+        .route("/rn/load", get(load::of_swarm))
+        .route("/rn/load/local", get(load::of_machine))
         .route("/rn/cni/add", post(cni::add))
         .route("/rn/cni/check", post(cni::check))
         .route("/rn/cni/del", post(cni::delete))
