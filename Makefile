@@ -27,6 +27,9 @@ NEXTEST = cargo nextest run --workspace --config-file cluster-tests/nextest.toml
 # Installs a subcommand of Cargo if it is missing: name, version.
 cargo-tool = command -v cargo-$1 >/dev/null || cargo install --locked --debug cargo-$1@$2
 
+# The linter, the type checker and the browser driver for the page of `rnctl ui`. Building needs none of them.
+PAGE_TOOLS := rnctl/page/node_modules/.package-lock.json
+
 .DEFAULT_GOAL := help
 .PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release install dist deb clean
 
@@ -42,6 +45,10 @@ build-deps:
 	@deploy/scripts/deps.sh
 	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-cargo
 
+$(PAGE_TOOLS): rnctl/page/package-lock.json
+	@command -v npm >/dev/null || deploy/scripts/deps.sh nodejs npm
+	cd rnctl/page && npm ci --include=dev --no-audit --no-fund
+
 build: build-deps ## build the programs for development; `install` builds optimised ones
 	cargo build --workspace $(PROGRAMS)
 
@@ -52,7 +59,8 @@ demo: deps ## run a swarm of three hosts with a service that answers on every no
 demo-down: ## stop a demo that was started with KEEP=1
 	$(BIN)/rn-demo --down
 
-test: deps ## build and run every test (needs root; ONLY=text: those with it in their name)
+test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: those with it in their name)
+	@command -v chromium >/dev/null || deploy/scripts/deps.sh chromium
 	@$(call cargo-tool,nextest,0.9.132)
 	cargo build --workspace $(STARTED) --tests
 	$(if $(ONLY),,cargo test --workspace --doc --quiet)
@@ -132,18 +140,20 @@ bench-release: deps ## compare the throughput of virtual IPs with that of the la
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --bench release
 
-check: deps ## check formatting, lints, dependencies and licences without changing anything
+check: deps $(PAGE_TOOLS) ## check formatting, lints, dependencies and licences without changing anything
 	cargo fmt --all --check
 	@deploy/scripts/deps.sh shellcheck flake8
 	shellcheck deploy/scripts/{releases,unused-deps}.sh cluster-tests/clients/tools/*.sh
 	flake8 --max-line-length 150 cluster-tests/clients
+	cd rnctl/page && npm run --silent check
 	@$(call cargo-tool,machete,0.9.1)
 	deploy/scripts/unused-deps.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; \
 	 else echo "SKIPPED: cargo deny is not installed (cargo install cargo-deny)"; fi
 
-fmt: ## format the code
+fmt: $(PAGE_TOOLS) ## format the code
+	cd rnctl/page && npm run --silent fmt
 	cargo fmt --all
 
 install: build-deps ## build optimised programs and install them with the systemd unit below PREFIX (/usr/local)

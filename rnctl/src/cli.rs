@@ -11,7 +11,7 @@ use std::{ffi::OsString, path::PathBuf};
 use crate::{
     cmd::{
         attach, container, context, events, exec, file, flows, image, inspect, login, network, node, plugin,
-        report, service, stack, swarm, system, trace, volume, wait,
+        report, service, stack, swarm, system, trace, ui, volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -186,6 +186,8 @@ pub enum Command {
     Logout(login::LogoutArgs),
     /// Follow a connection hop by hop, and say where and why it fails
     Trace(trace::TraceArgs),
+    /// Show the swarm in a browser, live and read-only
+    Ui(ui::UiArgs),
     /// Print events of this machine and, on a manager, of the swarm
     Events(events::EventsArgs),
     /// Show who connects to whom, names that did not resolve, and dropped packets

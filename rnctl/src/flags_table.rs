@@ -50,6 +50,8 @@ const ROWS: &[(&str, Does)] = &[
     ("network connect --alias", Text),
     ("events --until", Checked("cmd::events")),
     ("flows --format", Reads("json", "yaml")),
+    ("ui --port", Reads("8000", "65536")),
+    ("ui --no-open", Switch),
     ("secret create --driver", Refused),
     ("stack deploy --detach", Reads("false", "maybe")),
     ("stack import --from", Checked("api::transport::Transport, context::Contexts::get")),

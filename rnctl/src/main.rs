@@ -5,6 +5,7 @@
 //! * [`parse`]: parses arguments such as ports, mounts, sizes and durations; pure.
 //! * [`view`]: formats objects as rows and JSON, as Docker's client does; pure.
 //! * [`output`]: tables, templates, relative times.
+//! * [`ui`]: the server of the page in `page/`.
 //! * [`context`]: determines the daemon, from flags, environment variables and contexts.
 //! * [`config`]: the client's settings. [`proxies`]: proxies for new containers. [`credentials`]: registry credentials.
 //!   [`exit`]: errors and exit codes.
@@ -20,6 +21,7 @@ mod output;
 mod parse;
 mod proxies;
 mod text_file;
+mod ui;
 mod view;
 
 #[cfg(test)]

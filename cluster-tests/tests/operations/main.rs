@@ -19,4 +19,5 @@ mod shortages;
 mod shutdown;
 mod start_up;
 mod systemd;
+mod ui;
 mod upgrade;

@@ -58,6 +58,11 @@ impl Response {
         self.answer.status()
     }
 
+    /// Whether a manager without a leader has answered from what it knew last.
+    pub fn is_stale(&self) -> bool {
+        self.headers().contains_key(STALE)
+    }
+
     /// The headers.
     pub fn headers(&self) -> &HeaderMap {
         self.answer.headers()

@@ -32,6 +32,11 @@ impl Connections {
         Self(Arc::new(Inner { host: host.to_owned(), transport, idle: Mutex::default() }))
     }
 
+    /// Connections to the same daemon that share nothing with these.
+    pub fn separate(&self) -> Self {
+        Self::new(self.host(), self.0.transport.clone())
+    }
+
     /// The daemon's name.
     pub fn host(&self) -> &str {
         &self.0.host

@@ -184,6 +184,12 @@ impl Client {
         )))
     }
 
+    /// A client of the same daemon that keeps an idle connection of its own. Clones share one, so requests that overlap open new
+    /// ones all the time, and over ssh each of them is a login.
+    pub fn with_own_connection(&self) -> Self {
+        Self { connections: self.connections.separate(), ..self.clone() }
+    }
+
     /// Starts a GET request.
     pub fn get(&self, path: &[&str]) -> Request<'_> {
         Request::new(self, Method::GET, path)

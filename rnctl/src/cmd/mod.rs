@@ -25,6 +25,7 @@ pub mod stdio;
 pub mod swarm;
 pub mod system;
 pub mod trace;
+pub mod ui;
 pub mod volume;
 pub mod wait;
 
@@ -81,6 +82,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Flows(args) => flows::run(&connect().await?, args).await,
         Command::Info(args) => system::info(&connect().await?, args).await,
         Command::Search(args) => image::search(&connect().await?, args).await,
+        Command::Ui(args) => ui::run(&connect().await?, args).await,
         Command::Login(args) => login::login(&connect().await?, args).await,
 
         Command::Container(command) => container(command).await,

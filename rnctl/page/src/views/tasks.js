@@ -1,0 +1,50 @@
+// Tasks, as nodes and services show them.
+
+/** @import { Cluster } from "../live.js" */
+import { h } from "../dom.js";
+import { ago } from "../format.js";
+import { taskTone, worstFirst } from "../health.js";
+import { link } from "../route.js";
+import { badge, muted, none, table } from "../widgets.js";
+
+/** @type {(cluster: Cluster, task: Task) => string} */
+export function taskName(cluster, task) {
+  const service = cluster.service.get(task.Service)?.Name ?? task.Service;
+  return task.Slot ? `${service}.${task.Slot}` : service;
+}
+
+/** @type {(cluster: Cluster, id: string) => string} */
+export const nodeName = (cluster, id) => cluster.node.get(id)?.Name ?? id.slice(0, 12);
+
+/**
+ * A square for each task, or for the first `most`.
+ * @type {(cluster: Cluster, tasks: Task[], most: number) => Element}
+ */
+export function taskSquares(cluster, tasks, most) {
+  const shown = tasks.length > most ? worstFirst(tasks, taskTone).slice(0, most) : tasks;
+  const squares = shown.map((task) =>
+    h("a", {
+      class: taskTone(task),
+      href: link("services", { id: task.Service }),
+      title: `${taskName(cluster, task)}: ${task.State}`,
+      tabindex: -1,
+    }),
+  );
+  return h("span.squares", {}, squares, tasks.length > most && muted(`+${tasks.length - most}`));
+}
+
+/** @type {(cluster: Cluster, tasks: Task[]) => Element} */
+export function taskTable(cluster, tasks) {
+  if (tasks.length === 0) return none("tasks");
+  return table(tasks, (task) => task.Id, {
+    Task: (task) =>
+      ["shutdown", "remove"].includes(task.Desired)
+        ? muted(`└ ${taskName(cluster, task)}`)
+        : h("a.name", { href: link("services", { id: task.Service }) }, taskName(cluster, task)),
+    State: (task) => badge(taskTone(task), task.State),
+    Since: (task) => h("time", { title: task.Since }, ago(task.Since)),
+    Node: (task) => h("a", { href: link("nodes", { id: task.Node }) }, nodeName(cluster, task.Node)),
+    Image: (task) => h("code", {}, task.Image),
+    Reason: (task) => task.Reason,
+  });
+}
