@@ -208,7 +208,7 @@ fn recovery_guide_restores_the_swarm() -> Result<()> {
 #[test]
 fn relative_links_resolve() -> Result<()> {
     let root = repository::path("");
-    let find = ". ( -name target -o -name .git ) -prune -o -name *.md -print";
+    let find = ". ( -name target -o -name node_modules -o -name .git ) -prune -o -name *.md -print";
     let files =
         String::from_utf8(run(Command::new("find").args(find.split(' ')).current_dir(&root))?.stdout)?;
     let anchor = |heading: &str| {
