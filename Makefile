@@ -79,7 +79,7 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
 		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted flowtable ipvlan macvlan sctp transparency)))
 
-# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, encrypted, shutdown, packages.
+# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
 test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
 	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio xz-utils
@@ -121,7 +121,7 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
-           sandbox backends kernel raft_writes control_plane
+           probes sandbox backends kernel raft_writes control_plane
 
 bench: deps ## run the benchmarks, each with a baseline (needs root; about half an hour)
 	cargo build --workspace --profile bench $(STARTED) --bench '*'

@@ -28,6 +28,7 @@
 //! * [`stray`]: packets of a connection that connection tracking rejects.
 //! * [`translated`]: makes connections of this process behave like those of a container.
 //! * [`wire`]: what crosses the segment, whether it is encrypted, and whether packets are lost.
+//! * [`doctor`]: what `rnctl doctor` finds, and its repairs.
 //! * [`leaderships`]: which manager was leader when, from the daemons' logs.
 //! * [`inventory`]: lists what exists on a machine (links, mounts, cgroups, …), to prove that nothing is left behind.
 //! * [`wait`]: waits for a condition and reports why it did not hold. [`interrupt`]: cleans up after an interrupt.
@@ -44,6 +45,7 @@ pub mod client;
 pub mod cluster;
 pub mod connection;
 pub mod docker;
+pub mod doctor;
 pub mod encrypted;
 pub mod external_ca;
 pub mod flood;

@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $value }} nodes are down: rnctl node ls"
 
+      - alert: RnNodeFault
+        expr: max by (node, code) (rn_swarm_node_conditions{severity="error"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }}: {{ $labels.code }}. rnctl doctor says why"
+
       - alert: RnNoLeader
         expr: sum(rn_raft_leader) == 0
         for: 30s

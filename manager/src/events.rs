@@ -3,7 +3,10 @@
 //! Events and attributes are named as in dockerd: `name`, and `<what>.old`, `<what>.new` for changes. Events are not stored,
 //! and each manager reports them only to its own clients.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
 
 use proto::model::{Availability, EventKind, FileSpec, Network, Node, NodeState, Role, Service, ServiceMode};
 
@@ -65,7 +68,7 @@ pub(crate) fn network(edit: &Edit<Network>) -> Option<ClusterEvent> {
     changed.then_some(happened)
 }
 
-/// Events of a node: changes of state, availability, role, name and labels.
+/// Events of a node: changes of state, availability, role, name, labels and conditions.
 pub(crate) fn node(edit: &Edit<Node>) -> Option<ClusterEvent> {
     let mut happened = begin(EventKind::Node, edit, edit.either()?.hostname())?;
     let Some((old, new)) = both(edit) else { return Some(happened) };
@@ -86,10 +89,15 @@ pub(crate) fn node(edit: &Edit<Node>) -> Option<ClusterEvent> {
         }
         .to_owned()
     };
+    let codes = |node: &Node| {
+        let codes: BTreeSet<_> = node.conditions.iter().map(|c| c.kind.code().as_str()).collect();
+        Vec::from_iter(codes).join(",")
+    };
     let changed = [
         happened.differs("state", &old.status.state, &new.status.state, state),
         happened.differs("availability", &old.spec.availability, &new.spec.availability, availability),
         happened.differs("role", &old.role, &new.role, |role: &Role| role.as_str().to_owned()),
+        happened.differs("conditions", &codes(old), &codes(new), text),
         old.spec != new.spec,
     ];
     changed.contains(&true).then_some(happened)

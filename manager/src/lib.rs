@@ -49,6 +49,7 @@ pub mod store;
 mod term;
 mod tunnels;
 
+pub use dispatcher::faults::shown as with_conditions;
 pub use orchestrator::is_outdated;
 
 #[cfg(test)]

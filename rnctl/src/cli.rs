@@ -10,8 +10,8 @@ use std::{ffi::OsString, path::PathBuf};
 
 use crate::{
     cmd::{
-        attach, container, context, events, exec, file, flows, image, inspect, login, network, node, plugin,
-        report, service, stack, swarm, system, trace, ui, volume, wait,
+        attach, container, context, doctor, events, exec, file, flows, image, inspect, login, network, node,
+        plugin, report, service, stack, swarm, system, trace, ui, volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -194,6 +194,8 @@ pub enum Command {
     Flows(flows::FlowsArgs),
     /// Wait until all changes have taken effect everywhere, or until containers have ended
     Wait(wait::WaitArgs),
+    /// Find what is wrong with the network, why, and how to repair it
+    Doctor(doctor::DoctorArgs),
     /// Show information about the daemon and its swarm
     Info(system::InfoArgs),
     /// Manage contexts: names for daemons

@@ -155,6 +155,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     upkeep.spawn(swarm.clone().follow_addresses());
     upkeep.spawn(swarm.clone().keep_joining());
     upkeep.spawn(swarm.clone().watch_machine());
+    upkeep.spawn(crate::doctor::facts::watch(swarm.clone()));
     upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, swarm.clone()));
     if let Some(addr) = config.metrics_addr {
         tokio::spawn(metrics::serve(swarm.clone(), addr).await?);

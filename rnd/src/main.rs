@@ -18,6 +18,7 @@ mod config;
 mod daemon;
 mod disk;
 mod docker_paths;
+mod doctor;
 mod fast_path;
 mod flows;
 mod format;

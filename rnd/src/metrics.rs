@@ -203,6 +203,9 @@ fn worker_part(numbers: &mut Numbers, worker: &Worker, engine: &Engine) {
         network.last_pass.as_micros(),
     );
     numbers.one("port_conflicts", "Published ports that another program uses", network.port_conflicts.len());
+    let paths = worker.prober().status().borrow().faults.inbound.clone();
+    let codes = paths.iter().filter_map(|path| Some(path.verdict.code()?.as_str()));
+    numbers.many("probe_faulty_paths", "Nodes whose probes do not all arrive here", by("code", count(codes)));
     let view = worker.gossip().view().borrow().clone();
     let alive = view.nodes.values().map(|fact| if fact.alive { "alive" } else { "dead" });
     numbers.many("gossip_nodes", "Nodes known by gossip, including this one", by("state", count(alive)));
@@ -251,6 +254,14 @@ fn manager_part(numbers: &mut Numbers, store: &Store) {
         NodeState::Disconnected => "disconnected",
     });
     numbers.many("swarm_nodes", "Nodes, as the dispatcher sees them", by("state", count(nodes)));
+    let up = state.nodes.values().filter(|node| node.status.state != NodeState::Down);
+    let conditions =
+        count(up.flat_map(|node| node.conditions.iter().map(|c| (node.hostname(), c.kind.code()))));
+    let conditions = conditions.into_iter().map(|((node, code), n)| {
+        let labels = [("node", node), ("code", code.as_str()), ("severity", code.severity().as_str())];
+        (labels.map(|(label, value)| (label, value.escape_default().to_string())).to_vec(), n)
+    });
+    numbers.many("swarm_node_conditions", "Conditions of the nodes that are not down", conditions);
     // Includes states without tasks, so that graphs fall to zero instead of ending.
     let observed = TaskState::ALL.into_iter().filter(|state| *state != TaskState::Remove);
     let mut tasks: BTreeMap<&str, usize> = observed.map(|state| (state.as_str(), 0)).collect();

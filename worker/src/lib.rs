@@ -7,4 +7,5 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod agent;
+mod probing;
 pub mod worker;

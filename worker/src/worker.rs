@@ -9,6 +9,7 @@ use std::{
 };
 
 use certs::SharedIdentity;
+use diagnosis::facts::NodeFacts;
 use gossip::{Gossip, GossipConfig, Timing};
 use kernel::facts::HostFacts;
 use network::{desired::Underlay, keys::DataKeys};
@@ -18,6 +19,7 @@ use node::{
     managers::Reports,
     tasks::NodeName,
 };
+use probe::Prober;
 use proto::{
     error::ApiError,
     model::{ClusterId, NetworkKey, NodeDescription, Port},
@@ -30,7 +32,7 @@ use tokio::{
 
 use crate::{
     agent::Agent, agent::AgentConfig, agent::InboundTunnel, agent::LeaveNotice, agent::Progress,
-    agent::WorkerDir,
+    agent::WorkerDir, probing,
 };
 
 /// How long a leaving node tries to deliver its last task statuses.
@@ -102,6 +104,7 @@ pub struct Worker {
     reports: Reports,
     leave_notice: LeaveNotice,
     gossip: Gossip,
+    prober: Prober,
     status: watch::Receiver<AgentStatus>,
     session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     description: watch::Sender<NodeDescription>,
@@ -165,10 +168,20 @@ impl Worker {
             mtu: device.map_or(1500, |d| d.mtu),
             wireguard_port: config.wireguard_port,
         };
+        let (targets, followed) = watch::channel(Default::default());
+        let prober = Prober::start(node.clone(), config.gossip_advertise, gossip.clone(), followed)
+            .map_err(|e| internal(&e))?;
+        let sources = probing::Sources {
+            me: node.clone(),
+            underlay: underlay.clone(),
+            session: agent.session(),
+            assigned: agent.assigned(),
+            view: gossip.view(),
+        };
         let underlay_port = underlay.port;
         let keys = data_keys(agent.session().borrow().as_deref());
         let applied = gossip.clone();
-        let (reached, progress) = watch::channel(Progress::default());
+        let (reached, progress) = watch::channel(Progress { is_probing: true, ..Progress::default() });
         let own_progress = reached.clone();
         let membership = Membership {
             node: NodeName { id: node, hostname },
@@ -199,6 +212,7 @@ impl Worker {
             return Err(error);
         }
         let mut work = JoinSet::new();
+        work.spawn(sources.follow(targets));
         work.spawn(follow_session(agent.session(), config.engine.clone(), keys, underlay_port));
         let (status, session, reports) = (agent.status(), agent.session(), agent.reports());
         let (leave_notice, description) = (agent.leave_notice(), agent.description());
@@ -210,6 +224,7 @@ impl Worker {
             reports,
             leave_notice,
             gossip,
+            prober,
             status,
             session,
             description,
@@ -253,6 +268,28 @@ impl Worker {
         &self.gossip
     }
 
+    /// The prober of the paths to this node.
+    pub fn prober(&self) -> &Prober {
+        &self.prober
+    }
+
+    /// Tells the managers what follows from this node's facts, and whether those include the first probes of all new nodes.
+    pub fn report(&self, facts: &NodeFacts, is_settled: bool) {
+        let diagnosed = diagnosis::conditions(facts);
+        let silent_peers = facts.paths.silences.iter().map(|silence| silence.addr).collect();
+        self.progress.send_if_modified(|at| {
+            for (code, message) in diagnosed.iter().filter(|(code, new)| at.diagnosed.get(code) != Some(new))
+            {
+                tracing::warn!(code = code.as_str(), "a condition has begun: {message}");
+            }
+            for code in at.diagnosed.keys().filter(|code| !diagnosed.contains_key(code)) {
+                tracing::info!(code = code.as_str(), "a condition has ended");
+            }
+            let next = Progress { diagnosed, silent_peers, is_probing: !is_settled, ..at.clone() };
+            std::mem::replace(at, next) != *at
+        });
+    }
+
     /// Sets the warning about this node's disk, which the managers show as a condition.
     pub fn set_disk_warning(&self, warning: Option<String>) {
         self.progress.send_if_modified(|at| std::mem::replace(&mut at.disk, warning) != at.disk);
@@ -271,6 +308,7 @@ impl Worker {
         self.engine.containers().suspend().await;
         self.agent.shutdown().await;
         self.work.shutdown().await;
+        self.prober.ended().await;
         self.engine.suspend().await;
         self.gossip.shutdown().await;
     }
@@ -282,6 +320,7 @@ impl Worker {
         let _ = tokio::time::timeout(LAST_WORDS, self.reports.delivered(|_| true)).await;
         self.sign_off().await;
         self.work.shutdown().await;
+        self.prober.ended().await;
         self.engine.leave().await;
         self.gossip.leave_cluster().await;
         self.dir.clear().map_err(|e| ApiError::internal(e.to_string()))

@@ -11,7 +11,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster_tests::{Cluster, Host, image, probe, wait};
+use cluster_tests::{
+    Cluster, Host,
+    doctor::{self, Healthy},
+    image, probe, wait,
+};
 use serde::{Deserialize, Serialize};
 
 const STATE: &str = "/run/rn-demo.json";
@@ -64,7 +68,7 @@ fn demo(keep: bool) -> Result<()> {
     let start = Instant::now();
 
     title("Three hosts, each with its own rnd");
-    let cluster = Cluster::daemons(3)?;
+    let cluster = Healthy::daemons(3, &[])?;
     let hosts = &cluster.hosts;
     for host in hosts {
         println!("{}  {}  {}", host.name, host.v4(), host.v6());
@@ -135,6 +139,9 @@ fn demo(keep: bool) -> Result<()> {
     kill_under_load(&mut cluster)?;
     let hosts = &cluster.hosts;
 
+    title("A firewall closes the VXLAN port of host3; rn notices, and says what to do");
+    close_and_repair(&cluster)?;
+
     if keep {
         return leave_up(cluster);
     }
@@ -202,7 +209,28 @@ fn kill_under_load(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-fn leave_up(cluster: Cluster) -> Result<()> {
+fn close_and_repair(cluster: &Cluster) -> Result<()> {
+    let manager = cluster.manager();
+    let shell = |host: &Host, command: &str| {
+        println!("{}$ {command}", host.name);
+        doctor::shell(&host.ns, command)
+    };
+    manager.rnctl(&["wait", "--converged", "--timeout", "60s"])?;
+    let chain = "chain input { type filter hook input priority 0; udp dport 4789 drop; }";
+    shell(&cluster.hosts[2], &format!("nft 'table inet filter {{ {chain}; }}'"))?;
+    wait::until("the node has a condition", wait::LONG, || {
+        ensure!(manager.rnctl(&["node", "ls"])?.contains("vxlan-blocked"), "not yet");
+        Ok(())
+    })?;
+    typed(manager, &["node", "ls"])?;
+    for (node, command) in doctor::repairs(&doctor::finds(manager, "vxlan-blocked", &[])?)? {
+        shell(cluster.host(node)?, command)?;
+    }
+    typed(manager, &["doctor"])?;
+    shell(&cluster.hosts[2], "nft delete table inet filter")
+}
+
+fn leave_up(cluster: Healthy) -> Result<()> {
     let left = Left {
         dir: cluster.hosts[0].dir().parent().context("directory")?.to_owned(),
         namespaces: cluster
@@ -212,7 +240,12 @@ fn leave_up(cluster: Cluster) -> Result<()> {
             .chain([cluster.client.name(), cluster.lan.name()])
             .map(str::to_owned)
             .collect(),
-        daemons: cluster.hosts.iter().filter_map(|h| u32::try_from(h.pid()?).ok()).collect(),
+        daemons: cluster
+            .hosts
+            .iter()
+            .filter_map(|h| u32::try_from(h.pid()?).ok())
+            .chain([cluster.name_server()])
+            .collect(),
     };
     fs::write(STATE, serde_json::to_vec_pretty(&left)?)?;
     title("Left up. Try");

@@ -74,7 +74,7 @@ impl Outage {
 
     pub fn begin(self, world: &mut World, id: HostId) -> Result<()> {
         world.outages.insert(id, self);
-        let (lan, hosts) = (&world.cluster.lan, &mut world.cluster.hosts);
+        let crate::Cluster { lan, hosts, .. } = &mut *world.cluster;
         match self {
             Self::DaemonKilled => hosts[id.0].stop(Signal::SIGKILL),
             Self::DaemonTerminated => hosts[id.0].stop(Signal::SIGTERM),
@@ -99,7 +99,7 @@ impl Outage {
 
     pub fn end(self, world: &mut World, id: HostId) -> Result<()> {
         world.outages.remove(&id);
-        let (lan, hosts) = (&world.cluster.lan, &mut world.cluster.hosts);
+        let crate::Cluster { lan, hosts, .. } = &mut *world.cluster;
         match self {
             Self::DaemonKilled | Self::DaemonTerminated => hosts[id.0].start(),
             Self::DaemonSuspended => signal_daemon(&hosts[id.0], Signal::SIGCONT),

@@ -67,6 +67,7 @@ impl<'a> Run<'a> {
             let remark = self.step(step).with_context(|| step.to_string())?;
             self.note(step, &remark);
         }
+        judges::doctor_finds_nothing(&self.world)?;
         judges::nothing_is_left(&self.world, &self.roster)
     }
 

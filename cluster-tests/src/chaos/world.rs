@@ -17,13 +17,13 @@ use super::{
     ledger::Ledger,
     roster::{HOSTS, HostId, MANAGERS},
 };
-use crate::{Cluster, Host, host, http, image::IMAGE, inventory::Inventory, wait};
+use crate::{Host, doctor::Healthy, host, http, image::IMAGE, inventory::Inventory, wait};
 
 /// Longer than any time for which a daemon waits for a leader.
 const ANSWER: Duration = Duration::from_secs(30);
 
 pub struct World {
-    pub cluster: Cluster,
+    pub cluster: Healthy,
     pub disks: Vec<Disk>,
     pub outages: BTreeMap<HostId, Outage>,
     pub ledger: Ledger,
@@ -35,7 +35,7 @@ pub struct World {
 impl World {
     /// Hosts whose daemons are not started yet.
     pub fn new() -> Result<Self> {
-        let cluster = Cluster::of(HOSTS, Host::new)?;
+        let cluster = Healthy::hosts(HOSTS)?;
         let disks = cluster.hosts.iter().map(Disk::of).collect::<Result<_>>()?;
         Ok(Self {
             cluster,

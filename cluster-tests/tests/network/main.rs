@@ -7,6 +7,7 @@ mod bridge;
 mod bridge_options;
 mod callers;
 mod config_from;
+mod doctor;
 mod encrypted;
 mod endpoints;
 mod fast_path;

@@ -33,8 +33,8 @@ fn prometheus_finds_the_nodes_and_all_that_is_asked_for_is_served() -> Result<()
     let served = names(&metrics);
     for file in ["alerts.yml", "dashboard.json"] {
         let text = fs::read_to_string(files.join(file))?;
-        // These metrics only exist after a message has failed, or after the first container was created.
-        let later = ["rn_raft_rpc_failures", "rn_containers"];
+        // These metrics only exist after something has failed, or after the first container was created.
+        let later = ["rn_raft_rpc_failures", "rn_swarm_node_conditions", "rn_containers"];
         let missing = names(&text).into_iter().find(|n| !served.contains(n) && !later.contains(n));
         ensure!(missing.is_none(), "{file} asks for {missing:?}:\n{metrics}");
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, io::Read, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, prelude::BASE64_STANDARD};
-use cluster_tests::{Cluster, Host, http, image::IMAGE, lan::run, wait};
+use cluster_tests::{Cluster, Host, doctor::Healthy, http, image::IMAGE, lan::run, wait};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -99,7 +99,8 @@ fn secrets(cluster: &Cluster) -> Result<Vec<String>> {
 #[test]
 fn report_covers_all_nodes_and_contains_no_secret() -> Result<()> {
     let flags = ["--debug", "--label=pin=canary-engine", "--https-proxy=http://me:canary-proxy@127.0.0.1:1"];
-    let mut cluster = Cluster::managed_with(1, 3, &flags)?;
+    let mut cluster = Healthy::daemons(3, &flags)?;
+    cluster.form(1)?;
     cluster.import()?;
     plant_secrets(&cluster)?;
     cluster.hosts[2].stop(Signal::SIGTERM)?;
@@ -113,6 +114,7 @@ fn report_covers_all_nodes_and_contains_no_secret() -> Result<()> {
             ("networks.json", "\"app\""),
             ("events.json", "\"start\""),
             ("metrics.txt", "rn_build"),
+            ("facts.json", "OverlayMtu"),
             ("info.json", node),
         ] {
             let text = all.get(&format!("nodes/{node}/{file}"));
@@ -124,6 +126,7 @@ fn report_covers_all_nodes_and_contains_no_secret() -> Result<()> {
         }
     }
     ensure!(all.iter().any(|(path, text)| !path.ends_with("host.txt") && text.contains("vxlan id")));
+    ensure!(all["doctor.json"].contains("Findings") && all["flows.json"].contains("Drops"));
     ensure!(all["swarm/tasks.json"].contains("unhealthy container: <redacted>"));
     ensure!(all["missing.txt"].contains("nodes/host3/: node host3"), "{}", all["missing.txt"]);
 

@@ -97,7 +97,7 @@ fn trace_names_the_failing_hop_in_a_swarm() -> Result<()> {
     ensure!(
         output.status.code() == Some(1) && said.contains(&format!("attempts, to api on {}\n", manager.name))
     );
-    Ok(())
+    trace(manager, "web api:80", Some("nodes"), "vxlan-blocked").map(drop)
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod alone;
 mod confinement;
+mod doctor;
 mod encrypted;
 mod firewalls;
 mod packages;

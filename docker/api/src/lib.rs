@@ -10,6 +10,7 @@
 
 pub mod build;
 pub mod container;
+pub mod doctor;
 pub mod dry_run;
 pub mod error;
 pub mod exec;

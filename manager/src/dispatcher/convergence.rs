@@ -3,7 +3,8 @@
 //! Nodes report in heartbeats what they have applied; the tasks' states tell the rest.
 
 use proto::model::{
-    Node, NodeId, NodeState, Revision, Service, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    ConditionCode, Node, NodeId, NodeState, Revision, Service, ServiceMode, Task, TaskId, TaskState,
+    Timestamp,
 };
 
 use super::{faults, sessions::Progress};
@@ -49,9 +50,11 @@ pub fn unsettled(
     }
     for node in state.nodes.values().filter(|n| may_run_tasks(n)) {
         let name = node.description.as_ref().map_or_else(|| node.id.to_string(), |d| d.hostname.clone());
+        let blocked = node.conditions.iter().find(|c| c.kind.code() == ConditionCode::GossipBlocked);
         let reason = match progress(&node.id) {
             None => "has no session with the managers".to_owned(),
             Some(at) if faults::first(&at).is_some() => faults::first(&at).unwrap_or_default().to_owned(),
+            Some(_) if let Some(blocked) = blocked => blocked.message.clone(),
             // A lag behind what was sent later does not count, but one that has arisen with nothing new does.
             Some(at) if at.has(revision) && (at.lag.is_empty() || at.applied < at.sent) => continue,
             Some(at) if at.lag.is_empty() => {

@@ -25,14 +25,13 @@ const TEXT: usize = 512;
 /// A fault as the leader keeps it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    kind: ConditionKind,
-    message: String,
+    pub(super) kind: ConditionKind,
+    pub(super) message: String,
 }
 
 /// Whether nodes report this kind. The managers' loops set the others, and maybe those of later releases.
 fn is_own(kind: &ConditionKind) -> bool {
-    use ConditionCode::{DiskPressure, FirewallDrops, KeyWorn, NetworkFailed, PortInUse};
-    matches!(kind.code(), PortInUse | FirewallDrops | NetworkFailed | DiskPressure | KeyWorn)
+    kind.code().is_reported()
 }
 
 /// The reported faults within those limits, with one per kind, since a node has one condition per kind. Two would replace
@@ -40,7 +39,8 @@ fn is_own(kind: &ConditionKind) -> bool {
 pub fn bounded(faults: Vec<pb::Fault>) -> Vec<Fault> {
     let cut = |text: &str| text[..text.floor_char_boundary(TEXT)].to_owned();
     let faults = faults.iter().map(|f| Fault { kind: cut(&f.kind).into(), message: cut(&f.message) });
-    let mut kinds = BTreeSet::new();
+    // The leader adds this one, from what two nodes say.
+    let mut kinds = BTreeSet::from([ConditionKind::from(ConditionCode::GossipBlocked)]);
     let own = faults.filter(|f| is_own(&f.kind) && !f.message.is_empty());
     own.filter(|f| kinds.insert(f.kind.clone())).take(FAULTS).collect()
 }

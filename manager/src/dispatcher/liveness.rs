@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     GRACE_PERIODS, GRACE_PERIODS_NEW_LEADER, Nodes, clock::ClockOffset, faults, grace,
-    leader_pause::PauseDetector, sessions::Presence,
+    leader_pause::PauseDetector, sessions::Presence, silence,
 };
 use crate::store::{ProposeError, command::Command, state::State};
 
@@ -105,7 +105,10 @@ impl Nodes {
             remark: sessions.remark_of(id).map(str::to_owned),
         };
         let mut commands = plan(&state, known);
-        let said = |id: &NodeId| sessions.progress_of(id).and_then(|p| p.faults.clone());
+        let blocked = silence::faults(&state, |id| sessions.progress_of(id).map(|p| &p.silent));
+        let said = |id: &NodeId| {
+            Some(sessions.progress_of(id)?.faults.as_ref()?.iter().chain(blocked.get(id)).cloned().collect())
+        };
         commands.extend(faults::plan(&state, said, Timestamp::now()));
         commands
     }

@@ -9,7 +9,7 @@
 //! * [`attach`]: attaches containers started by hand to networks. Pure.
 //! * [`endpoints`]: the list of a network's endpoints, for workers whose gossip view misses some. Pure.
 //! * [`clock`]: offsets between the nodes' clocks and the leader's. Pure.
-//! * [`faults`]: problems that nodes cannot solve by themselves. Pure.
+//! * [`faults`]: problems that nodes cannot solve by themselves. [`silence`]: closed gossip ports. Pure.
 //! * [`leader_pause`]: detects whether nodes are silent or the leader was not listening. Pure.
 //! * [`reach`]: published ports that no node answers, and unknown callers. Pure.
 //! * [`status`]: collects task statuses into few Raft entries.
@@ -33,6 +33,7 @@ pub mod roster;
 pub mod service;
 pub mod session;
 pub mod sessions;
+pub mod silence;
 pub mod status;
 pub mod view;
 

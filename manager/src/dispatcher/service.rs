@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     BATCH, Dispatcher, GRACE_PERIODS, Nodes, assignments::AssignmentSet, attach, clock::ClockOffset,
-    endpoints, faults, fragments, grace, heartbeat, session,
+    endpoints, faults, fragments, grace, heartbeat, session, silence,
 };
 use crate::{
     api::auth::Caller,
@@ -88,8 +88,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             sessions.progress(node, &request.session_id, |progress| {
                 (progress.applied, progress.lag) = (Revision(applied), request.lag);
                 let faults = Some(faults::bounded(request.faults));
-                news = progress.faults != faults;
-                progress.faults = faults;
+                let silent = silence::bounded(&request.silent_peers);
+                news = progress.faults != faults || progress.silent != silent;
+                (progress.faults, progress.silent) = (faults, silent);
             });
             if news {
                 term.deadlines.notify_one();

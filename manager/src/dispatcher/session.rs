@@ -50,12 +50,13 @@ fn seeds(state: &State, own: &NodeId) -> Vec<String> {
     let mut nodes: Vec<&Node> =
         state.nodes.values().map(|n| &**n).filter(|n| n.id != *own && there(n.status.state)).collect();
     nodes.sort_by_key(|n| n.raft_id == 0);
-    let addrs = nodes.into_iter().filter_map(|n| {
-        let described = n.description.as_ref()?;
-        let port = described.gossip_port.unwrap_or(GOSSIP_PORT);
-        Some(SocketAddr::new(described.advertise_addr?, port).to_string())
-    });
-    addrs.take(MAX_SEEDS).collect()
+    nodes.into_iter().filter_map(gossip_addr).take(MAX_SEEDS).map(|addr| addr.to_string()).collect()
+}
+
+/// Where other nodes reach a node's gossip.
+pub(super) fn gossip_addr(node: &Node) -> Option<SocketAddr> {
+    let described = node.description.as_ref()?;
+    Some(SocketAddr::new(described.advertise_addr?, described.gossip_port.unwrap_or(GOSSIP_PORT)))
 }
 
 #[cfg(test)]

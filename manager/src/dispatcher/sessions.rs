@@ -81,6 +81,8 @@ pub struct Progress {
     pub lag: String,
     /// Faults that it reports; none before its first heartbeat.
     pub faults: Option<Vec<Fault>>,
+    /// Gossip addresses that do not answer it.
+    pub silent: std::collections::BTreeSet<std::net::SocketAddr>,
 }
 
 impl Progress {

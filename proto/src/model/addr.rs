@@ -10,6 +10,8 @@ use ipnet::IpNet;
 pub struct Vni(pub u32);
 
 impl Vni {
+    /// That of probes between nodes. No network can have it.
+    pub const PROBES: Vni = Vni(0);
     /// The first VNI that is allocated automatically; `ingress` gets it (swarmkit `cnmallocator`).
     pub const FIRST: Vni = Vni(4096);
     /// The largest: 24 bits.

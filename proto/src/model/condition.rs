@@ -119,11 +119,74 @@ codes! {
         "check the external CA if there is one; a node that is refused needs an upgrade, or to join again";
     StateDiverged: "state-diverged", "diverged state", Error,
         "give the manager a new copy: rnctl node demote NODE, then rnctl node promote NODE";
+    VxlanBlocked: "vxlan-blocked", "vxlan-blocked", Error,
+        "open the VXLAN port for UDP between the nodes, in both directions";
+    VxlanIntercepted: "vxlan-intercepted", "vxlan-intercepted", Error,
+        "something on the way claims the port, as VMware NSX does: create the swarm with another --data-path-port";
+    AddressTranslated: "address-translated", "address-translated", Error,
+        "exempt traffic between the nodes from NAT, or set vxlan-members-only to false";
+    MtuTooSmall: "mtu-too-small", "mtu-too-small", Error,
+        "raise the MTU between the nodes, or create ingress and the overlays with a lower com.docker.network.driver.mtu";
+    TcpBlocked: "tcp-blocked", "tcp-blocked", Error,
+        "switch off the sender's checksum offload, or what inspects VXLAN on the way";
+    PacketLoss: "packet-loss", "packet-loss", Warning,
+        "look for a faulty or full link, or a provider's limit on packets: ip -s link";
+    GossipBlocked: "gossip-blocked", "gossip-blocked", Error,
+        "open the gossip port for UDP between the nodes, in both directions";
+    EncryptionBlocked: "encryption-blocked", "encryption-blocked", Error,
+        "allow IP protocol 50 (ESP), or WireGuard's UDP port, between the nodes";
+    ForwardingOff: "forwarding-off", "forwarding-off", Warning,
+        "switch it on, and remove the line that switches it off from /etc/sysctl.d or the network's configuration";
+    NameServerSilent: "name-server-silent", "name-server-silent", Warning,
+        "repair the server or the way to it, or name another in /etc/resolv.conf or with --dns";
+    TableFull: "table-full", "table-full", Warning,
+        "raise the limit, and keep it in /etc/sysctl.d";
+    RepairsRecur: "repairs-recur", "repairs-recur", Warning,
+        "find what runs at these times, such as a firewall's reload or a configuration manager, and exempt rn's objects";
+    AddressUnreachable: "address-unreachable", "address-unreachable", Error,
+        "make that address reachable, or let the node leave and join with another --advertise-addr";
+    ManagerUnreachable: "manager-unreachable", "manager-unreachable", Error,
+        "check that the manager runs at this address, and open its port for TCP";
+    NodeDown: "node-down", "node-down", Error,
+        "start the machine and its rnd; if it is gone for good: rnctl node rm";
+    NoLeader: "no-leader", "no-leader", Error,
+        "bring back most of the managers; docs/guides/recovery.md says what to do if they are lost";
+    MembershipFailed: "membership-failed", "membership-failed", Error,
+        "do what the message says; the daemon's log has more";
+    ClockSkew: "clock-skew", "clock-skew", Warning,
+        "synchronise the machines' clocks: timedatectl set-ntp true";
+    FeatureMissing: "feature-missing", "feature-missing", Error,
+        "install the kernel's modules and nftables, or boot the distribution's kernel; then restart rnd";
+    SubnetOverlap: "subnet-overlap", "subnet-overlap", Warning,
+        "create the network again with another --subnet";
+    NoCommonNetwork: "no-common-network", "no-common-network", Warning,
+        "attach both to one network, or correct the name that the caller uses";
+    AmbiguousName: "ambiguous-name", "ambiguous-name", Warning,
+        "call them by their full names, or give them different aliases or networks";
+    NotListening: "not-listening", "not-listening", Warning,
+        "let the program listen on all addresses, or publish the port that it uses";
+    TasksFailing: "tasks-failing", "tasks-failing", Error,
+        "see rnctl service ps --no-trunc and rnctl service logs";
     Unknown: "unknown", "", Warning,
         "a later release has set this condition; ask a manager that runs it";
 }
 
 impl ConditionCode {
+    /// Whether a node has it for as long as heartbeats say so.
+    pub const fn is_reported(self) -> bool {
+        use ConditionCode::*;
+        matches!(self, PortInUse | FirewallDrops | NetworkFailed | DiskPressure | KeyWorn | GossipBlocked)
+            || self.is_self_diagnosed()
+    }
+
+    /// Whether a node finds it in its own facts, without being asked.
+    pub const fn is_self_diagnosed(self) -> bool {
+        use ConditionCode::*;
+        matches!(self, VxlanBlocked | VxlanIntercepted | AddressTranslated | MtuTooSmall | TcpBlocked)
+            || matches!(self, PacketLoss | EncryptionBlocked)
+            || matches!(self, ForwardingOff | NameServerSilent | TableFull | RepairsRecur)
+    }
+
     /// The conditions of related objects that can cause this one on `object`. Following them always ends.
     pub const fn explained_by(self, object: ObjectKind) -> &'static [(ObjectKind, Self)] {
         use ObjectKind::{Network, Node, Service, Task};
@@ -131,6 +194,12 @@ impl ConditionCode {
             (Task, Self::NotAllocated) => &[(Service, Self::NotAllocated), (Network, Self::NotAllocated)],
             (Service, Self::NotAllocated) => &[(Network, Self::NotAllocated)],
             (Service, Self::PortInUse) => &[(Node, Self::PortInUse)],
+            (Node, Self::NetworkFailed) => &[(Node, Self::FeatureMissing), (Node, Self::MtuTooSmall)],
+            (Node, Self::VxlanBlocked) => &[(Node, Self::NetworkFailed), (Node, Self::AddressUnreachable)],
+            (Node, Self::GossipBlocked) => &[(Node, Self::AddressUnreachable)],
+            (Node, Self::EncryptionBlocked) => &[(Node, Self::VxlanBlocked), (Node, Self::GossipBlocked)],
+            (Node, Self::ManagerUnreachable) => &[(Node, Self::NoLeader), (Node, Self::AddressUnreachable)],
+            (Service, Self::TasksFailing) => &[(Node, Self::FeatureMissing), (Node, Self::NetworkFailed)],
             _ => &[],
         }
     }
@@ -217,6 +286,14 @@ mod tests {
             let stored = pb::Condition { kind: kind.into(), message: "why".into(), since: 7 };
             let read = Condition::from(stored.clone());
             assert_eq!((read.kind.code(), pb::Condition::from(read)), (code, stored));
+        }
+    }
+
+    #[test]
+    fn troubleshooting_has_a_section_for_each_code() {
+        let page = include_str!("../../../docs/troubleshooting.md");
+        for code in ConditionCode::ALL {
+            assert!(page.contains(&format!("\n### {}\n", code.as_str())), "{code:?}");
         }
     }
 

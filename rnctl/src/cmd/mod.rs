@@ -6,6 +6,7 @@ pub mod attach;
 pub mod confirm;
 pub mod container;
 pub mod context;
+pub mod doctor;
 mod dry_run;
 pub mod events;
 pub mod exec;
@@ -77,6 +78,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Plugin(command) => plugin::run(&connect().await?, command).await,
         Command::Trace(args) => trace::run(&connect().await?, args).await,
         Command::Inspect(args) => inspect::run(&connect().await?, args).await,
+        Command::Doctor(args) => doctor::run(&connect().await?, args).await,
         Command::Wait(args) => wait::run(&connect().await?, args).await,
         Command::Events(args) => events::run(&connect().await?, args).await,
         Command::Flows(args) => flows::run(&connect().await?, args).await,

@@ -128,7 +128,8 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     // Additional information, so an error does not matter.
     let swarm: Option<ClusterInfo> = rn.get(&["swarm"]).json().await.ok();
     let rows: Vec<_> = nodes.iter().map(|n| view::node::row(n, &own, swarm.as_ref())).collect();
-    LISTING.print(&rows, &args.list)
+    let is_well = nodes.iter().all(|node| view::node::conditions(node).is_empty());
+    if is_well { LISTING } else { view::node::WITH_CONDITIONS }.print(&rows, &args.list)
 }
 
 /// This node's id in the swarm; empty if it is not in one.

@@ -1,5 +1,7 @@
 //! Formats nodes.
 
+use std::collections::BTreeSet;
+
 use docker_api::{node::DockerNode, swarm::ClusterInfo};
 
 use super::{Object, capitalized};
@@ -21,6 +23,19 @@ pub const LISTING: Listing = Listing {
         ("TLSStatus", "TLS STATUS"),
     ],
 };
+
+/// `node ls` while a node has conditions. Otherwise the table is Docker's.
+pub const WITH_CONDITIONS: Listing = Listing {
+    table: "{{.ID}}{{if .Self}} *{{end}}\\t{{.Hostname}}\\t{{.Status}}\\t{{.Availability}}\\t{{.ManagerStatus}}\\t{{.EngineVersion}}\\t{{.Conditions}}",
+    ..LISTING
+};
+
+/// The codes of a node's conditions. Those of a node that is down are out of date.
+pub fn conditions(node: &DockerNode) -> String {
+    let all = node.rn.iter().filter(|_| node.status.state != "down").flat_map(|rn| &rn.conditions);
+    let codes: BTreeSet<_> = all.map(|condition| condition.code.as_str()).collect();
+    Vec::from_iter(codes).join(",")
+}
 
 /// Whether a node has a certificate of the current root CA (docker/cli `nodeContext.TLSStatus`). During a rotation that is
 /// the next root CA.
@@ -53,5 +68,6 @@ pub fn row(node: &DockerNode, own: &str, swarm: Option<&ClusterInfo>) -> Row {
         .with("ManagerStatus", manager)
         .with("EngineVersion", node.description.engine.engine_version.as_str())
         .with("TLSStatus", tls_status(node, swarm))
+        .some("Conditions", conditions(node))
         .build()
 }

@@ -15,6 +15,7 @@ mod cni;
 mod connection;
 mod containers;
 mod converged;
+mod doctor;
 mod dry_run;
 mod exec;
 mod files;

@@ -17,8 +17,8 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
-    archive, buildkit, cni, containers, converged, dry_run, exec, files, flows, images, info, load, logs,
-    networks, nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes,
+    archive, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info, load,
+    logs, networks, nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes,
     web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
@@ -113,6 +113,8 @@ pub fn router(state: Swarm) -> Router {
             "/volumes/{*id}",
             get(volumes::inspect).delete(volumes::remove).put(system::no_cluster_volumes),
         )
+        .route("/rn/doctor", get(doctor::diagnose))
+        .route("/rn/facts", get(doctor::facts))
         .route("/rn/converged", get(converged::watch))
         .route("/rn/swarm/raise-level", post(swarm::raise_level))
         .route("/rn/stats", get(containers::stats_of_many))

@@ -119,6 +119,11 @@ impl SwarmStateCell {
         Self { now: RwLock::new(state), ended: watch::Sender::new(0) }
     }
 
+    /// Wakes after each completed change.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.ended.subscribe()
+    }
+
     /// Locks the state for reading. Must not be held across an `await`.
     pub async fn read(&self) -> tokio::sync::RwLockReadGuard<'_, SwarmState> {
         self.now.read().await

@@ -37,6 +37,12 @@ impl Health {
         self.0.get(server).map(|last| last.answered)
     }
 
+    /// The servers that have left a question unanswered in the last minute, and none answered since.
+    pub fn suspects(&self, now: Instant) -> Vec<Server> {
+        let is_suspect = |last: &Last| !last.answered && now.duration_since(last.at).as_secs() < 60;
+        self.0.iter().filter(|(_, last)| is_suspect(last)).map(|(server, _)| server.clone()).collect()
+    }
+
     /// Whether it is time to try a silent server again. It then is not for the next questions.
     pub fn is_due(&mut self, server: &Server, now: Instant) -> bool {
         let is_due =

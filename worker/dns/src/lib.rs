@@ -28,6 +28,7 @@ pub mod stub;
 mod unresolved;
 pub mod upstream;
 
+pub use health::Server;
 pub use hold::Hold;
 pub use links::LinkedName;
 pub use server::{Counts as DnsCounts, DnsServer, DnsSockets, Requester};

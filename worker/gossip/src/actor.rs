@@ -56,6 +56,8 @@ pub(super) enum Command {
     Seeds(Vec<SocketAddr>),
     Roster(Option<Roster>),
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
+    TellProber(NodeId, serde_json::Value),
+    Prober(mpsc::Sender<(NodeId, serde_json::Value)>),
     LeaveCluster(oneshot::Sender<()>),
     Shutdown,
 }
@@ -84,6 +86,7 @@ pub(super) struct Actor {
     /// Restarted nodes, and when their records from before the restart expire if they do not settle earlier.
     settling: BTreeMap<NodeId, (u64, Instant)>,
     view: watch::Sender<Arc<PeerView>>,
+    prober: Option<mpsc::Sender<(NodeId, serde_json::Value)>>,
 }
 
 impl Actor {
@@ -108,6 +111,7 @@ impl Actor {
             generation: config.generation,
             version: 1,
             settled: false,
+            probes: true,
             left: false,
             alive: true,
         };
@@ -133,6 +137,7 @@ impl Actor {
             seq: first_seq(config.generation),
             seeds: config.seeds.clone(),
             next_seed: 0,
+            prober: None,
             settling: BTreeMap::new(),
             networks: BTreeMap::new(),
             wanted: BTreeSet::new(),
@@ -271,6 +276,13 @@ impl Actor {
                 }
             }
             Command::ManagerListed(network, endpoints) => self.peers.listed(&network, endpoints),
+            Command::TellProber(node, body) => {
+                if let Some(to) = self.peers.fact_of(&node).map(|f| f.gossip_addr) {
+                    let message = record::encode(&Message::Probe { body });
+                    self.mux.send(to, &Channel::DirectMessage, message.as_bytes()).await;
+                }
+            }
+            Command::Prober(inbox) => self.prober = Some(inbox),
             Command::LeaveCluster(done) => {
                 self.announce_departure().await;
                 let _ = done.send(());
@@ -471,6 +483,12 @@ impl Actor {
             return;
         };
         match message {
+            Message::Probe { body } => {
+                if let Some(prober) = &self.prober {
+                    // If its queue is full, the sender asks again.
+                    let _ = prober.try_send((direct.node, body));
+                }
+            }
             Message::Ack { id } => {
                 // Only an answer to one of our notices proves that the node hears us.
                 if self.outbox.acked(&direct.node, id) {

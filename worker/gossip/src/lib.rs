@@ -258,6 +258,16 @@ impl Gossip {
         self.send(Command::ManagerListed(network, endpoints));
     }
 
+    /// Sends a message to another node's prober, at the address that the node advertises. It may be lost.
+    pub fn tell_prober(&self, node: NodeId, message: serde_json::Value) {
+        self.send(Command::TellProber(node, message));
+    }
+
+    /// Sets where such messages from other nodes go.
+    pub fn set_prober(&self, inbox: mpsc::Sender<(NodeId, serde_json::Value)>) {
+        self.send(Command::Prober(inbox));
+    }
+
     /// Leaves the cluster for good, then ends. Takes at most a second.
     pub async fn leave_cluster(&self) {
         let (tx, rx) = oneshot::channel();

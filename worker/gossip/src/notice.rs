@@ -43,6 +43,8 @@ pub(super) enum Message {
     },
     /// The change is in the kernel, or does not concern the sender of this message.
     Ack { id: NoticeId },
+    /// From one node's prober to another's. Neither repeated nor acknowledged here.
+    Probe { body: serde_json::Value },
 }
 
 /// How notices are repeated.

@@ -121,6 +121,9 @@ pub struct NodeFact {
     /// Everything that still runs has been published again after a restart, so records of earlier generations are invalid.
     #[serde(default)]
     pub settled: bool,
+    /// It sends probes of the data path on request. Earlier releases do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probes: bool,
     /// It is leaving the cluster for good.
     #[serde(default)]
     pub left: bool,

@@ -12,7 +12,13 @@ use ipnet::IpNet;
 use proto::model::{Port, Protocol, SubnetAddr};
 
 use super::{
-    IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Scope, error::Cause, netlink::socket::Socket,
+    IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Route, Scope,
+    error::Cause,
+    linux::Namespace,
+    netlink::{
+        socket::Socket,
+        wire::{self, Received, value_of},
+    },
     routing,
 };
 
@@ -192,6 +198,32 @@ fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
     }
     found.retain(|(dst, _)| dst.prefix_len() > 0 && !dst.addr().is_loopback());
     Ok(found)
+}
+
+/// The route that a packet to `dst` would take, as `ip route get` shows it; none if it would be refused.
+pub fn route_to(dst: IpAddr) -> Option<Route> {
+    let mut found = None;
+    let read = |m: Received<'_>| {
+        // The attributes follow `struct rtmsg`.
+        let value = |kind| value_of(m.payload.get(12..).unwrap_or_default(), kind);
+        let (via, src) = (wire::addr(value(libc::RTA_GATEWAY)), wire::addr(value(libc::RTA_PREFSRC)));
+        let dev = nix::net::if_::if_indextoname(wire::u32_at(value(libc::RTA_OIF), 0)).ok();
+        found = dev.map(|dev| Route { via, src, ..Route::on_link(dst.into(), dev.to_string_lossy()) });
+        Ok(())
+    };
+    Socket::open(libc::NETLINK_ROUTE).ok()?.get(routing::route_to(dst), read).ok()?;
+    found
+}
+
+/// The MTU that a device has now.
+pub fn mtu(device: &str) -> Option<u32> {
+    let link = super::link::find(&Namespace::open(&Ns::Host).ok()?, device).ok()??;
+    Some(link.mtu)
+}
+
+/// A sysctl whose value is a number: `net/ipv4/ip_forward`.
+pub fn number(key: &str) -> Option<u64> {
+    fs::read_to_string(Path::new("/proc/sys").join(key)).ok()?.trim().parse().ok()
 }
 
 /// How much IPv6 a machine has.

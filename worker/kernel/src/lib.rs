@@ -15,6 +15,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod accounting;
+pub mod capacity;
 pub mod cgroup_socket;
 mod changes;
 #[cfg(test)]
@@ -49,7 +50,9 @@ pub mod netns;
 mod nft;
 mod observe;
 pub mod observed;
+pub mod packet_trace;
 mod probe;
+pub mod probe_device;
 mod program;
 mod routing;
 

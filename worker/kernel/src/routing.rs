@@ -148,6 +148,15 @@ pub(super) fn all_routes(family: IpFamily) -> Message {
     routes(family, RouteProtocol::Unspec, RouteType::Unspec)
 }
 
+/// The request for the route that a packet to `dst` would take.
+pub(super) fn route_to(dst: IpAddr) -> Message {
+    let mut m = RouteMessage::default();
+    m.header.address_family = IpFamily::of(dst).number().into();
+    m.header.destination_prefix_length = IpNet::from(dst).prefix_len();
+    m.attributes.push(RouteAttribute::Destination(dst.into()));
+    Message::route(GetRoute(m), 0)
+}
+
 pub(super) fn our_routes(family: IpFamily) -> Message {
     routes(family, OURS, RouteType::Unspec)
 }

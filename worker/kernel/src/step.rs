@@ -444,6 +444,18 @@ pub enum Step {
 }
 
 impl Step {
+    /// Its command line, without rules and elements, of which there may be thousands.
+    pub fn summary(&self) -> String {
+        match self {
+            Step::ApplyRuleset { ruleset, .. } => {
+                format!("nft add table {} {}", ruleset.family, ruleset.table)
+            }
+            Step::UpdateElements { family, table, .. } => format!("nft add element {family} {table} …"),
+            Step::RunNft { .. } => "nft -f …".into(),
+            other => other.to_string(),
+        }
+    }
+
     /// The namespaces that the step changes, or makes, mounts or removes.
     pub fn namespaces(&self) -> Vec<Ns> {
         match self {

@@ -267,6 +267,7 @@ impl World {
             generation: 1,
             version: 1,
             settled: true,
+            probes: false,
             left: false,
             alive: true,
         };

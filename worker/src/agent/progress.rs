@@ -1,12 +1,13 @@
 //! How far this node has applied its assignments, for its heartbeats. Pure.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt, net::SocketAddr};
 
 use gossip::PeerView;
 use network::{
     assigned::{Assigned, Fence},
     error::{Fault, UnitFailure},
 };
+use proto::model::ConditionCode;
 
 use super::digest;
 
@@ -21,6 +22,12 @@ pub struct Progress {
     pub faults: Vec<Fault>,
     /// A warning that its disk is full, or nearly.
     pub disk: Option<String>,
+    /// The conditions that follow from its own facts.
+    pub diagnosed: BTreeMap<ConditionCode, String>,
+    /// Gossip addresses that do not answer.
+    pub silent_peers: Vec<SocketAddr>,
+    /// The first probes of new nodes have not ended.
+    pub is_probing: bool,
 }
 
 /// Why the newest assignments are not applied yet.
@@ -34,6 +41,8 @@ pub enum Lag {
     Roster,
     /// The daemon has just started, and removes nothing from the kernel yet.
     WarmUp,
+    /// No packet has shown yet whether they work.
+    Probes,
 }
 
 impl fmt::Display for Lag {
@@ -46,6 +55,7 @@ impl fmt::Display for Lag {
             Self::WarmUp => {
                 f.write_str("has restarted, and is still comparing its network with the other nodes")
             }
+            Self::Probes => f.write_str("is still probing the paths from other nodes"),
             Self::Roster => f.write_str("still counts a removed node as a member"),
         }
     }

@@ -36,7 +36,7 @@ use super::{
     digest::{self, Mismatches},
     leave_notice, logs,
     persist::{self, WorkerDir},
-    progress::Progress,
+    progress::{Lag, Progress},
     timeouts::{BACKOFF, CALL, RequestTimeouts},
     tunnels::{self, InboundTunnel},
 };
@@ -165,6 +165,7 @@ impl Sessions {
                     tracing::warn!(manager = ?manager, error = %text, "no session with the managers");
                 }
                 (status.manager, status.error) = (None, text);
+                status.lost_at.get_or_insert_with(tokio::time::Instant::now);
             });
             sleep(attempts.backoff.next(self.pace.pause())).await;
         }
@@ -235,7 +236,7 @@ impl Sessions {
         self.learn(first)?;
         tracing::info!(manager = %addr, "connected to the managers");
         self.status.send_modify(|status| {
-            (status.manager, status.error) = (Some(addr), String::new());
+            (status.manager, status.error, status.lost_at) = (Some(addr), String::new(), None);
         });
         attempts.backoff.0 = BACKOFF.0;
         attempts.failed.clear();
@@ -381,10 +382,13 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         loop {
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
-            let Progress { applied, lag, faults, disk } = progress.borrow_and_update().clone();
+            let Progress { applied, lag, faults, disk, diagnosed, silent_peers, is_probing } =
+                progress.borrow_and_update().clone();
+            let lag = lag.or(is_probing.then_some(Lag::Probes));
+            let diagnosed = diagnosed.into_iter().map(|(code, message)| (code.into(), message));
             let faults = faults.into_iter().map(|f| (f.kind(), f.to_string()));
             let disk = disk.map(|message| (ConditionCode::DiskPressure.into(), message));
-            let faults = disk.into_iter().chain(faults).take(FAULTS);
+            let faults = disk.into_iter().chain(diagnosed).chain(faults).take(FAULTS);
             let request = pb::HeartbeatRequest {
                 session_id: session.to_owned(),
                 root,
@@ -393,6 +397,7 @@ impl Sessions {
                 lag: lag.as_ref().map(ToString::to_string).unwrap_or_default(),
                 now: Timestamp::now().0,
                 faults: faults.map(|(kind, message)| pb::Fault { kind: kind.into(), message }).collect(),
+                silent_peers: silent_peers.iter().map(ToString::to_string).collect(),
             };
             let limit = self.pace.beat();
             let reply = within_time(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();

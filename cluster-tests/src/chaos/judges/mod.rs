@@ -14,7 +14,7 @@ use super::{
     survey::{Survey, VISITOR},
     world::World,
 };
-use crate::{image::IMAGE, wait};
+use crate::{doctor, image::IMAGE, wait};
 
 /// Pause between two hearings, which leaves the processor to the daemons.
 const RECESS: Duration = Duration::from_secs(1);
@@ -90,6 +90,13 @@ fn hear(case: &Case<'_>, judges: &[Judge]) -> Result<()> {
     }
     ensure!(verdict.is_empty(), "{verdict}");
     Ok(())
+}
+
+/// Waits until `doctor` has nothing to say. It rightly tells of flushed tables for a while after the third time.
+pub fn doctor_finds_nothing(world: &World) -> Result<()> {
+    wait::until("no finding is left", 3 * wait::LONG, || {
+        doctor::finds_nothing(world.host(world.any_manager()?))
+    })
 }
 
 pub fn nobody_has_panicked(world: &World) -> Result<()> {

@@ -16,19 +16,20 @@ use crate::trace::{
 };
 
 /// Conditions that can stop a handshake between two nodes.
-const PATH_CLOSED: [&str; 7] = [
-    "network-failed",
-    "vxlan-blocked",
-    "vxlan-intercepted",
-    "address-translated",
-    "tcp-blocked",
-    "encryption-blocked",
-    "packet-loss",
+const PATH_CLOSED: [ConditionCode; 7] = [
+    ConditionCode::NetworkFailed,
+    ConditionCode::VxlanBlocked,
+    ConditionCode::VxlanIntercepted,
+    ConditionCode::AddressTranslated,
+    ConditionCode::TcpBlocked,
+    ConditionCode::EncryptionBlocked,
+    ConditionCode::PacketLoss,
 ];
 /// Those that let it pass, and do their harm later.
-const PATH_IMPAIRED: [&str; 2] = ["mtu-too-small", "gossip-blocked"];
+const PATH_IMPAIRED: [ConditionCode; 2] = [ConditionCode::MtuTooSmall, ConditionCode::GossipBlocked];
 /// Those that can stop what a machine forwards.
-const NOT_FORWARDED: [&str; 3] = ["firewall-drops", "forwarding-off", "table-full"];
+const NOT_FORWARDED: [ConditionCode; 3] =
+    [ConditionCode::FirewallDrops, ConditionCode::ForwardingOff, ConditionCode::TableFull];
 
 impl<'a> Way<'a> {
     /// The source's node, and those of the backends.
@@ -55,9 +56,9 @@ impl<'a> Way<'a> {
         if lost.any(has_passed) { Verdict::Failed } else { Verdict::Warning }
     }
 
-    fn cite(&mut self, step: &str, node: &NodeId, codes: &[&str], result: Verdict) {
+    fn cite(&mut self, step: &str, node: &NodeId, codes: &[ConditionCode], result: Verdict) {
         let Some(node) = self.directory.nodes.get(node) else { return };
-        for condition in node.conditions.iter().filter(|c| codes.contains(&c.kind.code().as_str())) {
+        for condition in node.conditions.iter().filter(|c| codes.contains(&c.kind.code())) {
             let code = condition.kind.code();
             let message = format!("{} on {}: {}", code.as_str(), node.hostname(), condition.message);
             self.add(step, result, message, format!("{}; for the repair: rnctl doctor", code.help()));

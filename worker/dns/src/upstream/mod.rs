@@ -13,7 +13,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture, future::Shared};
 use hickory_proto::{
     op::{Edns, Message, Query, ResponseCode},
-    rr::Name,
+    rr::{Name, RecordType},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -229,6 +229,16 @@ impl Forwarder {
         servers.into_iter().any(|addr| health.answered(&(addr, netns.cloned())) == Some(true))
     }
 
+    /// The servers in the host's resolv.conf.
+    pub fn host_servers(&self) -> Vec<SocketAddr> {
+        self.conf(&[]).servers
+    }
+
+    /// The servers that have not answered a container's question lately.
+    pub fn suspects(&self) -> Vec<Server> {
+        locked(&self.health).suspects(Instant::now())
+    }
+
     /// Joins a pending request for the same question, or starts one. It runs in a task of its own, so it completes even if
     /// all clients have gone, and keeps its permits until then.
     fn flight(self: &Arc<Self>, key: Key, question: Question, permits: Permits) -> Flight {
@@ -303,6 +313,23 @@ impl Forwarder {
         }
         conf
     }
+}
+
+/// Whether a server leaves even a question unanswered for which it needs no other. One to which there is no route costs no time,
+/// and does not count. Takes 4.5 s at most.
+pub async fn is_silent(server: SocketAddr, inside: Option<Inside>) -> bool {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, PermissionDenied};
+    let query = Query::query(Name::from_ascii("localhost.").unwrap_or_default(), RecordType::A);
+    let timeout = Duration::from_millis(1500);
+    let question = Question { query, dnssec: Dnssec::of(&Message::query()), inside, timeout, attempts: 3 };
+    for _ in 0..question.attempts {
+        match tokio::time::timeout(timeout, exchange(server, &question, false)).await {
+            Err(_) => {}
+            Ok(Err(e)) if matches!(e.kind(), ConnectionRefused | HostUnreachable | PermissionDenied) => {}
+            Ok(_) => return false,
+        }
+    }
+    true
 }
 
 /// Turns an upstream server's message into the reply to this client.

@@ -461,6 +461,7 @@ fn fact_from_managers(node: &NodeId, vtep: IpAddr) -> Arc<NodeFact> {
         generation: 0,
         version: 0,
         settled: true,
+        probes: false,
         left: false,
         alive: true,
     })

@@ -21,6 +21,7 @@ fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
         generation,
         version,
         settled,
+        probes: false,
         left: false,
         alive: true,
     }

@@ -51,6 +51,16 @@ pub const NFTA_CHAIN_TYPE: u16 = 7;
 pub const NFTA_CHAIN_USERDATA: u16 = 12;
 pub const NFTA_HOOK_HOOKNUM: u16 = 1;
 pub const NFTA_HOOK_PRIORITY: u16 = 2;
+pub(crate) const NFTA_HOOK_DEV: u16 = 3;
+pub(crate) const NF_INET_INGRESS: i32 = 5;
+pub(crate) const NFNLGRP_NFTRACE: u32 = 9;
+pub(crate) const NFTA_TRACE_TABLE: u16 = 1;
+pub(crate) const NFTA_TRACE_CHAIN: u16 = 2;
+pub(crate) const NFTA_TRACE_VERDICT: u16 = 5;
+pub(crate) const NFTA_TRACE_ID: u16 = 6;
+pub(crate) const NFTA_TRACE_NETWORK_HEADER: u16 = 8;
+pub(crate) const NFTA_TRACE_TRANSPORT_HEADER: u16 = 9;
+pub(crate) const NFTA_TRACE_POLICY: u16 = 16;
 pub const NF_DROP: u32 = 0;
 
 pub const NFTA_FLOWTABLE_TABLE: u16 = 1;

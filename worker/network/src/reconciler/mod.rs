@@ -54,6 +54,7 @@ mod pairs;
 mod port_conflict;
 mod ports;
 mod relay;
+mod repairs;
 mod request;
 mod state;
 mod table;
@@ -67,6 +68,7 @@ pub use flowtable::FlowtableStatus;
 pub use gateway::{subnets_in_use, unique_local};
 pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
+pub use repairs::RecentRepairs;
 use request::Request;
 use state::State;
 pub use translation::Translator;
@@ -158,6 +160,10 @@ pub struct Status {
     pub passes: u64,
     /// Steps made by periodic checks, to undo what others have changed.
     pub repairs: u64,
+    /// The last of them that had no other possible cause.
+    pub recent_repairs: RecentRepairs,
+    /// The devices between which the host forwards containers' packets.
+    pub routed_devices: Vec<String>,
     /// Units that are not as desired.
     pub failed: Vec<UnitFailure>,
     /// Published ports that other programs use.
@@ -170,6 +176,8 @@ pub struct Status {
     pub senders: Option<usize>,
     /// Nodes for which frames are encrypted, and when something from them was last decrypted.
     pub pairs: BTreeMap<PairKey, Option<Timestamp>>,
+    /// Those of them that are alive, but from which nothing was decrypted for several probes.
+    pub overdue_pairs: Vec<PairKey>,
     /// A key has been used for half of the packets that it allows.
     pub worn_key: bool,
     /// Host-mode ports of workloads that are bound.
@@ -184,7 +192,7 @@ pub struct Status {
 
 impl Status {
     /// Problems that this node cannot solve by itself.
-    fn faults(&self) -> Vec<Fault> {
+    pub fn faults(&self) -> Vec<Fault> {
         let ports = self.port_conflicts.iter().cloned().map(Fault::Port);
         let blocked = self.dropping.iter().find(|chain| !chain.is_opened()).cloned().map(Fault::Firewall);
         let failed = self.failed.iter().find(|unit| unit.key.is_of_host()).cloned().map(Fault::Network);

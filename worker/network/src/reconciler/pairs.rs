@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use gossip::PeerView;
 use kernel::{EspId, Ns, Observed, Step, VxlanProbe};
 use proto::model::{OverlayEncryption, Timestamp, Vni, WireguardKey};
 
@@ -20,6 +21,8 @@ const PROBE_INTERVAL_SILENT: Duration = Duration::from_millis(900);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a decrypted packet counts as proof: six probes.
 const HEARD_TIMEOUT: Duration = Duration::from_secs(30);
+/// When silence becomes a finding: after two probes, with time to spare.
+const OVERDUE: Duration = Duration::from_secs(13);
 /// ESP allows 2^32 packets per key, then the kernel stops (RFC 4303, 3.3.3). At half of that, new keys are requested from
 /// the managers.
 const WORN: u64 = 1 << 31;
@@ -47,6 +50,8 @@ struct Seen {
     /// When the counters last changed.
     heard: Option<(Instant, Timestamp)>,
     probed: Option<Instant>,
+    /// Since when the node is alive, and should be sending probes.
+    expected: Option<Instant>,
 }
 
 impl Seen {
@@ -136,6 +141,26 @@ impl Pairs {
             steps.push(step);
         }
         steps
+    }
+
+    /// Notes which of the nodes are alive.
+    pub fn expect(&mut self, view: &PeerView, now: Instant) {
+        if self.seen.is_empty() {
+            return;
+        }
+        let alive: BTreeSet<_> =
+            view.nodes.values().filter(|n| n.alive && n.settled).map(|n| n.vtep).collect();
+        for ((_, other), seen) in &mut self.seen {
+            seen.expected = alive.contains(other).then_some(seen.expected.unwrap_or(now));
+        }
+    }
+
+    /// The nodes whose probes should have arrived.
+    pub fn overdue(&self, now: Instant) -> Vec<PairKey> {
+        let is_old = |at: Instant| now.duration_since(at) >= OVERDUE;
+        let is_overdue =
+            |seen: &Seen| seen.expected.is_some_and(is_old) && seen.heard.is_none_or(|(at, _)| is_old(at));
+        self.seen.iter().filter(|(_, seen)| is_overdue(seen)).map(|(pair, _)| *pair).collect()
     }
 
     /// Whether something from that node was decrypted recently.

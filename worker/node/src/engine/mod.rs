@@ -5,8 +5,14 @@
 
 mod dial;
 mod endpoints;
+mod facts;
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use dns::{DnsCounts, DnsServer, Forwarder, Hold, UpstreamConfig};
 pub use dns::{Unresolved, UnresolvedCause};
@@ -158,6 +164,11 @@ struct Inner {
     dns_counts: Arc<DnsCounts>,
     /// Lasts from a start until the names that running containers could resolve are known again.
     dns_hold: Hold,
+    forwarder: Arc<Forwarder>,
+    /// The name servers that did not answer their last check.
+    silent_servers: watch::Sender<BTreeSet<dns::Server>>,
+    /// Whether the daemon switches forwarding on.
+    sets_forwarding: bool,
     defaults: CurrentDefaults,
     starts: StartLimiter,
     listen_timeout: Duration,
@@ -209,7 +220,7 @@ impl Engine {
             stop.clone(),
         );
         let forwarder = Arc::new(Forwarder::new(UpstreamConfig::default()));
-        let dns = DnsServer::new(reconciler.table(), forwarder).map_err(internal)?;
+        let dns = DnsServer::new(reconciler.table(), forwarder.clone()).map_err(internal)?;
         let (dns_counts, dns_hold) = (dns.counts(), dns.hold());
         dns_hold.begin();
         let assigned = watch::Sender::new(Arc::default());
@@ -272,6 +283,9 @@ impl Engine {
             network,
             dns_counts,
             dns_hold,
+            forwarder,
+            silent_servers: watch::Sender::default(),
+            sets_forwarding: config.bridge_settings.forwarding,
             defaults,
             starts: config.starts,
             listen_timeout: config.listen_timeout,

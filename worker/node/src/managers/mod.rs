@@ -27,6 +27,8 @@ pub struct AgentStatus {
     pub since: Fence,
     /// Why there is no session.
     pub error: String,
+    /// Since when there is none.
+    pub lost_at: Option<tokio::time::Instant>,
 }
 
 /// Selects log lines.

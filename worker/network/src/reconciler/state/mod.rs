@@ -23,7 +23,7 @@ use proto::model::{
 };
 
 use super::{
-    Config, SandboxInfo, SandboxRequest, Status, chosen_gateway, fast_path::FastPath,
+    Config, RecentRepairs, SandboxInfo, SandboxRequest, Status, chosen_gateway, fast_path::FastPath,
     flowtable::MeshFlowtable, gateway::GatewayStore, pairs::Pairs, ports::Ports, table::TableCache,
     translation::AtSockets, warm_up::WarmUp,
 };
@@ -112,6 +112,9 @@ pub(super) struct State {
     removals_deferred: bool,
     passes: u64,
     repairs: u64,
+    recent_repairs: RecentRepairs,
+    /// The first step of this pass in a unit that had worked before.
+    first_step: Option<String>,
 }
 
 impl State {
@@ -168,6 +171,8 @@ impl State {
             removals_deferred: false,
             passes: 0,
             repairs: 0,
+            recent_repairs: RecentRepairs::default(),
+            first_step: None,
         }
     }
 
@@ -495,6 +500,13 @@ impl State {
         Status {
             passes: self.passes,
             repairs: self.repairs,
+            recent_repairs: self.recent_repairs.clone(),
+            routed_devices: self
+                .last
+                .as_ref()
+                .map(|(desired, _)| routed_devices(desired))
+                .unwrap_or_default(),
+            overdue_pairs: self.pairs.overdue(Instant::now()),
             failed: failed.collect(),
             port_conflicts: self.ports.conflicts(),
             dropping: self.dropping.iter().filter(is_true).cloned().collect(),
@@ -557,6 +569,13 @@ impl State {
         }
         out
     }
+}
+
+fn routed_devices(desired: &NodeDesired) -> Vec<String> {
+    let gateway = desired.has_gateway_bridge().then_some(&desired.names.gateway_bridge);
+    let mesh = desired.mesh.as_ref().map(|_| &desired.names.mesh_device);
+    let bridges = desired.bridges().map(|bridge| &bridge.device);
+    desired.underlay.dev.iter().chain(gateway).chain(mesh).chain(bridges).cloned().collect()
 }
 
 /// Names of this daemon's kernel objects. The user may choose that of the gateway bridge.

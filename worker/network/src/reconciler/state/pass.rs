@@ -57,6 +57,7 @@ impl State {
         self.apply(&desired, depth, may_remove);
         self.update_socket_maps(&desired, depth, may_remove);
         self.collector.after_pass(&desired, &self.local, may_remove);
+        self.note_repair(&desired, depth);
         self.ports.relay(&desired.ports.relayed);
         self.forget_removed(&desired);
         // Until removals begin, tables may contain more than desired. So their content is read each time, including the
@@ -67,6 +68,7 @@ impl State {
         }
 
         self.release_connections(&desired, view);
+        self.pairs.expect(view, Instant::now());
         self.send_probes(&desired);
         self.guard_connections(&desired);
         let tunnel = desired.tunnel.as_ref();
@@ -234,6 +236,9 @@ impl State {
         let changed = self.at_sockets.follow(desired, deep, may_remove && desired.settled, balances);
         if let Ok(elements) = changed {
             self.count_repairs(depth, elements as u64);
+            if elements > 0 && !self.failed.contains_key(&UnitKey::Sockets) {
+                self.first_step.get_or_insert_with(|| format!("{}: bpftool map update", UnitKey::Sockets));
+            }
         }
         self.note(UnitKey::Sockets, changed.map(drop).map_err(UnitError::from));
     }
@@ -242,6 +247,17 @@ impl State {
     fn count_repairs(&mut self, depth: Depth, changes: u64) {
         if depth != Depth::Changes && self.last.is_some() {
             self.repairs += changes;
+        }
+    }
+
+    /// A step is somebody else's doing for certain if nothing new was wanted, and nothing was left to do.
+    fn note_repair(&mut self, desired: &NodeDesired, depth: Depth) {
+        if let Some(step) = self.first_step.take()
+            && depth != Depth::Changes
+            && !self.removals_deferred
+            && self.last.as_ref().is_some_and(|(last, _)| last == desired)
+        {
+            self.recent_repairs.note(Instant::now(), step);
         }
     }
 
@@ -348,6 +364,11 @@ impl State {
             {
                 self.at_sockets.forget(id);
                 self.collector.forget(id);
+            }
+            if let (Ok(()), Some(step), None) = (&result, steps.first(), &self.first_step)
+                && !self.failed.contains_key(&key)
+            {
+                self.first_step = Some(format!("{key}: {}", step.summary()));
             }
             match &result {
                 Ok(()) => self.known.extend(known),

@@ -1,0 +1,170 @@
+//! `rnctl doctor`: swarms in which it has nothing to find, what it says about a fault, and its repairs.
+
+use std::{
+    ops::{Deref, DerefMut},
+    process::{Child, Stdio},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::Deserialize;
+
+use crate::{Cluster, Host, Namespace, host::binary, lan::run, wait};
+
+/// Hosts whose name server answers: dnsmasq on the client, which knows no names. That of this machine is out of their reach.
+pub struct Healthy {
+    cluster: Cluster,
+    name_server: Child,
+}
+
+impl Healthy {
+    /// `n` hosts whose daemons are not started yet.
+    pub fn hosts(n: usize) -> Result<Self> {
+        let mut cluster = Cluster::of(n, Host::new)?;
+        for host in &mut cluster.hosts {
+            host.flags.extend(["--dns".into(), cluster.client_port.v4.to_string()]);
+        }
+        let flags = [
+            "--keep-in-foreground",
+            "--conf-file=/dev/null",
+            "--pid-file=",
+            "--no-resolv",
+            "--no-hosts",
+            "--address=/#/",
+        ];
+        let mut dnsmasq = cluster.client.command("dnsmasq");
+        // The directory in its command line tells `make demo-down` that it is ours.
+        dnsmasq.args(flags).arg("--log-facility").arg(cluster.hosts[0].dir().with_file_name("dnsmasq.log"));
+        let name_server = dnsmasq.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("dnsmasq")?;
+        Ok(Self { cluster, name_server })
+    }
+
+    /// `n` hosts with daemons, which get these flags.
+    pub fn daemons(n: usize, flags: &[&str]) -> Result<Self> {
+        let mut healthy = Self::hosts(n)?;
+        for host in &mut healthy.hosts {
+            host.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+            host.start()?;
+        }
+        Ok(healthy)
+    }
+
+    /// A converged swarm of `n` nodes. Each has a task of `web`, on the network `app` and with port 8080.
+    pub fn swarm(managers: usize, n: usize, flags: &[&str]) -> Result<Self> {
+        let healthy = Self::daemons(n, flags)?;
+        healthy.form(managers)?;
+        healthy.import()?;
+        healthy.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
+        healthy.service(&[
+            "--name",
+            "web",
+            "--mode",
+            "global",
+            "--network",
+            "app",
+            "--publish",
+            "8080:80",
+        ])?;
+        healthy.wait_running("web", n)?;
+        healthy.manager().rnctl(&["wait", "--converged", "--timeout", "120s"])?;
+        Ok(healthy)
+    }
+
+    /// The process of the name server.
+    pub fn name_server(&self) -> u32 {
+        self.name_server.id()
+    }
+}
+
+impl Deref for Healthy {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Healthy {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+}
+
+impl Drop for Healthy {
+    fn drop(&mut self) {
+        let _ = self.name_server.kill();
+        let _ = self.name_server.wait();
+    }
+}
+
+/// What `doctor --format json` prints.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[allow(missing_docs)]
+pub struct Diagnosis {
+    pub findings: Vec<serde_json::Value>,
+    pub skipped: Vec<serde_json::Value>,
+    pub paths: Vec<serde_json::Value>,
+}
+
+/// Runs `doctor`, and checks its exit code.
+pub fn diagnose(host: &Host) -> Result<Diagnosis> {
+    let output = host.try_rnctl(&["doctor", "--format", "json"])?;
+    let diagnosis: Diagnosis = serde_json::from_slice(&output.stdout)
+        .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
+    ensure!(output.status.code() == Some((!diagnosis.findings.is_empty()).into()), "{}", output.status);
+    Ok(diagnosis)
+}
+
+/// Waits until `doctor` has checked everything, and finds nothing.
+pub fn finds_nothing(host: &Host) -> Result<()> {
+    wait::until("doctor finds nothing", wait::LONG, || {
+        let Diagnosis { findings, skipped, .. } = diagnose(host)?;
+        ensure!(findings.is_empty() && skipped.is_empty(), "{:#}", serde_json::json!([findings, skipped]));
+        Ok(())
+    })
+}
+
+/// Waits until `doctor` has exactly one finding, with this code and all of these words. Returns what it has printed.
+pub fn finds(host: &Host, code: &str, words: &[&str]) -> Result<String> {
+    wait::until(&format!("doctor finds only {code}, with {words:?}"), wait::LONG, || {
+        let (took, output) = crate::host::timed(|| host.try_rnctl(&["doctor"]))?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let codes: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix(['✗', '!'])?.split_whitespace().next())
+            .collect();
+        if !codes.is_empty() {
+            println!("{}$ rnctl doctor   # {took:.1?}\n{text}", host.name);
+        }
+        ensure!(codes == [code] && words.iter().all(|word| text.contains(word)), "{text}");
+        ensure!(output.status.code() == Some(1), "{}", output.status);
+        Ok(text)
+    })
+}
+
+/// The repairs in what `doctor` has printed: where, and the command.
+pub fn repairs(printed: &str) -> Result<Vec<(&str, &str)>> {
+    let all: Vec<_> = printed
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("repair:  on ")?.split_once(", "))
+        .collect();
+    if all.is_empty() {
+        bail!("there is no repair in:\n{printed}");
+    }
+    Ok(all)
+}
+
+/// Runs the repairs as printed, and waits until they have helped.
+pub fn repair(cluster: &Cluster, printed: &str) -> Result<()> {
+    for (node, command) in repairs(printed)? {
+        let host = if node == "a manager" { cluster.manager() } else { cluster.host(node)? };
+        let rnctl = format!("rnctl() {{ {} -H {} \"$@\"; }}", binary("rnctl")?.display(), host.socket());
+        shell(&host.ns, &format!("{rnctl}; {command}"))?;
+    }
+    finds_nothing(cluster.manager())
+}
+
+/// Runs a script in a namespace, which must succeed.
+pub fn shell(ns: &Namespace, script: &str) -> Result<()> {
+    run(ns.command("sh").args(["-ec", script])).map(drop)
+}

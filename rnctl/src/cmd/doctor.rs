@@ -1,0 +1,78 @@
+//! `doctor`: what is wrong, why, and how to repair it.
+
+use clap::{Args, ValueEnum};
+use docker_api::doctor::{Diagnosis, Finding};
+
+use crate::{api::Client, exit::Failure, output};
+
+/// Flags of `doctor`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "On a manager it examines all nodes, elsewhere this machine. Exits with 1 if it finds something."
+)]
+pub struct DoctorArgs {
+    /// Only this node and the paths to and from it, by id or host name
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// How to print the result
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+/// `doctor`.
+pub async fn run(rn: &Client, args: DoctorArgs) -> Result<(), Failure> {
+    rn.needs_rnd("\"doctor\"")?;
+    let diagnosis: Diagnosis = rn.get(&["rn", "doctor"]).query_opt("node", args.node).json().await?;
+    match args.format {
+        Format::Text => lines(&diagnosis).iter().for_each(|line| output::line(&output::printable(line))),
+        Format::Json => {
+            output::line(&serde_json::to_string(&diagnosis).map_err(|e| Failure::local(e.to_string()))?)
+        }
+    }
+    if diagnosis.findings.is_empty() { Ok(()) } else { Err(Failure::Code(1)) }
+}
+
+fn lines(Diagnosis { nodes, findings, skipped, paths }: &Diagnosis) -> Vec<String> {
+    let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
+    let mut lines: Vec<_> = findings.iter().flat_map(paragraph).collect();
+    lines.extend(skipped.iter().map(|s| format!("? not checked on {}: {}: {}", s.node, s.check, s.reason)));
+    let mut scope = count(nodes.len(), "node");
+    if !paths.is_empty() {
+        scope += &format!(" and {}", count(paths.len(), "path"));
+    }
+    lines.push(match (findings.len(), skipped.len()) {
+        (0, 0) => format!("✓ nothing wrong with {scope}"),
+        (0, n) => format!("nothing found on {scope}, but {} could not run", count(n, "check")),
+        (n, _) => format!("{} on {scope}; docs/troubleshooting.md explains each code", count(n, "finding")),
+    });
+    lines
+}
+
+fn paragraph(finding: &Finding) -> Vec<String> {
+    let mut details = finding.evidence.clone();
+    details
+        .extend(finding.explains.iter().map(|f| format!("causes:  {} ({}): {}", f.code, f.place, f.message)));
+    if !finding.affects.is_empty() {
+        details.push(format!("affects: {}", finding.affects.join(", ")));
+    }
+    for repair in &finding.repairs {
+        let node = if repair.node.is_empty() { "a manager" } else { &repair.node };
+        details.push(format!("repair:  on {node}, {}", repair.command));
+    }
+    if finding.repairs.is_empty() {
+        details.push(format!("help:    {}", finding.help));
+    }
+    let mark = if finding.severity == "error" { '✗' } else { '!' };
+    let head = format!("{mark} {}   {}: {}", finding.code, finding.place, finding.message);
+    [head]
+        .into_iter()
+        .chain(details.into_iter().map(|line| format!("    {line}")))
+        .chain([String::new()])
+        .collect()
+}

@@ -1,0 +1,174 @@
+//! This node's facts, from the engine, the prober and the membership.
+
+use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
+
+use diagnosis::facts::{ManagerLink, Membership, NodeFacts, Paths, Unheard};
+use futures::future::join_all;
+use gossip::PeerView;
+use manager::store::Leadership;
+use node::engine::Engine;
+use probe::Freshness;
+use proto::model::{ConditionCode, NodeId, OverlayEncryption, Timestamp};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use crate::{
+    disk,
+    swarm::{Member, Swarm, SwarmState},
+};
+
+/// How often the conditions are updated when the probes have no news.
+const INTERVAL: Duration = Duration::from_secs(4);
+/// How long a manager has to accept a connection. Gossip notices a daemon that has stopped sooner.
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+const RECONNECT: Duration = Duration::from_millis(500);
+/// No election takes this long.
+const DISCONNECTED: Duration = Duration::from_secs(20);
+
+/// All facts. Takes some milliseconds, or up to 7 s if it probes and something does not answer.
+pub async fn collect(swarm: &Swarm, freshness: Freshness) -> NodeFacts {
+    let (context, engine) = (&swarm.context, &swarm.context.engine);
+    let is_thorough = freshness == Freshness::Probed;
+    let prober = swarm.with_member(|member| member.worker.prober().clone()).await;
+    let (paths, managers, ()) = tokio::join!(
+        async { prober?.paths(freshness).await },
+        async { if is_thorough { try_managers(swarm).await } else { Vec::new() } },
+        async {
+            if is_thorough {
+                engine.check_name_servers(true).await;
+            }
+        },
+    );
+    let (paths, containers): (Paths, _) = (paths.unwrap_or_default(), engine.containers().list(false).await);
+    let mut host = concurrency::blocking(|| engine.facts(paths.underlay.as_ref(), &containers));
+    host.missing_features.clone_from(&context.machine.missing);
+    let disk = disk::warning(&context.paths.data_root).await;
+    host.conditions.extend(disk.map(|warning| (ConditionCode::DiskPressure.into(), warning)));
+    let mut facts = NodeFacts { name: context.machine.hostname.clone(), paths, host, ..NodeFacts::default() };
+    match &*swarm.state.read().await {
+        SwarmState::Inactive => {}
+        SwarmState::Changing(change) => facts.host.unchecked.push(("the swarm".into(), change.to_string())),
+        SwarmState::Pending(join) => facts.membership.disconnected = Some(join.to_string()),
+        SwarmState::Failed(error) => facts.membership.failure = Some(error.to_string()),
+        SwarmState::Active(member) => {
+            (facts.id, facts.membership) = (Some(member.node_id()), membership(member, managers));
+            facts.host.unheard = unheard(engine, member);
+        }
+    }
+    facts
+}
+
+/// Keeps the node's conditions up to date. Never returns.
+pub async fn watch(swarm: Swarm) {
+    let engine = &swarm.context.engine;
+    let name_servers = async {
+        loop {
+            sleep(INTERVAL).await;
+            engine.check_name_servers(false).await;
+        }
+    };
+    let conditions = async {
+        let mut changes = swarm.state.changes();
+        loop {
+            let probes = swarm.with_member(|member| member.worker.prober().status()).await;
+            let news = async {
+                let Some(mut probes) = probes else { return pending().await };
+                loop {
+                    let status = probes.borrow_and_update().clone();
+                    report(&swarm, status).await;
+                    if let Ok(Err(_)) = timeout(INTERVAL, probes.changed()).await {
+                        sleep(INTERVAL).await;
+                    }
+                }
+            };
+            tokio::select! {
+                () = news => {}
+                _ = changes.changed() => {}
+            }
+        }
+    };
+    tokio::join!(name_servers, conditions);
+}
+
+async fn report(swarm: &Swarm, status: probe::Status) {
+    let (engine, name) = (&swarm.context.engine, swarm.context.machine.hostname.clone());
+    let host = concurrency::blocking(|| engine.vital_facts(status.faults.underlay.as_ref()));
+    let mut facts = NodeFacts { name, paths: status.faults, host, ..NodeFacts::default() };
+    let report = |member: &Member| {
+        facts.host.unheard = unheard(engine, member);
+        member.worker.report(&facts, status.is_settled);
+    };
+    swarm.with_member(report).await;
+}
+
+fn view(member: &Member) -> Arc<PeerView> {
+    member.worker.gossip().view().borrow().clone()
+}
+
+fn unheard(engine: &Engine, member: &Member) -> Vec<Unheard> {
+    let (status, view) = (engine.network_status(), view(member));
+    let own_port = view.nodes.get(&member.node_id()).and_then(|own| Some(own.wireguard?.port));
+    let unheard = status.overdue_pairs.iter().filter_map(|(by, addr)| {
+        let from = view.nodes.values().find(|node| node.alive && node.vtep == *addr)?.hostname.clone();
+        Some(Unheard { from, wireguard_port: own_port.filter(|_| *by == OverlayEncryption::Wireguard) })
+    });
+    unheard.collect()
+}
+
+/// The address of each manager, and why it accepts no connection.
+async fn try_managers(swarm: &Swarm) -> Vec<(SocketAddr, Option<String>)> {
+    let own = swarm.with_member(|member| (member.worker.session(), member.membership.advertise_addr)).await;
+    let Some((Some(session), own)) = own else { return Vec::new() };
+    let addrs: Vec<SocketAddr> =
+        session.managers.iter().filter_map(|manager| manager.addr.parse().ok()).collect();
+    // Behind NAT, a machine may not reach its own address, and need not.
+    join_all(
+        addrs
+            .into_iter()
+            .map(|addr| async move { (addr, if addr == own { None } else { refusal(addr).await }) }),
+    )
+    .await
+}
+
+async fn refusal(addr: SocketAddr) -> Option<String> {
+    let (end, mut refusal) = (Instant::now() + CONNECT_TIME, "no answer".to_owned());
+    while Instant::now() < end
+        && let Ok(result) = timeout_at(end, TcpStream::connect(addr)).await
+    {
+        refusal = result.err()?.to_string();
+        sleep(RECONNECT).await;
+    }
+    Some(refusal)
+}
+
+fn membership(member: &Member, tried: Vec<(SocketAddr, Option<String>)>) -> Membership {
+    let (view, status, session) =
+        (view(member), member.worker.status(), member.worker.session().unwrap_or_default());
+    let link = |(addr, error): (SocketAddr, _)| {
+        // It may have been demoted meanwhile.
+        let manager = session.managers.iter().find(|manager| manager.addr.parse() == Ok(addr))?;
+        let fact = view.nodes.get(manager.node_id.as_str()).filter(|fact| fact.generation != 0);
+        let name = fact.map_or_else(|| addr.ip().to_string(), |fact| fact.hostname.clone());
+        // One that has started since the attempts began was away for them.
+        let has_run =
+            |started: u64| u128::from(Timestamp::now().0.abs_diff(started)) > 2 * CONNECT_TIME.as_millis();
+        Some(ManagerLink {
+            name,
+            addr,
+            error,
+            is_heard: fact.is_some_and(|fact| fact.alive && has_run(fact.generation)),
+        })
+    };
+    let leadership = member.local_manager.store().map(|store| store.metrics().leadership);
+    let is_heard =
+        |node: &&NodeId| view.nodes.get(*node).is_some_and(|fact| fact.alive && fact.generation != 0);
+    Membership {
+        failure: member.local_manager.error().map(|error| error.to_string()),
+        disconnected: status.lost_at.filter(|at| at.elapsed() >= DISCONNECTED).map(|_| status.error),
+        is_leaderless: leadership == Some(Leadership::None),
+        managers: tried.into_iter().filter_map(link).collect(),
+        hears_down: view.down.iter().filter(is_heard).cloned().collect(),
+    }
+}

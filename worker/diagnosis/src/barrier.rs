@@ -1,0 +1,116 @@
+//! Where UDP from one node to another ends, and how to open that place.
+
+use std::net::SocketAddr;
+
+use proto::model::ConditionCode;
+
+use super::{
+    facts::{Chain, Passage},
+    finding::{Finding, Findings},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Sender,
+    Receiver,
+}
+
+/// Datagrams that do not arrive, and what each end has seen of them.
+pub(crate) struct Barrier<'a> {
+    pub from: &'a str,
+    pub to: &'a str,
+    pub destination: SocketAddr,
+    /// The receiver's.
+    pub device: Option<&'a str>,
+    pub leaving: Option<&'a Passage>,
+    pub arriving: Option<&'a Passage>,
+}
+
+impl Barrier<'_> {
+    /// All directions that end at one host share a finding, as do all that end in between.
+    pub fn report(&self, code: ConditionCode, message: String, findings: &mut Findings) {
+        use Passage::{Dropped, Lost, Passed, Unseen};
+        let (from, to) = (self.from, self.to);
+        let (side, node, passage) = match (self.leaving, self.arriving) {
+            (_, Some(passage @ (Dropped(_) | Lost { .. } | Passed))) => (Side::Receiver, to, passage),
+            (Some(passage @ (Dropped(_) | Lost { .. } | Unseen)), _) => (Side::Sender, from, passage),
+            seen => {
+                let finding = findings.saying(code, message).between(from, to);
+                if seen == (Some(&Passed), Some(&Unseen)) {
+                    finding
+                        .because("it passes the sender's firewall and never reaches the receiver's".into());
+                    finding
+                        .because("likely causes: a security group, a firewall or a router in between".into());
+                }
+                return;
+            }
+        };
+        let finding = findings.caused(code, node.to_owned(), message).between(from, to);
+        let has = match (side, self.device) {
+            (Side::Sender, _) => format!("{node} sends it"),
+            (Side::Receiver, None) => format!("{node} receives it"),
+            (Side::Receiver, Some(device)) => format!("{node} receives it on {device}"),
+        };
+        finding.because(match passage {
+            Dropped(Chain { family, table, name }) => {
+                format!("{has} and drops it in table {family} {table}, chain {name}")
+            }
+            Lost { has_legacy_iptables: true } => {
+                format!("{has} and drops it outside nftables; it uses iptables-legacy")
+            }
+            Lost { .. } => format!(
+                "{has} and drops it outside nftables: look at its routes, rp_filter and ip xfrm policy"
+            ),
+            Passed => {
+                format!("{has} and lets it pass, but finds it damaged: look at the sender's checksum offload")
+            }
+            Unseen => {
+                format!("{node} does not send it: look at ip route get {} there", self.destination.ip())
+            }
+        });
+        self.open(side, node, passage, finding);
+    }
+
+    /// Uses the firewall's own program, since firewalld may own its table, and iptables may not understand a rule of `nft`.
+    fn open(&self, side: Side, node: &str, passage: &Passage, finding: &mut Finding) {
+        let (node, port) = (Some(node), &self.destination.port());
+        let iptables = if self.destination.is_ipv4() { "iptables" } else { "ip6tables" };
+        match passage {
+            Passage::Dropped(Chain { table, .. }) if table == "firewalld" && side == Side::Receiver => {
+                let zone = "--zone=$(firewall-cmd --get-zone-of-interface={} 2>/dev/null || firewall-cmd --get-default-zone)";
+                let command = format!("firewall-cmd {zone} --add-port={{}}/udp");
+                finding.repair(node, &command, &[&self.device.unwrap_or_default(), port]);
+            }
+            Passage::Dropped(Chain { family, table, name })
+                if family.starts_with("ip") && is_of_iptables(table, name) =>
+            {
+                finding.repair(
+                    node,
+                    "{}-nft -t {} -I {} -p udp --dport {} -j ACCEPT",
+                    &[&iptables, table, name, port],
+                );
+            }
+            Passage::Dropped(Chain { family, table, name }) => {
+                finding.repair(
+                    node,
+                    "nft insert rule {} {} {} udp dport {} accept",
+                    &[family, table, name, port],
+                );
+            }
+            Passage::Lost { has_legacy_iptables: true } => {
+                let chain = if side == Side::Sender { "OUTPUT" } else { "INPUT" };
+                finding.repair(
+                    node,
+                    "{}-legacy -I {} -p udp --dport {} -j ACCEPT",
+                    &[&iptables, &chain, port],
+                );
+            }
+            Passage::Lost { .. } | Passage::Passed | Passage::Unseen => {}
+        }
+    }
+}
+
+fn is_of_iptables(table: &str, chain: &str) -> bool {
+    ["filter", "raw", "mangle"].contains(&table)
+        && (chain.starts_with("ufw") || !chain.contains(char::is_lowercase))
+}

@@ -1,0 +1,171 @@
+//! Findings, and how those with one cause become one.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
+
+use proto::model::{ConditionCode, ObjectKind};
+
+/// Limits on what is shown: names in a list, and lines of evidence.
+const NAMES: usize = 6;
+const EVIDENCE: usize = 8;
+
+/// Something that is wrong: a condition with its evidence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// What it is about.
+    pub code: ConditionCode,
+    /// One sentence. It has no figures that change, since each new text of a condition is an entry in Raft's log.
+    pub message: String,
+    /// `service web`; none if it is about nodes.
+    pub object: Option<String>,
+    /// The nodes concerned.
+    pub nodes: BTreeSet<String>,
+    /// From which of them to which, if it is about paths.
+    pub directions: BTreeSet<(String, String)>,
+    /// What was seen.
+    pub evidence: Vec<String>,
+    /// Networks and ports that suffer from it.
+    pub affects: Vec<String>,
+    /// Commands that together end it; none unless that is certain and destroys nothing.
+    pub repairs: BTreeSet<Repair>,
+    /// Its effects.
+    pub explains: Vec<Finding>,
+}
+
+/// A command for a root shell.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Repair {
+    /// Where to run it; none for any manager.
+    pub node: Option<String>,
+    /// The command line.
+    pub command: String,
+}
+
+/// `a, b and 3 more`.
+pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    let mut items = items.into_iter();
+    let named = items.by_ref().take(NAMES).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    match items.count() {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+/// Whether a word means only itself to a shell and to `nft`.
+fn is_plain(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:=".contains(c))
+}
+
+impl Finding {
+    pub(crate) fn on(&mut self, node: &str) -> &mut Self {
+        self.nodes.insert(node.to_owned());
+        self
+    }
+
+    pub(crate) fn between(&mut self, from: &str, to: &str) -> &mut Self {
+        self.directions.insert((from.to_owned(), to.to_owned()));
+        self.on(from).on(to)
+    }
+
+    pub(crate) fn because(&mut self, evidence: String) -> &mut Self {
+        if self.evidence.len() < EVIDENCE && !self.evidence.contains(&evidence) {
+            self.evidence.push(evidence);
+        }
+        self
+    }
+
+    /// Adds a command: `template` with a value for each `{}`. The values come from other machines, and people paste the command
+    /// into a root shell. So there is none if one of them would need quotes.
+    pub(crate) fn repair(
+        &mut self,
+        node: Option<&str>,
+        template: &str,
+        values: &[&dyn Display],
+    ) -> &mut Self {
+        let values: Vec<_> = values.iter().map(ToString::to_string).collect();
+        if values.iter().all(|value| is_plain(value) && !value.starts_with('-')) {
+            let command =
+                values.iter().fold(template.to_owned(), |command, value| command.replacen("{}", value, 1));
+            self.repairs.insert(Repair { node: node.map(str::to_owned), command });
+        }
+        self
+    }
+
+    /// Where it is: `service web`, `host2`, `host2 -> host3`, `host1, host2 <-> host3`.
+    pub fn place(&self) -> String {
+        if self.directions.is_empty() {
+            return self.object.clone().unwrap_or_else(|| list(&self.nodes));
+        }
+        let (from, to): (BTreeSet<_>, BTreeSet<_>) = self.directions.iter().cloned().unzip();
+        let has_reverse = |(a, b): &(String, String)| self.directions.contains(&(b.clone(), a.clone()));
+        let is_hub = |node: &&String| self.directions.iter().all(|(a, b)| a == *node || b == *node);
+        match (self.directions.iter().all(has_reverse), self.nodes.iter().rfind(is_hub)) {
+            (true, Some(hub)) => format!("{} <-> {hub}", list(from.iter().filter(|node| *node != hub))),
+            (true, None) if self.directions.len() == from.len() * (from.len() - 1) => {
+                format!("among {}", list(from))
+            }
+            _ if self.directions.len() == from.len() * to.len() => format!("{} -> {}", list(from), list(to)),
+            _ => list(self.directions.iter().map(|(from, to)| format!("{from} -> {to}"))),
+        }
+    }
+
+    /// Whether this can cause `effect`, and is everywhere that that is.
+    fn causes(&self, effect: &Self) -> bool {
+        let mut causes =
+            [ObjectKind::Node, ObjectKind::Service].into_iter().flat_map(|on| effect.code.explained_by(on));
+        let covers = |(a, b): &(String, String)| match self.directions.is_empty() {
+            true => self.nodes.contains(a) || self.nodes.contains(b),
+            false => self.directions.iter().any(|(c, d)| (a, b) == (c, d) || (a, b) == (d, c)),
+        };
+        self.code != effect.code
+            && causes.any(|(_, code)| *code == self.code)
+            && match effect.directions.is_empty() {
+                true => !effect.nodes.is_empty() && effect.nodes.is_subset(&self.nodes),
+                false => effect.directions.iter().all(covers),
+            }
+    }
+}
+
+/// Findings under construction. Those with the same code and cause are one, whichever node has seen them.
+#[derive(Default)]
+pub(crate) struct Findings(BTreeMap<(ConditionCode, String), Finding>);
+
+impl Findings {
+    /// The finding for a cause. Its first message stays.
+    pub fn caused(&mut self, code: ConditionCode, cause: String, message: String) -> &mut Finding {
+        let (object, nodes, directions, evidence, affects, repairs, explains) = Default::default();
+        let new = Finding { code, message, object, nodes, directions, evidence, affects, repairs, explains };
+        self.0.entry((code, cause)).or_insert(new)
+    }
+
+    /// The finding whose message says all about its cause.
+    pub fn saying(&mut self, code: ConditionCode, message: String) -> &mut Finding {
+        self.caused(code, message.clone(), message)
+    }
+
+    /// The same for a service, network or container.
+    pub fn about(&mut self, code: ConditionCode, object: String, message: String) -> &mut Finding {
+        let finding = self.caused(code, format!("{object}: {message}"), message);
+        finding.object = Some(object);
+        finding
+    }
+
+    /// Moves each effect under its first cause.
+    pub fn folded(self) -> Vec<Finding> {
+        let mut all: Vec<_> = self.0.into_values().collect();
+        let causes: Vec<_> = all.iter().map(|effect| all.iter().position(|f| f.causes(effect))).collect();
+        for effect in 0..all.len() {
+            if let Some(root) = std::iter::successors(causes[effect], |at| causes[*at]).last() {
+                let effect = all[effect].clone();
+                all[root].explains.push(effect);
+            }
+        }
+        let mut roots: Vec<_> =
+            all.into_iter().zip(causes).filter(|(_, cause)| cause.is_none()).map(|(f, _)| f).collect();
+        roots.sort_by_key(|finding| Reverse(finding.code.severity()));
+        roots
+    }
+}

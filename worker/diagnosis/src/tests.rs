@@ -1,0 +1,122 @@
+use std::net::SocketAddr;
+
+use proto::model::ConditionCode::*;
+
+use super::{facts::*, *};
+
+fn gossip(n: u8) -> SocketAddr {
+    ([192, 0, 2, n], 7946).into()
+}
+
+/// Nodes h1 to h3, with this verdict for these directions.
+fn nodes(directions: &[(u8, u8)], verdict: &Verdict) -> Vec<NodeFacts> {
+    let node = |n| {
+        let path = |(from, _): &(u8, u8)| Path {
+            from: format!("h{from}"),
+            addr: gossip(*from).ip(),
+            verdict: verdict.clone(),
+        };
+        let underlay = Underlay {
+            addr: gossip(n).ip(),
+            port: 4789,
+            device: Some("eth0".into()),
+            overlay_mtu: 1450,
+            overhead: 50,
+        };
+        let inbound = directions.iter().filter(|(_, to)| *to == n).map(path).collect();
+        let paths =
+            Paths { underlay: Some(underlay), gossip_addr: Some(gossip(n)), inbound, silences: Vec::new() };
+        NodeFacts { name: format!("h{n}"), paths, ..NodeFacts::default() }
+    };
+    (1..=3).map(node).collect()
+}
+
+fn blocked(arriving: Passage) -> Verdict {
+    Verdict::Blocked { leaving: Some(Passage::Passed), arriving: Some(arriving) }
+}
+
+fn only(nodes: &[NodeFacts]) -> Finding {
+    let [finding] = <[Finding; 1]>::try_from(diagnose(nodes, Some(&SwarmFacts::default()))).unwrap();
+    finding
+}
+
+#[test]
+fn directions_with_one_cause_are_one_finding() {
+    for (directions, place) in [
+        (&[(2, 3)][..], "h2 -> h3"),
+        (&[(2, 3), (3, 2)], "h2 <-> h3"),
+        (&[(1, 3), (2, 3)], "h1, h2 -> h3"),
+        (&[(1, 2), (2, 1), (1, 3), (3, 1)], "h2, h3 <-> h1"),
+        (&[(1, 2), (2, 3)], "h1 -> h2, h2 -> h3"),
+        (&[(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)], "among h1, h2, h3"),
+    ] {
+        assert_eq!(only(&nodes(directions, &blocked(Passage::Unseen))).place(), place);
+    }
+}
+
+#[test]
+fn repair_fits_the_firewall_and_never_carries_shell_syntax() {
+    let repair = |family: &str, table: &str, name: &str| {
+        let chain = Chain { family: family.into(), table: table.into(), name: name.into() };
+        only(&nodes(&[(2, 3)], &blocked(Passage::Dropped(chain))))
+            .repairs
+            .pop_first()
+            .map(|repair| repair.command)
+    };
+    assert_eq!(
+        repair("inet", "filter", "input").unwrap(),
+        "nft insert rule inet filter input udp dport 4789 accept"
+    );
+    assert_eq!(
+        repair("ip", "filter", "INPUT").unwrap(),
+        "iptables-nft -t filter -I INPUT -p udp --dport 4789 -j ACCEPT"
+    );
+    assert!(repair("inet", "firewalld", "filter_IN_public").unwrap().ends_with("--add-port=4789/udp"));
+    assert_eq!(repair("inet", "filter", "a; b"), None);
+}
+
+#[test]
+fn effects_fold_under_their_first_cause_but_only_where_it_is() {
+    let mut nodes = nodes(&[(2, 3)], &blocked(Passage::Unseen));
+    nodes[2].host.conditions.push((NetworkFailed.into(), "no table".into()));
+    nodes[2].host.missing_features.push("nftables NAT is missing".into());
+    let finding = only(&nodes);
+    assert_eq!(finding.code, FeatureMissing);
+    assert_eq!(finding.explains.iter().map(|f| f.code).collect::<Vec<_>>(), [NetworkFailed, VxlanBlocked]);
+    nodes[0].host = std::mem::take(&mut nodes[2].host);
+    assert_eq!(diagnose(&nodes, None).len(), 2);
+}
+
+#[test]
+fn silence_is_a_finding_only_if_both_nodes_run() {
+    let silence = |n, arriving| Silence {
+        name: format!("h{n}"),
+        addr: gossip(n),
+        replies: false,
+        source: None,
+        leaving: Some(Passage::Passed),
+        arriving: Some(arriving),
+    };
+    let mut nodes = nodes(&[], &Verdict::Intercepted);
+    nodes[0].paths.silences.push(silence(2, Passage::Unseen));
+    assert_eq!(diagnose(&nodes, Some(&SwarmFacts::default())), []);
+    nodes[1].paths.silences.push(silence(1, Passage::Passed));
+    assert_eq!((only(&nodes).code, only(&nodes).place().as_str()), (GossipBlocked, "h2 -> h1"));
+}
+
+#[test]
+fn conditions_do_not_change_with_the_figures() {
+    let of = |lost: u8| {
+        let mut node = nodes(&[(2, 1)], &Verdict::Lossy { lost: lost.into(), sent: 300 }).remove(0);
+        node.host.tables.push(Table {
+            name: "flows".into(),
+            used: lost.into(),
+            limit: 100,
+            setting: "a/b".into(),
+        });
+        conditions(&node)
+    };
+    assert_eq!(of(90), of(99));
+    assert_eq!(of(90).into_keys().collect::<Vec<_>>(), [PacketLoss, TableFull]);
+    assert_eq!(of(89).into_values().collect::<Vec<_>>(), ["h2 -> h1: frames are lost"]);
+}

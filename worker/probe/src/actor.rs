@@ -1,0 +1,231 @@
+//! The prober's thread: probes what is due, carries out other nodes' requests, and answers the daemon's queries.
+
+use std::{
+    cell::RefCell,
+    net::SocketAddr,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use diagnosis::facts::{Paths, Silence, Verdict};
+use futures::{
+    FutureExt, StreamExt,
+    future::{LocalBoxFuture, join_all},
+    stream::FuturesUnordered,
+};
+use gossip::{Gossip, NodeFact};
+use kernel::{facts::route_to, packet_trace::Selector};
+use proto::model::NodeId;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::{MissedTickBehavior, interval, sleep, timeout},
+};
+
+use super::{
+    Freshness, Status, Targets,
+    endpoint::Endpoint,
+    exchange::{Exchange, Undecided},
+    ladder::Ladder,
+    ledger::Ledger,
+    message::{Request, RequestId, Sent},
+    passage::Trace,
+};
+
+/// The time between two regular probes.
+const TICK: Duration = Duration::from_secs(2);
+/// How long the first probe of a node waits until both ends are ready, and how often it looks.
+const FIRST_WAIT: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(200);
+/// How long a query may probe.
+const QUERY_TIME: Duration = Duration::from_secs(7);
+/// How long gossip is watched, in which each node tries every other that it misses.
+const WATCH_TIME: Duration = Duration::from_millis(2500);
+
+pub(crate) struct Actor {
+    me: NodeId,
+    advertised: SocketAddr,
+    exchange: Exchange,
+    ledger: RefCell<Ledger>,
+    /// Opened on first use. A failure is remembered until the next tick.
+    endpoint: RefCell<Option<Result<Rc<Endpoint>, String>>>,
+}
+
+impl Actor {
+    pub fn new(me: NodeId, advertised: SocketAddr, gossip: Gossip) -> Self {
+        let ledger = RefCell::new(Ledger::new(me.clone()));
+        Self { me, advertised, exchange: Exchange::new(gossip), ledger, endpoint: RefCell::default() }
+    }
+
+    pub async fn run(
+        self,
+        mut targets: watch::Receiver<Targets>,
+        mut queries: mpsc::Receiver<(Freshness, oneshot::Sender<Paths>)>,
+        status: &watch::Sender<Status>,
+    ) {
+        let (inbox, mut messages) = mpsc::channel(256);
+        self.exchange.gossip.set_prober(inbox);
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut work = FuturesUnordered::<LocalBoxFuture<'_, bool>>::new();
+        self.follow(targets.borrow_and_update().clone());
+        loop {
+            tokio::select! {
+                biased;
+                changed = targets.changed() => match changed {
+                    Ok(()) => self.follow(targets.borrow_and_update().clone()),
+                    Err(_) => return,
+                },
+                _ = ticks.tick() => self.tick(),
+                Some(has_judged) = work.next() => if !has_judged { continue },
+                Some((freshness, reply)) = queries.recv() => {
+                    work.push(self.query(freshness).map(|paths| reply.send(paths)).map(|_| true).boxed_local());
+                }
+                Some((node, message)) = messages.recv() => {
+                    if let Some((id, request)) = self.exchange.receive(&node, message) {
+                        work.push(self.serve(node, id, request).map(|()| false).boxed_local());
+                    }
+                    continue;
+                }
+            }
+            while let Some((peer, before)) = self.ledger.borrow_mut().begin() {
+                work.push(self.check(peer, before).map(|()| true).boxed_local());
+            }
+            let now = Status {
+                faults: self.known(Verdict::is_fault),
+                is_settled: self.ledger.borrow().is_settled(),
+            };
+            status.send_if_modified(|status| std::mem::replace(status, now) != *status);
+        }
+    }
+
+    fn follow(&self, targets: Targets) {
+        if targets.underlay != self.ledger.borrow().targets.underlay {
+            self.endpoint.take();
+        }
+        self.ledger.borrow_mut().follow(targets);
+    }
+
+    fn tick(&self) {
+        let mut ledger = self.ledger.borrow_mut();
+        ledger.tick();
+        self.exchange.expire();
+        let peers = ledger.targets.peers.len();
+        self.endpoint.borrow_mut().take_if(|endpoint| endpoint.as_ref().map_or(true, |e| e.is_spent(peers)));
+    }
+
+    fn endpoint(&self) -> Result<Rc<Endpoint>, String> {
+        let open = || {
+            let underlay = self.ledger.borrow().targets.underlay.clone().ok_or("the node has no overlay")?;
+            Endpoint::open(&self.me, underlay).map(Rc::new)
+        };
+        self.endpoint.borrow_mut().get_or_insert_with(open).clone()
+    }
+
+    async fn serve(&self, node: NodeId, id: RequestId, request: Request) {
+        let peer = self.ledger.borrow().targets.peers.get(&node).cloned();
+        let send = async {
+            if request == Request::default() {
+                return Ok((Sent::default(), None));
+            }
+            let peer = peer.ok_or("it does not count this node as a member")?;
+            self.endpoint()?.send(&peer, &request).await
+        };
+        self.exchange.answer(node, id, send.await);
+    }
+
+    async fn judge(
+        &self,
+        peer: &NodeFact,
+        how: impl AsyncFnOnce(&Ladder<'_>) -> Result<Verdict, Undecided>,
+    ) -> Result<Verdict, Undecided> {
+        let endpoint = self.endpoint().map_err(Undecided::Receiver)?;
+        how(&Ladder { exchange: &self.exchange, endpoint: &endpoint, peer }).await
+    }
+
+    async fn check(&self, peer: Arc<NodeFact>, before: Option<Verdict>) {
+        let began = Instant::now();
+        loop {
+            let result = self.judge(&peer, async |ladder| ladder.check(before.clone()).await).await;
+            if result.is_ok() || before.is_some() || began.elapsed() >= FIRST_WAIT {
+                return self.ledger.borrow_mut().end(&peer.node, result);
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    fn known(&self, wanted: impl Fn(&Verdict) -> bool) -> Paths {
+        let ledger = self.ledger.borrow();
+        Paths {
+            underlay: ledger.targets.underlay.clone(),
+            gossip_addr: Some(self.advertised),
+            inbound: ledger.paths(wanted),
+            silences: ledger.silences(true).into_iter().map(|(silence, _)| silence).collect(),
+        }
+    }
+
+    async fn query(&self, freshness: Freshness) -> Paths {
+        let mut paths = match freshness {
+            Freshness::Known => self.known(|_| true),
+            Freshness::Probed => self.examine(None).await,
+            Freshness::ProbedFrom(node) => self.examine(Some(&node)).await,
+        };
+        for silence in &mut paths.silences {
+            silence.source = route_to(silence.addr.ip()).and_then(|route| route.src);
+        }
+        paths
+    }
+
+    async fn examine(&self, only: Option<&NodeId>) -> Paths {
+        let sample = self.ledger.borrow().sample(only);
+        let examine = async |peer: &Arc<NodeFact>| {
+            let result = timeout(QUERY_TIME, self.judge(peer, async |ladder| ladder.examine().await)).await;
+            self.ledger.borrow_mut().record(&peer.node, result.unwrap_or(Err(Undecided::Slow)));
+        };
+        let (_, silences) = tokio::join!(join_all(sample.iter().map(examine)), self.watch_silence(&sample));
+        Paths { silences, ..self.known(|_| true) }
+    }
+
+    async fn answers(&self, peer: &NodeFact) -> bool {
+        peer.probes && self.exchange.ask(&peer.node, Request::default()).await.is_ok()
+    }
+
+    /// Finds who does not answer, and where the datagrams in either direction end.
+    async fn watch_silence(&self, sample: &[Arc<NodeFact>]) -> Vec<Silence> {
+        let answers = join_all(sample.iter().map(|peer| self.answers(peer))).await;
+        for (peer, _) in sample.iter().zip(answers).filter(|(_, answers)| !answers) {
+            self.ledger.borrow_mut().record(&peer.node, Err(Undecided::Silent));
+        }
+        let suspects = self.ledger.borrow().silences(false);
+        if suspects.is_empty() {
+            return Vec::new();
+        }
+        let to = |addr: SocketAddr| Selector { port: addr.port(), length: None, prefix: None };
+        let mut selectors: Vec<_> =
+            suspects.iter().map(|(s, _)| s.addr).chain([self.advertised]).map(to).collect();
+        selectors.dedup();
+        let trace = Trace::begin(None, selectors).await;
+        let still_silent = suspects.iter().map(async |(silence, peer)| match peer {
+            Some(peer) if self.answers(peer).await => None,
+            _ => Some(silence.addr),
+        });
+        let (still_silent, ()) = tokio::join!(join_all(still_silent), sleep(WATCH_TIME));
+        let seen = trace.end().await;
+        let traced = |(silence, peer): (Silence, Option<Arc<NodeFact>>)| {
+            let from: Vec<_> =
+                peer.iter().flat_map(|p| p.host_addrs.clone()).chain([silence.addr.ip()]).collect();
+            let leaving = seen.as_ref().map(|seen| seen.leaving(to(silence.addr), silence.addr.ip()));
+            Silence {
+                leaving,
+                arriving: seen.as_ref().map(|seen| seen.arriving(to(self.advertised), &from)),
+                ..silence
+            }
+        };
+        let silences = self.ledger.borrow().silences(false);
+        silences
+            .into_iter()
+            .filter(|(silence, _)| still_silent.contains(&Some(silence.addr)))
+            .map(traced)
+            .collect()
+    }
+}

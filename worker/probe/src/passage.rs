@@ -1,0 +1,79 @@
+//! What this host's firewalls do with certain datagrams.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use diagnosis::facts::{Chain, Passage};
+use kernel::{
+    facts::has_legacy_iptables,
+    packet_trace::{Datagram, PacketTrace, Selector, Stage},
+};
+use tokio::task::spawn_blocking;
+
+/// A running trace, if the kernel allows one. Without it, a verdict only lacks evidence.
+pub(crate) struct Trace(Option<PacketTrace>);
+
+impl Trace {
+    pub async fn begin(device: Option<String>, selectors: Vec<Selector>) -> Self {
+        let table = format!("rn-trace-{:08x}", rand::random::<u32>());
+        let begun =
+            spawn_blocking(move || PacketTrace::begin(table, device.as_deref(), &selectors)).await.ok();
+        Self(
+            begun.and_then(|trace| {
+                trace.inspect_err(|error| tracing::warn!(%error, "cannot trace probes")).ok()
+            }),
+        )
+    }
+
+    pub async fn end(self) -> Option<Seen> {
+        let trace = self.0?;
+        spawn_blocking(move || Seen(trace.end())).await.ok()
+    }
+}
+
+/// The result of a trace.
+pub(crate) struct Seen(BTreeSet<(Datagram, Stage)>);
+
+impl Seen {
+    fn of(&self, selector: Selector) -> impl Iterator<Item = &(Datagram, Stage)> {
+        let is_meant =
+            move |d: &Datagram| d.to.port() == selector.port && selector.length.is_none_or(|l| l == d.length);
+        self.0.iter().filter(move |(datagram, _)| is_meant(datagram))
+    }
+
+    /// From where such datagrams have come.
+    pub fn sources(&self, selector: Selector) -> Vec<IpAddr> {
+        self.of(selector)
+            .filter(|(_, stage)| *stage == Stage::Arrived)
+            .map(|(datagram, _)| datagram.from)
+            .collect()
+    }
+
+    pub fn arriving(&self, selector: Selector, from: &[IpAddr]) -> Passage {
+        passage(self.of(selector).filter(|(datagram, _)| from.contains(&datagram.from)))
+    }
+
+    pub fn leaving(&self, selector: Selector, to: IpAddr) -> Passage {
+        passage(self.of(selector).filter(|(datagram, _)| datagram.to.ip() == to))
+    }
+}
+
+fn passage<'a>(seen: impl Iterator<Item = &'a (Datagram, Stage)>) -> Passage {
+    let mut passage = Passage::Unseen;
+    for (_, stage) in seen {
+        match stage {
+            Stage::Delivered | Stage::Left => return Passage::Passed,
+            Stage::Dropped(family, table, name) => {
+                passage = Passage::Dropped(Chain {
+                    family: family.to_string(),
+                    table: table.clone(),
+                    name: name.clone(),
+                });
+            }
+            Stage::Arrived | Stage::Sent if passage == Passage::Unseen => {
+                passage = Passage::Lost { has_legacy_iptables: has_legacy_iptables() };
+            }
+            Stage::Arrived | Stage::Sent => {}
+        }
+    }
+    passage
+}

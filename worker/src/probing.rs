@@ -1,0 +1,63 @@
+//! Tells the prober what to probe.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+
+use diagnosis::facts;
+use gossip::PeerView;
+use network::{assigned::Assigned, desired::Underlay};
+use probe::Targets;
+use proto::{
+    model::{NetworkDriver, NodeId, Port},
+    pb,
+};
+use tokio::sync::watch;
+
+/// What the targets follow from.
+pub(crate) struct Sources {
+    pub me: NodeId,
+    pub underlay: Underlay,
+    pub session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
+    pub assigned: watch::Receiver<Arc<Assigned>>,
+    pub view: watch::Receiver<Arc<PeerView>>,
+}
+
+impl Sources {
+    fn targets(&mut self) -> Targets {
+        let session = self.session.borrow_and_update().clone().unwrap_or_default();
+        let (assigned, view) =
+            (self.assigned.borrow_and_update().clone(), self.view.borrow_and_update().clone());
+        let overlays =
+            assigned.networks.values().filter(|n| matches!(n.spec.driver, NetworkDriver::Overlay(_)));
+        let mtu = overlays.filter_map(|network| Some(network.allocation.as_ref()?.mtu)).max();
+        let port = Port::try_from(session.data_path_port).ok().filter(|port| *port != 0);
+        let overhead = self.underlay.overhead();
+        let underlay = mtu.map(|mtu| facts::Underlay {
+            addr: self.underlay.addr,
+            port: port.unwrap_or(self.underlay.port),
+            device: self.underlay.dev.clone(),
+            overlay_mtu: mtu.min(self.underlay.mtu.saturating_sub(overhead)),
+            overhead,
+        });
+        // Without a generation, a node is known from the managers' lists only.
+        let met = view.nodes.iter().filter(|(_, fact)| fact.generation != 0);
+        let mut unmet: BTreeSet<SocketAddr> =
+            session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect();
+        met.clone().for_each(|(_, fact)| _ = unmet.remove(&fact.gossip_addr));
+        let peers = met.filter(|(node, _)| **node != self.me && !view.down.contains(*node));
+        Targets { underlay, peers: peers.map(|(node, fact)| (node.clone(), fact.clone())).collect(), unmet }
+    }
+
+    /// Keeps `targets` up to date.
+    pub async fn follow(mut self, targets: watch::Sender<Targets>) {
+        loop {
+            let now = self.targets();
+            targets.send_if_modified(|targets| std::mem::replace(targets, now) != *targets);
+            tokio::select! {
+                Ok(()) = self.session.changed() => {}
+                Ok(()) = self.assigned.changed() => {}
+                Ok(()) = self.view.changed() => {}
+                else => return,
+            }
+        }
+    }
+}
