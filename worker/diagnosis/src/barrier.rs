@@ -40,7 +40,7 @@ impl Barrier<'_> {
                     finding
                         .because("it passes the sender's firewall and never reaches the receiver's".into());
                     finding
-                        .because("likely causes: a security group, a firewall or a router in between".into());
+                        .because("likely causes: a security group or firewall in between, or the sender's ip route and ip neigh".into());
                 }
                 return;
             }

@@ -113,8 +113,7 @@ fn small_mtu_is_measured() -> Result<()> {
         &finds(cluster.manager(), "mtu-too-small", &["host1 <-> host2", "more than 1400 bytes"])?,
     )?;
     let host = cluster.manager();
-    let download =
-        "for n in 1 2 3 4 5 6 7 8; do wget -q -T 20 -O /dev/null http://web/bytes/100000 || exit 1; done";
+    let download = "for n in 1 2 3 4 5 6 7 8; do timeout 40 wget -q -O /dev/null http://web/bytes/100000 || exit 1; done";
     host.exec(&cluster.container(host, "web")?, &["sh", "-c", download]).map(drop)
 }
 
