@@ -52,6 +52,7 @@ fn page_follows_a_swarm_over_ssh() -> Result<()> {
         .env("PATH", format!("{}:{}", programs.path().display(), env::var("PATH")?))
         .env("RN_HOST", "ssh://localhost")
         .env("RN_CONFIG", programs.path())
-        .env("IMAGE", IMAGE);
+        .env("IMAGE", IMAGE)
+        .env("RECEIVER_NETNS", worker.ns.path());
     passes(script)
 }

@@ -4,13 +4,16 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { RNCTL, launch, see, serve, visit } from "./harness.js";
+import { RNCTL, go, launch, see, serve, visit } from "./harness.js";
 
-const { RN_HOST = "", IMAGE = "" } = process.env;
+const { RN_HOST = "", IMAGE = "", RECEIVER_NETNS = "" } = process.env;
 const run = promisify(execFile);
 
 /** @type {(words: string, ...rest: string[]) => Promise<unknown>} */
 const rnctl = (words, ...rest) => run(RNCTL, [...words.split(" "), ...rest]);
+
+/** @param {string} script */
+const nft = (script) => run("nsenter", [`--net=${RECEIVER_NETNS}`, "nft", script]);
 
 test("the page follows a swarm", async (t) => {
   const browser = await launch();
@@ -30,14 +33,23 @@ test("the page follows a swarm", async (t) => {
     await see(page, "tr", "service callercreate");
     await see(page, '.edge[data-key="service/caller service/web"]', /[1-9]\d* opened/);
     await see(page, "figcaption .network", "app");
+    await see(page, ".tile", "2 of 2 work");
 
     await rnctl("service update -d --no-resolve-image --env-add VERSION=2 web");
     await see(page, "tr", /web2\/2.*updating1 of 2/);
     await (await see(page, ".vertex", "caller")).click();
     await see(page, ".log p", /caller\.1@host\d <b>answered<\/b>/);
 
+    await nft(
+      "add table inet closed; add chain inet closed input { type filter hook input priority 0; }; add rule inet closed input udp dport 4789 drop",
+    );
+    await go(page, "probes");
+    await page.locator('td.error[title^="host1 → host2"] a').click();
+    await see(page, ".finding", /vxlan-blocked.*host2/);
     for (const path of ["swarm", "doctor", "flows", "load"]) {
       assert.doesNotMatch(await (await fetch(`${url}api/${path}`)).text(), /hunter2|SWMTKN/);
     }
+    await nft("delete table inet closed");
+    await see(page, ".empty", "No findings");
   });
 });

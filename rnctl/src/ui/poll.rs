@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use docker_api::{
-    flows::Flows, load::SwarmLoad, network::NetworkInspect, node::DockerNode, service::Service, task::Task,
+    doctor::Diagnosis, flows::Flows, load::SwarmLoad, network::NetworkInspect, node::DockerNode,
+    service::Service, task::Task,
 };
 use proto::model::TaskState;
 use serde::{Serialize, de::DeserializeOwned};
@@ -107,7 +108,7 @@ pub async fn history(rn: &Client, service: &str) -> Result<Vec<summary::Task>, F
 }
 
 /// The findings and probes that the nodes have already; looking at them sends no packets.
-pub async fn doctor(rn: Client) -> Result<serde_json::Value, Failure> {
+pub async fn doctor(rn: Client) -> Result<Diagnosis, Failure> {
     extension(rn.get(&["rn", "doctor"]).query("probe", 0), "findings and probes").await
 }
 
