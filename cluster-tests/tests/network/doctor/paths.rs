@@ -138,7 +138,7 @@ fn offload_nat_and_loss_are_told_apart() -> Result<()> {
     )?;
     heal_lan(&cluster)?;
 
-    on_lan(&cluster, "iifname p1 udp dport 4789 numgen inc mod 4 0 drop")?;
+    on_lan(&cluster, "iifname p1 udp dport 4789 numgen random mod 4 0 drop")?;
     conditions(&cluster, &["", "packet-loss"])?;
     finds(manager, "packet-loss", &["host1 -> host2", " of 300"])?;
     converges(&cluster)?;
