@@ -28,6 +28,8 @@ const ROWS: &[(&str, Does)] = &[
     // Options that mean something else in certain commands, or before the command.
     (" --config", Text),
     (" --node", Reads("host2", "")),
+    ("doctor --node", Text),
+    ("doctor --format", Reads("json", "yaml")),
     ("trace --format", Reads("json", "yaml")),
     ("container run --attach", Reads("STDERR", "out")),
     ("container create --attach", Reads("stdin", "out")),
