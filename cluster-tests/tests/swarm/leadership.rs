@@ -243,6 +243,10 @@ fn tasks_that_start_at_once_cost_no_leader() -> Result<()> {
     drop((loops, shares));
     let reigns = leaderships::since(&cluster.hosts, mark)?;
     println!("{reigns:?}");
+    for host in &cluster.hosts {
+        let log = std::fs::read_to_string(host.log())?;
+        log.lines().filter(|line| line.contains(" WARN ")).for_each(|line| println!("{}: {line}", host.name));
+    }
     ensure!(list.lines().count() == TASKS, "no task was replaced:\n{list}");
     ensure!(reigns.began.len() <= 1, "{reigns:?}");
     Ok(())
