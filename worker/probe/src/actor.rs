@@ -79,7 +79,7 @@ impl Actor {
                 _ = ticks.tick() => self.tick(),
                 Some(has_judged) = work.next() => if !has_judged { continue },
                 Some((freshness, reply)) = queries.recv() => {
-                    work.push(self.query(freshness).map(|paths| reply.send(paths)).map(|_| true).boxed_local());
+                    work.push(self.query(freshness).map(|paths| _ = reply.send(paths)).map(|()| true).boxed_local());
                 }
                 Some((node, message)) = messages.recv() => {
                     if let Some((id, request)) = self.exchange.receive(&node, message) {
