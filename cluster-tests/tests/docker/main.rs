@@ -17,6 +17,7 @@ mod rnctl_at_dockerd;
 mod secrets;
 mod stack;
 mod stack_import;
+mod stack_releases;
 mod swarm;
 mod task_containers;
 mod tls;

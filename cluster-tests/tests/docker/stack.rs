@@ -178,12 +178,6 @@ fn a_stack_is_deployed_changed_listed_and_removed() -> Result<()> {
     ensure!(said.contains("Removing service app_web"), "{said}");
     ensure!(host.rnctl(&["stack", "services", "-q", "app"])?.lines().count() == 1);
 
-    // The content of a secret cannot be changed.
-    write(dir.path(), "key", "other\n")?;
-    let (code, error) =
-        host.rnctl_fails(&["stack", "deploy", "-c", &file, "--resolve-image", "never", "app"])?;
-    ensure!(code == 1 && error.contains("failed to update secret app_key"), "{error}");
-
     let said = host.rnctl(&["stack", "rm", "--detach=false", "app"])?;
     let removed: Vec<&str> = said.lines().collect();
     ensure!(
@@ -388,7 +382,7 @@ fn files_that_cannot_be_deployed_are_refused_before_anything_is_done() -> Result
         "services: {web: {image: x, ports: [true]}}",
         "services.web.ports.0 must be a number, string or mapping",
     )?;
-    says("extends.yml", "services: {web: {extends: y}}", "Support for `extends` is not implemented yet.")?;
+    says("extends.yml", "services: {web: {extends: y}}", "refers to service y, which is not in this file")?;
     says("yaml.yml", "services: [", "yaml: line ")?;
     says("none.yml", "services: {web: {}}", "invalid image reference for service web: no image specified")?;
     let (code, error) = host.rnctl_fails(&["stack", "deploy", "-c", &good, "s"])?;

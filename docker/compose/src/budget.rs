@@ -2,6 +2,8 @@
 
 use std::ops::Add;
 
+use serde_json::Value;
+
 /// Five times what 500 services with 200 variables each have.
 const MAX_VALUES: usize = 1_000_000;
 const MAX_TEXT: usize = 32 << 20;
@@ -24,6 +26,17 @@ impl Size {
     pub(crate) fn of(text: impl AsRef<[u8]>) -> Self {
         let text = text.as_ref();
         Self { values: text.split(|byte| *byte == b'\n').count(), text: text.len() }
+    }
+
+    /// A value with everything in it.
+    pub(crate) fn of_tree(value: &Value) -> Self {
+        let own = Self::values(1);
+        match value {
+            Value::String(text) => Self::of(text),
+            Value::Array(items) => items.iter().fold(own, |sum, item| sum + Self::of_tree(item)),
+            Value::Object(map) => map.iter().fold(own, |sum, (k, v)| sum + Self::of(k) + Self::of_tree(v)),
+            _ => own,
+        }
     }
 }
 

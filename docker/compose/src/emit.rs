@@ -7,9 +7,32 @@ use crate::{document::Compose, yaml};
 /// The whole file, with all sections in their long form.
 pub fn compose(compose: &Compose) -> String {
     let mut text = String::new();
-    let value = serde_json::to_value(compose).unwrap_or_default();
+    block(&tree(compose), 0, &mut text);
+    text
+}
+
+/// The same, written so that reading it replaces no variables: with `$$` for each dollar sign in a value.
+pub fn escaped(compose: &Compose) -> String {
+    fn escape(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = text.replace('$', "$$"),
+            Value::Array(items) => items.iter_mut().for_each(escape),
+            Value::Object(map) => map.values_mut().for_each(escape),
+            _ => {}
+        }
+    }
+    let (mut value, mut text) = (tree(compose), String::new());
+    escape(&mut value);
     block(&value, 0, &mut text);
     text
+}
+
+fn tree(compose: &Compose) -> Value {
+    let mut compose = compose.clone();
+    // The variable's name says enough, and its value may be a secret.
+    let objects = compose.secrets.values_mut().chain(compose.configs.values_mut());
+    objects.filter(|object| !object.environment.is_empty()).for_each(|object| object.content = None);
+    serde_json::to_value(compose).unwrap_or_default()
 }
 
 fn indent(depth: usize, text: &mut String) {
@@ -214,8 +237,8 @@ mod tests {
             let value = Value::Object(value.into_iter().collect());
             if value.as_object().is_some_and(|m| !m.is_empty()) {
                 let text = printed(&value);
-                let read = yaml::read(&text, &mut Default::default()).map_err(|e| TestCaseError::fail(format!("{e}\n{text}")))?;
-                prop_assert_eq!(Value::Object(read), value, "{}", text);
+                let read = yaml::read(&text, crate::Dialect::Docker, &mut Default::default()).map_err(|e| TestCaseError::fail(format!("{e}\n{text}")))?;
+                prop_assert_eq!(Value::Object(read.fields), value, "{}", text);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Files with environment variables (`env_file`).
+//! Files with environment variables (`env_file`) in Docker's syntax, which Compose calls `raw`.
 
 /// Parses such a file: one `NAME=value` or `NAME` per line. `#` starts a comment; variables are not expanded, and quotes are
 /// part of the value.

@@ -44,6 +44,10 @@ impl Cause {
         Self::At { path: path.into(), what: what.into() }
     }
 
+    pub(crate) fn unmergeable(error: serde_json::Error) -> Self {
+        Self::Whole(format!("cannot be merged: {error}"))
+    }
+
     /// Adds the file's name.
     pub(crate) fn of(self, file: &str) -> Error {
         Error { file: file.to_owned(), cause: self }

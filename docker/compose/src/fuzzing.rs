@@ -11,11 +11,17 @@ pub fn read(bytes: &[u8]) {
     let environment = [("A".to_owned(), "1".to_owned())].into();
     let settings = Settings {
         environment: &environment,
+        env_files: &[],
+        profiles: &[],
+        name: None,
+        exists: &|_| true,
         folder: Path::new("/work"),
         interpolates: true,
         read: &|_| Ok(text.to_owned()),
     };
     let file = ("f.yml".to_owned(), text.to_owned());
+    let variables = Settings { env_files: &[".env".to_owned()], ..settings };
+    let _ = load(&[("empty.yml".to_owned(), "{}".to_owned())], &variables);
     let Ok(loaded) = load(&[file.clone()], &settings) else { return };
     if let Ok(namespace) = translate::Namespace::new("s") {
         let _ = translate::plan(&namespace, &loaded.compose);
@@ -41,6 +47,10 @@ mod tests {
             "services: {a: &a {image: x, environment: {B: , C: 1}}, b: {<<: *a, deploy: {replicas: 2, resources: {limits: {cpus: '0.5', memory: 1G}}}}}",
             "services: {a: {image: x, healthcheck: {test: a b, interval: 1m}, ulimits: {nofile: 5}, logging: {driver: d}, x-a: [1, 2]}}",
             "secrets: {s: {file: ./s}}\nconfigs: {c: {external: true}}\nservices:\n  a: {secrets: [s], configs: [{source: c, mode: 0440}]}",
+            "name: n\nservices:\n  a: {image: '${B:-${A}}', tmpfs: '/t:size=1m', ports: !reset [], devices: [{source: /d}]}\n  \
+             b: {extends: a, profiles: [], depends_on: {a: {condition: service_completed_successfully}}, cpus: 1}",
+            "include: [{path: a.yml}]\nservices: {a: {extends: {file: b.yml, service: a}}}\nconfigs: {c: {content: x}}",
+            "export A=1 # c\r\nB = \"x\\n${A:-$C}\"\nC='a\\'\nb'\nD\nE: e",
         ];
         smoke::smoke(seeds, 2000, read);
     }

@@ -3,12 +3,16 @@
 //! Supported are `$NAME` and `${NAME}`; defaults if the variable is unset or empty (`${NAME:-default}`) or only if unset
 //! (`${NAME-default}`); errors in the same cases (`${NAME:?message}`, `${NAME?message}`); text if it is set
 //! (`${NAME:+text}`, `${NAME+text}`); and `$$` for a dollar sign. Keys are not changed.
+//!
+//! For Docker, braces end at the first `}`, and what follows the operator is plain text. For Compose it may have variables
+//! itself, and a dollar sign that starts no variable stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Number, Value};
 
 use crate::{
+    Dialect,
     budget::{Budget, Size},
     error::Cause,
 };
@@ -16,95 +20,163 @@ use crate::{
 /// Variables by name.
 pub type Environment = BTreeMap<String, String>;
 
-/// Replaces the variables in all values of a file. Variables are always text; where a number or a boolean is expected, the
-/// result is converted.
-pub(crate) fn file(
-    file: Map<String, Value>,
-    environment: &Environment,
-    budget: &mut Budget,
-) -> Result<Map<String, Value>, Cause> {
-    let mut path = Vec::new();
-    fields(file, environment, budget, &mut path)
+/// How deep variables may be nested.
+const MAX_DEPTH: usize = 16;
+
+/// What replacing has come across that users should know.
+#[derive(Debug, Default)]
+pub(crate) struct Noticed {
+    /// Variables without a value and without a default.
+    pub unset: BTreeSet<String>,
+    /// Whether Docker's rules have left a variable within braces as it is.
+    pub nested: bool,
 }
 
-fn fields(
-    map: Map<String, Value>,
-    environment: &Environment,
-    budget: &mut Budget,
-    path: &mut Vec<String>,
-) -> Result<Map<String, Value>, Cause> {
-    let mut made = Map::new();
-    for (key, value) in map {
-        path.push(key.clone());
-        made.insert(key, one(value, environment, budget, path)?);
-        path.pop();
+/// Replaces variables.
+pub(crate) struct Interpolator<'a> {
+    /// The first that has a variable counts.
+    pub environments: &'a [&'a Environment],
+    pub dialect: Dialect,
+    pub budget: &'a mut Budget,
+    pub noticed: &'a mut Noticed,
+}
+
+/// Why a text has no result.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Failed {
+    /// Its form is not valid.
+    Form,
+    /// A variable that is required has no value; a whole sentence.
+    Missing(String),
+    /// The result exceeds a limit; continues a sentence about the text.
+    Limit(String),
+}
+
+impl<'a> Interpolator<'a> {
+    /// Replaces the variables in all values of a file.
+    pub(crate) fn file(&mut self, file: &mut Map<String, Value>) -> Result<(), Cause> {
+        file.iter_mut().try_for_each(|(key, value)| self.value(value, &mut vec![key]))
     }
-    Ok(made)
-}
 
-fn one(
-    value: Value,
-    environment: &Environment,
-    budget: &mut Budget,
-    path: &mut Vec<String>,
-) -> Result<Value, Cause> {
-    match value {
-        Value::String(before) => {
-            let pieces = pieces(&before, environment).map_err(|template| {
-                let path = path.join(".");
-                Cause::Whole(format!(
-                    "invalid interpolation format for {path}: {template:?}; you may need to escape any $ with another $"
-                ))
-            })?;
-            let length = pieces.iter().fold(0, |sum: usize, piece| sum.saturating_add(piece.len()));
-            let growth = Size { values: 0, text: length.saturating_sub(before.len()) };
-            budget
-                .spend(growth)
-                .map_err(|what| Cause::at(path.join("."), format!("with its variables {what}")))?;
-            let after = pieces.concat();
-            if after == before { Ok(Value::String(before)) } else { cast(after, path) }
-        }
-        Value::Object(map) => Ok(Value::Object(fields(map, environment, budget, path)?)),
-        Value::Array(values) => {
-            let mut made = Vec::with_capacity(values.len());
-            for value in values {
-                path.push(ITEM.into());
-                made.push(one(value, environment, budget, path)?);
-                path.pop();
-            }
-            Ok(Value::Array(made))
-        }
-        other => Ok(other),
-    }
-}
-
-/// Replaces the variables in a text. The result comes in pieces, so that it can be measured before it is copied.
-///
-/// # Errors
-/// The message to show: the template if its form is not valid, or the variable that has no value.
-fn pieces<'a>(template: &'a str, environment: &'a Environment) -> Result<Vec<&'a str>, String> {
-    let mut made = Vec::new();
-    let mut rest = template;
-    while let Some(at) = rest.find('$') {
-        let (before, after) = rest.split_at(at);
-        made.push(before);
-        let after = after.strip_prefix('$').unwrap_or_default();
-        rest = if let Some(rest) = after.strip_prefix('$') {
-            made.push("$");
-            rest
-        } else if let Some(braced) = after.strip_prefix('{') {
-            let (inner, rest) = braced.split_once('}').ok_or(template)?;
-            made.push(substitute(inner, environment, template)?);
-            rest
-        } else {
-            let length = name_length(after);
-            let name = after.get(..length).filter(|name| !name.is_empty()).ok_or(template)?;
-            made.push(environment.get(name).map_or("", String::as_str));
-            after.get(length..).unwrap_or_default()
+    fn value<'v>(&mut self, value: &'v mut Value, path: &mut Vec<&'v str>) -> Result<(), Cause> {
+        let children: Vec<(&str, &mut Value)> = match value {
+            Value::Object(map) => map.iter_mut().map(|(key, value)| (key.as_str(), value)).collect(),
+            Value::Array(values) => values.iter_mut().map(|value| (ITEM, value)).collect(),
+            value => return self.scalar(value, path),
         };
+        for (key, child) in children {
+            path.push(key);
+            self.value(child, path)?;
+            path.pop();
+        }
+        Ok(())
     }
-    made.push(rest);
-    Ok(made)
+
+    fn scalar(&mut self, value: &mut Value, path: &[&str]) -> Result<(), Cause> {
+        let Some(before) = value.as_str().filter(|text| text.contains('$')) else { return Ok(()) };
+        let after = self.text(before).map_err(|failed| {
+            let path = path.join(".");
+            match failed {
+                Failed::Form => Cause::Whole(format!(
+                    "invalid interpolation format for {path}: {before:?}; you may need to escape any $ with another $"
+                )),
+                Failed::Missing(what) => Cause::Whole(format!("error while interpolating {path}: {what}")),
+                Failed::Limit(what) => Cause::at(path, format!("with its variables {what}")),
+            }
+        })?;
+        // For Compose, the schema converts all strings, with or without variables.
+        *value = if self.dialect == Dialect::Docker { cast(after, path)? } else { after.into() };
+        Ok(())
+    }
+
+    /// Replaces the variables in a text.
+    pub(crate) fn text(&mut self, template: &str) -> Result<String, Failed> {
+        // The result comes in pieces, so that it can be measured before it is copied.
+        let mut pieces = Vec::new();
+        self.pieces(template, 0, &mut pieces)?;
+        let length = pieces.iter().fold(0, |sum: usize, piece| sum.saturating_add(piece.len()));
+        let growth = Size { values: 0, text: length.saturating_sub(template.len()) };
+        self.budget.spend(growth).map_err(Failed::Limit)?;
+        Ok(pieces.concat())
+    }
+
+    fn pieces<'t>(&mut self, template: &'t str, depth: usize, made: &mut Vec<&'t str>) -> Result<(), Failed>
+    where
+        'a: 't,
+    {
+        if depth > MAX_DEPTH {
+            return Err(Failed::Limit(format!("is nested more than {MAX_DEPTH} levels deep")));
+        }
+        let mut rest = template;
+        while let Some((before, after)) = rest.split_once('$') {
+            made.push(before);
+            let (inner, next) = match after.strip_prefix('{') {
+                Some(braced) => self.within_braces(braced).ok_or(Failed::Form)?,
+                None => after.split_at(name_length(after)),
+            };
+            rest = next;
+            if after.starts_with('{') || !inner.is_empty() {
+                self.substitute(inner, depth, made)?;
+            } else if after.starts_with('$') || self.dialect == Dialect::Compose {
+                made.push("$");
+                rest = after.strip_prefix('$').unwrap_or(after);
+            } else {
+                return Err(Failed::Form);
+            }
+        }
+        made.push(rest);
+        Ok(())
+    }
+
+    /// Splits at the brace that closes one before the text.
+    fn within_braces<'t>(&self, text: &'t str) -> Option<(&'t str, &'t str)> {
+        let mut open = 1_usize;
+        let end = text.bytes().position(|byte| {
+            match byte {
+                b'{' if self.dialect == Dialect::Compose => open += 1,
+                b'}' => open -= 1,
+                _ => {}
+            }
+            open == 0
+        })?;
+        Some((text.get(..end)?, text.get(end + 1..)?))
+    }
+
+    /// Evaluates a name, with its operator if it has one.
+    fn substitute<'t>(&mut self, inner: &'t str, depth: usize, made: &mut Vec<&'t str>) -> Result<(), Failed>
+    where
+        'a: 't,
+    {
+        let (name, operator) = inner.split_at(name_length(inner));
+        if name.is_empty() {
+            return Err(Failed::Form);
+        }
+        let value = self.environments.iter().find_map(|&variables| variables.get(name)).map(String::as_str);
+        if operator.is_empty() {
+            if value.is_none() {
+                self.noticed.unset.insert(name.to_owned());
+            }
+            made.extend(value);
+            return Ok(());
+        }
+        let (value, operator) = match operator.strip_prefix(':') {
+            Some(operator) => (value.filter(|value| !value.is_empty()), operator),
+            None => (value, operator),
+        };
+        let (operator, word) = operator.split_at_checked(1).ok_or(Failed::Form)?;
+        self.noticed.nested |= self.dialect == Dialect::Docker && word.contains('$');
+        match (operator, value) {
+            ("-" | "?", Some(value)) => made.push(value),
+            ("-", None) | ("+", Some(_)) if self.dialect == Dialect::Docker => made.push(word),
+            ("-", None) | ("+", Some(_)) => self.pieces(word, depth + 1, made)?,
+            ("+", None) => {}
+            ("?", None) => {
+                return Err(Failed::Missing(format!("required variable {name} is missing a value: {word}")));
+            }
+            _ => return Err(Failed::Form),
+        }
+        Ok(())
+    }
 }
 
 /// Length of the variable name at the start of the text; 0 if there is none.
@@ -113,31 +185,6 @@ fn name_length(text: &str) -> usize {
         return 0;
     }
     text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
-}
-
-/// Evaluates what is between the braces.
-fn substitute<'a>(inner: &'a str, environment: &'a Environment, template: &str) -> Result<&'a str, String> {
-    let (name, operator) = inner.split_at(name_length(inner));
-    if name.is_empty() {
-        return Err(template.to_owned());
-    }
-    let value = environment.get(name).map(String::as_str);
-    if operator.is_empty() {
-        return Ok(value.unwrap_or_default());
-    }
-    let (value, operator) = match operator.strip_prefix(':') {
-        Some(operator) => (value.filter(|value| !value.is_empty()), operator),
-        None => (value, operator),
-    };
-    let mut chars = operator.chars();
-    match (chars.next(), chars.as_str()) {
-        (Some('-'), default) => Ok(value.unwrap_or(default)),
-        (Some('+'), text) => Ok(value.map_or("", |_| text)),
-        (Some('?'), message) => {
-            value.ok_or_else(|| format!("required variable {name} is missing a value: {message}"))
-        }
-        _ => Err(template.to_owned()),
-    }
 }
 
 /// Stands for a list item in the paths below.
@@ -186,10 +233,20 @@ const CASTS: [(&str, Kind); 31] = [
     ("configs.*.external", Boolean),
 ];
 
-fn cast(text: String, path: &[String]) -> Result<Value, Cause> {
+/// The boolean that a string stands for.
+pub(crate) fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "y" | "yes" | "true" | "on" => Some(true),
+        "n" | "no" | "false" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Variables are always text; where a number or a boolean is expected, the result is converted.
+fn cast(text: String, path: &[&str]) -> Result<Value, Cause> {
     let fits = |pattern: &str| {
         let mut parts = pattern.split('.');
-        path.iter().all(|part| parts.next().is_some_and(|p| p == "*" || p == part)) && parts.next().is_none()
+        path.iter().all(|part| parts.next().is_some_and(|p| p == "*" || p == *part)) && parts.next().is_none()
     };
     let Some((_, kind)) = CASTS.iter().find(|(pattern, _)| fits(pattern)) else {
         return Ok(Value::String(text));
@@ -197,11 +254,7 @@ fn cast(text: String, path: &[String]) -> Result<Value, Cause> {
     let value = match kind {
         Integer => text.parse::<i64>().ok().map(|n| Value::Number(n.into())),
         Float => text.parse::<f64>().ok().and_then(Number::from_f64).map(Value::Number),
-        Boolean => match text.to_ascii_lowercase().as_str() {
-            "y" | "yes" | "true" | "on" => Some(Value::Bool(true)),
-            "n" | "no" | "false" | "off" => Some(Value::Bool(false)),
-            _ => None,
-        },
+        Boolean => boolean(&text).map(Value::Bool),
     };
     value.ok_or_else(|| {
         let what = match kind {
@@ -226,8 +279,13 @@ mod tests {
 
     use super::*;
 
-    fn text(template: &str, environment: &Environment) -> Result<String, String> {
-        pieces(template, environment).map(|pieces| pieces.concat())
+    fn with<T>(dialect: Dialect, work: impl FnOnce(&mut Interpolator<'_>) -> T) -> T {
+        let (budget, noticed) = (&mut Budget::default(), &mut Noticed::default());
+        work(&mut Interpolator { environments: &[&environment()], dialect, budget, noticed })
+    }
+
+    fn text(template: &str, dialect: Dialect) -> Result<String, Failed> {
+        with(dialect, |interpolator| interpolator.text(template))
     }
 
     fn environment() -> Environment {
@@ -260,20 +318,39 @@ mod tests {
             ("no variables", "no variables"),
             ("ä$A€", "ä1€"),
         ] {
-            assert_eq!(text(template, &environment()), Ok(want.into()), "{template}");
+            assert_eq!(text(template, Dialect::Docker), Ok(want.into()), "{template}");
+            assert_eq!(text(template, Dialect::Compose), Ok(want.into()), "{template}");
         }
         for bad in ["$", "a $", "${", "${A", "${}", "${1}", "$1", "${A b}", "${A:}", "${A:x}", "$-"] {
-            assert_eq!(text(bad, &environment()), Err(bad.into()), "{bad}");
+            assert_eq!(text(bad, Dialect::Docker), Err(Failed::Form), "{bad}");
         }
         assert_eq!(
-            text("${EMPTY:?give one}", &environment()),
-            Err("required variable EMPTY is missing a value: give one".into())
+            text("${EMPTY:?give one}", Dialect::Docker),
+            Err(Failed::Missing("required variable EMPTY is missing a value: give one".into()))
         );
     }
 
+    #[test]
+    fn variables_within_braces_are_replaced_only_for_compose() {
+        for (template, docker, compose) in [
+            ("${NONE:-${A}}", "${A}", "1"),
+            ("${A:-${NONE:?unused}}", "1}", "1"),
+            ("${NONE:-$A$$}", "$A$$", "1$"),
+            ("${A:+x${NONE:-${yes}}y}", "x${NONE:-${yes}y}", "xyesy"),
+            ("${NONE:-{a}b}", "{ab}", "{a}b"),
+        ] {
+            assert_eq!(text(template, Dialect::Docker), Ok(docker.into()));
+            assert_eq!(text(template, Dialect::Compose), Ok(compose.into()));
+        }
+        assert_eq!(text("$1 ^a$", Dialect::Compose), Ok("$1 ^a$".into()));
+        let deep = format!("{}{}", "${NONE:-".repeat(5000), "}".repeat(5000));
+        assert!(matches!(text(&deep, Dialect::Compose), Err(Failed::Limit(_))));
+    }
+
     fn through(value: Value) -> Result<Value, String> {
-        let map = value.as_object().cloned().unwrap();
-        file(map, &environment(), &mut Budget::default()).map(Value::Object).map_err(|e| e.to_string())
+        let mut map = value.as_object().cloned().unwrap();
+        with(Dialect::Docker, |interpolator| interpolator.file(&mut map)).map_err(|e| e.to_string())?;
+        Ok(map.into())
     }
 
     #[test]
@@ -301,12 +378,12 @@ mod tests {
     proptest! {
         #[test]
         fn any_template_is_filled_in_or_refused(template in "[${}A:?+ä-]{0,20}") {
-            let _ = text(&template, &environment());
+            let _ = (text(&template, Dialect::Docker), text(&template, Dialect::Compose));
         }
 
         #[test]
         fn doubled_dollars_bring_any_text_through(wanted in ".{0,40}") {
-            prop_assert_eq!(text(&wanted.replace('$', "$$"), &environment()), Ok(wanted));
+            prop_assert_eq!(text(&wanted.replace('$', "$$"), Dialect::Compose), Ok(wanted));
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Parses compose files as `docker stack deploy` does: versions 3.0 to 3.13, and files without a version. Pure: files that a
-//! compose file refers to (`env_file`) are read by a function of the caller.
+//! Parses compose files: as `docker stack deploy` does if it can read them, otherwise as the Compose specification says (see
+//! [`Dialect`]). Pure: files that a compose file refers to are read by a function of the caller.
 //!
-//! Each file goes through these steps; several files are then merged:
+//! [`reader`] takes each file through these steps:
 //!
-//! 1. [`yaml`]: parses the text, with limits. Options that are not allowed in stacks are refused ([`options`]).
+//! 1. [`yaml`]: parses the text, with limits.
 //! 2. [`interpolate`]: replaces `$VARIABLE`.
 //! 3. [`schema`] (with its [`tables`]): checks types, and whether the file's version has each field.
 //! 4. [`document`] (with [`shorthand`]): converts short forms and produces typed sections.
-//! 5. [`merge`]: merges the files. [`load`] runs all of these steps.
+//!
+//! [`load`] then [`merge`]s the files, and [`resolve`] adds what they refer to. For the specification, [`project`] follows
+//! `include`, `extends` and `profiles`, and [`lower`] says its keys for single containers in a swarm's terms.
 //!
 //! All steps draw on one `budget`, so that a short file cannot take much memory or time.
 //!
@@ -15,14 +17,19 @@
 
 mod budget;
 pub mod document;
+mod dotenv;
 pub mod emit;
 pub mod env_file;
 mod error;
 pub mod interpolate;
 pub mod load;
+mod lower;
 mod merge;
 pub mod options;
 mod port;
+mod project;
+mod reader;
+mod resolve;
 mod schema;
 mod shorthand;
 mod tables;
@@ -34,4 +41,4 @@ pub mod yaml;
 pub mod fuzzing;
 
 pub use error::{Cause, Error};
-pub use load::{Loaded, Settings, load};
+pub use load::{Dialect, Loaded, Settings, load};

@@ -1,12 +1,14 @@
-//! Merges several files as Docker's loader does, after they have been converted to their long form.
+//! Merges files, and services with those that they extend, after they have been converted to their long form.
 
-use serde_json::{Map, Value};
+use std::collections::HashSet;
 
-use crate::document::Compose;
+use serde_json::{Map, Value, json};
 
-/// Merges `more` into `base`. Services are merged field by field; networks, volumes, secrets and configs are replaced as a
-/// whole. Of the extensions at top level, only those of the first file are kept.
-pub(crate) fn over(base: Compose, more: Compose) -> Result<Compose, serde_json::Error> {
+use crate::{Dialect, document::Compose};
+
+/// Merges `more` into `base` as Docker does. Services are merged field by field; networks, volumes, secrets and configs are
+/// replaced as a whole. Of the extensions at top level, only those of the first file are kept.
+pub(crate) fn as_docker(base: Compose, more: Compose) -> Result<Compose, serde_json::Error> {
     let mut made = base;
     for (name, service) in more.services {
         let merged = match made.services.remove(&name) {
@@ -14,6 +16,7 @@ pub(crate) fn over(base: Compose, more: Compose) -> Result<Compose, serde_json::
             Some(before) => serde_json::from_value(service_over(
                 serde_json::to_value(before)?,
                 serde_json::to_value(service)?,
+                Dialect::Docker,
             ))?,
         };
         made.services.insert(name, merged);
@@ -25,38 +28,118 @@ pub(crate) fn over(base: Compose, more: Compose) -> Result<Compose, serde_json::
     Ok(made)
 }
 
-fn service_over(base: Value, more: Value) -> Value {
-    let (Value::Object(mut base), Value::Object(more)) = (base, more) else { return Value::Null };
-    for (key, value) in more {
-        let before = base.remove(&key);
-        let merged = match (key.as_str(), before) {
-            (_, None) => value,
-            ("command" | "entrypoint", Some(_)) => value,
-            ("ulimits", Some(before)) => replaced(before, value),
-            ("ports", Some(before)) => keyed(before, value, port_key),
-            ("secrets" | "configs", Some(before)) => keyed(before, value, |v| text(v, "source")),
-            ("volumes", Some(before)) => keyed(before, value, |v| text(v, "target")),
-            ("networks", Some(before)) => networks(before, value),
-            ("logging", Some(before)) => logging(before, value),
-            (_, Some(before)) => deep(before, value),
+/// Merges `more` into `base` as Compose does: all objects field by field.
+pub(crate) fn as_compose(base: Value, more: Value) -> Value {
+    by_key(base, more, |section, base, more| match section {
+        "services" => by_key(base, more, |_, base, more| service_over(base, more, Dialect::Compose)),
+        "secrets" | "configs" => by_key(base, more, |_, base, more| file_over(base, more)),
+        _ => deep(base, more),
+    })
+}
+
+/// Removes from `base` what `marks` has as false, zero or empty. The long form leaves such values out, so they would replace
+/// nothing.
+pub(crate) fn clear(base: &mut Value, marks: &Value) {
+    let Value::Object(marks) = marks else { return };
+    let is_cleared =
+        |key: &str| marks.get(key).is_some_and(|mark| *mark == false || *mark == 0 || *mark == "");
+    match base {
+        Value::Object(fields) => {
+            fields.retain(|key, _| !is_cleared(key));
+            for (key, value) in fields {
+                clear(value, marks.get(key).unwrap_or(&Value::Null));
+            }
+        }
+        // The short form of `depends_on`.
+        Value::Array(names) => names.retain(|name| !name.as_str().is_some_and(is_cleared)),
+        _ => {}
+    }
+}
+
+/// Merges two mappings; `both` merges the values of a key that both have.
+fn by_key(base: Value, more: Value, both: impl Fn(&str, Value, Value) -> Value) -> Value {
+    let mut base = object(base);
+    for (key, value) in object(more) {
+        let merged = match base.remove(&key) {
+            Some(before) => both(&key, before, value),
+            None => value,
         };
         base.insert(key, merged);
     }
     Value::Object(base)
 }
 
+/// A secret or config has one source, the later one.
+fn file_over(base: Value, more: Value) -> Value {
+    const SOURCES: [&str; 4] = ["file", "content", "environment", "external"];
+    let mut base = object(base);
+    if SOURCES.iter().any(|key| more.get(key).is_some()) {
+        base.retain(|key, _| !SOURCES.contains(&key.as_str()));
+    }
+    deep(base.into(), more)
+}
+
+/// Merges two services.
+pub(crate) fn service_over(base: Value, more: Value, dialect: Dialect) -> Value {
+    by_key(base, more, |key, before, value| match dialect {
+        Dialect::Docker => dockers_field(key, before, value),
+        Dialect::Compose => composes_field(key, before, value),
+    })
+}
+
+fn composes_field(key: &str, before: Value, value: Value) -> Value {
+    let target = |v: &Value| text(v, if v.get("target").is_some() { "target" } else { "source" });
+    // Without the target: a swarm cannot publish a port twice.
+    let port = |v: &Value| {
+        format!("{} {} {}", port_key(v), text(v, "protocol").replace("tcp", ""), text(v, "host_ip"))
+    };
+    match key {
+        "healthcheck" => replaced(before, value),
+        "depends_on" => replaced(long_dependencies(before), long_dependencies(value)),
+        "ports" => keyed(before, value, port),
+        "secrets" | "configs" => keyed(before, value, target),
+        "networks" => without_repeats(deep(before, value)),
+        "command" | "entrypoint" => value,
+        // The last of them counts, so its place matters.
+        "env_file" | "label_file" | "devices" => deep(before, value),
+        _ => without_repeats(dockers_field(key, before, value)),
+    }
+}
+
+fn long_dependencies(value: Value) -> Value {
+    let Value::Array(names) = value else { return value };
+    names.iter().filter_map(Value::as_str).map(|name| (name, json!({}))).collect()
+}
+
+fn without_repeats(value: Value) -> Value {
+    match value {
+        Value::Object(map) => map.into_iter().map(|(key, value)| (key, without_repeats(value))).collect(),
+        Value::Array(items) => {
+            let mut seen = HashSet::new();
+            items.iter().filter(|item| seen.insert(*item)).cloned().collect()
+        }
+        value => value,
+    }
+}
+
+fn dockers_field(key: &str, before: Value, value: Value) -> Value {
+    match key {
+        "command" | "entrypoint" => value,
+        "ulimits" => replaced(before, value),
+        "ports" => keyed(before, value, port_key),
+        "secrets" | "configs" => keyed(before, value, |v| text(v, "source")),
+        "volumes" => keyed(before, value, |v| text(v, "target")),
+        "networks" => networks(before, value),
+        "logging" => logging(before, value),
+        _ => deep(before, value),
+    }
+}
+
 /// Merges mappings by key and appends lists. Any other value is replaced, unless the new one is empty.
 fn deep(base: Value, more: Value) -> Value {
     match (base, more) {
-        (Value::Object(mut base), Value::Object(more)) => {
-            for (key, value) in more {
-                let merged = match base.remove(&key) {
-                    Some(before) => deep(before, value),
-                    None => value,
-                };
-                base.insert(key, merged);
-            }
-            Value::Object(base)
+        (base @ Value::Object(_), more @ Value::Object(_)) => {
+            by_key(base, more, |_, base, more| deep(base, more))
         }
         (Value::Array(mut base), Value::Array(more)) => {
             base.extend(more);

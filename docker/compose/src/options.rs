@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use crate::error::{Cause, Listed};
+use crate::{
+    Dialect,
+    document::Compose,
+    error::{Cause, Listed},
+};
 
-/// Options that stacks ignore; Docker's list.
-const UNSUPPORTED: [&str; 16] = [
+/// Options that stacks ignore, in Docker too.
+const UNSUPPORTED: [&str; 14] = [
     "build",
     "cgroup_parent",
     "cgroupns_mode",
-    "devices",
     "domainname",
     "external_links",
     "ipc",
@@ -19,7 +22,6 @@ const UNSUPPORTED: [&str; 16] = [
     "mac_address",
     "network_mode",
     "pid",
-    "privileged",
     "restart",
     "security_opt",
     "shm_size",
@@ -35,17 +37,13 @@ const DEPRECATED: [(&str, &str); 2] = [
     ),
 ];
 
-/// Replaces Docker's advice for the resource limits of old files.
-const LIMITS: &str = "Set resource limits using deploy.resources";
-
-/// Options that are not allowed, and what to do instead.
-const FORBIDDEN: [(&str, &str); 8] = [
-    ("cpu_quota", LIMITS),
-    ("cpu_shares", LIMITS),
-    ("cpuset", LIMITS),
-    ("extends", "Support for `extends` is not implemented yet."),
-    ("mem_limit", LIMITS),
-    ("memswap_limit", LIMITS),
+/// Options that would give a wrong result if they were ignored, and what to do instead.
+const FORBIDDEN: [(&str, &str); 7] = [
+    ("models", "Run the model's server as a service, and put its address into `environment`."),
+    ("post_start", "Run the command from the entrypoint, or as a job that depends on this service."),
+    ("pre_stop", "Run the command when the container gets its `stop_signal`."),
+    ("provider", "Create what it provides before the deployment, and put its address into `environment`."),
+    ("use_api_socket", "Mount the daemon's socket using `volumes`."),
     (
         "volume_driver",
         "Instead of setting the volume driver on the service, define a volume using the top-level `volumes` option and specify the driver there.",
@@ -64,9 +62,16 @@ pub struct LeftOut {
 }
 
 impl LeftOut {
-    /// Adds those of another file.
-    pub(crate) fn add(&mut self, file: &Map<String, Value>) {
-        self.unsupported.extend(UNSUPPORTED.into_iter().filter(|name| has(file, name)));
+    /// Adds those of another file, and those that were already taken out of it.
+    pub(crate) fn add(
+        &mut self,
+        file: &Map<String, Value>,
+        dialect: Dialect,
+        ignored: BTreeSet<&'static str>,
+    ) {
+        let applies = |name: &str| dialect == Dialect::Compose && name == "restart";
+        self.unsupported.extend(UNSUPPORTED.into_iter().filter(|name| has(file, name) && !applies(name)));
+        self.unsupported.extend(ignored);
         self.deprecated.extend(DEPRECATED.into_iter().filter(|(name, _)| has(file, name)));
     }
 
@@ -85,14 +90,19 @@ impl LeftOut {
     }
 }
 
-fn has(file: &Map<String, Value>, option: &str) -> bool {
+/// Whether a service of the file has the option.
+pub(crate) fn has(file: &Map<String, Value>, option: &str) -> bool {
     let services = file.get("services").and_then(Value::as_object);
     services.into_iter().flatten().any(|(_, service)| service.get(option).is_some())
 }
 
 /// Refuses options that are not allowed in stacks.
-pub(crate) fn refuse_forbidden(file: &Map<String, Value>) -> Result<(), Cause> {
-    let found: Vec<_> = FORBIDDEN.into_iter().filter(|(name, _)| has(file, name)).collect();
+pub(crate) fn refuse_forbidden(compose: &Compose) -> Result<(), Cause> {
+    let is_set = |name: &str| {
+        let mut values = compose.services.values().filter_map(|service| service.extensions.get(name));
+        values.any(|value| *value != false)
+    };
+    let found: Vec<_> = FORBIDDEN.into_iter().filter(|(name, _)| is_set(name)).collect();
     if found.is_empty() { Ok(()) } else { Err(Cause::Forbidden(found)) }
 }
 
@@ -108,7 +118,7 @@ mod tests {
     fn dockers_words() {
         let file = json!({"services": {"a": {"build": ".", "container_name": "x"}, "b": {"links": [], "build": {}}}});
         let mut left = LeftOut::default();
-        left.add(file.as_object().unwrap());
+        left.add(file.as_object().unwrap(), Dialect::Docker, BTreeSet::new());
         assert_eq!(
             left.warnings(),
             [
@@ -117,16 +127,5 @@ mod tests {
             ]
         );
         assert!(LeftOut::default().warnings().is_empty());
-    }
-
-    #[test]
-    fn what_no_stack_can_have() {
-        let file = json!({"services": {"a": {"extends": {"service": "b"}, "cpuset": "0"}}});
-        assert_eq!(
-            refuse_forbidden(file.as_object().unwrap()).unwrap_err().to_string(),
-            "compose file contains unsupported options:\n\ncpuset: Set resource limits using deploy.resources\n\n\
-             extends: Support for `extends` is not implemented yet.\n"
-        );
-        assert_eq!(refuse_forbidden(json!({"services": 5}).as_object().unwrap()), Ok(()));
     }
 }

@@ -41,6 +41,7 @@ pub(crate) fn short(text: &str) -> Result<(impl ExactSizeIterator<Item = Port> +
         target: last.min(first + k),
         published: to.min(from + k),
         protocol: protocol.clone(),
+        ..Port::default()
     };
     Ok(((0..(last - first).max(to - from) + 1).map(port), has_address))
 }

@@ -1,19 +1,26 @@
 //! Checks the types of all values in a file. The rules are in [`crate::tables`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use serde_json::{Map, Value};
 
-use crate::{error::Cause, port, tables, yaml::number_text};
+use crate::{error::Cause, interpolate, port, tables, yaml::number_text};
 
 /// The version of a file that does not name one: the latest.
 pub(crate) const NEWEST: u8 = 13;
+
+/// Stands for the Compose specification, which has no versions and knows all keys.
+pub(crate) const SPEC: u8 = NEWEST + 1;
 
 /// The type of a value.
 #[derive(Debug)]
 pub(crate) enum Shape {
     /// Any value.
     Anything,
+    /// Any value, of a key that has no meaning in a swarm.
+    Ignored,
+    /// A type that only the specification allows here.
+    Newer(&'static Shape),
     /// Null.
     Null,
     /// A string.
@@ -26,6 +33,8 @@ pub(crate) enum Shape {
     Integer,
     /// A number.
     Number,
+    /// A number that is a file's permissions.
+    Mode,
     /// A boolean.
     Boolean,
     /// One of these words.
@@ -92,14 +101,25 @@ pub(crate) fn version(file: &Map<String, Value>) -> Result<(String, u8), Cause> 
     }
 }
 
-/// Checks a file against the rules of its version.
-pub(crate) fn check(file: &Map<String, Value>, version: u8) -> Result<(), Cause> {
-    let mut path = Vec::new();
-    Check { version }.fields(&tables::FILE, file, &mut path)
+/// The keys that [`check`] has taken out of a file.
+#[derive(Debug, Default)]
+pub(crate) struct Dropped {
+    /// Those without a meaning in a swarm.
+    pub ignored: BTreeSet<&'static str>,
+    /// Those of the specification that the file's version allows, but does not know.
+    pub newer: BTreeSet<&'static str>,
+}
+
+/// Checks a file against the rules of its version. For [`SPEC`], strings become numbers and booleans where those are expected.
+pub(crate) fn check(file: &mut Map<String, Value>, version: u8) -> Result<Dropped, Cause> {
+    let mut check = Check { version, dropped: Dropped::default() };
+    check.fields(&tables::FILE, file, &mut Vec::new())?;
+    Ok(check.dropped)
 }
 
 struct Check {
     version: u8,
+    dropped: Dropped,
 }
 
 fn joined(path: &[String]) -> String {
@@ -118,14 +138,14 @@ impl Shape {
     /// The name of this type in error messages.
     fn words(&self) -> &'static str {
         match self {
-            Self::Anything => "value",
+            Self::Anything | Self::Ignored => "value",
             Self::Null => "null",
             Self::Text | Self::Duration | Self::Word(_) => "string",
             Self::Ports => "number, string",
             Self::Integer => "integer",
-            Self::Number => "number",
+            Self::Number | Self::Mode => "number",
             Self::Boolean => "boolean",
-            Self::OneOf(_) => "",
+            Self::OneOf(_) | Self::Newer(_) => "",
             Self::List(_) | Self::Set(_) => "list",
             Self::Mapping(_) | Self::Named(_) | Self::Fields(_) => "mapping",
         }
@@ -134,46 +154,67 @@ impl Shape {
     /// Whether the value has this type; its content is checked later.
     fn has_type_of(&self, value: &Value) -> bool {
         match self {
-            Self::Anything => true,
+            Self::Anything | Self::Ignored => true,
             Self::Null => value.is_null(),
             Self::Text | Self::Duration | Self::Word(_) => value.is_string(),
             Self::Ports => value.is_string() || value.is_number(),
             Self::Integer => value.as_number().is_some_and(is_whole),
-            Self::Number => value.is_number(),
+            Self::Number | Self::Mode => value.is_number(),
             Self::Boolean => value.is_boolean(),
-            Self::OneOf(shapes) => shapes.iter().any(|shape| shape.has_type_of(value)),
+            Self::OneOf(_) | Self::Newer(_) => false,
             Self::List(_) | Self::Set(_) => value.is_array(),
             Self::Mapping(_) | Self::Named(_) | Self::Fields(_) => value.is_object(),
         }
     }
 
-    /// The error message that names the expected type.
-    fn expected(&self) -> String {
-        let names: Vec<&str> = match self {
-            Self::OneOf(shapes) => shapes.iter().map(Shape::words).collect(),
-            shape => vec![shape.words()],
-        };
-        match names.split_last() {
-            Some((last, [])) => {
-                let article = if last.starts_with('i') { "an" } else { "a" };
-                format!("must be {article} {last}")
+    /// The single types that it allows in a version.
+    fn alternatives(&self, version: u8) -> Vec<&Self> {
+        match self {
+            Self::OneOf(shapes) => shapes.iter().flat_map(|shape| shape.alternatives(version)).collect(),
+            Self::Newer(shape) if version == SPEC => shape.alternatives(version),
+            Self::Newer(_) => Vec::new(),
+            shape => vec![shape],
+        }
+    }
+
+    /// The value of this type that a string stands for.
+    fn parse(&self, text: &str) -> Option<Value> {
+        let integer = || text.parse::<i64>().ok().map(Value::from);
+        match self {
+            Self::Integer => integer(),
+            Self::Number => {
+                integer().or_else(|| serde_json::Number::from_f64(text.parse().ok()?).map(Value::from))
             }
-            Some((last, others)) => format!("must be a {} or {last}", others.join(", ")),
-            None => "is not allowed".into(),
+            Self::Mode => u32::from_str_radix(text.trim_start_matches("0o"), 8).ok().map(Value::from),
+            Self::Boolean => interpolate::boolean(text).map(Value::from),
+            _ => None,
         }
     }
 }
 
-impl Check {
-    fn value(&self, shape: &Shape, value: &Value, path: &mut Vec<String>) -> Result<(), Cause> {
-        if !shape.has_type_of(value) {
-            return Err(Cause::at(joined(path), shape.expected()));
+/// The error message that names the expected types.
+fn expected(shapes: &[&Shape]) -> String {
+    let names: Vec<&str> = shapes.iter().map(|shape| shape.words()).collect();
+    match names.split_last() {
+        Some((last, [])) => {
+            let article = if last.starts_with('i') { "an" } else { "a" };
+            format!("must be {article} {last}")
         }
+        Some((last, others)) => format!("must be a {} or {last}", others.join(", ")),
+        None => "is not allowed".into(),
+    }
+}
+
+impl Check {
+    fn value(&mut self, shape: &Shape, value: &mut Value, path: &mut Vec<String>) -> Result<(), Cause> {
+        let shapes = shape.alternatives(self.version);
+        let Some(shape) = shapes.iter().copied().find(|shape| shape.has_type_of(value)) else {
+            let text = value.as_str().filter(|_| self.version == SPEC);
+            let parsed = text.and_then(|text| shapes.iter().find_map(|shape| shape.parse(text)));
+            *value = parsed.ok_or_else(|| Cause::at(joined(path), expected(&shapes)))?;
+            return Ok(());
+        };
         match (shape, value) {
-            (Shape::OneOf(shapes), value) => match shapes.iter().find(|shape| shape.has_type_of(value)) {
-                Some(shape) => self.value(shape, value, path),
-                None => Ok(()),
-            },
             (Shape::Duration, Value::String(text)) => proto::parse::duration::nanos(text)
                 .map(drop)
                 .map_err(|what| Cause::at(joined(path), format!("does not match format 'duration': {what}"))),
@@ -210,8 +251,8 @@ impl Check {
         }
     }
 
-    fn items(&self, shape: &Shape, items: &[Value], path: &mut Vec<String>) -> Result<(), Cause> {
-        for (k, item) in items.iter().enumerate() {
+    fn items(&mut self, shape: &Shape, items: &mut [Value], path: &mut Vec<String>) -> Result<(), Cause> {
+        for (k, item) in items.iter_mut().enumerate() {
             path.push(k.to_string());
             self.value(shape, item, path)?;
             path.pop();
@@ -220,9 +261,9 @@ impl Check {
     }
 
     fn members(
-        &self,
+        &mut self,
         shape: &Shape,
-        fields: &Map<String, Value>,
+        fields: &mut Map<String, Value>,
         path: &mut Vec<String>,
         is_allowed: fn(&str) -> bool,
     ) -> Result<(), Cause> {
@@ -241,34 +282,38 @@ impl Check {
     }
 
     fn fields(
-        &self,
+        &mut self,
         known: &Fields,
-        fields: &Map<String, Value>,
+        fields: &mut Map<String, Value>,
         path: &mut Vec<String>,
     ) -> Result<(), Cause> {
-        for (key, value) in fields {
+        let mut dropped = Vec::new();
+        for (key, value) in fields.iter_mut() {
             let field = known.known.iter().find(|field| field.name == key);
+            let is_open = known.open <= self.version;
             match field {
+                Some(Field { name, shape: Shape::Ignored, .. }) if self.version == SPEC || is_open => {
+                    self.dropped.ignored.insert(name);
+                    dropped.push(*name);
+                }
                 Some(field) if field.since <= self.version => {
                     path.push(key.clone());
                     self.value(&field.shape, value, path)?;
                     path.pop();
                 }
-                _ if known.open <= self.version => {}
-                _ if key.starts_with("x-") && known.extensions <= self.version => {}
-                Some(field) => {
-                    let (since, version) = (field.since, self.version);
-                    let what = format!(
-                        "Additional property {key} is not allowed in version 3.{version}: it is known since 3.{since}"
-                    );
-                    return Err(Cause::at(joined(path), what));
+                Some(Field { name, since: SPEC, .. }) if is_open => {
+                    self.dropped.newer.insert(name);
+                    dropped.push(*name);
                 }
-                None => {
+                _ if is_open => {}
+                _ if key.starts_with("x-") && (known.extensions <= self.version || self.version == SPEC) => {}
+                _ => {
                     let what = format!("Additional property {key} is not allowed");
                     return Err(Cause::at(joined(path), what));
                 }
             }
         }
+        fields.retain(|key, _| !dropped.contains(&key.as_str()));
         match known.required.iter().find(|name| !fields.contains_key(**name)) {
             Some(name) => Err(Cause::at(joined(path), format!("{name} is required"))),
             None => Ok(()),
@@ -284,9 +329,11 @@ mod tests {
     use crate::yaml;
 
     fn checked(text: &str) -> Result<(), String> {
-        let file = yaml::read(text, &mut Default::default()).map_err(|e| e.to_string())?;
+        let mut file = yaml::read(text, crate::Dialect::Docker, &mut Default::default())
+            .map_err(|e| e.to_string())?
+            .fields;
         let (_, minor) = version(&file).map_err(|e| e.to_string())?;
-        check(&file, minor).map_err(|e| e.to_string())
+        check(&mut file, minor).map(drop).map_err(|e| e.to_string())
     }
 
     fn service(version: &str, body: &str) -> Result<(), String> {
@@ -335,7 +382,8 @@ mod tests {
         assert_eq!(service("3.8", "deploy: {placement: {max_replicas_per_node: 1}}"), Ok(()));
         assert_eq!(
             service("3.7", "deploy: {placement: {max_replicas_per_node: 1}}"),
-            Err("services.web.deploy.placement Additional property max_replicas_per_node is not allowed in version 3.7: it is known since 3.8".into())
+            Err("services.web.deploy.placement Additional property max_replicas_per_node is not allowed"
+                .into())
         );
         assert_eq!(service("3.0", "deploy: {replicas: 2}, healthcheck: {test: x}"), Ok(()));
         assert!(service("3.2", "configs: [a]").is_err());

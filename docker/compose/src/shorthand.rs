@@ -7,7 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::{Value, json};
 
 use crate::{
-    document::{External, FileReference, Port, ServiceNetwork, ServiceVolume, Texts},
+    document::{
+        EnvFile, Extends, External, FileReference, Include, Port, ServiceNetwork, ServiceVolume, Texts,
+    },
     port, volume,
     yaml::number_text,
 };
@@ -100,6 +102,20 @@ fn items<T>(value: Value, mut one: impl FnMut(Value) -> Result<T, String>) -> Re
     }
 }
 
+/// The items of a list, or a single value.
+fn one_or_more(value: Value) -> Vec<Value> {
+    match value {
+        Value::Null => Vec::new(),
+        Value::Array(values) => values,
+        value => vec![value],
+    }
+}
+
+/// A mapping, or a string that is short for one with only this key.
+fn short_for<T: serde::de::DeserializeOwned>(key: &str, value: Value) -> Result<T, String> {
+    typed(if value.is_string() { json!({ key: value }) } else { value })
+}
+
 /// The default value for null.
 pub(crate) fn or_default<'de, D, T>(from: D) -> Result<T, D::Error>
 where
@@ -189,8 +205,10 @@ pub(crate) fn hosts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D
     };
     read(from, |value| match value {
         Value::Object(map) => {
-            let one = |(name, addr): (String, Value)| Ok(host(&name, &text(addr)?));
-            map.into_iter().filter(|(_, addr)| !addr.is_null()).map(one).collect()
+            let addresses = |(name, value): (String, Value)| {
+                one_or_more(value).into_iter().map(move |addr| Ok(host(&name, &text(addr)?)))
+            };
+            map.into_iter().flat_map(addresses).collect()
         }
         value => {
             let one = |value: Value| {
@@ -217,11 +235,48 @@ pub(crate) fn build<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Value>,
 
 /// Names of configs or secrets, or mappings with more options.
 pub(crate) fn file_references<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<FileReference>, D::Error> {
-    let one = |value: Value| match value {
-        Value::String(source) => Ok(FileReference { source, ..FileReference::default() }),
-        value => typed(value),
+    read(from, |value| items(value, |value| short_for("source", value)))
+}
+
+/// Paths, or mappings with more options.
+pub(crate) fn includes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Include>, D::Error> {
+    read(from, |value| items(value, |value| short_for("path", value)))
+}
+
+/// The name of a service, or a mapping that also has its file.
+pub(crate) fn extends<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Extends>, D::Error> {
+    read(from, |value| short_for("service", value))
+}
+
+/// One file or several.
+pub(crate) fn env_files<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<EnvFile>, D::Error> {
+    read(from, |value| one_or_more(value).into_iter().map(typed).collect())
+}
+
+/// Devices in short or long form, as the short one.
+pub(crate) fn devices<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let one = |value: Value| {
+        let member = |key: &str| value.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
+        Ok(match (member("source"), member("target"), member("permissions")) {
+            (None, ..) => return text(value),
+            (Some(source), None, None) => source.to_owned(),
+            (Some(source), Some(target), None) => format!("{source}:{target}"),
+            (Some(source), target, Some(allowed)) => {
+                format!("{source}:{}:{allowed}", target.unwrap_or(source))
+            }
+        })
     };
     read(from, |value| items(value, one))
+}
+
+/// A number of bytes, with or without a unit.
+pub(crate) fn size<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    read(from, |value| value.as_u64().map_or_else(|| proto::parse::size::bytes(&text(value.clone())?), Ok))
+}
+
+/// The same, or -1 for no limit.
+pub(crate) fn limit<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+    read(from, |value| if value == -1 || value == "-1" { Ok(Bytes(0)) } else { typed(value) })
 }
 
 /// Names of networks, or a mapping with options for each.

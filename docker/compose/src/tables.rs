@@ -1,10 +1,10 @@
 //! The keys of compose files: the version since which each exists, and the type of its value.
 
 use crate::schema::{
-    Field, Fields, NEVER,
+    Field, Fields, NEVER, SPEC,
     Shape::{
-        self, Anything, Boolean, Duration, Integer, List, Mapping, Named, Null, Number, OneOf, Ports, Set,
-        Text, Word,
+        self, Anything, Boolean, Duration, Ignored, Integer, List, Mapping, Mode, Named, Newer, Null, Number,
+        OneOf, Ports, Set, Text, Word,
     },
 };
 
@@ -14,6 +14,16 @@ const fn since(minor: u8, name: &'static str, shape: Shape) -> Field {
 
 const fn key(name: &'static str, shape: Shape) -> Field {
     since(0, name, shape)
+}
+
+/// A key that only the Compose specification has.
+const fn newer(name: &'static str, shape: Shape) -> Field {
+    since(SPEC, name, shape)
+}
+
+/// The same, without a meaning in a swarm.
+const fn ignored(name: &'static str) -> Field {
+    newer(name, Ignored)
 }
 
 /// A mapping without other keys.
@@ -33,15 +43,19 @@ const fn extensible(known: &'static [Field]) -> Fields {
 
 const TEXTS: Shape = Set(&Text);
 const TEXT_OR_LIST: Shape = OneOf(&[Text, TEXTS]);
-const COMMAND: Shape = OneOf(&[Text, List(&Text)]);
+const COMMAND: Shape = OneOf(&[Text, List(&Text), Newer(&Null)]);
+const AMOUNT: Shape = OneOf(&[Text, Newer(&Number)]);
 const SCALAR: Shape = OneOf(&[Text, Number]);
-const LIST_OR_MAP: Shape = OneOf(&[Mapping(&OneOf(&[Text, Number, Null])), TEXTS]);
+const LIST_OR_MAP: Shape = OneOf(&[Mapping(&OneOf(&[Text, Number, Newer(&Boolean), Null])), TEXTS]);
 const OPTIONS: Shape = Mapping(&SCALAR);
 
 /// The whole file.
 pub(crate) static FILE: Fields = Fields {
     known: &[
         key("version", Text),
+        newer("name", Text),
+        newer("include", List(&OneOf(&[Text, Shape::Fields(&INCLUDE)]))),
+        ignored("models"),
         key("services", Named(&Shape::Fields(&SERVICE))),
         key("networks", Named(&OneOf(&[Shape::Fields(&NETWORK), Null]))),
         key("volumes", Named(&OneOf(&[Shape::Fields(&VOLUME), Null]))),
@@ -64,17 +78,17 @@ static SERVICE: Fields = extensible(&[
     since(3, "configs", List(&OneOf(&[Text, Shape::Fields(&FILE_REFERENCE)]))),
     key("container_name", Text),
     since(3, "credential_spec", Shape::Fields(&CREDENTIAL_SPEC)),
-    key("depends_on", TEXTS),
-    key("devices", TEXTS),
+    key("depends_on", OneOf(&[TEXTS, Newer(&Named(&Shape::Fields(&DEPENDENCY)))])),
+    key("devices", Set(&OneOf(&[Text, Newer(&Shape::Fields(&DEVICE))]))),
     key("dns", TEXT_OR_LIST),
     key("dns_search", TEXT_OR_LIST),
     key("domainname", Text),
     key("entrypoint", COMMAND),
-    key("env_file", TEXT_OR_LIST),
+    key("env_file", OneOf(&[Text, Set(&OneOf(&[Text, Newer(&Shape::Fields(&ENV_FILE))]))])),
     key("environment", LIST_OR_MAP),
     key("expose", Set(&SCALAR)),
     key("external_links", TEXTS),
-    key("extra_hosts", LIST_OR_MAP),
+    key("extra_hosts", OneOf(&[Mapping(&OneOf(&[Text, Number, Newer(&TEXTS), Null])), TEXTS])),
     key("healthcheck", Shape::Fields(&HEALTHCHECK)),
     key("hostname", Text),
     key("image", Text),
@@ -107,7 +121,73 @@ static SERVICE: Fields = extensible(&[
     key("userns_mode", Text),
     key("volumes", Set(&OneOf(&[Text, Shape::Fields(&SERVICE_VOLUME)]))),
     key("working_dir", Text),
+    newer("cpus", SCALAR),
+    newer("dns_opt", TEXTS),
+    newer("extends", OneOf(&[Text, Shape::Fields(&EXTENDS)])),
+    newer("group_add", Set(&SCALAR)),
+    newer("label_file", TEXT_OR_LIST),
+    newer("mem_limit", SCALAR),
+    newer("mem_reservation", SCALAR),
+    newer("pids_limit", Integer),
+    newer("profiles", TEXTS),
+    newer("scale", Integer),
+    ignored("annotations"),
+    ignored("attach"),
+    ignored("blkio_config"),
+    ignored("cgroup"),
+    ignored("cpu_count"),
+    ignored("cpu_percent"),
+    ignored("cpu_period"),
+    ignored("cpu_quota"),
+    ignored("cpu_rt_period"),
+    ignored("cpu_rt_runtime"),
+    ignored("cpu_shares"),
+    ignored("cpuset"),
+    ignored("develop"),
+    ignored("device_cgroup_rules"),
+    ignored("gpus"),
+    ignored("mem_swappiness"),
+    ignored("memswap_limit"),
+    ignored("oom_kill_disable"),
+    ignored("platform"),
+    ignored("pull_policy"),
+    ignored("pull_refresh_after"),
+    ignored("runtime"),
+    ignored("storage_opt"),
+    ignored("uts"),
+    // `options` refuses these, if the service is deployed.
+    newer("models", Anything),
+    newer("post_start", Anything),
+    newer("pre_stop", Anything),
+    newer("provider", Anything),
+    newer("use_api_socket", Anything),
+    newer("volume_driver", Anything),
+    newer("volumes_from", Anything),
 ]);
+
+static INCLUDE: Fields = Fields {
+    required: &["path"],
+    ..closed(&[key("path", TEXT_OR_LIST), key("env_file", TEXT_OR_LIST), key("project_directory", Text)])
+};
+
+static EXTENDS: Fields =
+    Fields { required: &["service"], ..closed(&[key("service", Text), key("file", Text)]) };
+
+static DEPENDENCY: Fields = closed(&[
+    key("condition", Word(&["service_started", "service_healthy", "service_completed_successfully"])),
+    key("required", Boolean),
+    key("restart", Boolean),
+]);
+
+static DEVICE: Fields = Fields {
+    required: &["source"],
+    ..closed(&[key("source", Text), key("target", Text), key("permissions", Text)])
+};
+
+static ENV_FILE: Fields = Fields {
+    required: &["path"],
+    ..closed(&[key("path", Text), key("required", Boolean), key("format", Word(&["raw"]))])
+};
 
 static BUILD: Fields = Fields {
     known: &[
@@ -126,13 +206,8 @@ static BUILD: Fields = Fields {
     open: 11,
 };
 
-static FILE_REFERENCE: Fields = open(&[
-    key("source", Text),
-    key("target", Text),
-    key("uid", Text),
-    key("gid", Text),
-    key("mode", Number),
-]);
+static FILE_REFERENCE: Fields =
+    open(&[key("source", Text), key("target", Text), key("uid", Text), key("gid", Text), key("mode", Mode)]);
 
 static CREDENTIAL_SPEC: Fields =
     closed(&[since(8, "config", Text), key("file", Text), key("registry", Text)]);
@@ -155,10 +230,22 @@ static SERVICE_NETWORK: Fields = closed(&[
     since(13, "driver_opts", OPTIONS),
     key("ipv4_address", Text),
     key("ipv6_address", Text),
+    ignored("gw_priority"),
+    ignored("interface_name"),
+    ignored("link_local_ips"),
+    ignored("mac_address"),
+    ignored("priority"),
 ]);
 
-static PORT: Fields =
-    closed(&[key("mode", Text), key("target", Integer), key("published", Integer), key("protocol", Text)]);
+static PORT: Fields = closed(&[
+    key("mode", Text),
+    key("target", Integer),
+    key("published", Integer),
+    key("protocol", Text),
+    newer("name", Text),
+    newer("host_ip", Text),
+    ignored("app_protocol"),
+]);
 
 static ULIMIT: Fields = Fields {
     known: &[key("hard", Integer), key("soft", Integer)],
@@ -177,15 +264,23 @@ static SERVICE_VOLUME: Fields = Fields {
         key("bind", Shape::Fields(&BIND)),
         key("volume", Shape::Fields(&VOLUME_OPTIONS)),
         since(6, "tmpfs", Shape::Fields(&TMPFS)),
+        ignored("image"),
     ],
     required: &["type"],
     extensions: NEVER,
     open: NEVER,
 };
 
-static BIND: Fields = open(&[key("propagation", Text)]);
-static VOLUME_OPTIONS: Fields = open(&[key("nocopy", Boolean), key("subpath", Text)]);
-static TMPFS: Fields = open(&[key("size", Integer)]);
+static BIND: Fields = open(&[
+    key("propagation", Text),
+    newer("create_host_path", Boolean),
+    newer("recursive", Word(&["enabled", "disabled", "writable", "readonly"])),
+    ignored("selinux"),
+]);
+static VOLUME_OPTIONS: Fields =
+    open(&[key("nocopy", Boolean), key("subpath", Text), newer("labels", LIST_OR_MAP)]);
+static TMPFS: Fields =
+    open(&[key("size", OneOf(&[Integer, Newer(&Text)])), newer("mode", Mode), newer("options", TEXTS)]);
 
 static DEPLOY: Fields = closed(&[
     key("mode", Text),
@@ -211,11 +306,12 @@ static UPDATE_CONFIG: Fields = closed(&[
 static RESOURCES: Fields =
     closed(&[key("limits", Shape::Fields(&LIMITS)), key("reservations", Shape::Fields(&RESERVATIONS))]);
 
-static LIMITS: Fields = closed(&[key("cpus", Text), key("memory", Text), since(9, "pids", Integer)]);
+static LIMITS: Fields = closed(&[key("cpus", AMOUNT), key("memory", AMOUNT), since(9, "pids", Integer)]);
 
 static RESERVATIONS: Fields = closed(&[
-    key("cpus", Text),
-    key("memory", Text),
+    key("cpus", AMOUNT),
+    key("memory", AMOUNT),
+    ignored("devices"),
     since(5, "generic_resources", List(&Shape::Fields(&GENERIC_RESOURCE))),
 ]);
 
@@ -248,11 +344,22 @@ static NETWORK: Fields = extensible(&[
     key("external", EXTERNAL_OR_BOOLEAN),
     key("internal", Boolean),
     since(2, "attachable", Boolean),
+    newer("enable_ipv4", Boolean),
+    newer("enable_ipv6", Boolean),
     key("labels", LIST_OR_MAP),
 ]);
 
-static IPAM: Fields = closed(&[key("driver", Text), key("config", List(&Shape::Fields(&IPAM_SUBNET)))]);
-static IPAM_SUBNET: Fields = closed(&[key("subnet", Text)]);
+static IPAM: Fields = closed(&[
+    key("driver", Text),
+    key("config", List(&Shape::Fields(&IPAM_SUBNET))),
+    newer("options", OPTIONS),
+]);
+static IPAM_SUBNET: Fields = closed(&[
+    key("subnet", Text),
+    newer("ip_range", Text),
+    newer("gateway", Text),
+    newer("aux_addresses", Mapping(&Text)),
+]);
 
 static VOLUME: Fields = extensible(&[
     since(4, "name", Text),
@@ -268,6 +375,7 @@ static SECRET: Fields = extensible(&[
     key("file", Text),
     key("external", EXTERNAL_OR_BOOLEAN),
     key("labels", LIST_OR_MAP),
+    newer("environment", Text),
     since(8, "driver", Text),
     since(8, "driver_opts", OPTIONS),
     since(8, "template_driver", Text),
@@ -278,5 +386,7 @@ static CONFIG: Fields = extensible(&[
     key("file", Text),
     key("external", EXTERNAL_OR_BOOLEAN),
     key("labels", LIST_OR_MAP),
+    newer("content", Text),
+    newer("environment", Text),
     since(8, "template_driver", Text),
 ]);

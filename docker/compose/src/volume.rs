@@ -44,7 +44,7 @@ pub(crate) fn short(text: &str) -> Result<ServiceVolume, String> {
             "rw" => volume.read_only = false,
             "nocopy" => volume.volume = Some(VolumeOptions { nocopy: true, ..VolumeOptions::default() }),
             word if PROPAGATIONS.contains(&word) => {
-                volume.bind = Some(BindOptions { propagation: word.to_owned() });
+                volume.bind = Some(BindOptions { propagation: word.to_owned(), ..BindOptions::default() });
             }
             _ => {}
         }

@@ -10,6 +10,7 @@ use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, StrInpu
 use serde_json::{Map, Number, Value};
 
 use crate::{
+    Dialect,
     budget::{Budget, Size},
     error::Cause,
 };
@@ -20,11 +21,18 @@ const MAX_DEPTH: usize = 64;
 /// Maximum size of a file in bytes.
 pub const MAX_BYTES: usize = 8 << 20;
 
+/// The content of a file.
+pub(crate) struct Document {
+    pub fields: Map<String, Value>,
+    /// The keys that have the tag `!reset` or `!override`, each as `false`, within the mappings that lead to them.
+    pub tagged: Map<String, Value>,
+}
+
 /// Parses the first document of a file, which must be a mapping.
 ///
 /// # Errors
 /// It is not valid YAML, exceeds a limit, has a duplicate key, or is not a mapping.
-pub(crate) fn read(text: &str, budget: &mut Budget) -> Result<Map<String, Value>, Cause> {
+pub(crate) fn read(text: &str, dialect: Dialect, budget: &mut Budget) -> Result<Document, Cause> {
     if text.len() > MAX_BYTES {
         return Err(Cause::Whole(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
@@ -35,8 +43,8 @@ pub(crate) fn read(text: &str, budget: &mut Budget) -> Result<Map<String, Value>
         anchors: HashMap::new(),
         budget,
     };
-    match reader.document()?.map(|node| node.expand()) {
-        Some(Value::Object(map)) => Ok(map),
+    match reader.document()?.map(|node| (node.expand(dialect), node.tagged())) {
+        Some((Value::Object(fields), tagged)) => Ok(Document { fields, tagged }),
         _ => Err(Cause::Whole("top-level object must be a mapping".into())),
     }
 }
@@ -46,6 +54,30 @@ struct Node {
     content: Content,
     /// The number of levels below it.
     height: usize,
+    tag: Option<MergeTag>,
+}
+
+/// A tag that discards what earlier files say about a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MergeTag {
+    /// The key's own value is discarded too.
+    Reset,
+    Override,
+}
+
+impl MergeTag {
+    fn of(event: &Event<'_>) -> Option<Self> {
+        let (Event::Scalar { tag, .. } | Event::SequenceStart { tag, .. } | Event::MappingStart { tag, .. }) =
+            event
+        else {
+            return None;
+        };
+        match tag.as_deref()?.to_string().as_str() {
+            "!reset" => Some(Self::Reset),
+            "!override" => Some(Self::Override),
+            _ => None,
+        }
+    }
 }
 
 enum Content {
@@ -56,23 +88,38 @@ enum Content {
 }
 
 impl Node {
-    fn new(content: Content) -> Rc<Self> {
+    fn new(content: Content, tag: Option<MergeTag>) -> Rc<Self> {
         let height = match &content {
             Content::Scalar(_) => None,
             Content::Sequence(items) => items.iter().map(|item| item.height + 1).max(),
             Content::Mapping(fields) => fields.values().map(|value| value.height + 1).max(),
         };
-        Rc::new(Self { content, height: height.unwrap_or(0) })
+        Rc::new(Self { content, height: height.unwrap_or(0), tag })
     }
 
-    fn expand(&self) -> Value {
+    fn expand(&self, dialect: Dialect) -> Value {
+        let stays = |node: &Self| dialect == Dialect::Docker || node.tag != Some(MergeTag::Reset);
         match &self.content {
             Content::Scalar(value) => value.clone(),
-            Content::Sequence(items) => items.iter().map(|item| item.expand()).collect(),
+            Content::Sequence(items) => {
+                items.iter().filter(|item| stays(item)).map(|item| item.expand(dialect)).collect()
+            }
             Content::Mapping(fields) => {
-                fields.iter().map(|(key, value)| (key.clone(), value.expand())).collect()
+                let fields = fields.iter().filter(|(_, value)| stays(value));
+                fields.map(|(key, value)| (key.clone(), value.expand(dialect))).collect()
             }
         }
+    }
+
+    fn tagged(&self) -> Map<String, Value> {
+        let Content::Mapping(fields) = &self.content else { return Map::new() };
+        let one = |(key, node): (&String, &Rc<Self>)| match node.tag {
+            Some(_) => Some((key.clone(), Value::Bool(false))),
+            None => {
+                Some(node.tagged()).filter(|below| !below.is_empty()).map(|below| (key.clone(), below.into()))
+            }
+        };
+        fields.iter().filter_map(one).collect()
     }
 }
 
@@ -118,6 +165,7 @@ impl<'a> Reader<'a> {
             return Err(too_deep());
         }
         let before = self.budget.spent();
+        let tag = MergeTag::of(&event);
         let (anchor, content) = match event {
             Event::Alias { anchor_id, .. } => {
                 let known = self.anchors.get(&anchor_id).cloned();
@@ -140,7 +188,7 @@ impl<'a> Reader<'a> {
             }
             _ => return Err(bad(at.start, "did not find expected node content")),
         };
-        let node = Node::new(content);
+        let node = Node::new(content, tag);
         if anchor > 0 {
             let after = self.budget.spent();
             let size = Size { values: after.values - before.values, text: after.text - before.text };
@@ -318,7 +366,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Map<String, Value>, Cause> {
-        super::read(text, &mut Budget::default())
+        super::read(text, Dialect::Docker, &mut Budget::default()).map(|document| document.fields)
     }
 
     fn tree(text: &str) -> Value {

@@ -12,6 +12,10 @@ fn try_load(files: &[&str], variables: &[(&str, &str)]) -> Result<Loaded, String
     let environment = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let settings = Settings {
         environment: &environment,
+        env_files: &[],
+        profiles: &[],
+        name: None,
+        exists: &|_| true,
         folder: Path::new("/work"),
         interpolates: true,
         read: &|path| match path.to_str() {
@@ -43,7 +47,9 @@ fn printed_as_docker_prints_them() {
     assert_eq!(emit::compose(&loaded(base).compose), include_str!("fixtures/base.config.yml"));
     let merged = try_load(&[base, more], &[]).unwrap();
     assert_eq!(emit::compose(&merged.compose), include_str!("fixtures/merged.config.yml"));
-    assert_eq!(merged.warnings, ["secret t: secret.external.name is deprecated in favor of secret.name"]);
+    let [name, tmpfs] = &merged.warnings[..] else { panic!("{:?}", merged.warnings) };
+    assert_eq!(name, "secret t: secret.external.name is deprecated in favor of secret.name");
+    assert!(tmpfs.contains("which ignores: tmpfs."), "{tmpfs}");
     // The output can be parsed again, with the same result.
     let again = loaded(include_str!("fixtures/merged.config.yml"));
     assert_eq!(again.compose, merged.compose);
@@ -229,14 +235,13 @@ fn variables_come_from_files_and_from_the_client() {
 fn what_is_wrong_is_said_with_the_file() {
     let good = "version: \"3.8\"\nservices: {web: {image: x}}";
     for (files, want) in [
-        (vec![good, "version: \"3.7\""], "1.yml: version mismatched between two composefiles : 3.8 and 3.7"),
         (
             vec![good, "version: \"3.8\"\nservices: {web: {image: 5}}"],
             "1.yml: services.web.image must be a string",
         ),
         (
-            vec!["services: {web: {extends: a}}"],
-            "0.yml: compose file contains unsupported options:\n\nextends: ",
+            vec!["services: {web: {volumes_from: [a]}}"],
+            "0.yml: compose file contains unsupported options:\n\nvolumes_from: ",
         ),
         (
             vec!["services: {web: {image: '${'}}"],

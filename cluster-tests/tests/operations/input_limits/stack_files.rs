@@ -101,6 +101,15 @@ fn references_that_multiply_a_volume_are_refused() -> Result<()> {
 }
 
 #[test]
+fn services_that_extend_too_much_are_refused() -> Result<()> {
+    let base = format!("  base: {{image: x, hostname: {}}}\n", "x".repeat(100_000));
+    refused(&(services(1000, "extends: base") + &base), ".extends makes the stack larger than 32 MiB")?;
+    let chain = each(1000, |k| format!("  s{k}: {{extends: s{}}}\n", k + 1));
+    refused(&format!("services:\n{chain}"), "s0.extends leads through more than 32 services")?;
+    refused("include: [stack.yml]", "stack.yml: a file cannot include itself")
+}
+
+#[test]
 fn endless_and_repeated_files_are_refused() -> Result<()> {
     refused(&services(1, "env_file: /dev/zero"), "/dev/zero: the file is larger than 8 MiB")?;
     refused("configs: {c: {file: /dev/zero}}", "/dev/zero: the file is larger than 8 MiB")?;

@@ -38,6 +38,13 @@ pub struct Deploy {
     pub endpoint_mode: String,
 }
 
+impl Deploy {
+    /// Whether its tasks run to completion.
+    pub fn is_job(&self) -> bool {
+        self.mode.ends_with("-job")
+    }
+}
+
 /// How a service is updated.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -79,7 +86,7 @@ pub struct Resources {
 #[serde(default)]
 pub struct Amounts {
     /// Number of processors: `0.5`.
-    #[serde(skip_serializing_if = "empty")]
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::scalar")]
     pub cpus: String,
     /// Memory in bytes.
     #[serde(skip_serializing_if = "empty")]

@@ -6,16 +6,18 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::shorthand::{self, Span};
+use crate::shorthand::{self, Bytes, Span};
 
 mod deploy;
 mod objects;
+mod references;
 
 pub use deploy::{
     Amounts, Deploy, DiscreteResource, GenericResource, Placement, Preference, Resources, RestartPolicy,
     UpdateConfig,
 };
 pub use objects::{External, FileObject, Ipam, IpamSubnet, Network, Volume};
+pub use references::{Condition, Dependencies, Dependency, EnvFile, Extends, Include};
 
 /// A map of strings: labels, options and the like.
 pub type Texts = BTreeMap<String, String>;
@@ -31,7 +33,14 @@ fn empty<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(default)]
 pub struct Compose {
     /// `3.8`.
+    #[serde(skip_serializing_if = "empty")]
     pub version: String,
+    /// The stack's name, unless the command gives one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Other files whose sections are added; empty after loading.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::includes")]
+    pub include: Vec<Include>,
     /// Services by their names in the file.
     pub services: BTreeMap<String, Service>,
     /// Networks by their names in the file, including those with an empty section.
@@ -82,18 +91,24 @@ pub struct Service {
     /// For Windows.
     #[serde(skip_serializing_if = "empty")]
     pub credential_spec: CredentialSpec,
-    /// Has no effect in stacks.
+    /// Short for `deploy.resources.limits.cpus`.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::scalar")]
+    pub cpus: String,
+    /// The services that are deployed before it.
     #[serde(skip_serializing_if = "empty")]
-    pub depends_on: Vec<String>,
+    pub depends_on: Dependencies,
     /// Settings for its deployment.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::or_default")]
     pub deploy: Deploy,
-    /// Ignored by stacks.
-    #[serde(skip_serializing_if = "empty")]
+    /// Devices of the node: `host[:container[:permissions]]`.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::devices")]
     pub devices: Vec<String>,
     /// DNS servers.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
     pub dns: Vec<String>,
+    /// Options of the resolver.
+    #[serde(skip_serializing_if = "empty")]
+    pub dns_opt: Vec<String>,
     /// Search domains.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
     pub dns_search: Vec<String>,
@@ -107,17 +122,23 @@ pub struct Service {
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::variables")]
     pub environment: BTreeMap<String, Option<String>>,
     /// Files with environment variables.
-    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
-    pub env_file: Vec<String>,
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::env_files")]
+    pub env_file: Vec<EnvFile>,
     /// Has no effect in stacks.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
     pub expose: Vec<String>,
+    /// The service that it is based on; `None` after loading.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "shorthand::extends")]
+    pub extends: Option<Extends>,
     /// Ignored by stacks.
     #[serde(skip_serializing_if = "empty")]
     pub external_links: Vec<String>,
     /// Lines for `/etc/hosts`: `name:address`.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::hosts")]
     pub extra_hosts: Vec<String>,
+    /// Further groups of its user.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
+    pub group_add: Vec<String>,
     /// Its host name.
     #[serde(skip_serializing_if = "empty")]
     pub hostname: String,
@@ -139,6 +160,9 @@ pub struct Service {
     /// Labels of its containers.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::texts")]
     pub labels: Texts,
+    /// Files with more of them; empty after loading.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
+    pub label_file: Vec<String>,
     /// Ignored by stacks.
     #[serde(skip_serializing_if = "empty")]
     pub links: Vec<String>,
@@ -148,6 +172,12 @@ pub struct Service {
     /// Ignored by stacks.
     #[serde(skip_serializing_if = "empty")]
     pub mac_address: String,
+    /// Short for `deploy.resources.limits.memory`.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::limit")]
+    pub mem_limit: Bytes,
+    /// Short for `deploy.resources.reservations.memory`.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::limit")]
+    pub mem_reservation: Bytes,
     /// Ignored by stacks.
     #[serde(skip_serializing_if = "empty")]
     pub network_mode: String,
@@ -157,18 +187,27 @@ pub struct Service {
     /// Ignored by stacks.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::or_default")]
     pub pid: String,
+    /// Short for `deploy.resources.limits.pids`.
+    #[serde(skip_serializing_if = "empty")]
+    pub pids_limit: i64,
     /// Published ports.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::ports")]
     pub ports: Vec<Port>,
-    /// Ignored by stacks.
+    /// Whether it asks for all privileges of the node.
     #[serde(skip_serializing_if = "empty")]
     pub privileged: bool,
+    /// If there are any, it is only deployed when one of them is active.
+    #[serde(skip_serializing_if = "empty")]
+    pub profiles: Vec<String>,
     /// Whether its root file system is read-only.
     #[serde(skip_serializing_if = "empty")]
     pub read_only: bool,
     /// Restart policy as for containers; `deploy.restart_policy` takes precedence.
     #[serde(skip_serializing_if = "empty")]
     pub restart: String,
+    /// Short for `deploy.replicas`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scale: Option<u64>,
     /// Secrets.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::file_references")]
     pub secrets: Vec<FileReference>,
@@ -190,7 +229,7 @@ pub struct Service {
     /// Kernel parameters.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::texts")]
     pub sysctls: Texts,
-    /// Has no effect in stacks.
+    /// Short for `volumes` of the type `tmpfs`. Docker ignores it.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
     pub tmpfs: Vec<String>,
     /// Whether it has a terminal.
@@ -328,6 +367,12 @@ pub struct Port {
     /// `tcp`, `udp` or `sctp`.
     #[serde(skip_serializing_if = "empty")]
     pub protocol: String,
+    /// A name for people.
+    #[serde(skip_serializing_if = "empty")]
+    pub name: String,
+    /// The address of the nodes at which it answers; empty for all.
+    #[serde(skip_serializing_if = "empty")]
+    pub host_ip: String,
 }
 
 /// A resource limit of processes.
@@ -382,6 +427,12 @@ pub struct BindOptions {
     /// Mount propagation.
     #[serde(skip_serializing_if = "empty")]
     pub propagation: String,
+    /// Create the source as a directory if it does not exist.
+    #[serde(skip_serializing_if = "empty")]
+    pub create_host_path: bool,
+    /// What happens to mounts below the source: `enabled`, `disabled`, `writable` or `readonly`.
+    #[serde(skip_serializing_if = "empty")]
+    pub recursive: String,
 }
 
 /// Options of a volume.
@@ -394,6 +445,9 @@ pub struct VolumeOptions {
     /// Use only this subdirectory.
     #[serde(skip_serializing_if = "empty")]
     pub subpath: String,
+    /// Further labels for a new volume.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::texts")]
+    pub labels: Texts,
 }
 
 /// Options of a tmpfs.
@@ -401,6 +455,12 @@ pub struct VolumeOptions {
 #[serde(default)]
 pub struct TmpfsOptions {
     /// Its size in bytes.
-    #[serde(skip_serializing_if = "empty")]
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::size")]
     pub size: u64,
+    /// Permissions of its root directory.
+    #[serde(skip_serializing_if = "empty")]
+    pub mode: u32,
+    /// `exec`, `uid=1000`, `gid=1000`: what the short form can say and the specification has no key for.
+    #[serde(skip_serializing_if = "empty")]
+    pub options: Vec<String>,
 }

@@ -41,6 +41,12 @@ pub struct Network {
     /// Whether containers started by hand can be connected.
     #[serde(skip_serializing_if = "empty")]
     pub attachable: bool,
+    /// Whether it has IPv4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enable_ipv4: Option<bool>,
+    /// Whether it has IPv6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enable_ipv6: Option<bool>,
     /// Labels.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::texts")]
     pub labels: Texts,
@@ -59,6 +65,9 @@ pub struct Ipam {
     /// Subnets.
     #[serde(skip_serializing_if = "empty")]
     pub config: Vec<IpamSubnet>,
+    /// Options of the driver.
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::texts")]
+    pub options: Texts,
 }
 
 /// A subnet.
@@ -68,6 +77,15 @@ pub struct IpamSubnet {
     /// `10.1.0.0/24`.
     #[serde(skip_serializing_if = "empty")]
     pub subnet: String,
+    /// The part of it that containers' addresses are taken from.
+    #[serde(skip_serializing_if = "empty")]
+    pub ip_range: String,
+    /// Its gateway.
+    #[serde(skip_serializing_if = "empty")]
+    pub gateway: String,
+    /// Reserved addresses.
+    #[serde(skip_serializing_if = "empty")]
+    pub aux_addresses: Texts,
 }
 
 /// A volume.
@@ -104,6 +122,12 @@ pub struct FileObject {
     /// Path of the file with its content.
     #[serde(skip_serializing_if = "empty")]
     pub file: String,
+    /// The variable with its content.
+    #[serde(skip_serializing_if = "empty")]
+    pub environment: String,
+    /// Its content; after loading, also the variable's value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
     /// Whether it exists already.
     #[serde(skip_serializing_if = "empty")]
     pub external: External,

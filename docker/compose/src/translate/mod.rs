@@ -1,6 +1,8 @@
 //! Converts the sections of a file to requests for Docker's Engine API.
 
+mod host_access;
 mod mount;
+mod order;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +12,10 @@ use docker_api::{
     service::spec::ServiceSpec,
 };
 
+pub use self::order::Step;
 use crate::{
     budget::{Budget, Size},
-    document::{Compose, FileObject, Service, Texts},
+    document::{self, Compose, FileObject, Service, Texts},
 };
 
 /// The label with the stack's name on all objects of a stack.
@@ -75,8 +78,10 @@ pub struct File {
     pub name: String,
     /// Its labels.
     pub labels: Texts,
-    /// Path of the file with its content; `None` if a driver stores it.
+    /// Path of the file with its content; `None` if it has [`content`](Self::content), or if a driver stores it.
     pub path: Option<String>,
+    /// Its content, if it is not in a file.
+    pub content: String,
     /// The driver that stores its content; empty for the swarm itself.
     pub driver: String,
     /// Options of the driver.
@@ -98,6 +103,10 @@ pub struct Plan {
     pub configs: Vec<File>,
     /// Services by their names in the file. Their secrets and configs only have names so far, see [`with_ids`].
     pub services: BTreeMap<String, ServiceSpec>,
+    /// All services, each after those that it depends on.
+    pub steps: Vec<Step>,
+    /// What will not be as the file says, or may not be.
+    pub warnings: Vec<String>,
 }
 
 /// Converts a whole file.
@@ -107,17 +116,23 @@ pub struct Plan {
 pub fn plan(namespace: &Namespace, compose: &Compose) -> Result<Plan, Refusal> {
     let mut plan = Plan::default();
     networks(namespace, compose, &mut plan);
-    plan.secrets = files(namespace, &compose.secrets);
-    plan.configs = files(namespace, &compose.configs);
+    plan.secrets = files("secret", namespace, &compose.secrets)?;
+    plan.configs = files("config", namespace, &compose.configs)?;
     let mut budget = Budget::default();
+    let mut with_host_access = Vec::new();
     for (name, section) in &compose.services {
         let refused = |what| Refusal { object: format!("service {name}"), what };
         copied_into(name, section, compose)
             .try_for_each(|text| budget.spend(Size::of(text)))
             .map_err(|what| refused(format!("what it refers to {what}")))?;
-        let spec = service::spec(namespace, name, section, compose).map_err(refused)?;
+        let mut spec = service::spec(namespace, name, section, compose).map_err(refused)?;
+        if host_access::ask(name, section, &mut spec.labels, &mut plan.warnings) {
+            with_host_access.push(name.as_str());
+        }
         plan.services.insert(name.clone(), spec);
     }
+    plan.warnings.extend(host_access::warning(&with_host_access));
+    plan.steps = order::steps(compose, &mut plan.warnings)?;
     Ok(plan)
 }
 
@@ -160,16 +175,23 @@ fn networks(namespace: &Namespace, compose: &Compose, plan: &mut Plan) {
             plan.external_networks.insert(network.name);
             continue;
         }
-        let subnet = |subnet: String| IpamSubnet { subnet, ..IpamSubnet::default() };
+        let subnet = |c: document::IpamSubnet| IpamSubnet {
+            subnet: c.subnet,
+            ip_range: c.ip_range,
+            gateway: c.gateway,
+            auxiliary_addresses: c.aux_addresses,
+        };
         plan.networks.push(NetworkCreateRequest {
             name: if network.name.is_empty() { namespace.scope(key) } else { network.name },
             driver: if network.driver.is_empty() { "overlay".into() } else { network.driver },
             internal: network.internal,
             attachable: network.attachable,
+            enable_ipv4: network.enable_ipv4,
+            enable_ipv6: network.enable_ipv6,
             ipam: Ipam {
                 driver: network.ipam.driver,
-                options: None,
-                config: network.ipam.config.into_iter().map(|c| subnet(c.subnet)).collect(),
+                options: Some(network.ipam.options).filter(|options| !options.is_empty()),
+                config: network.ipam.config.into_iter().map(subnet).collect(),
             },
             options: network.driver_opts,
             labels: namespace.labels(&network.labels),
@@ -178,17 +200,44 @@ fn networks(namespace: &Namespace, compose: &Compose, plan: &mut Plan) {
     }
 }
 
-fn files(namespace: &Namespace, objects: &BTreeMap<String, FileObject>) -> Vec<File> {
+fn files(
+    kind: &str,
+    namespace: &Namespace,
+    objects: &BTreeMap<String, FileObject>,
+) -> Result<Vec<File>, Refusal> {
     let made = objects.iter().filter(|(_, object)| !object.external.external);
+    let has_no_value = |object: &FileObject| {
+        !object.environment.is_empty() && object.content.as_ref().is_none_or(String::is_empty)
+    };
+    if let Some((key, FileObject { environment, .. })) = made.clone().find(|(_, object)| has_no_value(object))
+    {
+        let what =
+            format!("the variable {environment} has no value: export it, or name a file with --env-file");
+        return Err(Refusal { object: format!("{kind} {key}"), what });
+    }
     let file = |(key, object): (&String, &FileObject)| File {
         name: if object.name.is_empty() { namespace.scope(key) } else { object.name.clone() },
         labels: namespace.labels(&object.labels),
-        path: object.driver.is_empty().then(|| object.file.clone()),
+        path: Some(object.file.clone()).filter(|path| !path.is_empty()),
+        content: object.content.clone().unwrap_or_default(),
         driver: object.driver.clone(),
         driver_opts: object.driver_opts.clone(),
         template_driver: object.template_driver.clone(),
     };
-    made.map(file).collect()
+    Ok(made.map(file).collect())
+}
+
+/// Lets the services use other secrets and configs than those that the file names. Their paths in the containers stay.
+pub fn rename_files(plan: &mut Plan, secrets: &Texts, configs: &Texts) {
+    for container in plan.services.values_mut().filter_map(|s| s.task_template.container_spec.as_mut()) {
+        let of_secrets = container.secrets.iter_mut().map(|secret| (&mut secret.name, secrets));
+        let of_configs = container.configs.iter_mut().map(|config| (&mut config.name, configs));
+        for (name, renamed) in of_secrets.chain(of_configs) {
+            if let Some(other) = renamed.get(name) {
+                name.clone_from(other);
+            }
+        }
+    }
 }
 
 /// Names of all secrets that the services use, new or external.

@@ -44,11 +44,13 @@ pub(super) fn mount(
             return Err(format!("invalid {kind} source, source cannot be empty"));
         }
         "bind" | "npipe" => {
-            let propagation = |bind: &crate::document::BindOptions| bind.propagation.clone();
-            mount.bind_options = volume
-                .bind
-                .as_ref()
-                .map(|bind| BindOptions { propagation: propagation(bind), ..BindOptions::default() });
+            mount.bind_options = volume.bind.as_ref().map(|bind| BindOptions {
+                propagation: bind.propagation.clone(),
+                create_mountpoint: bind.create_host_path,
+                non_recursive: bind.recursive == "disabled",
+                read_only_non_recursive: bind.recursive == "writable",
+                read_only_force_recursive: bind.recursive == "readonly",
+            });
         }
         "tmpfs" => {
             if !volume.source.is_empty() {
@@ -56,7 +58,15 @@ pub(super) fn mount(
             }
             if let Some(tmpfs) = &volume.tmpfs {
                 let size_bytes = i64::try_from(tmpfs.size).map_err(|_| "tmpfs: the size is too large")?;
-                mount.tmpfs_options = Some(TmpfsOptions { size_bytes, ..TmpfsOptions::default() });
+                mount.tmpfs_options = Some(TmpfsOptions {
+                    size_bytes,
+                    mode: tmpfs.mode,
+                    options: tmpfs
+                        .options
+                        .iter()
+                        .map(|option| option.split('=').map(str::to_owned).collect())
+                        .collect(),
+                });
             }
         }
         "image" => {}
@@ -88,9 +98,10 @@ fn of_volume(
     if let Some(wanted) = &volume.volume {
         options.no_copy = wanted.nocopy;
         options.subpath.clone_from(&wanted.subpath);
+        options.labels.clone_from(&wanted.labels);
     }
     if let Some(section) = compose.volumes.get(&volume.source).filter(|section| !section.external.external) {
-        options.labels = namespace.labels(&section.labels);
+        options.labels.extend(namespace.labels(&section.labels));
         if !section.driver.is_empty() || !section.driver_opts.is_empty() {
             options.driver_config =
                 Some(Driver { name: section.driver.clone(), options: section.driver_opts.clone() });

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::{DEFAULT_NETWORK, IMAGE, Namespace, mount};
 use crate::document::{
-    self, Amounts, Compose, CredentialSpec, Deploy, FileObject, FileReference, Healthcheck, Service,
+    self, Amounts, Compose, CredentialSpec, Deploy, FileObject, FileReference, Healthcheck, Service, Texts,
 };
 
 /// Converts a service. Its secrets and configs do not have ids yet.
@@ -37,6 +37,9 @@ pub(super) fn spec(
     let deploy = &service.deploy;
     let mut labels = namespace.labels(&deploy.labels);
     labels.insert(IMAGE.into(), service.image.clone());
+    for (key, value) in addresses(service) {
+        labels.entry(key).or_insert(value);
+    }
     let log_driver = service.logging.as_ref();
     let preference = |p: &document::Preference| PlacementPreference {
         spread: Spread { spread_descriptor: p.spread.clone() },
@@ -70,6 +73,20 @@ pub(super) fn spec(
     })
 }
 
+/// The labels that limit published ports to their `host_ip`.
+fn addresses(service: &Service) -> Texts {
+    let mut labels = Texts::new();
+    for port in service.ports.iter().filter(|port| !matches!(port.host_ip.as_str(), "" | "0.0.0.0" | "::")) {
+        let number =
+            if port.published == 0 { format!(":{}", port.target) } else { port.published.to_string() };
+        let protocol = if port.protocol.is_empty() { "tcp" } else { &port.protocol };
+        let options = labels.entry(format!("rn.publish.{number}/{protocol}")).or_default();
+        let separator = if options.is_empty() { "" } else { "," };
+        *options += &format!("{separator}host_ip={}", port.host_ip);
+    }
+    labels
+}
+
 fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Result<ContainerSpec, String> {
     let variable = |(name, value): (&String, &Option<String>)| match value {
         Some(value) => format!("{name}={value}"),
@@ -77,7 +94,7 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
     };
     let host = |line: &String| line.split_once(':').map(|(name, addr)| format!("{addr} {name}"));
     let (capability_add, capability_drop) = capabilities(&service.cap_add, &service.cap_drop);
-    let has_dns = !service.dns.is_empty() || !service.dns_search.is_empty();
+    let has_dns = [&service.dns, &service.dns_search, &service.dns_opt].iter().any(|list| !list.is_empty());
     let (mut secrets, mut configs) = (Vec::new(), Vec::new());
     for reference in &service.secrets {
         let (name, file) = file("secret", namespace, reference, &compose.secrets)?;
@@ -109,6 +126,7 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
         env,
         dir: service.working_dir.clone(),
         user: service.user.clone(),
+        groups: service.group_add.clone(),
         privileges: privileges(&service.credential_spec)?,
         init: service.init,
         stop_signal: service.stop_signal.clone(),
@@ -122,7 +140,7 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
         dns_config: has_dns.then(|| DnsConfig {
             nameservers: service.dns.clone(),
             search: service.dns_search.clone(),
-            options: Vec::new(),
+            options: service.dns_opt.clone(),
         }),
         secrets,
         configs,
@@ -132,7 +150,6 @@ fn container(namespace: &Namespace, service: &Service, compose: &Compose) -> Res
         capability_drop,
         ulimits: service.ulimits.iter().map(ulimit).collect(),
         oom_score_adj: service.oom_score_adj,
-        ..ContainerSpec::default()
     })
 }
 
@@ -315,7 +332,7 @@ fn networks(
 
 fn endpoint(service: &Service) -> EndpointSpec {
     let port = |port: &document::Port| PortConfig {
-        name: String::new(),
+        name: port.name.clone(),
         protocol: port.protocol.clone(),
         target_port: port.target,
         published_port: port.published,
@@ -327,5 +344,9 @@ fn endpoint(service: &Service) -> EndpointSpec {
             |p: &PortConfig| (p.published_port, p.target_port, p.protocol.clone(), p.publish_mode.clone());
         key(a).cmp(&key(b))
     });
+    // A port with several addresses is listed once for each.
+    if service.ports.iter().any(|port| !port.host_ip.is_empty()) {
+        ports.dedup();
+    }
     EndpointSpec { mode: service.deploy.endpoint_mode.to_lowercase(), ports }
 }

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::take,
     time::{Duration, Instant},
 };
 
-use compose_file::translate::{self, IMAGE};
+use compose_file::translate::{self, IMAGE, Step};
 use docker_api::{
     dry_run::{Changes, ServiceChange},
     file::{File, FileCreateResponse, FileSpec},
@@ -15,7 +16,14 @@ use docker_api::{
 };
 use proto::error::Kind;
 
-use super::{DeployArgs, ResolveImage, files::Stack, members, must_manage, networks, ports, remove, wait};
+use super::{
+    DeployArgs, ResolveImage,
+    dependency::Deployed,
+    files::Stack,
+    members, must_manage, networks, ports, remove,
+    versions::{self, Chosen, Versions},
+    wait,
+};
 use crate::{
     api::Client,
     cmd::{
@@ -35,18 +43,32 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// managers have checked all of them, and a deployment that is refused removes what it has created.
 pub(super) async fn run(rn: &Client, stack: Stack, args: &DeployArgs) -> Result<(), Failure> {
     must_manage(rn).await?;
-    let mut deploy = Deploy { rn, stack, args, created: Vec::new(), changed: Vec::new() };
-    if args.dry_run {
-        return dry_run::run(rn, &deploy.changes().await?).await;
-    }
-    let services = match deploy.all().await {
-        Ok(services) => services,
-        Err(failure) => return Err(deploy.give_up(&failure).await),
+    let there: Vec<Service> =
+        rn.get(&["services"]).filters(&members(&stack.namespace)?).query("status", true).json().await?;
+    let names = stack.secrets.iter().chain(&stack.configs).map(|spec| spec.name.clone()).collect();
+    let mut versions = Versions::new(rn, stack.namespace.clone(), args.dry_run, &there, names);
+    let mut deploy = Deploy {
+        rn,
+        stack,
+        args,
+        created: Vec::new(),
+        changed: Vec::new(),
+        deployed: BTreeMap::new(),
+        awaited: BTreeMap::new(),
     };
-    if args.detach.unwrap_or(true) {
-        return Ok(());
+    if args.dry_run {
+        rn.needs_rnd("--dry-run")?;
+        return dry_run::run(rn, &deploy.changes(there, &mut versions).await?).await;
     }
-    wait::until_running(rn, &deploy.stack.namespace, &services, args.quiet).await
+    if let Err(failure) = deploy.all(there, &mut versions).await {
+        return Err(deploy.give_up(&failure).await);
+    }
+    if !args.detach.unwrap_or(true) {
+        let services = deploy.deployed.values().map(|s| (s.id.clone(), s.last_update().map(str::to_owned)));
+        wait::until_running(rn, &deploy.stack.namespace, &services.collect(), args.quiet).await?;
+    }
+    versions.remove_superseded().await;
+    Ok(())
 }
 
 struct Deploy<'a> {
@@ -57,14 +79,30 @@ struct Deploy<'a> {
     created: Vec<(&'static str, String, String)>,
     /// What was done to services that existed before.
     changed: Vec<String>,
+    /// The services that are done, by their names in the file.
+    deployed: BTreeMap<String, Deployed>,
+    /// Those that have been waited for, each with the reason if that was in vain.
+    awaited: BTreeMap<String, Result<(), String>>,
+}
+
+/// What happens to the services.
+struct Rollout {
+    /// Those of the files, in the order of their deployment.
+    steps: Vec<(Step, ServiceSpec)>,
+    /// Those that exist and stay.
+    there: Vec<Service>,
+    /// Those that exist and go: they are pruned, or a job takes their name.
+    removed: Vec<Service>,
 }
 
 impl Deploy<'_> {
-    /// Removes what was created, unless changed services may need it by now, and says what is left.
+    /// Removes what was created, unless changed services may need it by now or its logs tell why a dependency has failed. Says
+    /// what is left.
     async fn give_up(self, failure: &Failure) -> Failure {
+        let undoes = self.changed.is_empty() && self.awaited.is_empty();
         let mut done = Vec::new();
         for (kind, name, id) in self.created.iter().rev() {
-            if self.changed.is_empty() && self.rn.delete(&[&format!("{kind}s"), id]).done().await.is_ok() {
+            if undoes && self.rn.delete(&[&format!("{kind}s"), id]).done().await.is_ok() {
                 output::line(&format!("Removing {kind} {name}"));
             } else {
                 done.insert(0, format!("created {kind} {name}"));
@@ -82,67 +120,160 @@ impl Deploy<'_> {
         ))
     }
 
-    /// The ids of the stack's services, each with the start of its last update before this deployment.
-    async fn all(&mut self) -> Result<BTreeMap<String, Option<String>>, Failure> {
+    async fn all(&mut self, there: Vec<Service>, versions: &mut Versions<'_>) -> Result<(), Failure> {
         self.check_external_networks().await?;
         self.make_networks().await?;
-        for (kind, specs) in [
-            ("secret", std::mem::take(&mut self.stack.secrets)),
-            ("config", std::mem::take(&mut self.stack.configs)),
-        ] {
-            for spec in specs {
-                self.put_file(kind, &spec).await?;
+        for (kind, chosen) in self.choose_files(versions).await? {
+            if chosen.is_new {
+                self.create_file(kind, &chosen.spec).await?;
             }
         }
         let secrets = self.ids("secrets", translate::secret_names(&self.stack.plan)).await?;
         let configs = self.ids("configs", translate::config_names(&self.stack.plan)).await?;
-        let mut specs = std::mem::take(&mut self.stack.plan.services);
-        for (name, spec) in &mut specs {
+        for (name, spec) in &mut self.stack.plan.services {
             translate::with_ids(spec, &secrets, &configs)
                 .map_err(|what| Failure::local(format!("service {name}: {what}")))?;
         }
-        let (pruned, there) = self.existing(&specs).await?;
-        self.check(&specs, &pruned).await?;
-        self.prune(pruned).await?;
-        let mut deployed = BTreeMap::new();
-        for spec in ports::in_order(specs.into_values().collect(), &there) {
-            if there.iter().any(|other| ports::takes_from(&spec, other)) {
-                self.ports_released(&spec).await?;
-            }
-            let before = there.iter().find(|s| s.spec.name == spec.name);
-            let last_update = before.and_then(|s| s.update_status.as_ref()?.started_at.clone());
-            deployed.insert(self.put_service(spec, before).await?, last_update);
-        }
-        Ok(deployed)
+        let rollout = self.rollout(there)?;
+        self.check(&rollout).await?;
+        self.roll_out(rollout).await
     }
 
     /// What [`Self::all`] would ask for, in its order. The managers find secrets and configs by their names.
-    async fn changes(mut self) -> Result<Changes, Failure> {
+    async fn changes(mut self, there: Vec<Service>, versions: &mut Versions<'_>) -> Result<Changes, Failure> {
         self.check_external_networks().await?;
-        let networks = self.missing_networks().await?;
-        let specs = std::mem::take(&mut self.stack.plan.services);
-        let (pruned, there) = self.existing(&specs).await?;
-        let mut services = Vec::new();
-        for mut spec in ports::in_order(specs.into_values().collect(), &there) {
+        let mut changes = Changes { networks: self.missing_networks().await?, ..Changes::default() };
+        for (kind, Chosen { spec, .. }) in self.choose_files(versions).await? {
+            match kind {
+                versions::Kind::Secret => changes.secrets.push(spec),
+                versions::Kind::Config => changes.configs.push(spec),
+            }
+        }
+        let Rollout { steps, there, removed } = self.rollout(there)?;
+        for (step, mut spec) in steps {
+            let awaited: Vec<_> =
+                step.awaited().map(|(other, _)| self.stack.namespace.scope(other)).collect();
+            if !awaited.is_empty() {
+                output::line(&format!("{} would wait for {}", spec.name, awaited.join(", ")));
+            }
             let before = there.iter().find(|s| s.spec.name == spec.name);
             self.complete(&mut spec, before).await;
-            services.push(ServiceChange::of(before, spec));
+            changes.services.push(ServiceChange::of(before, spec));
         }
-        let removed_services = pruned.into_iter().map(|service| service.id).collect();
-        let Stack { secrets, configs, .. } = self.stack;
-        Ok(Changes { networks, secrets, configs, removed_services, services, nodes: Vec::new() })
+        changes.removed_services = removed.into_iter().map(|service| service.id).collect();
+        Ok(changes)
     }
 
-    /// The stack's services so far: those that are to be pruned, and the others.
-    async fn existing(
-        &self,
-        specs: &BTreeMap<String, ServiceSpec>,
-    ) -> Result<(Vec<Service>, Vec<Service>), Failure> {
-        let there: Vec<Service> =
-            self.rn.get(&["services"]).filters(&members(&self.stack.namespace)?).json().await?;
-        let is_pruned =
-            |s: &Service| self.args.prune && !specs.contains_key(self.stack.namespace.descope(&s.spec.name));
-        Ok(there.into_iter().partition(is_pruned))
+    /// Finds the versions of the secrets and configs, and lets the services refer to them.
+    async fn choose_files(
+        &mut self,
+        versions: &mut Versions<'_>,
+    ) -> Result<Vec<(versions::Kind, Chosen)>, Failure> {
+        let (mut all, mut secrets, mut configs) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        for (kind, specs, renamed) in [
+            (versions::Kind::Secret, take(&mut self.stack.secrets), &mut secrets),
+            (versions::Kind::Config, take(&mut self.stack.configs), &mut configs),
+        ] {
+            for spec in specs {
+                let chosen = versions.choose(kind, &spec).await?;
+                renamed.insert(spec.name, chosen.spec.name.clone());
+                all.push((kind, chosen));
+            }
+        }
+        translate::rename_files(&mut self.stack.plan, &secrets, &configs);
+        Ok(all)
+    }
+
+    /// Compares the files' services with those that the stack has so far.
+    fn rollout(&mut self, existing: Vec<Service>) -> Result<Rollout, Failure> {
+        let (mut specs, steps) = (take(&mut self.stack.plan.services), take(&mut self.stack.plan.steps));
+        let (mut there, mut removed) = (Vec::new(), Vec::new());
+        for service in existing {
+            let (name, key) = (&service.spec.name, self.stack.namespace.descope(&service.spec.name));
+            let is_awaited = || steps.iter().flat_map(Step::awaited).any(|(other, _)| other == key);
+            // The mode of a service cannot be changed.
+            let becomes_job = specs.get(key).is_some_and(is_job) && !is_job(&service.spec) && is_awaited();
+            if becomes_job && service.service_status.is_some_and(|status| status.running_tasks > 0) {
+                return Err(Failure::local(format!("service {name} is running, but has to become a job, since another waits for it to complete"))
+                    .with_help(format!("wait for service_healthy instead, or remove it first: rnctl service rm {name}")));
+            }
+            if becomes_job || (self.args.prune && !specs.contains_key(key)) {
+                removed.push(service);
+            } else {
+                there.push(service);
+            }
+        }
+        removed.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        let steps = steps.into_iter().filter_map(|step| specs.remove(&step.service).map(|spec| (step, spec)));
+        let wait_for = |step: &Step, other: &Step| step.awaited().any(|(name, _)| *name == other.service);
+        Ok(Rollout { steps: ports::in_order(steps.collect(), &there, wait_for), there, removed })
+    }
+
+    async fn roll_out(&mut self, Rollout { steps, there, mut removed }: Rollout) -> Result<(), Failure> {
+        // If a dependency can stop the deployment, the old version keeps its services until they are in the way.
+        if steps.iter().all(|(step, _)| step.awaited().next().is_none()) {
+            self.prune(take(&mut removed)).await?;
+        }
+        let names: Vec<String> = steps.iter().map(|(_, spec)| spec.name.clone()).collect();
+        for (k, (step, mut spec)) in steps.into_iter().enumerate() {
+            if let Err(why) = self.wait_for_dependencies(&step).await {
+                return Err(Failure::local(format!(
+                    "{why}
+not deployed: {}",
+                    names[k..].join(", ")
+                )));
+            }
+            let is_in_the_way =
+                |other: &mut Service| other.spec.name == spec.name || ports::takes_from(&spec, other);
+            self.prune(removed.extract_if(.., is_in_the_way).collect()).await?;
+            if there.iter().any(|other| ports::takes_from(&spec, other)) {
+                self.ports_released(&spec).await?;
+            }
+            let before = match there.iter().find(|s| s.spec.name == spec.name) {
+                // Its version may be out of date by now.
+                Some(old) if !self.awaited.is_empty() => {
+                    Some(self.rn.get(&["services", &old.id]).json().await?)
+                }
+                old => old.cloned(),
+            };
+            if before.is_some() && self.follows_a_change(&step).await? {
+                spec.task_template.force_update = 1;
+            }
+            let name = spec.name.clone();
+            let id = self.put_service(spec, before.as_ref()).await?;
+            self.deployed.insert(step.service, Deployed { id, name, before });
+        }
+        self.prune(removed).await
+    }
+
+    /// The error says why one that is required has failed.
+    async fn wait_for_dependencies(&mut self, step: &Step) -> Result<(), String> {
+        for (key, dependency) in step.awaited() {
+            let Some(other) = self.deployed.get(key) else { continue };
+            if !self.awaited.contains_key(key) {
+                output::line(&format!("Waiting for {}", other.name));
+                let ended = other.wait(self.rn, self.args.dependency_timeout, self.args.quiet).await;
+                self.awaited.insert(key.clone(), ended.map_err(|failure| failure.to_string()));
+            }
+            let Some(Err(why)) = self.awaited.get(key) else { continue };
+            let (name, other) = (self.stack.namespace.scope(&step.service), &other.name);
+            if dependency.required {
+                return Err(format!("{name} depends on {other}: {why}"));
+            }
+            error_line(&format!("Warning: {name} is deployed without {other}: {why}"));
+        }
+        Ok(())
+    }
+
+    /// Whether a dependency with `restart: true` has got other tasks.
+    async fn follows_a_change(&self, step: &Step) -> Result<bool, Failure> {
+        let followed = step.after.iter().filter(|(_, dependency)| dependency.restart);
+        for other in followed.filter_map(|(key, _)| self.deployed.get(key)) {
+            if other.has_other_tasks(self.rn).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Waits until the ports of a service that others have given up are free. If that takes too long, the managers say who
@@ -159,14 +290,21 @@ impl Deploy<'_> {
         }
     }
 
-    /// Asks the managers whether they would accept the services, after removing the `pruned` ones.
-    async fn check(&self, specs: &BTreeMap<String, ServiceSpec>, pruned: &[Service]) -> Result<(), Failure> {
+    /// Asks the managers whether they would accept the services, after removing those that go.
+    async fn check(&self, rollout: &Rollout) -> Result<(), Failure> {
         if !self.rn.is_rnd() {
             return Ok(());
         }
+        // They would take a job for an update of the service that it replaces.
+        let replaces = |spec: &ServiceSpec| rollout.removed.iter().any(|other| other.spec.name == spec.name);
         let wanted = ServicesToCheck {
-            services: specs.values().cloned().collect(),
-            removed: pruned.iter().map(|service| service.id.clone()).collect(),
+            services: rollout
+                .steps
+                .iter()
+                .map(|(_, spec)| spec.clone())
+                .filter(|spec| !replaces(spec))
+                .collect(),
+            removed: rollout.removed.iter().map(|service| service.id.clone()).collect(),
         };
         match self.rn.post(&["rn", "services", "check"]).body(&wanted).json().await {
             Ok(CheckedServices { refusals }) => {
@@ -178,8 +316,7 @@ impl Deploy<'_> {
         }
     }
 
-    async fn prune(&mut self, mut services: Vec<Service>) -> Result<(), Failure> {
-        services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    async fn prune(&mut self, services: Vec<Service>) -> Result<(), Failure> {
         for service in services {
             output::line(&format!("Removing service {}", service.spec.name));
             let removed = self.rn.delete(&["services", &service.id]).done().await;
@@ -246,25 +383,10 @@ impl Deploy<'_> {
         Ok(())
     }
 
-    async fn put_file(&mut self, kind: &'static str, spec: &FileSpec) -> Result<(), Failure> {
-        let kinds = format!("{kind}s");
-        let name = &spec.name;
-        let made = match self.rn.get(&[&kinds, name]).json::<File>().await {
-            // Configs are readable, so skip the update if nothing has changed.
-            Ok(file) if kind == "config" && file.spec == *spec => return Ok(()),
-            Ok(file) => {
-                let update =
-                    self.rn.post(&[&kinds, &file.id, "update"]).query("version", file.meta.version.index);
-                let updated = update.body(spec).done().await;
-                updated.map_err(|e| Failure::local(format!("failed to update {kind} {name}: {e}")))?;
-                return Ok(());
-            }
-            Err(failure) if failure.is_not_found() => {
-                output::line(&format!("Creating {kind} {name}"));
-                self.rn.post(&[&kinds, "create"]).body(spec).json::<FileCreateResponse>().await
-            }
-            Err(failure) => return Err(failure),
-        };
+    async fn create_file(&mut self, kind: versions::Kind, spec: &FileSpec) -> Result<(), Failure> {
+        let (route, kind, name) = (kind.route(), kind.word(), &spec.name);
+        output::line(&format!("Creating {kind} {name}"));
+        let made = self.rn.post(&[route, "create"]).body(spec).json::<FileCreateResponse>().await;
         let made = made.map_err(|e| Failure::local(format!("failed to create {kind} {name}: {e}")))?;
         self.created.push((kind, name.clone(), made.id));
         Ok(())
@@ -281,7 +403,7 @@ impl Deploy<'_> {
         Ok(found.into_iter().map(|file| (file.spec.name, file.id)).collect())
     }
 
-    /// Adds what the file does not say: the image's digest and platforms, and the number of forced updates. Returns the
+    /// Adds what the file does not say: the image's digest and platforms, and the forced updates so far. Returns the
     /// image as the file names it.
     async fn complete(&self, spec: &mut ServiceSpec, before: Option<&Service>) -> String {
         let container = spec.task_template.container_spec.get_or_insert_default();
@@ -309,7 +431,8 @@ impl Deploy<'_> {
             spec.task_template.placement.get_or_insert_default().platforms = platforms;
         }
         if let Some(before) = before {
-            spec.task_template.force_update = before.spec.task_template.force_update;
+            let forced = &mut spec.task_template.force_update;
+            *forced = forced.wrapping_add(before.spec.task_template.force_update);
         }
         image
     }
@@ -349,6 +472,10 @@ impl Deploy<'_> {
         self.changed.push(format!("updated service {name}"));
         Ok(before.id.clone())
     }
+}
+
+fn is_job(spec: &ServiceSpec) -> bool {
+    spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
 }
 
 /// The image to use if its digest was not asked for or cannot be determined. `before` is the service's image, if the file

@@ -1,13 +1,14 @@
 //! Reads compose files and the files to which they refer.
 
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
 
 use compose_file::{
-    Loaded, Settings,
+    Dialect, Loaded, Settings,
     document::Compose,
     emit,
     interpolate::Environment,
@@ -36,48 +37,83 @@ pub(super) struct Stack {
 
 /// `stack config`.
 pub(super) fn print(files: &Files, interpolates: bool) -> Result<(), Failure> {
-    let loaded = load(files, interpolates)?;
-    loaded.warnings.iter().for_each(|text| error_line(&format!("Warning: {text}")));
-    print_text(&emit::compose(&loaded.compose));
+    let Loaded { mut compose, dialect, .. } = load(files, None, interpolates)?;
+    // The output must mean the same when it is read again, and only Compose's rules know a name.
+    if dialect == Dialect::Compose {
+        let folder = fs::canonicalize(folder(files)?).unwrap_or_default();
+        compose
+            .name
+            .get_or_insert_with(|| folder.file_name().unwrap_or_default().to_string_lossy().to_lowercase());
+    }
+    let escapes = dialect == Dialect::Compose && interpolates;
+    print_text(&if escapes { emit::escaped(&compose) } else { emit::compose(&compose) });
     Ok(())
 }
 
 /// Reads everything for `stack deploy`.
 pub(super) fn stack(args: &DeployArgs) -> Result<Stack, Failure> {
-    let namespace = super::namespace(&args.stack)?;
-    let loaded = load(&args.files, true)?;
-    loaded.warnings.iter().for_each(|text| error_line(&format!("Warning: {text}")));
+    let given = args.stack.as_deref().map(super::namespace).transpose()?;
+    let loaded = load(&args.files, args.stack.as_deref(), true)?;
+    let namespace = match (given, &loaded.compose.name) {
+        (Some(given), _) => given,
+        (None, Some(name)) => super::namespace(name)?,
+        (None, None) => {
+            return Err(Failure::usage(
+                "stack deploy",
+                "the stack has no name: give STACK, or name: in the file",
+            ));
+        }
+    };
     loaded.left_out.warnings().iter().for_each(|text| error_line(text));
     check_images(&loaded.compose)?;
     let plan = translate::plan(&namespace, &loaded.compose).map_err(|e| Failure::local(e.to_string()))?;
+    warn(&plan.warnings);
     let mut contents = 0;
-    let secrets =
-        plan.secrets.iter().map(|file| spec("secret", file, &mut contents)).collect::<Result<_, _>>()?;
-    let configs =
-        plan.configs.iter().map(|file| spec("config", file, &mut contents)).collect::<Result<_, _>>()?;
+    let secrets = specs("secret", &plan.secrets, &mut contents)?;
+    let configs = specs("config", &plan.configs, &mut contents)?;
     Ok(Stack { namespace, plan, secrets, configs })
 }
 
-fn load(files: &Files, interpolates: bool) -> Result<Loaded, Failure> {
-    let names = &files.compose_file;
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|text| error_line(&format!("Warning: {text}")));
+}
+
+/// The directory of the first file.
+fn folder(files: &Files) -> Result<PathBuf, Failure> {
     let here = std::env::current_dir()
         .map_err(|e| Failure::local(format!("cannot find the current directory: {e}")))?;
-    let first = names.first().map_or("-", String::as_str);
-    let folder: PathBuf = match Path::new(first).parent() {
+    let first = files.compose_file.first().map_or("-", String::as_str);
+    Ok(match Path::new(first).parent() {
         Some(parent) if first != "-" => here.join(parent),
         _ => here,
-    };
+    })
+}
+
+/// Loads the files, and prints the warnings.
+fn load(files: &Files, name: Option<&str>, interpolates: bool) -> Result<Loaded, Failure> {
+    let (names, folder) = (&files.compose_file, folder(files)?);
     let texts = names.iter().map(|name| text(name)).collect::<Result<Vec<_>, Failure>>()?;
     let environment: Environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
+    // A pipe can be read only once.
+    let known = RefCell::new(BTreeMap::new());
     let settings = Settings {
         environment: &environment,
+        env_files: &files.env_file,
+        profiles: &files.profile,
+        name,
         folder: &folder,
         interpolates,
-        read: &|path| text_file::read(path),
+        read: &|path| {
+            known.borrow_mut().entry(path.to_owned()).or_insert_with(|| text_file::read(path)).clone()
+        },
+        // What cannot be looked at is an error of reading it.
+        exists: &|path| path.try_exists().unwrap_or(true),
     };
-    compose_file::load(&texts, &settings).map_err(|e| Failure::local(e.to_string()))
+    let loaded = compose_file::load(&texts, &settings).map_err(|e| Failure::local(e.to_string()))?;
+    warn(&loaded.warnings);
+    Ok(loaded)
 }
 
 /// The text of a compose file, and its name for error messages.
@@ -101,10 +137,27 @@ fn check_images(compose: &Compose) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The requests for the secrets or the configs, one for each name.
+fn specs(kind: &str, files: &[File], contents: &mut usize) -> Result<Vec<FileSpec>, Failure> {
+    let mut all: Vec<FileSpec> = Vec::new();
+    for file in files {
+        let spec = spec(kind, file, contents)?;
+        match all.iter_mut().find(|other| other.name == spec.name) {
+            None => all.push(spec),
+            Some(other) if other.data == spec.data => *other = spec,
+            Some(_) => {
+                let what = format!("two {kind}s with different contents have the name {}", spec.name);
+                return Err(Failure::local(what).with_help("give one of them another name"));
+            }
+        }
+    }
+    Ok(all)
+}
+
 /// The request to create a secret or config, with its content, whose length is added to `contents`.
 fn spec(kind: &str, file: &File, contents: &mut usize) -> Result<FileSpec, Failure> {
     let data = match &file.path {
-        None => Vec::new(),
+        None => file.content.clone().into_bytes(),
         Some(path) => fs::File::open(path)
             .and_then(text_file::read_limited)
             .map_err(|e| Failure::local(format!("{kind} {}: cannot read {path}: {e}", file.name)))?,

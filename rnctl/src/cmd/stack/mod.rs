@@ -1,5 +1,6 @@
 //! `stack`.
 
+mod dependency;
 mod deploy;
 mod files;
 mod import;
@@ -7,10 +8,12 @@ mod list;
 mod networks;
 mod ports;
 mod remove;
+mod versions;
 mod wait;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use compose_file::translate::{NAMESPACE, Namespace};
+use proto::model::Millis;
 use serde_json::Value;
 
 use crate::{
@@ -18,6 +21,7 @@ use crate::{
     context::endpoint::Endpoint,
     exit::Failure,
     output::{filter::Filters, listing::ListFlags},
+    parse::units,
 };
 
 /// Commands about stacks.
@@ -58,11 +62,12 @@ pub enum ResolveImage {
 #[command(after_help = "Examples:
   rnctl stack deploy -c compose.yml web
   rnctl stack deploy -c compose.yml -c compose.prod.yml --prune --detach=false web
+  rnctl stack deploy -c compose.yml --env-file prod.env --profile metrics web
   generate | rnctl stack deploy -c - web")]
 pub struct DeployArgs {
-    /// The stack's name
+    /// The stack's name [default: the files' name]
     #[arg(value_name = "STACK")]
-    stack: String,
+    stack: Option<String>,
     #[command(flatten)]
     files: Files,
     /// Exit immediately instead of waiting until the tasks run; --detach=false waits [default: true]
@@ -72,6 +77,10 @@ pub struct DeployArgs {
     /// Do not show the progress
     #[arg(short, long)]
     quiet: bool,
+    /// Give up on a service that others wait for after this time, for instance 30s; 0 for never [default: after 5m without
+    /// progress]
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    dependency_timeout: Option<Millis>,
     /// Remove services of the stack that are not in the files
     #[arg(long)]
     prune: bool,
@@ -92,6 +101,12 @@ pub struct Files {
     /// A compose file, or - for standard input; may be repeated, later ones override earlier ones
     #[arg(short, long, value_name = "FILE|-", value_delimiter = ',', required = true)]
     compose_file: Vec<String>,
+    /// A file with values for variables that the environment lacks; may be repeated, later ones override earlier ones
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
+    /// Also use the services of this profile, or with * of all; may be repeated [default: $COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    profile: Vec<String>,
 }
 
 /// Flags of `stack ls`.

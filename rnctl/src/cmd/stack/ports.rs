@@ -21,13 +21,20 @@ pub(super) fn takes_from(spec: &ServiceSpec, other: &Service) -> bool {
     spec.name != other.spec.name && !wanted(spec).is_disjoint(&wanted(&other.spec))
 }
 
-/// The order in which to deploy services. `there` are the stack's services so far.
-pub(super) fn in_order(mut open: Vec<ServiceSpec>, there: &[Service]) -> Vec<ServiceSpec> {
+/// Moves services behind those whose ports they take, but never before one that they `wait_for`. `there` are the stack's
+/// services so far.
+pub(super) fn in_order<T>(
+    mut open: Vec<(T, ServiceSpec)>,
+    there: &[Service],
+    wait_for: impl Fn(&T, &T) -> bool,
+) -> Vec<(T, ServiceSpec)> {
     let mut ordered = Vec::with_capacity(open.len());
     while !open.is_empty() {
-        let is_open = |other: &Service| open.iter().any(|spec| spec.name == other.spec.name);
-        let is_next =
-            |spec: &ServiceSpec| !there.iter().any(|other| takes_from(spec, other) && is_open(other));
+        let is_open = |other: &Service| open.iter().any(|(_, spec)| spec.name == other.spec.name);
+        let is_next = |(step, spec): &(T, ServiceSpec)| {
+            !there.iter().any(|other| takes_from(spec, other) && is_open(other))
+                && !open.iter().any(|(other, _)| wait_for(step, other))
+        };
         // If all wait for each other, they share a port or exchange two, and the order does not matter.
         let next = open.iter().position(is_next).unwrap_or(0);
         ordered.push(open.remove(next));
@@ -69,15 +76,20 @@ mod tests {
     #[test]
     fn who_gives_up_a_port_comes_first() {
         let order = |open: &[(&str, &[u32])], there: &[(&str, &[u32])]| {
-            let open = open.iter().map(|(name, numbers)| spec(name, numbers)).collect();
+            let open = open.iter().map(|(name, numbers)| (name.to_string(), spec(name, numbers))).collect();
             let there: Vec<Service> = there.iter().map(|(name, numbers)| service(name, numbers)).collect();
-            in_order(open, &there).into_iter().map(|spec| spec.name).collect::<Vec<_>>().join(" ")
+            in_order(open, &there, |step, other| step == "waits" && other == "a")
+                .into_iter()
+                .map(|(name, _)| name)
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         let there: [(&str, &[u32]); 3] = [("a", &[1]), ("b", &[2]), ("c", &[3])];
         assert_eq!(order(&[("a", &[1]), ("b", &[2]), ("c", &[0])], &there), "a b c");
         assert_eq!(order(&[("a", &[2]), ("b", &[3]), ("c", &[])], &there), "c b a");
         assert_eq!(order(&[("a", &[2]), ("b", &[1]), ("c", &[3])], &there), "c a b", "an exchange");
         assert_eq!(order(&[("a", &[3]), ("b", &[])], &there), "a b", "c is not deployed");
+        assert_eq!(order(&[("a", &[2]), ("waits", &[]), ("b", &[])], &there), "b a waits");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use docker_api::{
 };
 use proto::model::TaskState;
 
-use super::{MAX_LINES, POLL, Place, is_over_by_itself, tasks};
+use super::{MAX_LINES, POLL, Place, Standing, is_over_by_itself, tasks};
 use crate::{
     api::Client,
     exit::Failure,
@@ -128,6 +128,15 @@ impl Job {
 /// The result of a job; `None` while it is running.
 pub(super) fn ended(service: &Service, tasks: &[Task]) -> Option<Result<(), Failure>> {
     Job::of(service, tasks).end(service)
+}
+
+/// How far a job's current run is.
+pub(super) fn standing(service: &Service, tasks: &[Task]) -> Standing {
+    let job = Job::of(service, tasks);
+    let run = service.job_status.as_ref().map(|status| status.job_iteration);
+    let any_is = |state| tasks.iter().any(|task| task.job_iteration == run && task.state() == state);
+    let is_working = any_is(TaskState::Running) && !any_is(TaskState::Failed);
+    Standing { lines: job.lines(0), ready: job.complete(), is_working, end: job.end(service) }
 }
 
 /// Shows a job's progress until it has completed.

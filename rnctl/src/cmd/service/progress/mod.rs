@@ -276,6 +276,37 @@ pub fn ended(service: &Service, tasks: &[Task]) -> Option<Result<(), Failure>> {
     is_over.then(|| progress.verdict(service).map(drop))
 }
 
+/// How far a service is, for those who depend on it.
+#[derive(Default)]
+pub struct Standing {
+    /// The lines to show.
+    pub lines: Vec<String>,
+    /// How many tasks of its current spec run or, for a job, are complete.
+    pub ready: u64,
+    /// Whether it is a job whose tasks are doing their work, and none has failed.
+    pub is_working: bool,
+    /// Success once a job is complete, or all tasks of another service run and its update is over; an error if that cannot
+    /// happen any more.
+    pub end: Option<Result<(), Failure>>,
+}
+
+/// How far a service is.
+pub fn standing(service: &Service, tasks: &[Task]) -> Standing {
+    if service.job_status.is_some() {
+        return job::standing(service, tasks);
+    }
+    let progress = Progress::of(service, tasks);
+    let is_updating =
+        service.update_status.as_ref().and_then(|u| u.state()).is_some_and(UpdateState::is_in_progress);
+    let lacks_tasks = progress.places.is_empty() && service.spec.mode.global.is_some();
+    let end = match stopped(service) {
+        Ok(()) if is_updating || lacks_tasks || !progress.converged() => None,
+        Ok(()) => Some(progress.verdict(service).map(drop)),
+        Err(failure) => Some(Err(failure)),
+    };
+    Standing { lines: progress.lines(0), ready: progress.running, is_working: false, end }
+}
+
 /// Waits until the service has converged and has been stable for its monitor time (5 s by default). Ctrl-C ends only the
 /// waiting.
 pub async fn wait(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {

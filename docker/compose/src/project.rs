@@ -1,0 +1,272 @@
+//! Puts a stack together as the Compose specification says: several files, `include`, `extends` and `profiles`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    rc::Rc,
+};
+
+use serde_json::Value;
+
+use crate::{
+    Dialect,
+    budget::{Budget, Size},
+    document::{Compose, FileReference, Include, Service},
+    error::{Cause, Error},
+    interpolate::{Environment, Interpolator, Noticed},
+    load::{absolute, no_files},
+    lower, merge, options,
+    reader::{Layer, Reader, Scope},
+    resolve, yaml,
+};
+
+/// The longest chain of `include` or of `extends`.
+const MAX_CHAIN: usize = 32;
+/// How many times a stack may read another compose file.
+const MAX_FILES: usize = 1000;
+
+/// Loads the files of a stack.
+pub(crate) fn load(
+    reader: &mut Reader<'_>,
+    files: &[(String, String)],
+    mut environment: Environment,
+) -> Result<Compose, Error> {
+    let (last, _) = files.last().ok_or_else(no_files)?;
+    let settings = reader.settings;
+    let written = || files.iter().rev().find_map(|(_, text)| name_in(text, &environment));
+    if let Some(name) = settings.name.map(str::to_owned).or_else(written) {
+        environment.insert("COMPOSE_PROJECT_NAME".into(), name);
+    }
+    let profiles = match (settings.profiles, environment.get("COMPOSE_PROFILES")) {
+        ([], Some(list)) => list.split(',').map(|name| name.trim().to_owned()).collect(),
+        (given, _) => given.iter().cloned().collect(),
+    };
+    let mut project = Project { reader, profiles, including: Vec::new(), files: 0 };
+    let mut compose = project.merged(files, Scope { folder: settings.folder, environment: &environment })?;
+    compose.version.clear();
+    // Before profiles leave services out: whether one is a job must not depend on them.
+    lower::awaited_as_jobs(&mut compose).map_err(|cause| cause.of(last))?;
+    project.leave_out_inactive(&mut compose);
+    options::refuse_forbidden(&compose).map_err(|cause| cause.of(last))?;
+    for (name, service) in &mut compose.services {
+        lower::service(name, service).map_err(|cause| cause.of(last))?;
+    }
+    Ok(compose)
+}
+
+/// The `name` of a file, which its other values may refer to. What is wrong with the file is found when it is read in earnest.
+fn name_in(text: &str, environment: &Environment) -> Option<String> {
+    let (dialect, budget, noticed) = (Dialect::Compose, &mut Budget::default(), &mut Noticed::default());
+    let file = yaml::read(text, dialect, budget).ok()?.fields;
+    Interpolator { environments: &[environment], dialect, budget, noticed }
+        .text(file.get("name")?.as_str()?)
+        .ok()
+}
+
+struct Project<'a, 'r> {
+    reader: &'a mut Reader<'r>,
+    profiles: BTreeSet<String>,
+    /// The files that are being included, outermost first.
+    including: Vec<String>,
+    /// How many files have been read.
+    files: usize,
+}
+
+/// A file with services that others extend.
+struct Source {
+    /// Empty for the file that is being loaded.
+    path: String,
+    layer: Layer,
+}
+
+/// The state of following one file's `extends`.
+struct Bases<'a> {
+    scope: Scope<'a>,
+    sources: BTreeMap<String, Rc<Source>>,
+    /// The files and names of the services that are being extended, outermost first.
+    chain: Vec<(String, String)>,
+}
+
+impl Project<'_, '_> {
+    /// Merges files, and resolves what the result refers to.
+    fn merged(&mut self, files: &[(String, String)], scope: Scope<'_>) -> Result<Compose, Error> {
+        let mut merged = None;
+        for (name, text) in files {
+            merged = Some(self.next(text, merged.take(), scope).map_err(|cause| cause.of(name))?);
+        }
+        let (mut compose, (last, _)) = merged.zip(files.last()).ok_or_else(no_files)?;
+        for (name, service) in &mut compose.services {
+            // The files of the others need not exist.
+            if self.is_active(service) {
+                resolve::service(self.reader, name, service, &compose.version, scope)
+                    .map_err(|cause| cause.of(last))?;
+            }
+        }
+        resolve::objects(self.reader, &mut compose, scope).map_err(|cause| cause.of(last))?;
+        Ok(compose)
+    }
+
+    /// Loads a file and merges it into the earlier ones.
+    fn next(&mut self, text: &str, before: Option<Compose>, scope: Scope<'_>) -> Result<Compose, Cause> {
+        let own = Rc::new(Source { path: String::new(), layer: self.reader.layer(text, scope)? });
+        let mut compose = own.layer.compose.clone();
+        let mut bases = Bases { scope, sources: BTreeMap::new(), chain: Vec::new() };
+        for (name, service) in compose.services.iter_mut().filter(|(_, service)| service.extends.is_some()) {
+            let extended = self.extended(&own, name, &mut bases);
+            let extended = extended.map_err(|what| Cause::at(format!("services.{name}.extends"), what))?;
+            *service = serde_json::from_value(extended).map_err(Cause::unmergeable)?;
+        }
+        for (k, include) in std::mem::take(&mut compose.include).iter().enumerate() {
+            let added = self.included(include, scope).and_then(|more| add(&mut compose, more));
+            added.map_err(|what| Cause::at(format!("include.{k}"), what))?;
+        }
+        let Some(before) = before else { return Ok(compose) };
+        let mut base = serde_json::to_value(before).map_err(Cause::unmergeable)?;
+        own.layer.marks.iter().for_each(|marks| merge::clear(&mut base, marks));
+        let more = serde_json::to_value(compose).map_err(Cause::unmergeable)?;
+        serde_json::from_value(merge::as_compose(base, more)).map_err(Cause::unmergeable)
+    }
+
+    /// A service, merged into those that it extends.
+    fn extended(&mut self, source: &Rc<Source>, name: &str, bases: &mut Bases<'_>) -> Result<Value, String> {
+        let link = (source.path.clone(), name.to_owned());
+        if bases.chain.contains(&link) {
+            return Err(format!("leads back to service {name}: a service cannot extend itself"));
+        }
+        if bases.chain.len() > MAX_CHAIN {
+            return Err(format!("leads through more than {MAX_CHAIN} services"));
+        }
+        let file = if source.path.is_empty() { "this file" } else { &source.path };
+        let service = source.layer.compose.services.get(name);
+        let mut service =
+            service.ok_or_else(|| format!("refers to service {name}, which is not in {file}"))?.clone();
+        let extends = service.extends.take();
+        let own = serde_json::to_value(service).map_err(|e| e.to_string())?;
+        self.reader.budget.spend(Size::of_tree(&own))?;
+        let Some(extends) = extends else { return Ok(own) };
+        let other = match extends.file.as_str() {
+            "" => source.clone(),
+            file => {
+                let folder = Path::new(&source.path).parent().unwrap_or(bases.scope.folder);
+                self.source(absolute(folder, file), bases)?
+            }
+        };
+        bases.chain.push(link);
+        let mut base = self.extended(&other, &extends.service, bases)?;
+        bases.chain.pop();
+        source.layer.marks.iter().for_each(|marks| merge::clear(&mut base, &marks["services"][name]));
+        Ok(merge::service_over(base, own, Dialect::Compose))
+    }
+
+    /// The file at a path, read only once. Its relative paths start at its own directory.
+    fn source(&mut self, path: String, bases: &mut Bases<'_>) -> Result<Rc<Source>, String> {
+        if let Some(source) = bases.sources.get(&path) {
+            return Ok(source.clone());
+        }
+        let text = self.text(&path)?;
+        let layer = self.reader.layer(&text, Scope { folder: folder_of(&path), ..bases.scope });
+        let layer = layer.map_err(|cause| format!("refers to {}", cause.of(&path)))?;
+        Ok(bases.sources.entry(path.clone()).or_insert(Rc::new(Source { path, layer })).clone())
+    }
+
+    fn text(&mut self, path: &str) -> Result<String, String> {
+        self.files += 1;
+        if self.files > MAX_FILES {
+            return Err(format!("makes the stack read more than {MAX_FILES} files; split the stack"));
+        }
+        if path.contains(":/") && !(self.reader.settings.exists)(Path::new(path)) {
+            return Err(format!("cannot read {path}: only local files can be used, so download it first"));
+        }
+        self.reader.text(path)
+    }
+
+    /// Loads included files as a stack of their own.
+    fn included(&mut self, include: &Include, scope: Scope<'_>) -> Result<Compose, String> {
+        let resolved =
+            |paths: &[String]| Vec::from_iter(paths.iter().map(|path| absolute(scope.folder, path)));
+        let paths = resolved(&include.path);
+        let first = paths.first().ok_or("has no path")?;
+        if self.including.contains(first) {
+            return Err(format!("leads back to {first}: a file cannot include itself"));
+        }
+        if self.including.len() >= MAX_CHAIN {
+            return Err(format!("leads through more than {MAX_CHAIN} files"));
+        }
+        let folder = match include.project_directory.as_str() {
+            "" => folder_of(first).to_owned(),
+            given => absolute(scope.folder, given).into(),
+        };
+        let mut env_files = resolved(&include.env_file);
+        if env_files.is_empty() && (self.reader.settings.exists)(&folder.join(".env")) {
+            env_files.push(absolute(&folder, ".env"));
+        }
+        let environment = self.reader.environment(scope.environment, &env_files)?;
+        let files = paths
+            .iter()
+            .map(|path| Ok((path.clone(), self.text(path)?)))
+            .collect::<Result<Vec<_>, String>>()?;
+        self.including.push(first.clone());
+        let compose = self.merged(&files, Scope { folder: &folder, environment: &environment });
+        self.including.pop();
+        compose.map_err(|error| format!("refers to {error}"))
+    }
+
+    fn is_active(&self, service: &Service) -> bool {
+        service.profiles.is_empty()
+            || self.profiles.contains("*")
+            || service.profiles.iter().any(|profile| self.profiles.contains(profile))
+    }
+
+    /// Removes the services of other profiles, and the secrets and configs that only they use.
+    fn leave_out_inactive(&mut self, compose: &mut Compose) {
+        let is_known =
+            |name: &String| name == "*" || compose.services.values().any(|s| s.profiles.contains(name));
+        for name in self.reader.settings.profiles.iter().filter(|name| !is_known(name)) {
+            self.reader.warnings.push(format!("no service has the profile {name}"));
+        }
+        let (active, inactive): (BTreeMap<_, _>, _) = std::mem::take(&mut compose.services)
+            .into_iter()
+            .partition(|(_, service)| self.is_active(service));
+        let unused = |of: fn(&Service) -> &Vec<FileReference>| {
+            let used = |services: &BTreeMap<String, Service>| {
+                BTreeSet::from_iter(services.values().flat_map(of).map(|reference| reference.source.clone()))
+            };
+            &used(&inactive) - &used(&active)
+        };
+        let (secrets, configs) = (unused(|service| &service.secrets), unused(|service| &service.configs));
+        compose.secrets.retain(|key, _| !secrets.contains(key));
+        compose.configs.retain(|key, _| !configs.contains(key));
+        compose.services = active;
+        compose.services.values_mut().for_each(|service| service.profiles.clear());
+    }
+}
+
+fn folder_of(path: &str) -> &Path {
+    Path::new(path).parent().unwrap_or(Path::new("/"))
+}
+
+/// Adds the sections of included files. Two files may both have one, if they agree on it.
+fn add(compose: &mut Compose, more: Compose) -> Result<(), String> {
+    fn section<T: PartialEq>(
+        kind: &str,
+        own: &mut BTreeMap<String, T>,
+        more: BTreeMap<String, T>,
+    ) -> Result<(), String> {
+        for (name, theirs) in more {
+            if own.get(&name).is_some_and(|ours| *ours != theirs) {
+                return Err(format!(
+                    "has another {kind} {name}: rename one of them, or override it in a later file"
+                ));
+            }
+            own.insert(name, theirs);
+        }
+        Ok(())
+    }
+    // Those of `more` have their names already.
+    resolve::external_names(compose);
+    section("service", &mut compose.services, more.services)?;
+    section("network", &mut compose.networks, more.networks)?;
+    section("volume", &mut compose.volumes, more.volumes)?;
+    section("secret", &mut compose.secrets, more.secrets)?;
+    section("config", &mut compose.configs, more.configs)
+}

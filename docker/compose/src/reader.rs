@@ -1,0 +1,176 @@
+//! Reads single files into their typed form, and keeps what all files of a stack share: the budget and the warnings.
+
+use std::{collections::BTreeSet, path::Path};
+
+use proto::parse::words::{self, Hash};
+use serde_json::{Map, Value};
+
+use crate::{
+    Dialect, Loaded, Settings,
+    budget::{Budget, Size},
+    document::Compose,
+    dotenv,
+    error::Cause,
+    interpolate::{Environment, Interpolator, Noticed},
+    options::{self, LeftOut},
+    port, resolve, schema, yaml,
+};
+
+/// Where a file is read.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    /// The base of relative paths.
+    pub folder: &'a Path,
+    pub environment: &'a Environment,
+}
+
+/// One file.
+pub(crate) struct Layer {
+    /// Its sections, with absolute paths.
+    pub compose: Compose,
+    /// What it discards of earlier files, for [`crate::merge::clear`]: the keys with a tag, and the file as written.
+    pub marks: [Value; 2],
+}
+
+/// Reads the files of one stack.
+pub(crate) struct Reader<'a> {
+    pub settings: &'a Settings<'a>,
+    pub dialect: Dialect,
+    pub budget: Budget,
+    pub warnings: Vec<String>,
+    left_out: LeftOut,
+    noticed: Noticed,
+    /// What Docker passes over in these files, and Compose would not.
+    passed_over: BTreeSet<&'static str>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(settings: &'a Settings<'a>, dialect: Dialect) -> Self {
+        let (budget, warnings, left_out, noticed, passed_over) = Default::default();
+        Self { settings, dialect, budget, warnings, left_out, noticed, passed_over }
+    }
+
+    /// Reads one compose file.
+    pub(crate) fn layer(&mut self, text: &str, scope: Scope<'_>) -> Result<Layer, Cause> {
+        let yaml::Document { fields: mut file, tagged } = yaml::read(text, self.dialect, &mut self.budget)?;
+        if self.settings.interpolates {
+            let (dialect, budget, noticed) = (self.dialect, &mut self.budget, &mut self.noticed);
+            Interpolator { environments: &[scope.environment], dialect, budget, noticed }.file(&mut file)?;
+        }
+        let (version, minor) = match self.dialect {
+            Dialect::Docker => schema::version(&file)?,
+            Dialect::Compose => {
+                let version = file.remove("version").map(|version| version.to_string().replace('"', ""));
+                (version.unwrap_or_default(), schema::SPEC)
+            }
+        };
+        let dropped = schema::check(&mut file, minor)?;
+        self.left_out.add(&file, self.dialect, dropped.ignored);
+        let written = match self.dialect {
+            Dialect::Compose => file.clone(),
+            Dialect::Docker => {
+                self.passed_over.extend(dropped.newer);
+                self.passed_over.extend(options::has(&file, "tmpfs").then_some("tmpfs"));
+                self.passed_over.extend((!tagged.is_empty()).then_some("the tags !reset and !override"));
+                self.passed_over.extend(self.noticed.nested.then_some("$ within ${...}"));
+                Map::new()
+            }
+        };
+        pay_for_long_forms(&file, &mut self.budget)?;
+        warn_of_addresses(&file, &mut self.warnings);
+        let mut compose: Compose =
+            serde_path_to_error::deserialize(Value::Object(file)).map_err(|error| {
+                let path = error.path().to_string();
+                Cause::At { path, what: error.into_inner().to_string() }
+            })?;
+        compose.version = version;
+        resolve::conflicts(&mut compose, minor, &mut self.warnings)?;
+        resolve::paths(&mut compose, scope, self.dialect)?;
+        Ok(Layer { compose, marks: [tagged.into(), written.into()] })
+    }
+
+    /// The text of a file with variables or labels. The error is a whole sentence, or continues one about the cause.
+    pub(crate) fn text(&mut self, path: &str) -> Result<String, String> {
+        let text = (self.settings.read)(Path::new(path))?;
+        self.budget.spend(Size::of(&text))?;
+        Ok(text)
+    }
+
+    /// Adds the variables of a text in the syntax of `.env` to `variables`.
+    pub(crate) fn dotenv(
+        &mut self,
+        text: &str,
+        outer: &Environment,
+        variables: &mut Environment,
+    ) -> Result<(), String> {
+        dotenv::read(text, outer, variables, &mut self.budget, &mut self.noticed)
+    }
+
+    /// `outer`, and for the variables that it lacks, the values of these files. Later files win.
+    pub(crate) fn environment(
+        &mut self,
+        outer: &Environment,
+        paths: &[String],
+    ) -> Result<Environment, String> {
+        let mut variables = Environment::new();
+        for path in paths {
+            let text = self.text(path)?;
+            self.dotenv(&text, outer, &mut variables).map_err(|what| format!("{path}: {what}"))?;
+        }
+        variables.extend(outer.clone());
+        Ok(variables)
+    }
+
+    /// The result, with the warnings about all files.
+    pub(crate) fn finish(mut self, compose: Compose) -> Loaded {
+        if !self.noticed.unset.is_empty() {
+            self.warnings.push(format!(
+                "variables that are not set are empty: {}. Export them, or name a file with --env-file",
+                Vec::from_iter(self.noticed.unset).join(", ")
+            ));
+        }
+        if !self.passed_over.is_empty() {
+            self.warnings.push(format!(
+                "the stack is read as by docker stack deploy, which ignores: {}. To have it read as by Compose, add \
+                 a name at the top of a file: \"name: NAME\"",
+                Vec::from_iter(self.passed_over).join(", ")
+            ));
+        }
+        Loaded { compose, dialect: self.dialect, warnings: self.warnings, left_out: self.left_out }
+    }
+}
+
+/// Pays for what short forms become: a service gets all fields, a range all its ports, a command its words.
+fn pay_for_long_forms(file: &Map<String, Value>, budget: &mut Budget) -> Result<(), Cause> {
+    const SERVICE: usize = 50;
+    const PORT: usize = 5;
+    for (name, service) in file.get("services").and_then(Value::as_object).into_iter().flatten() {
+        let mut spend = |key: &str, values: usize| {
+            budget
+                .spend(Size::values(values))
+                .map_err(|what| Cause::at(format!("services.{name}{key}"), what))
+        };
+        spend("", SERVICE)?;
+        for text in
+            service.get("ports").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+        {
+            spend(".ports", port::short(text).map_or(0, |(ports, _)| ports.len() * PORT))?;
+        }
+        for key in ["command", "entrypoint"] {
+            let line = service.get(key).and_then(Value::as_str).unwrap_or_default();
+            spend(&format!(".{key}"), words::split(line, Hash::Comment).map_or(0, |words| words.len()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Warns about published ports with an address: services publish on all addresses.
+fn warn_of_addresses(file: &Map<String, Value>, warnings: &mut Vec<String>) {
+    let services = file.get("services").and_then(Value::as_object);
+    let ports = services.into_iter().flatten().filter_map(|(_, service)| service.get("ports")?.as_array());
+    for text in ports.flatten().filter_map(Value::as_str) {
+        if port::short(text).is_ok_and(|(_, has_address)| has_address) {
+            warnings.push(format!("ignoring IP-address ({text}) service will listen on all addresses"));
+        }
+    }
+}
