@@ -96,6 +96,7 @@ async fn start(
         listen_timeout: config.listen_timeout.into(),
         runtime: runtime.clone(),
     })?;
+    engine.images().set_sharing(config.live.manager_access);
     runtime.files.retain(|id| engine.containers().watch(id).is_some()).await;
     for open in config.hosts.iter().filter(|l| l.is_open()) {
         tracing::warn!("{}", host::warning(open));
@@ -156,6 +157,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     upkeep.spawn(swarm.clone().keep_joining());
     upkeep.spawn(swarm.clone().watch_machine());
     upkeep.spawn(crate::doctor::facts::watch(swarm.clone()));
+    upkeep.spawn(crate::image_gc::run(swarm.clone()));
     upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, swarm.clone()));
     if let Some(addr) = config.metrics_addr {
         tokio::spawn(metrics::serve(swarm.clone(), addr).await?);

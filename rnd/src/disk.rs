@@ -70,6 +70,14 @@ impl Space {
         spawn_blocking(move || Self::read(&path)).await.ok()?.ok().filter(|space| space.bytes > 0)
     }
 
+    /// Whether more than this percentage of its bytes or of its inodes is not available.
+    pub fn is_above(self, percent: u8) -> bool {
+        let is_above = |all: u64, free: u64| {
+            u128::from(all.saturating_sub(free)) * 100 > u128::from(all) * u128::from(percent)
+        };
+        is_above(self.bytes, self.free_bytes) || is_above(self.inodes, self.free_inodes)
+    }
+
     /// How short of space it is, if at all.
     pub fn pressure(self) -> Option<Pressure> {
         if self.free_bytes < LAST_BYTES || (self.inodes > 0 && self.free_inodes == 0) {
@@ -86,7 +94,8 @@ impl Space {
 pub async fn warning(data_root: &Path) -> Option<String> {
     let pressure = Space::of(data_root).await?.pressure()?;
     Some(format!(
-        "{pressure}: free space or inodes in {} (rnctl system df, rnctl system prune)",
+        "{pressure}: free space or inodes in {} (rnctl system df, rnctl system prune; the setting \
+         image-gc-threshold has unused images removed)",
         data_root.display()
     ))
 }

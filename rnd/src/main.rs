@@ -8,7 +8,7 @@
 //! * [`config`]: flags and `daemon.json`. [`reload`]: SIGHUP. [`host`]: addresses of the API. [`paths`]: directories and
 //!   files. [`docker_paths`]: Docker's. [`format`]: the data root's version.
 //! * [`systemd`]: readiness, shutdown, and the API's sockets from one daemon to the next. [`mounted_sockets`]:
-//!   those in containers. [`disk`]: free space.
+//!   those in containers. [`disk`]: free space. [`image_gc`]: removes images to keep some.
 //! * [`virtual_addresses`]: chooses how virtual IPs are translated. [`fast_path`]: whether the mesh uses eBPF.
 //! * [`flows`]: what this node has counted.
 //! * [`metrics`]: metrics for Prometheus. [`log_line`]: one line per event of the log. [`recent_log`]: its end.
@@ -23,6 +23,7 @@ mod fast_path;
 mod flows;
 mod format;
 mod host;
+mod image_gc;
 mod log_line;
 mod machine;
 mod managers;

@@ -133,7 +133,8 @@ impl Worker {
             given_managers: config.given_managers,
         })
         .map_err(|e| internal(&e))?
-        .with_tunnels(config.tunnels);
+        .with_tunnels(config.tunnels)
+        .with_images(config.engine.images().clone());
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {
             Some(session) => session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect(),
@@ -190,6 +191,7 @@ impl Worker {
             gossip: gossip.clone(),
             reports: agent.reports(),
             attachments: agent.attachments(),
+            images: agent.peers(),
             assigned: agent.assigned(),
             status: agent.status(),
             on_applied: Box::new(move |now| {

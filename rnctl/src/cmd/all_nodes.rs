@@ -4,14 +4,16 @@ use std::{pin::pin, time::Duration};
 
 use docker_api::node::DockerNode;
 use futures::{StreamExt, stream};
+use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     api::Client,
     exit::Failure,
     output::{
-        emit,
+        self, emit,
         listing::{ListFlags, Listing, Row},
+        units,
     },
 };
 
@@ -33,12 +35,17 @@ pub struct Node {
 impl Node {
     /// Limits the time for an answer, and makes sure that an error names this node.
     pub async fn answer<T>(&self, answer: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let late =
+            |_| Failure::local(format!("node {} does not answer within {ANSWER_TIMEOUT:?}", self.name));
+        timeout(ANSWER_TIMEOUT, answer).await.map_err(late)?.map_err(|failure| self.blame(failure))
+    }
+
+    fn blame(&self, failure: Failure) -> Failure {
         let node = format!("node {}", self.name);
-        match timeout(ANSWER_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(failure)) if failure.to_string().contains(&node) => Err(failure),
-            Ok(Err(failure)) => Err(Failure::local(format!("{node}: {failure}"))),
-            Err(_) => Err(Failure::local(format!("{node} does not answer within {ANSWER_TIMEOUT:?}"))),
+        if failure.to_string().contains(&node) {
+            failure
+        } else {
+            Failure::local(format!("{node}: {failure}"))
         }
     }
 }
@@ -55,6 +62,53 @@ pub async fn list(rn: &Client) -> Result<Vec<Node>, Failure> {
         rn.get(&["nodes"]).json::<Vec<DockerNode>>().await?.into_iter().map(node).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(nodes)
+}
+
+/// What a prune has removed so far.
+#[derive(Default)]
+pub struct Pruned {
+    /// Headings, each with its objects and an empty line.
+    pub text: String,
+    /// In bytes.
+    pub space: u64,
+}
+
+impl Pruned {
+    /// Adds the objects of one kind, and the space that the daemon's answer names.
+    pub fn add(&mut self, heading: &str, lines: &[String], answer: &Value) {
+        if !lines.is_empty() {
+            self.text += &format!("{heading}\n{}\n\n", lines.join("\n"));
+        }
+        self.space += answer["SpaceReclaimed"].as_u64().unwrap_or_default();
+    }
+}
+
+/// Prunes all nodes at the same time, and reports each when it is done. That may take long, so there is no time limit: the
+/// manager notices a node that hangs.
+///
+/// # Errors
+/// One for each node that has not finished.
+pub async fn prune(
+    nodes: &[Node],
+    work: impl AsyncFn(&Client, &mut Pruned) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let ask = async |node: Node| {
+        let mut pruned = Pruned::default();
+        (work(&node.rn, &mut pruned).await, pruned, node)
+    };
+    let at_once = nodes.first().map_or(1, |node| node.rn.parallel_requests());
+    let mut answers = pin!(stream::iter(nodes.iter().cloned()).map(ask).buffer_unordered(at_once));
+    let (mut total, mut failures) = (0, Vec::new());
+    while let Some((result, Pruned { text, space }, node)) = answers.next().await {
+        if result.is_ok() || !text.is_empty() {
+            output::line(&format!("Node {}: reclaimed {}", node.name, units::decimal_exact(space)));
+            text.lines().filter(|line| !line.is_empty()).for_each(|line| output::line(&format!("  {line}")));
+        }
+        total += space;
+        failures.extend(result.err().map(|failure| node.blame(failure)));
+    }
+    output::line(&format!("Total reclaimed space: {}", units::decimal_exact(total)));
+    Failure::all(failures)
 }
 
 /// Prints one list with the rows of all nodes. Those of slow nodes are appended as they arrive.

@@ -27,6 +27,9 @@ use super::{
     respond::{self, TAR, json, json_lines, json_with},
 };
 
+/// A filter of ours: prune no image that a service or its rollback needs. Unlike a parameter, an earlier release refuses it.
+const KEEP_NEEDED: &str = "rn.keep-needed";
+
 /// Sends progress as lines of JSON. Clients expect errors among them.
 fn progress<T: 'static>(
     steps: impl Stream<Item = Result<T, ApiError>> + Send + 'static,
@@ -102,7 +105,7 @@ pub async fn remove(State(engine): State<Engine>, Key(key): Key, query: Params) 
 
 /// `POST /images/prune`.
 pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
-    let filters = query.filters(&image::PRUNE_FILTERS)?;
+    let filters = query.filters(&[&image::PRUNE_FILTERS[..], &[KEEP_NEEDED]].concat())?;
     let labels = |key: &str| {
         let label = |text: &str| match text.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
@@ -115,6 +118,10 @@ pub async fn prune(State(engine): State<Engine>, query: Params) -> Answer {
         until: filters.until()?.map(|nanos| nanos / 1_000_000),
         labels: labels("label"),
         not_labels: labels("label!"),
+        keep: match filters.switch(KEEP_NEEDED)? {
+            Some(true) => engine.images().needed().await?,
+            Some(false) | None => Default::default(),
+        },
     };
     let removed = engine.images().prune(filter).await?;
     let deleted = image::removed(&removed.untagged, &removed.deleted);

@@ -112,6 +112,10 @@ pub struct Flags {
     /// data root [default: 90%]
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub unpack_limit: Option<String>,
+    /// Remove images that no container, service or rollback needs while more than this share of the data root's disk is
+    /// used, like 85% [default: off]
+    #[arg(long, value_name = "PERCENT")]
+    pub image_gc_threshold: Option<String>,
     /// Serve metrics for Prometheus on this address, at /metrics
     #[arg(long, value_name = "IP:PORT")]
     pub metrics_addr: Option<SocketAddr>,
@@ -130,7 +134,8 @@ pub struct Flags {
     /// Accept VXLAN packets only from the data-path addresses of the swarm's members [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub vxlan_members_only: Option<bool>,
-    /// Answer API requests that the swarm's managers pass to this node, as for `rnctl --node` [default: true]
+    /// Answer API requests that the swarm's managers pass to this node, as for `rnctl --node`, and let other nodes copy its
+    /// images [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub manager_access: Option<bool>,
     /// Deliver TCP connections of the routing mesh from other nodes to this node's tasks by eBPF, without conntrack

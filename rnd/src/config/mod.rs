@@ -148,8 +148,10 @@ pub struct Live {
     pub log_level: String,
     /// Engine labels.
     pub labels: BTreeMap<String, String>,
-    /// Answer API requests that managers pass to this node.
+    /// Answer API requests that managers pass to this node, and let other nodes copy its images.
     pub manager_access: bool,
+    /// The percentage of the disk above which unused images are removed.
+    pub image_gc_threshold: Option<u8>,
     /// Registries (`host[:port]`) and subnets that may be accessed without TLS.
     pub insecure_registries: Vec<String>,
     /// Mirrors of Docker Hub.
@@ -253,7 +255,7 @@ impl Config {
             network_key_rotation "network-key-rotation", unpack_limit "unpack-limit", metrics_addr "metrics-addr",
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
             firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only", manager_access "manager-access",
-            count_connections "count-connections",
+            count_connections "count-connections", image_gc_threshold "image-gc-threshold",
             mesh_fast_path "mesh-fast-path", mesh_flowtable "mesh-flowtable", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
@@ -292,6 +294,7 @@ impl Config {
             log_level: if debug == Some(true) { "debug".into() } else { level },
             labels,
             manager_access: manager_access.unwrap_or(true),
+            image_gc_threshold: threshold(image_gc_threshold.as_deref())?,
             insecure_registries,
             registry_mirrors: mirrors
                 .iter()
@@ -387,6 +390,18 @@ fn port(setting: &'static str, port: Option<u16>, usual: u16) -> Result<u16, Ref
     match port.unwrap_or(usual) {
         0 => Err(refuse(setting, format!("0 is not a valid port; leave it out to use {usual}"))),
         port => Ok(port),
+    }
+}
+
+/// Parses `image-gc-threshold`.
+fn threshold(text: Option<&str>) -> Result<Option<u8>, Refused> {
+    let Some(text) = text.filter(|text| *text != "off") else { return Ok(None) };
+    match text.strip_suffix('%').map(str::parse) {
+        Some(Ok(percent @ 1..=99)) => Ok(Some(percent)),
+        _ => Err(refuse(
+            "image-gc-threshold",
+            format!("{text:?} is not a share of the disk from 1% to 99%, or off"),
+        )),
     }
 }
 

@@ -17,6 +17,7 @@ const RELOADED: &[&str] = &[
     "log-level",
     "labels",
     "manager-access",
+    "image-gc-threshold",
     "insecure-registries",
     "registry-mirrors",
     "proxies",
@@ -128,6 +129,10 @@ mod tests {
             ("{\n\"userns-remap\": \"default\"}", "line 2: userns-remap: default is not supported by rn"),
             ("{\"mtu\": \"x\"}", "line 1: mtu: \"x\" is not a number"),
             ("{\n\"labels\": [\"x\"]}", "line 2: labels: \"x\" is not of the form"),
+            (
+                "{\"image-gc-threshold\": \"85\"}",
+                "line 1: image-gc-threshold: \"85\" is not a share of the disk",
+            ),
             ("{\n\"log-level\": \"loud\"}", "line 2: log-level"),
             (
                 "{\n\"registry-mirrors\": [\"mirror.lan\"]}",

@@ -214,6 +214,11 @@ impl ImageDocument {
         Platform { architecture: self.architecture, os: self.os, variant: self.variant } = platform.clone();
     }
 
+    /// A digest of what it runs. Unlike its id, that is the same wherever the same files are imported.
+    pub fn content(&self) -> String {
+        crate::digest_of(&serde_json::to_vec(&(&self.rootfs, &self.config)).unwrap_or_default())
+    }
+
     /// Whether its programs are for this platform, of any variant.
     pub fn is_for(&self, platform: &Platform) -> bool {
         self.os == platform.os && self.architecture == platform.architecture

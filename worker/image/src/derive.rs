@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use proto::{model::Timestamp, parse::Reference};
+use proto::parse::Reference;
 use serde::{Deserialize, Serialize};
 
 use crate::{ImageDocument, ImageError, ImagePin, ImageStore, Result, digest_of, index::ImageFile};
@@ -38,16 +38,7 @@ impl ImageStore {
         if let Some(missing) = diff_ids.iter().find(|diff_id| !self.has_layer(diff_id)) {
             return Err(ImageError::BadImage(format!("this machine does not have the layer {missing}")));
         }
-        let layer_sizes: Vec<u64> =
-            diff_ids.iter().map(|diff_id| self.size_of_layer(&index, diff_id)).collect();
-        let file = ImageFile {
-            config: text,
-            created_at: Timestamp::now().0,
-            size: layer_sizes.iter().sum(),
-            layer_sizes,
-            steps,
-            loaded: false,
-        };
+        let file = ImageFile { steps, ..self.file_of(&index, text, &document, false) };
         index.insert(&self.root, &id, file, document)?;
         if !names.is_empty() {
             let names: Vec<String> = names.iter().map(Reference::tagged).collect();

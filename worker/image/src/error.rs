@@ -11,7 +11,7 @@ use proto::{
 pub type Result<T> = std::result::Result<T, ImageError>;
 
 /// An error of this crate. Its message is shown to users.
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// No image has this name or id.
     #[error("No such image: {image}{}{why}", if why.is_empty() { "" } else { ": " })]

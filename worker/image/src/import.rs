@@ -45,6 +45,7 @@ impl ImageStore {
             layer_sizes: vec![layer.size],
             steps: Vec::new(),
             loaded: false,
+            taggings: Default::default(),
         };
         let mut index = self.change();
         self.commit(&mut index, unpacked)?;

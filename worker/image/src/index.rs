@@ -10,10 +10,13 @@ use std::{
 
 use concurrency::blocking;
 use durable::Loaded;
-use proto::parse::Reference;
+use proto::{model::Timestamp, parse::Reference};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
-use crate::{BuildStep, Image, ImageDocument, ImageError, Result, digest::hex_of, digest_of};
+use crate::{
+    BuildStep, Image, ImageDocument, ImageError, Result, digest::hex_of, digest_of, origin::Tagging,
+};
 
 /// The file with the names of all images.
 const TAGS_FILE: &str = "tags.json";
@@ -36,6 +39,9 @@ pub struct ImageFile {
     /// It came from an archive. If it has a digest, that does not mean that a registry has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loaded: bool,
+    /// How it got its tags. One that it has lost stays here until it gets another.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub taggings: BTreeMap<String, Tagging>,
 }
 
 /// Images by id, and ids by name. A name is `name:tag`, or `name@digest` for an image that a registry has under that digest.
@@ -52,12 +58,18 @@ pub struct Index {
 pub struct Change<'a> {
     index: Index,
     readers: &'a Mutex<Arc<Index>>,
+    watchers: &'a watch::Sender<bool>,
     _turn: MutexGuard<'a, ()>,
 }
 
 impl<'a> Change<'a> {
-    pub fn new(index: Index, readers: &'a Mutex<Arc<Index>>, turn: MutexGuard<'a, ()>) -> Self {
-        Self { index, readers, _turn: turn }
+    pub fn new(
+        index: Index,
+        readers: &'a Mutex<Arc<Index>>,
+        watchers: &'a watch::Sender<bool>,
+        turn: MutexGuard<'a, ()>,
+    ) -> Self {
+        Self { index, readers, watchers, _turn: turn }
     }
 }
 
@@ -79,6 +91,7 @@ impl Drop for Change<'_> {
     fn drop(&mut self) {
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) =
             Arc::new(std::mem::take(&mut self.index));
+        self.watchers.send_modify(|_| {});
     }
 }
 
@@ -122,7 +135,17 @@ impl Index {
     }
 
     /// Writes an image's file and adds the image.
-    pub fn insert(&mut self, root: &Path, id: &str, file: ImageFile, document: ImageDocument) -> Result<()> {
+    pub fn insert(
+        &mut self,
+        root: &Path,
+        id: &str,
+        mut file: ImageFile,
+        document: ImageDocument,
+    ) -> Result<()> {
+        // An image that arrives again keeps its tags.
+        if let Some((known, _)) = self.images.get(id).filter(|_| file.taggings.is_empty()) {
+            file.taggings = known.taggings.clone();
+        }
         let path = image_path(root, id);
         let text = serde_json::to_vec(&file).unwrap_or_default();
         blocking(|| durable::save(&path, &text, durable::PRIVATE)).map_err(ImageError::io("write", &path))?;
@@ -140,6 +163,24 @@ impl Index {
 
     /// Gives an image these names. Returns each name that was the last one of another image, with that image's id.
     pub fn name(&mut self, root: &Path, names: &[String], id: &str) -> Result<Vec<(String, String)>> {
+        self.name_as(root, names, id, &Tagging { at: Timestamp::now().0, copied_from: None })
+    }
+
+    /// The same, and says how it got them.
+    pub fn name_as(
+        &mut self,
+        root: &Path,
+        names: &[String],
+        id: &str,
+        tagging: &Tagging,
+    ) -> Result<Vec<(String, String)>> {
+        let mut new = names.iter().filter(|name| !name.contains('@')).peekable();
+        // First, so that no crash leaves a copy that looks like an original.
+        if let Some((mut file, document)) = new.peek().and(self.images.get(id)).cloned() {
+            file.taggings.retain(|tag, _| self.tags.get(tag).is_some_and(|to| to == id));
+            file.taggings.extend(new.map(|tag| (tag.clone(), tagging.clone())));
+            self.insert(root, id, file, document)?;
+        }
         let (mut tags, mut orphans) = (self.tags.clone(), Vec::new());
         for name in names {
             match tags.insert(name.clone(), id.to_owned()) {
@@ -256,6 +297,6 @@ fn image_file(id: &str, text: &[u8]) -> std::result::Result<(ImageFile, ImageDoc
     Ok((file, document))
 }
 
-fn image_path(root: &Path, id: &str) -> std::path::PathBuf {
+pub fn image_path(root: &Path, id: &str) -> std::path::PathBuf {
     root.join("images").join(format!("{}.json", hex_of(id)))
 }

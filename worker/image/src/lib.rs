@@ -1,4 +1,4 @@
-//! Images: their store, registries, archives, and the files in their layers. Nothing here runs anything.
+//! Images: their store, registries, archives, copies between nodes, and the files in their layers. Nothing here runs anything.
 
 // Tests may write and damage files.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -12,12 +12,15 @@ mod digest;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod idle;
 mod implied;
 mod import;
 mod index;
 mod kind;
 mod layers;
 mod manifest;
+mod origin;
+mod peers;
 mod registry;
 mod remove;
 mod rootdir;
@@ -39,8 +42,11 @@ pub use context::{BuildContext, Found};
 pub use derive::BuildStep;
 pub use digest::digest_of;
 pub use error::{ImageError, Result};
+pub use idle::IdleImage;
 pub use import::ImportOptions;
 pub use layers::{ImagePin, UnusedLayers};
+pub use origin::Origin;
+pub use peers::{Demand, Located, Part, PartStream, Peer, Peers, SharedImage};
 pub use registry::{
     Credentials, Download, Mirror, Platform, Progress, Proxies, Pulled, Pushed, Registries, RegistryConfig,
     Resolved, SearchResult,

@@ -53,6 +53,8 @@ pub struct PruneFilter {
     pub labels: Vec<(String, Option<String>)>,
     /// Only those with none of these labels.
     pub not_labels: Vec<(String, Option<String>)>,
+    /// Not those with these ids.
+    pub keep: BTreeSet<String>,
 }
 
 fn short(id: &str) -> &str {
@@ -168,6 +170,11 @@ impl ImageStore {
                 format!("image is being used by stopped container {container}"),
             );
         }
+        self.delete(index, id, removed)
+    }
+
+    /// Removes an image with all its names.
+    pub(crate) fn delete(&self, index: &mut Index, id: &str, removed: &mut Removed) -> Result<()> {
         let names: Vec<String> = index.names(id).map(str::to_owned).collect();
         index.unname(&self.root, &names)?;
         removed.untagged.extend(names);
@@ -193,16 +200,11 @@ impl ImageStore {
                     && filter.until.is_none_or(|until| image.created_at <= until)
                     && filter.labels.iter().all(has)
                     && !filter.not_labels.iter().any(has)
+                    && !filter.keep.contains(&id)
                     && self.user(users, &id).is_none();
-                if !wanted {
-                    continue;
+                if wanted {
+                    self.delete(&mut index, &id, &mut removed)?;
                 }
-                let names = [image.tags, image.digests].concat();
-                index.unname(&self.root, &names)?;
-                removed.untagged.extend(names);
-                index.delete(&self.root, &id)?;
-                removed.images.push(id.clone());
-                removed.deleted.push(id);
             }
         }
         let moved = self.remove_unused_layers(users, &mut removed)?;
@@ -219,7 +221,7 @@ impl ImageStore {
     }
 
     /// A container that uses the image.
-    fn user(&self, users: &Users, id: &str) -> Option<String> {
+    pub(crate) fn user(&self, users: &Users, id: &str) -> Option<String> {
         let first = |map: &BTreeMap<String, Vec<String>>| map.get(id).and_then(|c| c.first()).cloned();
         first(&users.live)
             .or_else(|| first(&users.ended))

@@ -19,11 +19,12 @@ use std::{
 };
 
 use concurrency::blocking;
-use proto::parse::Reference;
+use proto::{model::Timestamp, parse::Reference};
+use tokio::sync::watch;
 
 use crate::{
     ImageDocument, ImageError, ImagePin, Result, UnpackLimit, implied,
-    index::{self, Change, Index},
+    index::{Change, ImageFile, Index},
     layers::{PinnedImages, UnusedLayers},
     rootdir,
     users::{self, User},
@@ -60,6 +61,8 @@ pub struct ImageStore {
     /// Writers take turns.
     pub(crate) writing: Mutex<()>,
     pub(crate) held: PinnedImages,
+    /// Whether other nodes may copy images. Its receivers also hear of each change of the index.
+    pub(crate) sharing: watch::Sender<bool>,
 }
 
 impl ImageStore {
@@ -79,7 +82,8 @@ impl ImageStore {
             durable::sweep(&dir).map_err(ImageError::io("read", &dir))?;
         }
         let index = Mutex::new(Arc::new(Index::load(&root)?));
-        Ok(Self { root, limit, index, writing: Mutex::default(), held: PinnedImages::default() })
+        let (writing, held, sharing) = Default::default();
+        Ok(Self { root, limit, index, writing, held, sharing })
     }
 
     pub(crate) fn index(&self) -> Arc<Index> {
@@ -89,7 +93,7 @@ impl ImageStore {
     /// Begins a change, after that of another writer. Blocks.
     pub(crate) fn change(&self) -> Change<'_> {
         let turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        Change::new(Index::clone(&self.index()), &self.index, turn)
+        Change::new(Index::clone(&self.index()), &self.index, &self.sharing, turn)
     }
 
     /// The directory for unfinished files; it is emptied at start.
@@ -145,12 +149,19 @@ impl ImageStore {
         Ok((self.resolve(&image.id).map_err(|_| ImageError::no_such_image(key))?, hold))
     }
 
-    /// Whether the image with this name came from the name's registry, or was pushed there.
-    pub fn is_from_registry(&self, name: &Reference) -> bool {
-        let index = self.index();
-        let Some(id) = index.find(&name.tagged()) else { return false };
-        let is_digest = |known: &str| known.contains('@') && index::repository(known) == name.name();
-        index.images.get(&id).is_some_and(|(file, _)| !file.loaded) && index.names(&id).any(is_digest)
+    /// The file of a new image whose layers are here.
+    pub(crate) fn file_of(
+        &self,
+        index: &Index,
+        config: String,
+        document: &ImageDocument,
+        loaded: bool,
+    ) -> ImageFile {
+        let layer_sizes: Vec<u64> =
+            document.rootfs.diff_ids.iter().map(|diff_id| self.size_of_layer(index, diff_id)).collect();
+        let (steps, taggings) = Default::default();
+        let (created_at, size) = (Timestamp::now().0, layer_sizes.iter().sum());
+        ImageFile { config, created_at, size, layer_sizes, steps, loaded, taggings }
     }
 
     /// Stores the digest under which a registry has an image.
@@ -158,7 +169,7 @@ impl ImageStore {
         blocking(|| {
             let mut index = self.change();
             if let Some((file, document)) = index.images.get(id).filter(|(file, _)| file.loaded).cloned() {
-                index.insert(&self.root, id, index::ImageFile { loaded: false, ..file }, document)?;
+                index.insert(&self.root, id, ImageFile { loaded: false, ..file }, document)?;
             }
             index.name(&self.root, &[name.canonical(digest).to_string()], id).map(drop)
         })

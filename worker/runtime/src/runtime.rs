@@ -34,7 +34,8 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Pulls the image that a tag stands for now, if the one here is another. An image that was loaded, imported or built
-    /// here is not replaced, and no registry is asked for it; nor for one that is missing, or named by its digest.
+    /// here is not replaced, and no registry is asked for it; nor for one that is named by its digest. If there are other
+    /// nodes, this also gets a tag that is missing: from them, if the registry does not give it.
     async fn refresh_image(
         &self,
         _reference: &str,

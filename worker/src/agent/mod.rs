@@ -5,7 +5,7 @@
 //!   [`assignments`]: folds the received messages into [`Assigned`], with their `roster`.
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
 //!   to the swarm's networks. [`leave_notice`]: tells the managers that this node leaves.
-//! * `tunnels`: accepts managers' connections to this node's API.
+//! * `tunnels`: accepts managers' connections to this node's API. `images`: copies images from and to other nodes.
 //! * `digest`: detects endpoints that gossip has missed. `progress`: how far this node has applied its assignments.
 //! * [`persist`]: what is stored on disk, so that a node can run its tasks after a reboot even if no manager answers.
 
@@ -13,6 +13,7 @@ mod addresses;
 pub mod assignments;
 mod attach;
 mod digest;
+mod images;
 pub mod leave_notice;
 mod logs;
 pub mod persist;
@@ -28,7 +29,10 @@ use std::{net::SocketAddr, sync::Arc};
 
 use certs::SharedIdentity;
 use network::assigned::Assigned;
-use node::managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments};
+use node::{
+    images::Images,
+    managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments, images::Peers},
+};
 use proto::{
     model::{NetworkKey, NodeDescription},
     pb,
@@ -45,6 +49,7 @@ pub use session::SessionError;
 pub use tunnels::InboundTunnel;
 
 use gossip::{Gossip, KeyRing};
+use images::ImageLink;
 use session::Sessions;
 
 /// Configuration of an agent.
@@ -74,6 +79,8 @@ pub struct Agent {
     leave_notice: (LeaveNotice, leave_notice::Inbox),
     description: watch::Sender<NodeDescription>,
     tunnels: Option<mpsc::Sender<InboundTunnel>>,
+    images: Option<Images>,
+    image_link: Arc<ImageLink>,
 }
 
 impl Agent {
@@ -97,12 +104,24 @@ impl Agent {
             leave_notice: leave_notice::channel(),
             description,
             tunnels: None,
+            images: None,
+            image_link: Arc::default(),
         })
     }
 
     /// Accepts the managers' tunnels, and sends them to `api`.
     pub fn with_tunnels(self, api: mpsc::Sender<InboundTunnel>) -> Self {
         Self { tunnels: Some(api), ..self }
+    }
+
+    /// Shares these images with the other nodes.
+    pub fn with_images(self, images: Images) -> Self {
+        Self { images: Some(images), ..self }
+    }
+
+    /// The images of the other nodes.
+    pub fn peers(&self) -> Arc<dyn Peers> {
+        self.image_link.clone()
     }
 
     /// The current assignments; initially those stored on disk.
@@ -171,6 +190,8 @@ impl Agent {
             gossip,
             logs,
             tunnels: self.tunnels,
+            images: self.images,
+            image_link: self.image_link,
             progress,
             pace: Default::default(),
         };

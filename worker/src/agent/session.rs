@@ -14,7 +14,10 @@ use certs::{ConnectError, Connector, SharedIdentity, Target, transport::explain}
 use futures::FutureExt;
 use gossip::{Gossip, KeyRing};
 use network::assigned::Assigned;
-use node::managers::{AgentStatus, Reports, TaskLogs, attachments};
+use node::{
+    images::Images,
+    managers::{AgentStatus, Reports, TaskLogs, attachments},
+};
 use prost::Message;
 use proto::{
     convert::Malformed,
@@ -34,6 +37,7 @@ use super::{
     assignments::{Fold, FoldError},
     attach,
     digest::{self, Mismatches},
+    images::{self, ImageLink},
     leave_notice, logs,
     persist::{self, WorkerDir},
     progress::{Lag, Progress},
@@ -111,6 +115,8 @@ pub(super) struct Sessions {
     pub(super) gossip: Gossip,
     pub(super) logs: Arc<dyn TaskLogs>,
     pub(super) tunnels: Option<mpsc::Sender<InboundTunnel>>,
+    pub(super) images: Option<Images>,
+    pub(super) image_link: Arc<ImageLink>,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -247,6 +253,7 @@ impl Sessions {
             }
             Err(SessionError::Ended("session"))
         };
+        let _linked = self.image_link.connect(channel.clone());
         // If one of them fails, the whole session ends and the next one starts afresh.
         let (never, ..) = tokio::try_join!(
             news,
@@ -257,6 +264,7 @@ impl Sessions {
             async { Ok(self.leave_notice.serve(client.clone(), &session, CALL).await?) },
             self.settle_doubts(client.clone(), &session),
             tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
+            images::serve(channel.clone(), self.images.as_ref()).map(Ok),
             logs::serve(channel, session.clone(), self.logs.clone()),
             async {
                 match description.changed().await {

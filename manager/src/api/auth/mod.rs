@@ -85,6 +85,11 @@ pub const ROLES: &[(&str, Access)] = {
         ("Tunnels/Open", Manager),
         ("Tunnels/Listen", Node),
         ("Tunnels/Accept", Node),
+        ("Tunnels/ShareImages", Node),
+        // For the images of the caller's own tasks, which these two check themselves.
+        ("Tunnels/FindImage", Node),
+        ("Tunnels/FetchImage", Node),
+        ("Tunnels/CheckImages", Node),
         ("Raft/AppendEntries", Manager),
         ("Raft/Replicate", Manager),
         ("Raft/Vote", Manager),

@@ -4,7 +4,7 @@ mod archive;
 mod build;
 mod history;
 mod progress;
-mod prune;
+pub mod prune;
 mod pull;
 mod search;
 

@@ -5,9 +5,13 @@ use serde_json::Value;
 
 use crate::{
     api::Client,
-    cmd::{confirm, image},
+    cmd::{
+        all_nodes::{self, Pruned},
+        confirm,
+        image::{self, prune::Which},
+    },
     exit::Failure,
-    output::{self, filter::Filters, units},
+    output::{self, emit, filter::Filters, units},
 };
 
 /// Flags of `system prune`.
@@ -16,6 +20,9 @@ pub struct PruneArgs {
     /// Remove all unused images, not only those without a tag
     #[arg(short, long)]
     all: bool,
+    /// On all nodes of the swarm; on a manager. With --all, the images that services and their rollbacks need stay
+    #[arg(long)]
+    all_nodes: bool,
     /// Remove anonymous volumes too
     #[arg(long)]
     volumes: bool,
@@ -41,17 +48,19 @@ impl PruneArgs {
         Filters::parse(&self.filter, &["until", "label", "label!"])?.with_moments("until")
     }
 
+    fn images(&self) -> Which {
+        Which::of(self.all, self.all_nodes)
+    }
+
     /// The list of what will be removed, in Docker's words.
     fn warning(&self) -> String {
         let volumes = "all anonymous volumes not used by at least one container";
-        let (images, builds) = match self.all {
-            true => ("all images without at least one container associated to them", "all build cache"),
-            false => ("all dangling images", "unused build cache"),
-        };
+        let builds = if self.all { "all build cache" } else { "unused build cache" };
         let mut kinds = vec!["all stopped containers", "all networks not used by at least one container"];
         kinds.extend(self.volumes.then_some(volumes));
-        kinds.extend([images, builds]);
-        let mut text = "WARNING! This will remove:\n".to_owned();
+        kinds.extend([self.images().words(), builds]);
+        let mut text =
+            format!("WARNING! This will remove{}:\n", if self.all_nodes { ", on all nodes" } else { "" });
         kinds.iter().for_each(|kind| text += &format!("  - {kind}\n"));
         if !self.filter.is_empty() {
             text += "\n  Items to be pruned will be filtered with:\n";
@@ -61,45 +70,39 @@ impl PruneArgs {
     }
 }
 
-/// Runs `system prune`. Removes users before what they use.
+/// Runs `system prune`.
 pub async fn run(rn: &Client, args: PruneArgs) -> Result<(), Failure> {
     let filters = args.filters()?;
     if args.volumes && filters.has("until") {
         return Err(Failure::local("ERROR: The \"until\" filter is not supported with \"--volumes\""));
     }
+    let nodes = if args.all_nodes { Some(all_nodes::list(rn).await?) } else { None };
     if !confirm::asked(args.force, &args.warning())? {
         return Ok(());
     }
-    let mut space = prune(rn, CONTAINERS, &filters).await?;
-    space += prune(rn, NETWORKS, &filters).await?;
-    if args.volumes {
-        space += prune(rn, VOLUMES, &filters).await?;
+    if let Some(nodes) = nodes {
+        return all_nodes::prune(&nodes, async |rn, pruned| prune(rn, &args, pruned).await).await;
     }
-    let of_images = args.filters()?.with("dangling", if args.all { "false" } else { "true" });
-    space += prune(rn, IMAGES, &of_images).await?;
-    space += print_removed(
-        BUILDS,
-        &rn.post(&["build", "prune"]).flag("all", args.all).filters(&filters).json().await?,
-    );
-    output::line(&format!("Total reclaimed space: {}", units::decimal_exact(space)));
+    let mut pruned = Pruned::default();
+    let result = prune(rn, &args, &mut pruned).await;
+    emit(&pruned.text);
+    result.map(|()| output::line(&format!("Total reclaimed space: {}", units::decimal_exact(pruned.space))))
+}
+
+/// Prunes one machine. Removes users before what they use.
+async fn prune(rn: &Client, args: &PruneArgs, pruned: &mut Pruned) -> Result<(), Failure> {
+    let kinds = [CONTAINERS, NETWORKS].into_iter().chain(args.volumes.then_some(VOLUMES));
+    for kind @ (path, heading, key) in kinds.chain([IMAGES, BUILDS]) {
+        let filters = if kind == IMAGES { args.images().select(args.filters()?) } else { args.filters()? };
+        let request = rn.post(&[path, "prune"]).flag("all", kind == BUILDS && args.all);
+        let answer: Value = request.filters(&filters).json().await?;
+        let names =
+            answer[key].as_array().into_iter().flatten().filter_map(|gone| Some(gone.as_str()?.to_owned()));
+        let lines: Vec<_> =
+            names.chain(image::removal_lines(&answer[key], ("untagged", "deleted"))).collect();
+        pruned.add(heading, &lines, &answer);
+    }
     Ok(())
-}
-
-/// Removes unused objects of one kind and returns the freed space in bytes.
-async fn prune(rn: &Client, kind: Kind, filters: &Filters) -> Result<u64, Failure> {
-    Ok(print_removed(kind, &rn.post(&[kind.0, "prune"]).filters(filters).json().await?))
-}
-
-/// Prints what was removed and returns the freed space in bytes.
-fn print_removed((_, heading, key): Kind, answer: &Value) -> u64 {
-    let names =
-        answer[key].as_array().into_iter().flatten().filter_map(|gone| Some(gone.as_str()?.to_owned()));
-    let lines: Vec<String> =
-        names.chain(image::removal_lines(&answer[key], ("untagged", "deleted"))).collect();
-    if !lines.is_empty() {
-        output::line(&format!("{heading}\n{}\n", lines.join("\n")));
-    }
-    answer["SpaceReclaimed"].as_u64().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -108,7 +111,13 @@ mod tests {
 
     #[test]
     fn what_will_be_gone_is_said_before() {
-        let args = PruneArgs { all: true, volumes: true, filter: vec!["label=a".into()], force: false };
+        let args = PruneArgs {
+            all: true,
+            all_nodes: false,
+            volumes: true,
+            filter: vec!["label=a".into()],
+            force: false,
+        };
         assert_eq!(
             args.warning(),
             "WARNING! This will remove:\n  - all stopped containers\n  - all networks not used by at least one container\n  \

@@ -3,13 +3,10 @@
 use std::{collections::BTreeMap, io::Read};
 
 use layout::Entry;
-use proto::{model::Timestamp, parse::Reference};
+use proto::parse::Reference;
 use spool::Spool;
 
-use crate::{
-    ImageDocument, ImageError, ImageStore, Result, digest_of, index::ImageFile, manifest::Platform,
-    space::Space,
-};
+use crate::{ImageDocument, ImageError, ImageStore, Result, digest_of, manifest::Platform, space::Space};
 
 mod layout;
 mod spool;
@@ -91,16 +88,7 @@ impl ImageStore {
     ) -> Result<Loaded> {
         let id = digest_of(config.as_bytes());
         let mut index = self.change();
-        let layer_sizes: Vec<u64> =
-            document.rootfs.diff_ids.iter().map(|diff_id| self.size_of_layer(&index, diff_id)).collect();
-        let file = ImageFile {
-            config,
-            created_at: Timestamp::now().0,
-            size: layer_sizes.iter().sum(),
-            layer_sizes,
-            steps: Vec::new(),
-            loaded: source == Source::Archive,
-        };
+        let file = self.file_of(&index, config, &document, source == Source::Archive);
         index.insert(&self.root, &id, file, document)?;
         // An image that was requested by digest is not necessarily the one that has the tag.
         let tags: Vec<String> =

@@ -34,6 +34,11 @@ pub enum Progress {
         /// The repository.
         from: String,
     },
+    /// The layers come from another node.
+    Copying {
+        /// Its name.
+        from: String,
+    },
     /// A layer.
     Layer {
         /// First digits of its digest.

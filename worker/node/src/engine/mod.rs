@@ -50,7 +50,7 @@ use crate::{
     files::Files,
     images::Images,
     internal,
-    managers::{AgentStatus, Attachments, Reports},
+    managers::{AgentStatus, Attachments, Reports, images::Peers},
     networks::{DefaultBridge, LocalNetworks, Stored},
     plugins::PluginNetworks,
     stdio::Stdio,
@@ -114,6 +114,8 @@ pub struct Membership {
     pub reports: Reports,
     /// Attaches containers to the swarm's networks.
     pub attachments: Attachments,
+    /// The images of other nodes.
+    pub images: Arc<dyn Peers>,
     /// This node's assignments.
     pub assigned: watch::Receiver<Arc<Assigned>>,
     /// Status of the connection to the managers.
@@ -441,6 +443,7 @@ impl Engine {
             gossip,
             reports,
             attachments,
+            images,
             assigned,
             status,
             on_applied,
@@ -473,6 +476,7 @@ impl Engine {
             keep,
         };
         let adopted = inner.reconciler.enter(entry).await.map_err(internal)?;
+        inner.runtime.images.set_peers(Some(images));
         inner.network.adopted(adopted);
         inner.networks.release_all_but(&alive).await;
         let relay = relay(self.clone(), gossip.clone(), assigned);
@@ -561,6 +565,7 @@ impl Engine {
     /// There is no swarm: removes everything that a membership has created in the kernel. Returns after one pass of the
     /// reconciler, whose later passes retry what has failed: a network that cannot work must not delay the daemon's start.
     pub async fn stand_alone(&self) {
+        self.0.runtime.images.set_peers(None);
         self.0.containers.cni().unplug().await;
         self.0.assigned.send_replace(Arc::default());
         let none = Assigned::default();

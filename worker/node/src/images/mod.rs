@@ -1,13 +1,16 @@
 //! Images: on this machine, in archives and in registries. Every change publishes its event.
 
+mod collect;
 mod commit;
 
 use std::{collections::BTreeMap, io::Read, sync::Arc};
 
 use concurrency::blocking;
+use futures::{Stream, StreamExt, future::ready};
 use image::{
-    Chunks, Credentials, Image, ImageError, ImportOptions, Loaded, Pieces, Platform, Progress, PruneFilter,
-    Pushed, RegistryConfig, RemoveOptions, Removed, Resolved, SearchResult, is_repository,
+    Chunks, Credentials, Image, ImageError, ImportOptions, Loaded, Part, Pieces, Platform, Progress,
+    PruneFilter, Pushed, RegistryConfig, RemoveOptions, Removed, Resolved, SearchResult, SharedImage,
+    is_repository,
 };
 use proto::{
     error::{ApiError, Kind},
@@ -16,9 +19,9 @@ use proto::{
 };
 use runtime::{Runtime, ShimRuntime};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 
-pub use self::commit::CommitOptions;
+pub use self::{collect::Scope, commit::CommitOptions};
 use crate::{containers::Containers, internal};
 
 /// Messages of progress buffered for a client. A slower one misses some about layers, but no result.
@@ -178,8 +181,8 @@ impl Images {
                     _ = out.try_send(Ok(PullProgress::Started { what, from }))
                 }
                 Progress::Layer { id, step } => _ = out.try_send(Ok(PullProgress::Layer { id, step })),
-                // Part of the result.
-                Progress::Digest(_) => {}
+                // Part of the result, and only for tasks.
+                Progress::Digest(_) | Progress::Copying { .. } => {}
             };
             for image in names {
                 let pulling =
@@ -270,6 +273,26 @@ impl Images {
     /// Applies new settings to later pulls and pushes.
     pub fn configure(&self, config: RegistryConfig) {
         self.runtime.images.registries.configure(config);
+    }
+
+    /// Lets other nodes copy images from this one, or no longer.
+    pub fn set_sharing(&self, is_on: bool) {
+        self.runtime.images.store.set_sharing(is_on);
+    }
+
+    /// The images that other nodes may copy: now, and after each change.
+    pub fn shared(&self) -> impl Stream<Item = Vec<SharedImage>> + Send + use<> {
+        let (store, mut last) = (self.runtime.images.store.clone(), None);
+        WatchStream::new(store.watch_shared()).filter_map(move |_| {
+            let now = store.shared();
+            ready((last.replace(now.clone()).as_ref() != Some(&now)).then_some(now))
+        })
+    }
+
+    /// A part of such an image.
+    pub fn send(&self, part: Part) -> Result<Pieces, ApiError> {
+        let store = self.runtime.images.store.clone();
+        Ok(image::streamed(move |out| store.send(&part, out))?)
     }
 
     fn publish_named(&self, action: &str, key: &str) {

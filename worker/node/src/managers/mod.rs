@@ -1,9 +1,10 @@
 //! The interface between the engine and the managers of a swarm. The agent in the crate `worker` does the communication.
 //!
 //! * [`AgentStatus`]: status of the connection. [`Reports`]: task statuses. [`attachments`]: requests to attach containers.
-//!   [`TaskLogs`]: output of tasks.
+//!   [`TaskLogs`]: output of tasks. [`images`]: those of other nodes.
 
 pub mod attachments;
+pub mod images;
 mod reports;
 
 use std::net::SocketAddr;

@@ -492,6 +492,9 @@ impl Actor {
                 true => deps.runtime.refresh_image(&image, credentials.clone(), &on_progress).await,
                 false => Freshness::Current,
             };
+            if let Freshness::Missing(error) = freshness {
+                return Err(error.into());
+            }
             deps.runtime
                 .ensure_image(&image, credentials, &on_progress)
                 .await

@@ -1,11 +1,15 @@
 //! The images of this machine, as far as containers and the async runtime have a say in them.
 
-use std::{io::Read, sync::Arc};
+use std::{
+    io::Read,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use concurrency::blocking;
 use image::{
-    BuildContext, Credentials, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded, Pieces,
-    Platform, Progress, PruneFilter, Registries, RemoveOptions, Removed, UnusedLayers, Users,
+    BuildContext, Credentials, IdleImage, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded,
+    Origin, Peers, Pieces, Platform, Progress, PruneFilter, Registries, RemoveOptions, Removed, UnusedLayers,
+    Users,
 };
 use proto::{
     model::{Event, EventKind},
@@ -15,6 +19,7 @@ use tokio::task::spawn_blocking;
 
 use crate::{Events, Result, ShimConfig, table::Table};
 
+mod copy;
 mod refresh;
 
 pub use refresh::Freshness;
@@ -26,6 +31,7 @@ pub struct Images {
     pub store: Arc<ImageStore>,
     /// The client for registries.
     pub registries: Registries,
+    peers: Mutex<Option<Arc<dyn Peers>>>,
     refreshing: refresh::Attempts,
     table: Arc<Table>,
     events: Arc<Events>,
@@ -36,7 +42,18 @@ impl Images {
     pub(crate) fn open(config: &ShimConfig, table: Arc<Table>, events: Arc<Events>) -> Result<Self> {
         let store = Arc::new(ImageStore::open(config.data_root.join("images"), config.unpack_limit)?);
         let registries = Registries::new(store.clone(), config.registries.clone());
-        Ok(Self { store, registries, refreshing: refresh::Attempts::default(), table, events })
+        let (peers, refreshing) = Default::default();
+        Ok(Self { store, registries, peers, refreshing, table, events })
+    }
+
+    /// Sets the other nodes from which images may be copied.
+    pub fn set_peers(&self, peers: Option<Arc<dyn Peers>>) {
+        *self.peers.lock().unwrap_or_else(PoisonError::into_inner) = peers;
+    }
+
+    /// The other nodes, if there may be any.
+    pub fn peers(&self) -> Option<Arc<dyn Peers>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Runs blocking work with the store.
@@ -91,6 +108,11 @@ impl Images {
         self.remove_with(move |store, users| store.prune(&filter, users)).await
     }
 
+    /// Removes an idle image, unless it has been put to use since.
+    pub async fn evict(&self, image: IdleImage) -> Result<Removed> {
+        self.remove_with(move |store, users| store.evict(&image, users)).await
+    }
+
     async fn remove_with(
         &self,
         remove: impl FnOnce(&ImageStore, &Users) -> image::Result<(Removed, UnusedLayers)> + Send + 'static,
@@ -122,20 +144,24 @@ impl Images {
         credentials: Option<Credentials>,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> image::Result<(Image, ImagePin)> {
-        let missing = match self.store.resolve_and_hold(reference) {
-            Ok(found) => return Ok(found),
-            Err(error) => error,
-        };
         // A string that is no valid name can only be an id.
-        let Ok(name) = reference.parse::<Reference>() else { return Err(missing) };
-        match self.registries.ensure(&name, credentials.as_ref(), progress).await {
-            Ok(()) => {
-                self.pulled(&name);
-                self.store.resolve_and_hold(reference)
-            }
-            Err(error @ ImageError::NoSuchImage { .. }) => Err(error),
-            Err(error) => Err(ImageError::NoSuchImage { image: name.to_string(), why: error.to_string() }),
+        if let (None, Ok(name)) = (self.store.id_of(reference), reference.parse::<Reference>()) {
+            let pulled = self.pull_missing(&name, credentials.as_ref(), progress).await;
+            pulled.map_err(|why| ImageError::NoSuchImage { image: name.to_string(), why })?;
         }
+        self.store.resolve_and_hold(reference).inspect(|(image, _)| self.store.touch(&image.id))
+    }
+
+    /// Pulls an image unless it is here, or says why the registry has not given it.
+    async fn pull_missing(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> std::result::Result<(), String> {
+        self.registries.ensure(name, credentials, progress).await.map_err(copy::reason)?;
+        self.pulled(name);
+        Ok(())
     }
 
     pub(crate) async fn refresh(
@@ -144,16 +170,31 @@ impl Images {
         credentials: Option<&Credentials>,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Freshness {
-        let Ok(name) = reference.parse::<Reference>() else { return Freshness::Current };
-        if name.digest().is_some() || self.store.id_of(reference).is_none() {
+        let Some(name) = reference.parse::<Reference>().ok().filter(|name| name.digest().is_none()) else {
             return Freshness::Current;
-        }
-        if !self.store.is_from_registry(&name) {
-            return if name.names_registry() { Freshness::Own } else { Freshness::Current };
-        }
-        self.refreshing
-            .share(name.tagged(), credentials, self.pull_if_moved(&name, credentials, progress))
-            .await
+        };
+        let attempt = async {
+            match (self.store.origin(&name), self.peers()) {
+                (Some(Origin::Registry), _) => match self.pull_if_moved(&name, credentials, progress).await {
+                    Ok(()) => Freshness::Current,
+                    Err(error) => Freshness::Unchecked(error.to_string()),
+                },
+                (Some(Origin::Here { .. }), _) => match self.rival(&name).await {
+                    Some(node) => Freshness::Rivalled(node),
+                    None if name.names_registry() => Freshness::Own,
+                    None => Freshness::Current,
+                },
+                (Some(Origin::Copy { from, at }), _) => {
+                    self.renew_copy(&name, (from, at), credentials, progress).await
+                }
+                // What looks like a tag may be an id.
+                (None, Some(peers)) if self.store.id_of(reference).is_none() => {
+                    self.obtain(&*peers, &name, credentials, progress).await
+                }
+                (None, _) => Freshness::Current,
+            }
+        };
+        self.refreshing.share(name.tagged(), credentials, attempt).await
     }
 
     /// Asks before it pulls: the question has a time limit, and the usual answer needs no room on the disk.
@@ -166,9 +207,19 @@ impl Images {
         let there = name.canonical(&self.registries.resolve(name, credentials).await?.digest);
         let here = self.store.id_of(&name.tagged());
         if here.is_none() || here != self.store.id_of(&there.to_string()) {
-            self.registries.pull(name, credentials, &Platform::own(), progress).await?;
-            self.pulled(name);
+            self.pull(name, credentials, progress).await?;
         }
+        Ok(())
+    }
+
+    async fn pull(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<()> {
+        self.registries.pull(name, credentials, &Platform::own(), progress).await?;
+        self.pulled(name);
         Ok(())
     }
 

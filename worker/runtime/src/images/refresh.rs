@@ -6,10 +6,8 @@ use std::{
     time::Instant,
 };
 
-use image::Credentials;
+use image::{Credentials, ImageError};
 use tokio::sync::Mutex as AsyncMutex;
-
-use crate::Result;
 
 /// What is known about the image that a name stands for on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +18,17 @@ pub enum Freshness {
     Own,
     /// Its registry may have a newer one, but has failed with this error.
     Unchecked(String),
+    /// It was loaded, imported or built here, and nodes without one of their own get another from this node.
+    Rivalled(String),
+    /// It is a copy of another node's.
+    Copied {
+        /// That node.
+        from: String,
+        /// Why it is not the registry's, or not the latest.
+        why: Option<String>,
+    },
+    /// There is none, and neither its registry nor a node has given one.
+    Missing(ImageError),
 }
 
 /// A finished question to a registry.
@@ -36,8 +45,10 @@ impl Attempt {
     /// registry has just failed, a hundred tasks must not wait for it one after the other.
     fn answers(&self, asked: Instant, credentials: Option<&Credentials>) -> bool {
         match self.result {
-            Freshness::Unchecked(_) => self.ended >= asked && self.credentials.as_ref() == credentials,
-            Freshness::Current | Freshness::Own => self.began >= asked,
+            Freshness::Unchecked(_) | Freshness::Missing(_) => {
+                self.ended >= asked && self.credentials.as_ref() == credentials
+            }
+            _ => self.began >= asked,
         }
     }
 }
@@ -54,7 +65,7 @@ impl Attempts {
         &self,
         name: String,
         credentials: Option<&Credentials>,
-        attempt: impl Future<Output = Result<()>>,
+        attempt: impl Future<Output = Freshness>,
     ) -> Freshness {
         let asked = Instant::now();
         let last = {
@@ -69,8 +80,7 @@ impl Attempts {
             return last.result.clone();
         }
         let began = Instant::now();
-        let result =
-            attempt.await.map_or_else(|e| Freshness::Unchecked(e.to_string()), |()| Freshness::Current);
+        let result = attempt.await;
         let credentials = credentials.cloned();
         *last = Some(Attempt { began, ended: Instant::now(), credentials, result: result.clone() });
         result
@@ -82,10 +92,9 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::RuntimeError;
 
     /// How often the registry is asked if ten callers come during the first question.
-    async fn questions(answer: Result<()>) -> usize {
+    async fn questions(answer: Freshness) -> usize {
         let (attempts, count) = (Attempts::default(), AtomicUsize::new(0));
         let ask = || async {
             count.fetch_add(1, Ordering::Relaxed);
@@ -94,13 +103,13 @@ mod tests {
         };
         let all =
             futures::future::join_all((0..10).map(|_| attempts.share("app:1".into(), None, ask()))).await;
-        assert!(all.iter().all(|freshness| (*freshness == Freshness::Current) == answer.is_ok()));
+        assert!(all.iter().all(|freshness| *freshness == answer));
         count.into_inner()
     }
 
     #[tokio::test]
     async fn a_failure_is_shared_and_a_success_only_if_it_began_later() {
-        assert_eq!(questions(Err(RuntimeError::Invalid("down".into()))).await, 1);
-        assert_eq!(questions(Ok(())).await, 2);
+        assert_eq!(questions(Freshness::Unchecked("down".into())).await, 1);
+        assert_eq!(questions(Freshness::Current).await, 2);
     }
 }

@@ -2,6 +2,11 @@
 //!
 //! Nodes keep a `Listen` stream open in their session. A manager's `Open` becomes an offer on that stream, the node calls `Accept`,
 //! and the frames of the two calls are relayed unread. Nothing here belongs to a term: an open tunnel outlives an election.
+//!
+//! Tunnels between any two nodes carry `images`, which the `catalog` chooses.
+
+mod catalog;
+mod images;
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +15,7 @@ use std::{
 };
 
 use certs::transport::tunnel::{IN_FLIGHT, MAX_FRAME};
-use futures::{StreamExt, stream::BoxStream};
+use futures::{Stream, StreamExt, stream::BoxStream};
 use proto::{
     error::ApiError,
     model::{Node, NodeId, NodeState},
@@ -21,13 +26,14 @@ use proto::{
     },
 };
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{OwnedSemaphorePermit, mpsc, oneshot, watch},
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use self::images::Shelves;
 use crate::{api::auth::Caller, store::Store};
 
 /// How long to wait for a node without a session, which may be looking for a new leader.
@@ -42,11 +48,17 @@ type FrameSender = mpsc::Sender<Result<pb::TunnelFrame, Status>>;
 /// Where each offer's `Accept` is awaited. With the node in the key, no other node can accept it.
 type Offered = BTreeMap<(NodeId, u64), oneshot::Sender<(Streaming<pb::TunnelFrame>, FrameSender)>>;
 
-/// Connects managers with nodes.
+/// The frames that one end sends.
+trait Incoming: Stream<Item = Result<pb::TunnelFrame, Status>> + Send + Unpin + 'static {}
+
+impl<S: Stream<Item = Result<pb::TunnelFrame, Status>> + Send + Unpin + 'static> Incoming for S {}
+
+/// Connects managers with nodes, and nodes with each other.
 pub struct TunnelBroker {
     store: Store,
     listeners: watch::Sender<BTreeMap<NodeId, mpsc::Sender<pb::TunnelOffer>>>,
     offered: Mutex<Offered>,
+    shelves: Shelves,
     /// Ends every stream when the manager stops.
     stop: CancellationToken,
 }
@@ -54,7 +66,8 @@ pub struct TunnelBroker {
 impl TunnelBroker {
     /// The service for the nodes in `store`. Its streams end with `stop`.
     pub fn server(store: Store, stop: CancellationToken) -> TunnelsServer<Self> {
-        let broker = Self { store, listeners: watch::Sender::default(), offered: Mutex::default(), stop };
+        let (listeners, offered, shelves) = Default::default();
+        let broker = Self { store, listeners, offered, shelves, stop };
         TunnelsServer::new(broker).max_decoding_message_size(MAX_FRAME)
     }
 
@@ -82,10 +95,35 @@ impl TunnelBroker {
         })
     }
 
+    /// Offers a tunnel to a node and, once that has accepted it, relays its frames. `turn` is held as long as the node sends.
+    async fn connect<O>(
+        &self,
+        from_caller: impl Incoming,
+        node: &Node,
+        (offers, offer): (&mpsc::Sender<O>, impl FnOnce(u64) -> O),
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Result<Frames, ApiError> {
+        let (id, (accept, accepted)) = (rand::random(), oneshot::channel());
+        self.offered().retain(|_, accept| !accept.is_closed());
+        self.offered().insert((node.id.clone(), id), accept);
+        let accepted = async {
+            offers.send(offer(id)).await.ok()?;
+            accepted.await.ok()
+        };
+        let Ok(Some((from_node, to_node))) = timeout(ACCEPT_TIMEOUT, accepted).await else {
+            return Err(unreachable(node, &format!("does not answer within {ACCEPT_TIMEOUT:?}")));
+        };
+        let (to_caller, frames) = mpsc::channel(IN_FLIGHT);
+        self.relay(from_caller, to_node, None);
+        self.relay(from_node, to_caller, turn);
+        Ok(frames.into())
+    }
+
     /// Relays one direction. The ends' window leaves room for every frame, so this never holds up a connection.
-    fn relay(&self, mut from: Streaming<pb::TunnelFrame>, to: FrameSender) {
+    fn relay(&self, mut from: impl Incoming, to: FrameSender, turn: Option<OwnedSemaphorePermit>) {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            while let Ok(Some(frame)) = from.message().await {
+            let _turn = turn;
+            while let Some(Ok(frame)) = from.next().await {
                 if to.try_send(Ok(frame)).is_err() {
                     break;
                 }
@@ -99,6 +137,8 @@ impl Tunnels for TunnelBroker {
     type ListenStream = BoxStream<'static, Result<pb::TunnelOffer, Status>>;
     type OpenStream = Frames;
     type AcceptStream = Frames;
+    type ShareImagesStream = BoxStream<'static, Result<pb::ImageOffer, Status>>;
+    type FetchImageStream = Frames;
 
     async fn listen(
         &self,
@@ -123,21 +163,8 @@ impl Tunnels for TunnelBroker {
         };
         let node = self.node(&id)?;
         let listener = self.listener(&node).await?;
-        let offer = pb::TunnelOffer { id: rand::random(), manager: manager.hostname().to_owned() };
-        let (accept, accepted) = oneshot::channel();
-        self.offered().retain(|_, accept| !accept.is_closed());
-        self.offered().insert((node.id.clone(), offer.id), accept);
-        let accepted = async {
-            listener.send(offer).await.ok()?;
-            accepted.await.ok()
-        };
-        let Ok(Some((from_node, to_node))) = timeout(ACCEPT_TIMEOUT, accepted).await else {
-            return Err(unreachable(&node, &format!("does not answer within {ACCEPT_TIMEOUT:?}")).into());
-        };
-        let (to_manager, frames) = mpsc::channel(IN_FLIGHT);
-        self.relay(from_manager, to_node);
-        self.relay(from_node, to_manager);
-        Ok(Response::new(frames.into()))
+        let offer = |id| pb::TunnelOffer { id, manager: manager.hostname().to_owned() };
+        Ok(Response::new(self.connect(from_manager, &node, (&listener, offer), None).await?))
     }
 
     async fn accept(&self, request: Request<Streaming<pb::TunnelFrame>>) -> Result<Response<Frames>, Status> {
@@ -152,6 +179,39 @@ impl Tunnels for TunnelBroker {
             .and_then(|accept| accept.send((from_node, to_node)).ok())
             .ok_or_else(|| ApiError::not_found("no manager waits for this tunnel"))?;
         Ok(Response::new(frames.into()))
+    }
+
+    async fn share_images(
+        &self,
+        request: Request<Streaming<pb::ImageList>>,
+    ) -> Result<Response<Self::ShareImagesStream>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        let offers = ReceiverStream::new(self.follow_lists(node, request.into_inner()));
+        Ok(Response::new(offers.take_until(self.stop.clone().cancelled_owned()).map(Ok).boxed()))
+    }
+
+    async fn find_image(
+        &self,
+        request: Request<pb::FindImageRequest>,
+    ) -> Result<Response<pb::FindImageReply>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        Ok(Response::new(self.find(&node, request.into_inner()).await?))
+    }
+
+    async fn fetch_image(
+        &self,
+        request: Request<Streaming<pb::FetchImageFrame>>,
+    ) -> Result<Response<Frames>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        Ok(Response::new(self.fetch(&node, request.into_inner()).await?))
+    }
+
+    async fn check_images(
+        &self,
+        request: Request<pb::CheckImagesRequest>,
+    ) -> Result<Response<pb::CheckImagesReply>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        Ok(Response::new(self.check(&node, request.into_inner()).await?))
     }
 }
 
