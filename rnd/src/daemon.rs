@@ -23,8 +23,7 @@ use crate::{
     docker_paths,
     fast_path::FastPathChoice,
     flows::Counting,
-    format,
-    host::{self, Listen},
+    format, host,
     machine::Machine,
     metrics, mounted_sockets,
     paths::Paths,
@@ -140,7 +139,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     // Before any container starts: one that mounts a socket would find none, and `-v` would create a directory in its place.
     let listeners = api::listen(&config, &mut kept)?;
     config.hosts.retain(|listen| !listeners.activated.contains(listen));
-    let created: Vec<_> = config.hosts.iter().filter_map(Listen::path).cloned().collect();
+    let created: Vec<_> = config.sockets().cloned().collect();
     config.hosts.extend(listeners.activated.iter().cloned());
 
     let live = watch::Sender::new(Arc::new(config.live.clone()));
@@ -149,7 +148,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let (swarm, runtime) =
         start(config, paths, daemon_id, live.subscribe(), defaults.subscribe(), tunnels).await?;
     let config = &swarm.context.config;
-    mounted_sockets::renew(&config.hosts, &*runtime).await;
+    mounted_sockets::renew(config.sockets(), &*runtime).await;
     let serving = api::serve(swarm.clone(), listeners, inbound);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();

@@ -85,6 +85,8 @@ fn tcp(at: &str) -> Option<Host> {
 pub struct TlsFiles {
     /// The CA for clients' certificates; none = clients need none.
     pub ca: Option<PathBuf>,
+    /// A second CA, whose clients may only read.
+    pub read_only_ca: Option<PathBuf>,
     /// The daemon's certificate, with intermediates.
     pub cert: PathBuf,
     /// The private key.
@@ -169,7 +171,7 @@ mod tests {
     use super::*;
 
     fn files(ca: bool) -> TlsFiles {
-        TlsFiles { ca: ca.then(|| "ca".into()), cert: "cert".into(), key: "key".into() }
+        TlsFiles { ca: ca.then(|| "ca".into()), read_only_ca: None, cert: "cert".into(), key: "key".into() }
     }
 
     fn one(text: &str, tls: Option<&TlsFiles>) -> Result<Listen> {

@@ -78,7 +78,7 @@ impl Machine {
             gossip_port,
             generic_resources,
             own_subnets: own_subnets(facts.routes),
-            drivers: Vec::new(),
+            ..NodeDescription::default()
         }
     }
 }

@@ -12,7 +12,7 @@ use std::{
             fs::{FileTypeExt, MetadataExt},
         },
     },
-    path::Path,
+    path::{Path, PathBuf},
     thread,
     time::Duration,
 };
@@ -26,14 +26,12 @@ use nix::{
 use proto::model::{MountKind, MountPoint};
 use runtime::{Container, Runtime};
 
-use crate::host::Listen;
-
 /// How long the start of the daemon waits for the mounts; after that they are renewed in the background.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets every mount of one of these sockets in a running container lead to the socket that is at its path now.
-pub async fn renew(hosts: &[Listen], runtime: &dyn Runtime) {
-    let sockets = hosts.iter().filter_map(|listen| fs::metadata(listen.path()?).ok());
+pub async fn renew(paths: impl Iterator<Item = &PathBuf>, runtime: &dyn Runtime) {
+    let sockets = paths.filter_map(|path| fs::metadata(path).ok());
     let (sockets, containers): (Vec<Metadata>, _) = (sockets.collect(), runtime.list());
     let (done, all_done) = tokio::sync::oneshot::channel::<()>();
     // A thread that nobody joins, since the source of some other mount may be on a server that does not answer.

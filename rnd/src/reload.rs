@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use image::RegistryConfig;
 use node::{defaults::Defaults, docker_paths::DockerPaths};
-use proto::model::{Event, EventKind};
+use proto::model::{Event, EventKind, NodeDescription};
 use tokio::{signal::unix::Signal, sync::watch};
 
 use crate::{
@@ -64,9 +64,10 @@ impl Reloader {
         swarm.context.engine.images().configure(registries(&live));
         swarm.context.engine.images().set_sharing(live.manager_access);
         self.defaults.send_modify(|now| *now = defaults(&live, now.docker_paths.clone()));
-        swarm
-            .with_member(|member| member.worker.redescribe(|d| d.engine_labels.clone_from(&live.labels)))
-            .await;
+        let describe = |node: &mut NodeDescription| {
+            (node.engine_labels, node.grants) = (live.labels.clone(), live.defaults.grants.clone());
+        };
+        swarm.with_member(|member| member.worker.redescribe(describe)).await;
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
             .with("name", &swarm.context.machine.hostname)
             .with("changed", now.join(","));

@@ -69,6 +69,14 @@ async fn follow_session(
     }
 }
 
+/// Puts the node's volumes into its heartbeats.
+async fn follow_volumes(engine: Engine, progress: watch::Sender<Progress>) {
+    let tell = |now| {
+        progress.send_if_modified(|progress| progress.volumes.replace(now) != progress.volumes);
+    };
+    engine.volumes().follow_local(tell).await;
+}
+
 /// Configuration of a worker.
 pub struct WorkerConfig {
     /// Directory for state that has to survive a reboot.
@@ -215,6 +223,7 @@ impl Worker {
         }
         let mut work = JoinSet::new();
         work.spawn(sources.follow(targets));
+        work.spawn(follow_volumes(config.engine.clone(), own_progress.clone()));
         work.spawn(follow_session(agent.session(), config.engine.clone(), keys, underlay_port));
         let (status, session, reports) = (agent.status(), agent.session(), agent.reports());
         let (leave_notice, description) = (agent.leave_notice(), agent.description());

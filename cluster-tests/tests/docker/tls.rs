@@ -73,6 +73,9 @@ fn clients_with_a_certificate_of_the_authority_are_let_in_and_nobody_else() -> R
     ours.issue(&dir("expired"), &ours, addr, true)?;
     theirs.issue(&dir("stranger"), &ours, addr, false)?;
     ours.issue(&dir("doubter"), &theirs, addr, false)?;
+    let readers = Authority::new("readers")?;
+    readers.issue(&dir("reader"), &ours, addr, false)?;
+    fs::write(dir("readers.pem"), &readers.pem)?;
     let file = |of: &str, name: &str| dir(of).join(name).display().to_string();
     let second = format!("unix://{}", dir("docker.sock").display());
     let at = format!("tcp://{addr}:2376");
@@ -80,6 +83,7 @@ fn clients_with_a_certificate_of_the_authority_are_let_in_and_nobody_else() -> R
     for (flag, name) in [("--tlscacert", "ca.pem"), ("--tlscert", "cert.pem"), ("--tlskey", "key.pem")] {
         host.flags.extend([flag.to_owned(), file("server", name)]);
     }
+    host.flags.push(format!("--read-only-tlscacert={}", dir("readers.pem").display()));
     let of = |name: &str| {
         vec![
             "--tlsverify".to_owned(),
@@ -88,7 +92,8 @@ fn clients_with_a_certificate_of_the_authority_are_let_in_and_nobody_else() -> R
             format!("--tlskey={}", file(name, "key.pem")),
         ]
     };
-    let known: Vec<_> = ["client", "expired", "stranger", "doubter"].map(|name| (name, of(name))).into();
+    let known: Vec<_> =
+        ["client", "reader", "expired", "stranger", "doubter"].map(|name| (name, of(name))).into();
     host.start()?;
     let host = &cluster.hosts[0];
     let format = ["version", "--format", "{{.Server.Os}}"];
@@ -97,8 +102,12 @@ fn clients_with_a_certificate_of_the_authority_are_let_in_and_nobody_else() -> R
         let output = docker(host, &at, &flags, &format)?;
         let said = text(&output);
         println!("{name}: {said}");
-        ensure!(output.status.success() == (*name == "client"), "{name}: {said}");
-        ensure!(*name == "client" || said.contains("certificate"), "{name}: {said}");
+        let is_known = ["client", "reader"].contains(name);
+        ensure!(output.status.success() == is_known, "{name}: {said}");
+        ensure!(is_known || said.contains("certificate"), "{name}: {said}");
+        let created = docker(host, &at, &flags, &["volume", "create", name])?;
+        ensure!(created.status.success() == (*name == "client"), "{name}: {}", text(&created));
+        ensure!(*name != "reader" || text(&created).contains("read-only"), "{}", text(&created));
     }
     let ca = format!("--tlscacert={}", host.dir().join("client/ca.pem").display());
     let none = docker(host, &at, &["--tlsverify", &ca], &format)?;

@@ -22,9 +22,9 @@ use skip::Need;
 
 const COMPOSE: Need<'static> = Need::Tool { program: "docker-compose", package: "docker-compose" };
 
-/// A configuration with which Prometheus discovers targets through a host's socket.
+/// A configuration with which Prometheus discovers targets through a host's read-only socket.
 fn discovery(host: &Host) -> String {
-    let socket = host.socket();
+    let socket = format!("unix://{}", host.exec_root().join("rn-ro.sock").display());
     let sd = |kind: &str, more: &str| format!("{kind}: [{{host: \"{socket}\", refresh_interval: 1s{more}}}]");
     let swarm = |role: &str| sd("dockerswarm_sd_configs", &format!(", role: {role}"));
     let jobs = [

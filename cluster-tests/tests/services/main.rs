@@ -3,11 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod converged;
+mod devices;
 mod drain;
 mod dry_run;
 mod flags;
 mod health;
 mod jobs;
+mod moves;
 mod objects;
 mod placement;
 mod readiness;

@@ -12,4 +12,5 @@ mod leadership;
 mod managers;
 mod membership;
 mod nodes;
+mod read_only;
 mod terms;

@@ -154,7 +154,10 @@ pub struct TaskExtra {
     /// Addresses that `NetworksAttachments`, with one address per network, has no room for: the IPv6 ones of dual-stack networks.
     #[serde(skip_serializing_if = "empty")]
     pub addresses: Vec<TaskAddress>,
-    /// Why it is pending.
+    /// A rebalance is moving it.
+    #[serde(skip_serializing_if = "empty")]
+    pub evicted: bool,
+    /// Why it is pending, or what it has left behind.
     #[serde(skip_serializing_if = "empty")]
     pub conditions: Vec<Condition>,
 }
@@ -178,6 +181,7 @@ impl From<&model::Task> for TaskExtra {
             created_in: task.meta.created_in.0,
             reason: task.reason().to_owned(),
             addresses: Vec::new(),
+            evicted: task.is_evicted(),
             conditions: Condition::all(ObjectKind::Task, &task.conditions),
         }
     }
@@ -228,6 +232,12 @@ pub struct NodeExtra {
     /// Its addresses on the network of the routing mesh.
     #[serde(skip_serializing_if = "empty")]
     pub ingress_addrs: Vec<IpAddr>,
+    /// Whether its tasks may be privileged.
+    #[serde(skip_serializing_if = "empty")]
+    pub allow_privileged_services: bool,
+    /// The devices that its tasks may have.
+    #[serde(skip_serializing_if = "empty")]
+    pub allow_service_devices: Vec<String>,
     /// Why it is not in its desired state.
     #[serde(skip_serializing_if = "empty")]
     pub conditions: Vec<Condition>,
@@ -242,6 +252,8 @@ impl NodeExtra {
             underlay_mtu: description.map_or(0, |d| d.underlay_mtu),
             missing_features: description.map(|d| d.missing_features.clone()).unwrap_or_default(),
             ingress_addrs: node.ingress_addrs.clone(),
+            allow_privileged_services: description.is_some_and(|d| d.grants.privileged),
+            allow_service_devices: description.map(|d| d.grants.devices.clone()).unwrap_or_default(),
             conditions: Condition::all(ObjectKind::Node, &node.conditions),
         };
         Some(extra).filter(|extra| !empty(extra))

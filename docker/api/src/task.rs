@@ -247,8 +247,11 @@ pub fn task(task: &model::Task, networks: &BTreeMap<NetworkId, Network>) -> Task
 
 /// Its desired state; a job's task should complete.
 fn desired(task: &model::Task) -> String {
-    let state =
-        if task.job && task.desired == TaskState::Running { TaskState::Complete } else { task.desired };
+    let state = match task.desired {
+        TaskState::Running if task.job => TaskState::Complete,
+        // Clients know a task that waits for its predecessor as ready.
+        desired => desired.max(TaskState::Ready),
+    };
     state.as_str().to_lowercase()
 }
 
@@ -258,7 +261,7 @@ fn reason(task: &model::Task) -> String {
         return task.status.err.clone();
     }
     let waits = task.status.state < TaskState::Running;
-    task.conditions.first().filter(|_| waits).map(|c| c.message.clone()).unwrap_or_default()
+    task.obstacle().filter(|_| waits).map(|c| c.message.clone()).unwrap_or_default()
 }
 
 /// Checks the values of filters.

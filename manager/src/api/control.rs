@@ -143,6 +143,11 @@ impl Control for Api {
         Ok(Response::new(self.drop_service(&attempt, &request.key).await?))
     }
 
+    async fn rebalance_service(&self, request: Request<pb::RebalanceRequest>) -> Reply<pb::RebalanceReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.rebalance(&attempt, &request.key, request.dry_run).await?))
+    }
+
     async fn list_tasks(&self, request: Request<pb::ListTasksRequest>) -> Reply<pb::ListTasksReply> {
         let state = self.fresh().await?;
         let tasks = super::tasks::list(&state, request.get_ref())?;

@@ -15,6 +15,7 @@ pub(crate) mod membership;
 mod networks;
 mod nodes;
 pub(crate) mod raft;
+mod rebalance;
 mod redact;
 mod services;
 mod tasks;

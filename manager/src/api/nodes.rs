@@ -98,6 +98,7 @@ impl Api {
             }),
             None => None,
         };
-        Node { manager_status, ..node.clone() }
+        // Only the scheduler needs the volumes, which would be most of a list of nodes.
+        Node { manager_status, volumes: None, ..node.clone() }
     }
 }

@@ -1,5 +1,7 @@
 //! RPCs for services.
 
+use std::collections::BTreeSet;
+
 use proto::{
     error::ApiError,
     model::{Revision, Service, ServiceId, ServiceMode, ServiceSpec, TaskState},
@@ -101,7 +103,9 @@ pub(super) fn entry(state: &State, service: &Service) -> pb::ServiceEntry {
     let desired = match service.spec.mode {
         ServiceMode::Replicated(n) => n,
         ServiceMode::ReplicatedJob(job) => job.concurrent,
-        ServiceMode::Global | ServiceMode::GlobalJob => count(open().count()),
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            count(open().map(|task| &task.node_id).collect::<BTreeSet<_>>().len())
+        }
     };
     pb::ServiceEntry {
         service: Some(redact::service(&faults::shown(state, service))),

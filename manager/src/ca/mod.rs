@@ -19,7 +19,7 @@ use certs::{
 use proto::{
     error::ApiError,
     model::{
-        self, Availability, Cluster, ConditionCode, Level, Meta, Node, NodeId, NodeKey, NodeSpec, NodeStatus,
+        self, Availability, Cluster, ConditionCode, Level, Node, NodeId, NodeKey, NodeSpec, NodeStatus,
         Role, Timestamp,
     },
     pb::{self, ca_server},
@@ -297,21 +297,7 @@ fn issue(
 
 /// A new node, of which nothing is known until its first session.
 pub fn joined(id: &NodeId, role: Role, availability: Availability) -> Node {
-    Node {
-        id: id.clone(),
-        meta: Meta::default(),
-        spec: NodeSpec { role, availability, ..NodeSpec::default() },
-        description: None,
-        status: NodeStatus::default(),
-        manager_status: None,
-        role,
-        ingress_addrs: Vec::new(),
-        raft_id: 0,
-        raft_addr: None,
-        conditions: Vec::new(),
-        spec_version: Default::default(),
-        keys: Vec::new(),
-    }
+    Node::new(id.clone(), NodeSpec { role, availability, ..NodeSpec::default() })
 }
 
 fn availability(wire: i32) -> Availability {

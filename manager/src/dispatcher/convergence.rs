@@ -69,11 +69,7 @@ pub fn unsettled(
 
 /// Whether a node is ready, or was and has yet to find a new leader.
 fn may_run_tasks(node: &Node) -> bool {
-    match node.status.state {
-        NodeState::Ready => true,
-        NodeState::Unknown => node.description.is_some(),
-        NodeState::Down | NodeState::Disconnected => false,
-    }
+    node.status.state == NodeState::Ready || node.is_reconnecting()
 }
 
 fn of_service(state: &State, service: &Service) -> Option<String> {
@@ -99,6 +95,10 @@ fn of_service(state: &State, service: &Service) -> Option<String> {
         let why = late.map(|t| format!(": {}", of_task(t))).unwrap_or_default();
         let held = service.conditions.first().map(|c| format!(" ({})", c.message)).unwrap_or_default();
         return Some(format!("{running} of {desired} tasks are running{why}{held}"));
+    }
+    let leaving = wanted().filter(|t| orchestrator::is_leaving(t, state)).count();
+    if leaving > 0 {
+        return Some(format!("{leaving} tasks have yet to leave their nodes"));
     }
     // The state of tasks on a lost node is unknown.
     let lives = |t: &Task| {

@@ -73,7 +73,7 @@ pub fn plan(state: &State, said: impl Fn(&NodeId) -> Option<Vec<Fault>>, now: Ti
 }
 
 /// The service with additional conditions that are computed on demand and not stored: problems with its ports on the nodes,
-/// and options that cannot take effect.
+/// options that cannot take effect, and data that its tasks have left behind.
 pub fn shown(state: &State, service: &Service) -> Service {
     let ports = service.allocation.iter().flat_map(|a| &a.ports).filter(|p| p.mode == PublishMode::Ingress);
     let mut shown = service.clone();
@@ -90,6 +90,7 @@ pub fn shown(state: &State, service: &Service) -> Service {
         }
     }
     shown.conditions.extend(super::reach::gaps(state, service));
+    shown.conditions.extend(crate::scheduler::volumes::left_behind(state, service));
     shown
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use proto::model::{Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
+use proto::model::{Level, Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -110,6 +110,17 @@ impl Nodes {
             Some(sessions.progress_of(id)?.faults.as_ref()?.iter().chain(blocked.get(id)).cloned().collect())
         };
         commands.extend(faults::plan(&state, said, Timestamp::now()));
+        let changed = |node: &Node| {
+            let volumes = sessions
+                .progress_of(&node.id)?
+                .volumes
+                .clone()
+                .filter(|said| node.volumes.as_ref() != Some(said))?;
+            Some(Command::ReportVolumes { id: node.id.clone(), volumes })
+        };
+        if state.level() >= Level::HANDOVER {
+            commands.extend(state.nodes.values().filter_map(|node| changed(node)));
+        }
         commands
     }
 

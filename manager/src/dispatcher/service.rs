@@ -91,6 +91,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                 let silent = silence::bounded(&request.silent_peers);
                 news = progress.faults != faults || progress.silent != silent;
                 (progress.faults, progress.silent) = (faults, silent);
+                if let Some(volumes) = request.volumes {
+                    (progress.volumes, news) = (Some(volumes.into()), true);
+                }
             });
             if news {
                 term.deadlines.notify_one();

@@ -33,7 +33,13 @@ pub fn message(state: &State, node: &NodeId, session: &SessionId) -> Option<pb::
 /// The node without fields that change by themselves (heartbeat state, versions), so that a message changes only if
 /// something relevant does.
 fn settled(node: &Node) -> Node {
-    Node { meta: Meta::default(), status: NodeStatus::default(), conditions: Vec::new(), ..node.clone() }
+    Node {
+        meta: Meta::default(),
+        status: NodeStatus::default(),
+        conditions: Vec::new(),
+        volumes: None,
+        ..node.clone()
+    }
 }
 
 fn managers(state: &State) -> Vec<pb::ManagerPeer> {

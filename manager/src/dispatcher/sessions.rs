@@ -7,7 +7,7 @@ use std::{
 
 use proto::{
     error::ApiError,
-    model::{NodeId, Revision, SessionId},
+    model::{LocalVolumes, NodeId, Revision, SessionId},
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -83,6 +83,8 @@ pub struct Progress {
     pub faults: Option<Vec<Fault>>,
     /// Gossip addresses that do not answer it.
     pub silent: std::collections::BTreeSet<std::net::SocketAddr>,
+    /// Its volumes; none until it reports them.
+    pub volumes: Option<LocalVolumes>,
 }
 
 impl Progress {

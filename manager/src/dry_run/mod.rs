@@ -84,7 +84,7 @@ impl<'a> DryRun<'a> {
             false => problems::unsettled(&after, &anyway, &changed),
         };
         problems.extend(problems::shared_names(&after, &changed));
-        problems.extend(slots.values().filter_map(|slot| problems::volumes_left(slot, before)));
+        problems.extend(slots.values().filter_map(|slot| problems::volumes_left(slot, before, &after)));
         let tasks = slots.values().map(|slot| slot.shown(before)).collect();
         Forecast { state: after, changed, refusals, tasks, problems }
     }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
-    model::{ConditionCode, Mount, MountKind, Service, Severity, Task, TaskState},
+    model::{ConditionCode, Service, Severity, Task, TaskState},
     pb::{DryRunProblem, DryRunTask},
     rules::names::{self, SharedName},
 };
 
 use super::slots::{SlotChange, placed_on};
-use crate::{dispatcher::faults, orchestrator::is_outdated, store::state::State};
+use crate::{dispatcher::faults, orchestrator::is_outdated, scheduler::volumes, store::state::State};
 
 fn warning(code: &str, object: String, message: String, help: &str) -> DryRunProblem {
     DryRunProblem {
@@ -87,6 +87,8 @@ fn of_service(state: &State, service: &Service) -> Vec<DryRunProblem> {
         0 => String::new(),
         old => format!("; the update would stop there, and leave {} as before", tasks(old)),
     };
+    // `volumes_left` tells it for each task, and only if it is the changes' doing.
+    waiting.retain(|(code, _), _| *code != ConditionCode::VolumeLeftBehind);
     let problems = waiting.into_iter().map(|((code, why), count)| {
         let message = match count {
             0 => why.to_owned(),
@@ -110,31 +112,11 @@ pub(super) fn shared_names(state: &State, changed: &BTreeSet<String>) -> Vec<Dry
     problems.collect()
 }
 
-/// Whether it is a volume on the node's own disk, in which the next task expects to find this one's data.
-fn stays_on_node(mount: &Mount) -> bool {
-    let is_per_task = [".Task.ID", ".Task.Name"].iter().any(|field| mount.source.contains(field));
-    // `host:/export` for NFS and Ceph, `//host/share` for SMB.
-    let is_remote =
-        mount.driver_options.get("device").is_some_and(|d| d.contains(":/") || d.starts_with("//"));
-    let is_memory = mount.driver_options.get("type").is_some_and(|kind| kind == "tmpfs");
-    let is_named = mount.kind == MountKind::Volume && !mount.source.is_empty();
-    is_named && mount.plugin().is_none() && !(is_per_task || is_remote || is_memory)
-}
-
 /// A task that moves to another node, away from its data.
-pub(super) fn volumes_left(slot: &SlotChange<'_>, state: &State) -> Option<DryRunProblem> {
+pub(super) fn volumes_left(slot: &SlotChange<'_>, state: &State, after: &State) -> Option<DryRunProblem> {
     let SlotChange::Replace { old, new } = slot else { return None };
-    let is_kept = |mount: &&Mount| new.spec.container.mounts.iter().any(|m| m.source == mount.source);
-    let left = old.spec.container.mounts.iter().filter(|mount| stays_on_node(mount)).filter(is_kept);
-    let left: Vec<&str> = left.map(|mount| mount.source.as_str()).collect();
-    if left.is_empty() || placed_on(old)? == placed_on(new)? {
-        return None;
-    }
+    let left = volumes::left(old, new, placed_on(new)?, after)?.1.join(", ");
     let DryRunTask { service, name, from, to, .. } = slot.shown(state);
-    let message =
-        format!("{name} would move to {to}, and the data of volume {} would stay on {from}", left.join(", "));
-    let help = format!(
-        "copy the data, use a volume on shared storage, or keep the task there by the constraint node.hostname=={from}"
-    );
-    Some(warning("volume-left-behind", format!("service {service}"), message, &help))
+    let message = format!("{name} would move to {to}, and the data of volume {left} would stay on {from}");
+    Some(condition(ConditionCode::VolumeLeftBehind, format!("service {service}"), message))
 }

@@ -66,7 +66,7 @@ impl Simulation {
 
     /// What a task's node would report next.
     fn report(&self, task: &Task) -> Option<Command> {
-        let state = task.desired.min(TaskState::Shutdown);
+        let state = task.desired.clamp(TaskState::Ready, TaskState::Shutdown);
         let is_with_node = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
         if !is_with_node || state <= task.status.state {
             return None;

@@ -3,7 +3,7 @@
 use proto::model::{Availability, Node, TaskState};
 
 use super::{
-    Pass, replicated, restart,
+    Pass, eviction, replicated, restart,
     slot::{self, Key, Slot},
 };
 use crate::scheduler::{constraint, is_available};
@@ -22,6 +22,10 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, slots: &[Slot<'_>]) {
                     pass.fill(&slot.key, at);
                 }
             }
+            Some(node)
+                if !pass.service.spec.mode.is_job()
+                    && !slot::is_node_gone(id, pass.state)
+                    && eviction::keeps_global_tasks(pass, node) => {}
             Some(_) => {
                 let wanted_no_more = slot.live().filter(|task| !task.is_complete());
                 wanted_no_more.for_each(|task| pass.desire(task, TaskState::Shutdown));

@@ -4,9 +4,12 @@
 //! far an update is. So a new leader continues where the previous one stopped.
 //!
 //! * `replicated`, `global`, `job`: the service modes. `slot`: a slot with its current and former tasks.
-//! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `reap`: deletes old tasks.
+//! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `eviction`: drains and rebalancing.
+//! * `handover`: how both of these replace a running task. `reap`: deletes old tasks.
 
+mod eviction;
 mod global;
+mod handover;
 mod job;
 pub mod reap;
 mod replicated;
@@ -14,7 +17,7 @@ mod restart;
 mod rolling;
 mod slot;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use proto::model::{Meta, Millis, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -22,6 +25,7 @@ use crate::{
     control_loop::Plan,
     store::{command::Command, state::State},
 };
+pub use eviction::is_leaving;
 pub use rolling::is_outdated;
 use slot::{Key, Slot};
 
@@ -31,7 +35,7 @@ pub fn plan(state: &State, now: Timestamp, new_id: &mut dyn FnMut() -> TaskId) -
     for service in state.services.values() {
         let tasks = state.tasks_by_service(&service.id).map(Arc::as_ref);
         let slots = slot::group(tasks);
-        let mut pass = Pass { state, now, service, new_id, plan: &mut plan };
+        let mut pass = Pass { state, now, service, new_id, plan: &mut plan, raised: BTreeMap::new() };
         match service.spec.mode {
             ServiceMode::Replicated(replicas) => replicated::reconcile(&mut pass, replicas, &slots),
             ServiceMode::Global => global::reconcile(&mut pass, &slots),
@@ -68,6 +72,8 @@ struct Pass<'a> {
     service: &'a Service,
     new_id: &'a mut dyn FnMut() -> TaskId,
     plan: &'a mut Plan,
+    /// The desired states in the plan.
+    raised: BTreeMap<TaskId, TaskState>,
 }
 
 impl Pass<'_> {
@@ -88,9 +94,10 @@ impl Pass<'_> {
         self.waits(start.after(span), Millis(span.0.saturating_mul(2)))
     }
 
-    /// Raises a task's desired state; it never goes back.
+    /// Raises a task's desired state; it never goes back, not even from what an earlier step of this pass has said.
     fn desire(&mut self, task: &Task, desired: TaskState) {
-        if task.desired < desired {
+        if *self.raised.get(&task.id).unwrap_or(&task.desired) < desired {
+            self.raised.insert(task.id.clone(), desired);
             let (id, start_after) = (task.id.clone(), task.start_after);
             self.plan.push(Command::SetTaskDesired { id, desired, start_after });
         }

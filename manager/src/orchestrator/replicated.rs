@@ -8,7 +8,7 @@ use std::{
 use proto::model::TaskState;
 
 use super::{
-    Pass, restart, rolling,
+    Pass, eviction, restart, rolling,
     slot::{Key, Slot},
 };
 use crate::api::validate::service::MAX_REPLICAS;
@@ -57,7 +57,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, replicas: u64, slots: &[Slot<'_>]) 
     tend(pass, &occupied);
 }
 
-/// Maintains existing slots: restarts, delayed starts, rolling updates.
+/// Maintains existing slots: restarts, delayed starts, moves, rolling updates.
 pub(super) fn tend(pass: &mut Pass<'_>, slots: &[&Slot<'_>]) {
     let mut quiet = Vec::new();
     for slot in slots {
@@ -68,7 +68,8 @@ pub(super) fn tend(pass: &mut Pass<'_>, slots: &[&Slot<'_>]) {
     }
     // A job has no rolling updates: a new spec is a new run.
     if !pass.service.spec.mode.is_job() {
-        rolling::advance(pass, slots, &quiet);
+        let staying = eviction::advance(pass, slots, quiet);
+        rolling::advance(pass, slots, &staying);
     }
 }
 

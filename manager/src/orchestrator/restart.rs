@@ -3,7 +3,7 @@
 use proto::model::{Millis, RestartCondition, RestartPolicy, Service, Task, TaskState, Timestamp};
 
 use super::{
-    Pass, rolling,
+    Pass, eviction, rolling,
     slot::{self, Slot, TaskCondition},
 };
 
@@ -20,7 +20,8 @@ pub(super) fn keep(pass: &mut Pass<'_>, slot: &Slot<'_>) -> bool {
         match slot::condition_of(task, pass.state) {
             TaskCondition::Running => fine = true,
             TaskCondition::Ended if task.is_complete() => fine = true,
-            TaskCondition::Misplaced => {
+            TaskCondition::Leaving if eviction::may_linger(pass, task) => fine = true,
+            TaskCondition::Leaving | TaskCondition::Misplaced => {
                 // This is not the task's fault, so restart policy and delay do not apply, except for a delay that has
                 // already begun, and for what must run only once.
                 pass.desire(task, TaskState::Shutdown);
@@ -32,8 +33,7 @@ pub(super) fn keep(pass: &mut Pass<'_>, slot: &Slot<'_>) -> bool {
             }
             // It failed while being prepared, during its delay. Wait for the rest of the delay, or an image that cannot be
             // pulled would be tried again without pause.
-            TaskCondition::Ended
-                if task.desired == TaskState::Ready && pass.waits(task.start_after, policy(task).delay) => {}
+            TaskCondition::Ended if task.desired <= TaskState::Ready && is_delayed(pass, task) => {}
             TaskCondition::Ended => {
                 pass.desire(task, TaskState::Shutdown);
                 if may_restart(task, slot, pass.service) {
@@ -54,19 +54,31 @@ pub(super) fn keep(pass: &mut Pass<'_>, slot: &Slot<'_>) -> bool {
 
 /// Starts prepared tasks once their delay is over and their predecessor has stopped.
 pub(super) fn promote(pass: &mut Pass<'_>, slot: &Slot<'_>) {
-    for task in slot.live().filter(|t| t.desired == TaskState::Ready) {
-        if slot::condition_of(task, pass.state) != TaskCondition::Running {
+    for task in slot.live().filter(|t| t.desired <= TaskState::Ready) {
+        if slot::condition_of(task, pass.state) != TaskCondition::Running || is_delayed(pass, task) {
             continue;
         }
-        if pass.waits(task.start_after, policy(task).delay) {
+        if task.is_successor() && slot.live().any(|other| other.id != task.id) {
             continue;
         }
-        let stopping = slot.tasks.iter().any(|t| !slot::is_live(t) && slot::is_holding(t, pass.state));
-        if stopping && pass.lasts(task.start_after.max(task.meta.created_at), MAX_STOP_WAIT) {
-            continue;
+        let state = pass.state;
+        let mut stopping = slot.tasks.iter().filter(|t| !slot::is_live(t) && slot::is_holding(t, state));
+        let is_awaited = |old: &&Task| {
+            // Its last change was the order to stop.
+            let since = task.start_after.max(task.meta.created_at).max(old.meta.updated_at);
+            // A successor cannot have the old task's ports before its end.
+            let grace = old.spec.container.stop_grace_period.filter(|_| task.is_successor());
+            pass.lasts(since, Millis(MAX_STOP_WAIT.0.saturating_add(grace.unwrap_or_default().0)))
+        };
+        if !stopping.any(is_awaited) {
+            pass.desire(task, TaskState::Running);
         }
-        pass.desire(task, TaskState::Running);
     }
+}
+
+/// Whether a task's restart delay is not over yet.
+pub(super) fn is_delayed(pass: &mut Pass<'_>, task: &Task) -> bool {
+    pass.waits(task.start_after, policy(task).delay)
 }
 
 /// When a slot may get another task of the current spec: now, or after the restart delay of its last task that ended by
@@ -74,7 +86,7 @@ pub(super) fn promote(pass: &mut Pass<'_>, slot: &Slot<'_>) {
 pub(super) fn soonest(pass: &mut Pass<'_>, slot: &Slot<'_>) -> Timestamp {
     let at = |task: &&Task| {
         let delay = policy(task).delay;
-        match (has_ended(task), task.running_at == Timestamp::default()) {
+        match (has_ended(task), !task.has_run()) {
             (true, _) => Some((task.ended_at.after(delay), delay)),
             (false, true) => Some((task.start_after, delay)),
             (false, false) => None,
@@ -95,8 +107,8 @@ pub(super) fn has_ended(task: &Task) -> bool {
 
 /// Whether a service's task has run and must not run again, not even on another node (`--restart-condition none`). A job's task
 /// that was interrupted has not done its work.
-fn has_had_its_run(task: &Task) -> bool {
-    !task.job && policy(task).condition == RestartCondition::None && task.running_at != Timestamp::default()
+pub(super) fn has_had_its_run(task: &Task) -> bool {
+    !task.job && policy(task).condition == RestartCondition::None && task.has_run()
 }
 
 /// Whether the restart policy allows no further task of the current spec version in this slot. An older task may continue to

@@ -9,11 +9,11 @@ use std::cmp::Reverse;
 
 use proto::model::{
     Availability, ContainerSpec, FailureAction, Millis, NetworkAttachmentConfig, Node, PortConfig,
-    PublishMode, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    PublishMode, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
 };
 
 use super::{
-    Pass, restart,
+    Pass, handover, restart,
     slot::{self, Key, Slot, TaskCondition},
 };
 use crate::{
@@ -62,7 +62,7 @@ pub fn is_outdated(task: &Task, service: &Service, node: Option<&Node>) -> bool 
         || needs_other_ports(task, service)
 }
 
-fn is_current(pass: &Pass<'_>, task: &Task) -> bool {
+pub(super) fn is_current(pass: &Pass<'_>, task: &Task) -> bool {
     let node = task.node_id.as_ref().and_then(|id| pass.state.nodes.get(id));
     !is_outdated(task, pass.service, node.map(|node| &**node))
 }
@@ -100,10 +100,9 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
     let mut outdated: Vec<&Slot<'_>> = Vec::new();
     let mut current: Vec<(&Slot<'_>, &Task)> = Vec::new();
     for slot in quiet.iter().filter(|s| s.has_live()) {
-        match slot.live().filter(|t| is_current(pass, t)).max_by_key(|t| t.status.state == TaskState::Running)
-        {
+        match slot.keeper(pass) {
             Some(task) => {
-                finish_start_first(pass, slot, task);
+                handover::advance(pass, slot, task);
                 current.push((slot, task));
             }
             // The restart policy allows no task of the new spec, so the old one continues.
@@ -280,37 +279,10 @@ fn replace_some(
     for (slot, task) in current {
         busy += usize::from(is_in_progress(pass, slot, task, config));
     }
-    let room = match config.parallelism {
-        0 => usize::MAX,
-        n => usize::try_from(n).unwrap_or(usize::MAX).saturating_sub(busy),
-    };
     // Slots without a running task first.
     outdated.sort_by_key(|s| s.running().is_some());
-    for slot in outdated.into_iter().take(room) {
-        match config.order {
-            UpdateOrder::StartFirst if slot.running().is_some() => {
-                let at = restart::soonest(pass, slot);
-                pass.fill(&slot.key, at);
-            }
-            UpdateOrder::StartFirst | UpdateOrder::StopFirst => {
-                for task in slot.live() {
-                    pass.desire(task, TaskState::Shutdown);
-                }
-                // A slot without a running task loses nothing by waiting for the restart delay.
-                let at = if slot.running().is_some() { pass.now } else { restart::soonest(pass, slot) };
-                pass.replace(slot, at);
-            }
-        }
-    }
-}
-
-/// With start-first, stops the old tasks of a slot once the new one runs.
-fn finish_start_first(pass: &mut Pass<'_>, slot: &Slot<'_>, keeper: &Task) {
-    if keeper.status.state != TaskState::Running {
-        return;
-    }
-    for task in slot.live().filter(|t| t.id != keeper.id) {
-        pass.desire(task, TaskState::Shutdown);
+    for slot in outdated.into_iter().take(config.room(busy)) {
+        handover::begin(pass, slot, config.order);
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::model::{Availability, Config, NodeId, NodeState, Secret, Task, TaskState};
 
+use super::{Pass, eviction::is_leaving, rolling};
 use crate::{
     scheduler::constraint,
     store::{apply::file::missing, state::State},
@@ -40,6 +41,12 @@ impl<'a> Slot<'a> {
     pub fn running(&self) -> Option<&'a Task> {
         self.live().find(|t| t.status.state == TaskState::Running)
     }
+
+    /// The task that is to stay: one of the current spec that need not move, a running one if there is any.
+    pub fn keeper(&self, pass: &Pass<'_>) -> Option<&'a Task> {
+        let staying = self.live().filter(|t| rolling::is_current(pass, t) && !is_leaving(t, pass.state));
+        staying.max_by_key(|t| t.status.state == TaskState::Running)
+    }
 }
 
 /// Groups a service's tasks by slot, ordered by key.
@@ -71,7 +78,9 @@ pub(super) enum TaskCondition {
     Running,
     /// Ended; the restart policy decides what follows.
     Ended,
-    /// Cannot stay on its node, which is lost, drained, or no longer satisfies the task's constraints. Or it can never start.
+    /// Its node is drained, or it is evicted.
+    Leaving,
+    /// Cannot stay on its node, which is lost or no longer satisfies the task's constraints. Or it can never start.
     Misplaced,
 }
 
@@ -89,12 +98,13 @@ pub(super) fn condition_of(task: &Task, state: &State) -> TaskCondition {
     let Some(node) = state.nodes.get(id).filter(|_| !is_node_gone(id, state)) else {
         return TaskCondition::Misplaced;
     };
-    let stays = match node.spec.availability {
-        Availability::Active => constraint::all_match(&task.spec.placement.constraints, node),
-        Availability::Pause => true,
-        Availability::Drain => false,
-    };
-    if stays { TaskCondition::Running } else { TaskCondition::Misplaced }
+    match node.spec.availability {
+        Availability::Active if !constraint::all_match(&task.spec.placement.constraints, node) => {
+            TaskCondition::Misplaced
+        }
+        _ if is_leaving(task, state) => TaskCondition::Leaving,
+        _ => TaskCondition::Running,
+    }
 }
 
 /// Whether a task still needs a secret or config that was removed. Only the service's current spec prevents a removal, so this
@@ -118,6 +128,11 @@ pub(super) fn is_node_down(id: &NodeId, state: &State) -> bool {
 /// Whether a task never got a node.
 pub(super) fn is_unplaced(task: &Task) -> bool {
     task.status.state < TaskState::Assigned
+}
+
+/// Whether the allocator or the scheduler has given up on a wanted task, for now.
+pub(super) fn is_stuck(task: &Task) -> bool {
+    is_live(task) && is_unplaced(task) && task.obstacle().is_some()
 }
 
 /// Whether a task may still run on its node: placed, not ended, and the node not lost.

@@ -1,5 +1,5 @@
-//! Whether a node has a task's platform and volume plugins. Such nodes come first, but the others are not refused: they may
-//! emulate the platform, or have got the plugin a moment ago. If not, the task fails there with the reason.
+//! Whether a node has a task's platform and volume plugins, and allows its optional devices. Such nodes come first, but the
+//! others are not refused: they may emulate the platform, or have got the plugin a moment ago. If not, the task says so there.
 
 use proto::model::{Mount, Node, TaskSpec, go_arch, plugin_name};
 
@@ -11,6 +11,7 @@ pub(super) fn is_equipped(node: &Node, spec: &TaskSpec) -> bool {
     };
     let has_plugin = |driver| has.drivers.iter().any(|name| name == plugin_name(driver));
     let platforms = &spec.placement.platforms;
-    (platforms.is_empty() || platforms.iter().any(runs))
+    has.grants.withheld(&spec.container.machine).next().is_none()
+        && (platforms.is_empty() || platforms.iter().any(runs))
         && (has.drivers.is_empty() || spec.container.mounts.iter().filter_map(Mount::plugin).all(has_plugin))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use proto::model::{Availability, NetworkId, Node, NodeState, Port, Protocol, Task};
+use proto::model::{Availability, NetworkId, Node, NodeState, Port, Protocol, Task, Withheld};
 
 use super::{NodeInfo, constraint, node_info::host_ports};
 use crate::{allocator::overlay_mtu, store::state::State};
@@ -24,6 +24,8 @@ pub enum Refusal {
     Mtu(String),
     /// The node's kernel lacks a feature that the task's networks need.
     Feature(String),
+    /// The node's settings do not allow what the task needs of the machine.
+    Access(Withheld),
 }
 
 impl fmt::Display for Refusal {
@@ -36,6 +38,7 @@ impl fmt::Display for Refusal {
             Refusal::MaxReplicas => f.write_str("max replicas per node limit exceed"),
             Refusal::Mtu(network) => write!(f, "underlay MTU too small for network {network}"),
             Refusal::Feature(feature) => write!(f, "missing kernel feature: {feature}"),
+            Refusal::Access(withheld) => withheld.fmt(f),
         }
     }
 }
@@ -43,6 +46,7 @@ impl fmt::Display for Refusal {
 /// Whether the node can take the task. The first refusal is reported, so the most informative come first.
 pub(super) fn check(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
     eligible(&task.spec.placement.constraints, &node.node)?;
+    grants_access(task, &node.node)?;
     has_resources(task, node)?;
     has_free_ports(task, node)?;
     below_max_replicas(task, node)?;
@@ -72,6 +76,12 @@ pub(super) fn eligible(constraints: &[String], node: &Node) -> Result<(), Refusa
     constraint::unmet(constraints, node).map_or(Ok(()), |text| Err(Refusal::Constraint(text.to_owned())))
 }
 
+fn grants_access(task: &Task, node: &Node) -> Result<(), Refusal> {
+    let wanted = &task.spec.container.machine;
+    let Some(description) = node.description.as_ref().filter(|_| !wanted.is_optional) else { return Ok(()) };
+    description.grants.withheld(wanted).next().map_or(Ok(()), |withheld| Err(Refusal::Access(withheld)))
+}
+
 fn has_resources(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
     let (wanted, left) = (task.spec.reservations, node.available());
     if wanted.nano_cpus > left.nano_cpus {
@@ -91,7 +101,7 @@ fn has_free_ports(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
 
 fn below_max_replicas(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
     let most = task.spec.placement.max_replicas;
-    let full = most != 0 && node.tasks_of(&task.service_id) >= most;
+    let full = most != 0 && node.replicas_of(&task.service_id) >= most;
     if full { Err(Refusal::MaxReplicas) } else { Ok(()) }
 }
 

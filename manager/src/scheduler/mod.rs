@@ -5,7 +5,10 @@ mod equipment;
 mod filter;
 mod node_info;
 mod plan;
+pub(crate) mod rebalance;
 mod spread;
+mod succession;
+pub(crate) mod volumes;
 
 pub(crate) use filter::is_available;
 pub(crate) use node_info::NodeInfo;

@@ -10,6 +10,7 @@ use proto::model::{
     Task, TaskState, Timestamp,
 };
 
+use super::succession::{Fate, Successions};
 use crate::store::state::State;
 
 /// Failures of a service version within this time count against a node (swarmkit `scheduler/nodeinfo.go`).
@@ -25,6 +26,10 @@ pub struct NodeInfo {
     pub node: Arc<Node>,
     /// Number of tasks that should run here, by service.
     by_service: HashMap<ServiceId, u64>,
+    /// How many of them are about to be replaced elsewhere.
+    leaving: HashMap<ServiceId, u64>,
+    /// The tasks that this plan has placed here.
+    given: Vec<(Arc<Task>, GenericResources)>,
     /// Number of tasks here that have not ended.
     total: u64,
     reserved: Resources,
@@ -36,20 +41,23 @@ pub struct NodeInfo {
 
 impl NodeInfo {
     /// The node and what runs on it at this state.
-    pub fn of(node: &Arc<Node>, state: &State, now: Timestamp) -> Self {
+    pub(super) fn of(node: &Arc<Node>, state: &State, now: Timestamp, successions: &Successions<'_>) -> Self {
+        let is_inherited = |task: &Task| successions.fate(task) == Fate::Inherited;
         let mut info = Self {
             node: node.clone(),
             by_service: HashMap::new(),
+            leaving: HashMap::new(),
+            given: Vec::new(),
             total: 0,
             reserved: Resources::default(),
-            generic: state.generic_resources_left(node),
+            generic: state.generic_resources_left(node, is_inherited),
             host_ports: BTreeMap::new(),
             failures: HashMap::new(),
         };
         for task in state.tasks_by_node(&node.id) {
             // A global service's task that is not placed yet uses no resources.
-            if task.status.state >= TaskState::Assigned {
-                info.add(task);
+            if task.status.state >= TaskState::Assigned && !is_inherited(task) {
+                info.add(task, successions.fate(task));
             }
             let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
             if failed && task.ended_at.after(FAILURE_WINDOW) > now {
@@ -59,8 +67,15 @@ impl NodeInfo {
         info
     }
 
+    /// Counts the node's tasks again, after their fates have changed.
+    pub(super) fn recount(&mut self, state: &State, now: Timestamp, successions: &Successions<'_>) {
+        let fresh = Self::of(&self.node, state, now, successions);
+        let before = std::mem::replace(self, fresh);
+        before.given.into_iter().for_each(|(task, generic)| self.hold(task, generic));
+    }
+
     /// Counts a task that is, or is about to be, on this node. It holds its resources until it has ended.
-    pub fn add(&mut self, task: &Task) {
+    fn add(&mut self, task: &Task, fate: Fate) {
         if task.status.state.is_terminal() {
             return;
         }
@@ -73,16 +88,29 @@ impl NodeInfo {
         }
         if task.desired <= TaskState::Running {
             *self.by_service.entry(task.service_id.clone()).or_default() += 1;
+            if fate == Fate::Leaves {
+                *self.leaving_mut(&task.service_id) += 1;
+            }
         }
     }
 
+    /// How many of a service's tasks here are about to be replaced elsewhere.
+    pub(super) fn leaving_mut(&mut self, service: &ServiceId) -> &mut u64 {
+        self.leaving.entry(service.clone()).or_default()
+    }
+
     /// Counts a task that is about to be placed here, and assigns its generic resources.
-    pub fn give(&mut self, task: &Task) -> GenericResources {
-        self.add(task);
+    pub fn give(&mut self, task: &Arc<Task>) -> GenericResources {
         // The filters have made sure that there are enough.
-        let given = self.generic.claim(&task.spec.generic_resources).unwrap_or_default();
-        self.generic.take(&given);
-        given
+        let generic = self.generic.claim(&task.spec.generic_resources).unwrap_or_default();
+        self.hold(task.clone(), generic.clone());
+        generic
+    }
+
+    fn hold(&mut self, task: Arc<Task>, generic: GenericResources) {
+        self.add(&task, Fate::Stays);
+        self.generic.take(&generic);
+        self.given.push((task, generic));
     }
 
     /// Generic resources that are not assigned.
@@ -91,8 +119,13 @@ impl NodeInfo {
     }
 
     /// Number of tasks of a service that should run here.
-    pub fn tasks_of(&self, service: &ServiceId) -> u64 {
+    pub fn replicas_of(&self, service: &ServiceId) -> u64 {
         self.by_service.get(service).copied().unwrap_or_default()
+    }
+
+    /// How many of them are to stay.
+    pub fn tasks_of(&self, service: &ServiceId) -> u64 {
+        self.replicas_of(service).saturating_sub(self.leaving.get(service).copied().unwrap_or_default())
     }
 
     /// Number of tasks here that have not ended.

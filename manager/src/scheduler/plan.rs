@@ -1,14 +1,22 @@
 //! One pass of the scheduler.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
-use proto::model::{ConditionCode::NoSuitableNode, Task, TaskState, Timestamp};
+use proto::model::{
+    ConditionCode::{NoSuitableNode, VolumeLeftBehind},
+    NodeId, SlotId, Task, TaskState, Timestamp,
+};
 
 use super::{
     NodeInfo,
     equipment::is_equipped,
     filter::{self, Refusal},
     spread,
+    succession::Successions,
+    volumes::{self, LastRuns, Tie},
 };
 use crate::{
     control_loop::Plan,
@@ -29,23 +37,19 @@ pub fn plan(state: &State, now: Timestamp) -> Plan {
     // Groups identical tasks, the oldest group first. Tasks of global services have a fixed node, so they go first and the
     // others adapt.
     waiting.sort_by(|a, b| order(a).cmp(&order(b)));
-    let mut nodes: Vec<NodeInfo> = state.nodes.values().map(|n| NodeInfo::of(n, state, now)).collect();
-    let (bound, free): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
-        waiting.into_iter().partition(|t| t.node_id.is_some());
-    for task in bound {
-        let node = nodes.iter().position(|n| task.node_id.as_ref() == Some(&n.node.id));
-        let result = match node {
-            Some(i) => filter::check(task, &nodes[i], state).map(|()| i).map_err(|r| explain(&[r])),
-            None => Err("the task's node no longer exists".to_owned()),
-        };
-        place(task, result, &mut nodes, &mut plan, now);
-    }
+    let successions = Successions::of(state);
+    let nodes = state.nodes.values().map(|n| NodeInfo::of(n, state, now, &successions)).collect();
+    let mut pass = Pass { state, now, nodes, successions, awaited: awaited(state), plan };
     let same =
         |a: &&Arc<Task>, b: &&Arc<Task>| (&a.service_id, a.spec_version) == (&b.service_id, b.spec_version);
-    for group in free.chunk_by(same) {
-        place_group(group, state, &mut nodes, &mut plan, now);
+    for group in waiting.chunk_by(same) {
+        if group.iter().any(|task| task.node_id.is_some() || task.is_successor() || volumes::matter(task)) {
+            pass.place_singly(group);
+        } else {
+            pass.place_alike(group, None);
+        }
     }
-    plan
+    pass.plan
 }
 
 /// Sets a condition on a global service or job that runs on no node at all.
@@ -68,58 +72,126 @@ fn nowhere(state: &State, plan: &mut Plan, now: Timestamp) {
     }
 }
 
+/// The slots for whose next task it is too early to say that it has no place. Their running task would be stopped for that,
+/// although some nodes have only not found a new leader yet.
+fn awaited(state: &State) -> HashSet<SlotId<'_>> {
+    if !state.nodes.values().any(|node| node.is_reconnecting()) {
+        return HashSet::new();
+    }
+    let runs =
+        |task: &&Arc<Task>| task.desired == TaskState::Running && task.status.state == TaskState::Running;
+    state.tasks.values().filter(runs).map(|task| task.slot_id()).collect()
+}
+
 fn is_waiting(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired <= TaskState::Running
 }
 
 fn order(task: &Task) -> impl Ord + '_ {
-    (task.meta.created_in, &task.service_id, task.spec_version, task.slot, &task.id)
+    (task.node_id.is_none(), task.meta.created_in, &task.service_id, task.spec_version, task.slot, &task.id)
 }
 
-/// The tasks of a group are identical, so the nodes are filtered once; a node is checked again only after it got a task.
-fn place_group(group: &[&Arc<Task>], state: &State, nodes: &mut [NodeInfo], plan: &mut Plan, now: Timestamp) {
-    let Some(first) = group.first() else { return };
-    let mut suitable = Vec::new();
-    let mut refusals: BTreeMap<usize, Refusal> = BTreeMap::new();
-    for (i, node) in nodes.iter().enumerate() {
-        match filter::check(first, node, state) {
-            Ok(()) => suitable.push(i),
-            Err(refusal) => {
-                refusals.insert(i, refusal);
+struct Pass<'a> {
+    state: &'a State,
+    now: Timestamp,
+    /// In the order of their ids.
+    nodes: Vec<NodeInfo>,
+    successions: Successions<'a>,
+    awaited: HashSet<SlotId<'a>>,
+    plan: Plan,
+}
+
+impl<'a> Pass<'a> {
+    fn index(&self, node: &NodeId) -> Option<usize> {
+        self.nodes.binary_search_by(|info| info.node.id.cmp(node)).ok()
+    }
+
+    /// Places tasks of one service, each by what its own slot has: a node, a predecessor, data.
+    fn place_singly(&mut self, group: &[&'a Arc<Task>]) {
+        let Some(first) = group.first() else { return };
+        let last_runs = volumes::matter(first).then(|| LastRuns::of(self.state, &first.service_id));
+        for &task in group {
+            self.inherit(task, |_| true);
+            let placed = match &task.node_id {
+                Some(node) => self.place_bound(task, node),
+                None => {
+                    let tie = last_runs.as_ref().and_then(|runs| runs.tie(task, &self.nodes));
+                    self.place_alike(&[task], tie.as_ref())
+                }
+            };
+            let node = placed.map(|i| self.nodes[i].node.clone());
+            self.inherit(task, |id| node.as_ref().is_some_and(|node| node.id == *id));
+            if let Some((to, runs)) = node.zip(last_runs.as_ref()) {
+                let (object, moved) =
+                    (ObjectId::Task(task.id.clone()), runs.warning(task, &to).map_or(Ok(()), Err));
+                self.plan.settle(object, &task.conditions, VolumeLeftBehind, moved, self.now);
             }
         }
     }
-    let mut equipped = suitable.clone();
-    equipped.retain(|i| is_equipped(&nodes[*i].node, &first.spec));
-    // Once no node is suitable, the reason is the same for the rest of the group, which may be thousands of tasks.
-    let mut why: Option<String> = None;
-    for task in group {
-        let picked = spread::pick(task, nodes, if equipped.is_empty() { &suitable } else { &equipped });
-        let explained = || explain(&refusals.values().cloned().collect::<Vec<_>>());
-        let result = picked.ok_or_else(|| why.get_or_insert_with(explained).clone());
-        place(task, result, nodes, plan, now);
-        if let Some(i) = picked
-            && let Err(refusal) = filter::check(task, &nodes[i], state)
-        {
-            suitable.retain(|s| *s != i);
-            equipped.retain(|s| *s != i);
-            refusals.insert(i, refusal);
+
+    /// Lets a successor have what its predecessors hold on these nodes.
+    fn inherit(&mut self, task: &'a Task, on: impl Fn(&NodeId) -> bool) {
+        for node in self.successions.decide(task, on) {
+            if let Some(i) = self.index(node) {
+                self.nodes[i].recount(self.state, self.now, &self.successions);
+            }
         }
     }
-}
 
-fn place(
-    task: &Arc<Task>,
-    result: Result<usize, String>,
-    nodes: &mut [NodeInfo],
-    plan: &mut Plan,
-    now: Timestamp,
-) {
-    let object = ObjectId::Task(task.id.clone());
-    if let Some(i) = plan.settle(object, &task.conditions, NoSuitableNode, result, now) {
-        let generic_resources = nodes[i].give(task);
-        let (id, node) = (task.id.clone(), nodes[i].node.id.clone());
-        plan.push(Command::PlaceTask { id, node, generic_resources });
+    fn place_bound(&mut self, task: &Arc<Task>, node: &NodeId) -> Option<usize> {
+        let result = match self.index(node) {
+            Some(i) => filter::check(task, &self.nodes[i], self.state).map(|()| i).map_err(|r| explain(&[r])),
+            None => Err("the task's node no longer exists".to_owned()),
+        };
+        self.place(task, result)
+    }
+
+    /// The tasks are identical, so the nodes are filtered once; a node is checked again only after it got a task. Returns
+    /// the node of the last task.
+    fn place_alike(&mut self, group: &[&Arc<Task>], tie: Option<&Tie>) -> Option<usize> {
+        let first = group.first()?;
+        let mut suitable = Vec::new();
+        let mut refusals: BTreeMap<usize, Refusal> = BTreeMap::new();
+        let is_allowed = |info: &NodeInfo| tie.is_none_or(|tie| tie.nodes.contains(&info.node.id));
+        for (i, node) in self.nodes.iter().enumerate().filter(|(_, info)| is_allowed(info)) {
+            match filter::check(first, node, self.state) {
+                Ok(()) => suitable.push(i),
+                Err(refusal) => _ = refusals.insert(i, refusal),
+            }
+        }
+        let mut equipped = suitable.clone();
+        equipped.retain(|i| is_equipped(&self.nodes[*i].node, &first.spec));
+        // Once no node is suitable, the reason is the same for the rest of the group, which may be thousands of tasks.
+        let mut why: Option<String> = None;
+        let mut picked = None;
+        for task in group {
+            picked = spread::pick(task, &self.nodes, if equipped.is_empty() { &suitable } else { &equipped });
+            let explained = || {
+                let why = explain(&refusals.values().cloned().collect::<Vec<_>>());
+                tie.map_or(why.clone(), |tie| format!("{}: {why}", tie.reason))
+            };
+            self.place(task, picked.ok_or_else(|| why.get_or_insert_with(explained).clone()));
+            if let Some(i) = picked
+                && let Err(refusal) = filter::check(task, &self.nodes[i], self.state)
+            {
+                suitable.retain(|s| *s != i);
+                equipped.retain(|s| *s != i);
+                refusals.insert(i, refusal);
+            }
+        }
+        picked
+    }
+
+    fn place(&mut self, task: &Arc<Task>, result: Result<usize, String>) -> Option<usize> {
+        if result.is_err() && self.awaited.contains(&task.slot_id()) {
+            return None;
+        }
+        let object = ObjectId::Task(task.id.clone());
+        let i = self.plan.settle(object, &task.conditions, NoSuitableNode, result, self.now)?;
+        let generic_resources = self.nodes[i].give(task);
+        let (id, node) = (task.id.clone(), self.nodes[i].node.id.clone());
+        self.plan.push(Command::PlaceTask { id, node, generic_resources });
+        Some(i)
     }
 }
 

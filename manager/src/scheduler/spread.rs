@@ -30,6 +30,23 @@ pub(super) fn pick(task: &Task, nodes: &[NodeInfo], suitable: &[usize]) -> Optio
     candidates.into_iter().min_by_key(|i| rank(&nodes[*i], service, task))
 }
 
+/// How crowded each node is with the task's service: the number of tasks in its group under each preference, then its own.
+pub(super) fn loads(task: &Task, nodes: &[NodeInfo]) -> Vec<Vec<u64>> {
+    let own = |info: &NodeInfo| info.tasks_of(&task.service_id);
+    let mut groups: Vec<Vec<&str>> = vec![Vec::new(); nodes.len()];
+    let mut loads: Vec<Vec<u64>> = vec![Vec::new(); nodes.len()];
+    for label in task.spec.placement.preferences.iter().filter_map(|p| spread_over(p)) {
+        groups.iter_mut().zip(nodes).for_each(|(group, info)| group.push(label.of(&info.node)));
+        let mut counts: BTreeMap<&[&str], u64> = BTreeMap::new();
+        for (group, info) in groups.iter().zip(nodes) {
+            *counts.entry(group).or_default() += own(info);
+        }
+        loads.iter_mut().zip(&groups).for_each(|(load, group)| load.extend(counts.get(group.as_slice())));
+    }
+    loads.iter_mut().zip(nodes).for_each(|(load, info)| load.push(own(info)));
+    loads
+}
+
 fn rank<'a>(info: &'a NodeInfo, service: &ServiceId, task: &Task) -> (bool, u64, u64, &'a str) {
     (info.is_failing(task), info.tasks_of(service), info.total(), info.node.id.as_str())
 }

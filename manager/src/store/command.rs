@@ -5,16 +5,16 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
 
 use proto::model::{
     Cluster, ClusterSpec, Condition, Config, ConfigId, GenericResources, IdempotencyRecord, IpamConfig,
-    Level, Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId, NodeKey,
-    NodeSpec, NodeStatus, Revision, Role, RootRotation, Secret, SecretId, Service, ServiceAllocation,
-    ServiceId, ServiceSpec, Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus, Timestamp,
-    UnlockKey, UpdateStatus,
+    Level, LocalVolumes, Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId,
+    NodeKey, NodeSpec, NodeStatus, Revision, Role, RootRotation, Secret, SecretId, Service,
+    ServiceAllocation, ServiceId, ServiceSpec, Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus,
+    Timestamp, UnlockKey, UpdateStatus,
 };
 
 /// The content of a Raft entry: commands that are applied in order, each with its own outcome.
@@ -39,7 +39,8 @@ pub struct Proposal {
 /// * 3: two tasks on a node can publish the same port at different addresses.
 /// * 4: a change during an update, such as scaling, does not change to which spec a rollback returns.
 /// * 5: an update of the cluster that changes nothing is a new version.
-pub const RULES: u32 = 5;
+/// * 6: a node has the time of its drain. A successor can be given the ports and resources of the task that it replaces.
+pub const RULES: u32 = 6;
 
 /// An object that can have conditions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,6 +95,8 @@ pub enum Command {
     /// dispatcher: what the node's session has reported; `None` keeps the current value. Refused if the node is too old
     /// for the cluster's level.
     ReportNode { id: NodeId, status: Option<NodeStatus>, description: Option<Box<NodeDescription>> },
+    /// dispatcher: the volumes that the node has reported.
+    ReportVolumes { id: NodeId, volumes: LocalVolumes },
     /// allocator: sets the node's addresses on the `ingress` network. Refused if one belongs to another object.
     AllocateNode { id: NodeId, ingress_addrs: Vec<IpAddr> },
 
@@ -131,6 +134,8 @@ pub enum Command {
     SetTaskDesired { id: TaskId, desired: TaskState, start_after: Timestamp },
     /// orchestrator: progress of the update to the spec version `of_version`. Refused if there is a newer one.
     SetUpdateStatus { id: ServiceId, of_version: Revision, status: UpdateStatus },
+    /// control API, or the orchestrator to call it off: of the service's tasks that should run, exactly these are to move.
+    SetEvictions { service: ServiceId, tasks: BTreeSet<TaskId> },
     /// orchestrator (reaper): deletes a task that has ended, was never placed, or whose node is down.
     RemoveTask(TaskId),
     /// allocator: sets the task's addresses (New -> Pending). Refused if one belongs to another object.

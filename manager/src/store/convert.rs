@@ -114,6 +114,9 @@ impl From<Command> for pb::Command {
                 status: status.map(Into::into),
                 description: description.map(|d| (*d).into()),
             })),
+            Command::ReportVolumes { id, volumes } => {
+                Kind::ReportVolumes(pb::ReportVolumes { node_id: id.to_string(), names: volumes.names() })
+            }
             Command::AllocateNode { id, ingress_addrs } => Kind::AllocateNode(pb::AllocateNode {
                 id: id.to_string(),
                 ingress_addrs: ingress_addrs.iter().map(ToString::to_string).collect(),
@@ -167,6 +170,10 @@ impl From<Command> for pb::Command {
                     status: Some(status.into()),
                 })
             }
+            Command::SetEvictions { service, tasks } => Kind::SetEvictions(pb::SetEvictions {
+                service_id: service.to_string(),
+                task_ids: tasks.iter().map(ToString::to_string).collect(),
+            }),
             Command::RemoveTask(id) => Kind::RemoveTask(id.to_string()),
             Command::AllocateTask { id, allocation } => Kind::AllocateTask(pb::AllocateTask {
                 id: id.to_string(),
@@ -257,6 +264,10 @@ impl TryFrom<pb::Command> for Command {
                 status: c.status.map(TryInto::try_into).transpose()?,
                 description: c.description.map(TryInto::try_into).transpose()?.map(Box::new),
             },
+            Kind::ReportVolumes(c) => Command::ReportVolumes {
+                id: parse("node_id", &c.node_id)?,
+                volumes: c.names.into_iter().collect(),
+            },
             Kind::AllocateNode(c) => Command::AllocateNode {
                 id: parse("id", &c.id)?,
                 ingress_addrs: c
@@ -304,6 +315,10 @@ impl TryFrom<pb::Command> for Command {
                 id: parse("id", &c.id)?,
                 of_version: Revision(c.of_version),
                 status: need("status", c.status)?.try_into()?,
+            },
+            Kind::SetEvictions(c) => Command::SetEvictions {
+                service: parse("service_id", &c.service_id)?,
+                tasks: c.task_ids.iter().map(|id| parse("task_ids", id)).collect::<Result<_, _>>()?,
             },
             Kind::RemoveTask(id) => Command::RemoveTask(parse("remove_task", &id)?),
             Kind::AllocateTask(c) => Command::AllocateTask {

@@ -5,8 +5,8 @@
 //! that nobody asked for are left out. **Whatever is added to a command or a replicated object needs a line here.**
 
 use proto::model::{
-    ClusterSpec, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription, OPTION_VIP,
-    PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
+    ClusterSpec, Grants, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription,
+    OPTION_VIP, PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -35,7 +35,8 @@ pub(crate) fn rules(level: Level) -> u32 {
     match level {
         Level::FIRST => 0,
         Level::SECRETS => 4,
-        _ => 5,
+        Level::NODE_KEYS => 5,
+        _ => 6,
     }
 }
 
@@ -47,6 +48,7 @@ pub(crate) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
     if level == Level::NEWEST {
         return Ok(command);
     }
+    let command = if level < Level::HANDOVER { without_optional_access(command) } else { command };
     if let Some((feature, needs)) = feature(&command).filter(|(_, needs)| *needs > level) {
         return Err(Rejected::State(format!(
             "{feature} need cluster level {needs}, and the swarm is at level {level}: upgrade all nodes, then \
@@ -54,6 +56,21 @@ pub(crate) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
         )));
     }
     Ok(without_extras(level, command))
+}
+
+/// Below [`Level::HANDOVER`] no node grants anything, so a service that can do without loses nothing.
+fn without_optional_access(mut command: Command) -> Command {
+    let spec = match command {
+        Command::Once(key, change) => return Command::Once(key, Box::new(without_optional_access(*change))),
+        Command::CreateService(ref mut service) => &mut service.spec,
+        Command::SetServiceSpec { ref mut spec, .. } => spec,
+        _ => return command,
+    };
+    let access = &mut spec.task.container.machine;
+    if std::mem::take(&mut access.is_optional) {
+        Grants::default().restrict(access);
+    }
+    command
 }
 
 /// Leaves out the fields of higher levels that a command works without.
@@ -85,6 +102,9 @@ fn trim_node(level: Level, description: &mut NodeDescription) {
     if level < Level::NODE_KEYS {
         description.drivers.clear();
     }
+    if level < Level::HANDOVER {
+        description.grants = Grants::default();
+    }
 }
 
 fn trim_service(level: Level, spec: &mut ServiceSpec) {
@@ -100,6 +120,17 @@ fn trim_service(level: Level, spec: &mut ServiceSpec) {
 
 /// A feature that the command uses, in the plural, and the level that brought it.
 fn feature(command: &Command) -> Option<(&'static str, Level)> {
+    let of_level_3 = match command {
+        Command::CreateService(service) => of_service_at_3(&service.spec),
+        Command::SetServiceSpec { spec, .. } => of_service_at_3(spec),
+        Command::CreateTask(task) if task.is_successor() => Some("successors of running tasks"),
+        Command::SetEvictions { .. } => Some("rebalanced services"),
+        Command::ReportVolumes { .. } => Some("lists of nodes' volumes"),
+        _ => None,
+    };
+    if let Some(feature) = of_level_3 {
+        return Some((feature, Level::HANDOVER));
+    }
     let of_level_2 = match command {
         Command::CreateService(service) => of_service_at_2(&service.spec),
         Command::SetServiceSpec { spec, .. } => of_service_at_2(spec),
@@ -145,6 +176,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetNodeRaft { .. }
         | Command::SetNodeRole { .. }
         | Command::ReportNode { .. }
+        | Command::ReportVolumes { .. }
         | Command::AllocateNode { .. }
         | Command::RemoveNetwork(_)
         | Command::AllocateNetwork { .. }
@@ -154,6 +186,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::CreateTask(_)
         | Command::SetTaskDesired { .. }
         | Command::SetUpdateStatus { .. }
+        | Command::SetEvictions { .. }
         | Command::RemoveTask(_)
         | Command::AllocateTask { .. }
         | Command::PlaceTask { .. }
@@ -161,6 +194,15 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetCondition { .. } => None,
     };
     Some((of_level_1?, Level::SECRETS))
+}
+
+fn of_service_at_3(spec: &ServiceSpec) -> Option<&'static str> {
+    let access = &spec.task.container.machine;
+    first_used([
+        (access.privileged, "privileged services"),
+        (!access.devices.is_empty(), "devices for services"),
+        (spec.follows_volumes() == Some(true), "services that follow their volumes"),
+    ])
 }
 
 fn of_service_at_2(spec: &ServiceSpec) -> Option<&'static str> {

@@ -152,11 +152,11 @@ impl State {
         self.index.tasks_by_node(id).filter_map(|id| self.tasks.get(id))
     }
 
-    /// The generic resources of a node that no task uses.
-    pub fn generic_resources_left(&self, node: &Node) -> GenericResources {
+    /// The generic resources of a node that no task uses, other than the `ignored` ones.
+    pub fn generic_resources_left(&self, node: &Node, ignored: impl Fn(&Task) -> bool) -> GenericResources {
         let mut left = node.description.as_ref().map(|d| d.generic_resources.clone()).unwrap_or_default();
         if !left.0.is_empty() {
-            let holding = self.tasks_by_node(&node.id).filter(|task| holds_resources(task));
+            let holding = self.tasks_by_node(&node.id).filter(|task| holds_resources(task) && !ignored(task));
             holding.for_each(|task| left.take(&task.generic_resources));
         }
         left

@@ -77,6 +77,8 @@ pub(crate) fn node(name: &str) -> Node {
         raft_addr: None,
         spec_version: Default::default(),
         keys: Vec::new(),
+        drained_at: Default::default(),
+        volumes: None,
         conditions: Vec::new(),
     }
 }

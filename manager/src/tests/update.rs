@@ -36,7 +36,7 @@ fn so_many_at_a_time_with_a_pause_between() {
     let id = start(&mut world, 5, update);
     let vips = world.service(&id).allocation.clone().unwrap().vips;
     to_image(&mut world, &id, "image:2");
-    world.settle();
+    world.settle_with_images();
     let stopping = world.tasks().iter().filter(|t| t.desired == TaskState::Shutdown).count();
     assert_eq!(stopping, 2, "the others wait for these");
     let mut steps = vec![];
@@ -143,10 +143,10 @@ fn scaling_during_an_update_replaces_no_more_at_a_time() {
     let id = start(&mut world, 2, UpdateConfig::default());
     let stopping = |world: &World| world.tasks().iter().filter(|t| t.desired == TaskState::Shutdown).count();
     to_image(&mut world, &id, "image:2");
-    world.settle();
+    world.settle_with_images();
     assert_eq!(stopping(&world), 1);
     edit_service(&mut world.state, &id, world.now, |s| s.mode = ServiceMode::Replicated(3));
-    world.settle();
+    world.settle_with_images();
     assert_eq!(stopping(&world), 1, "the other one serves until the first is replaced");
     world.run_out();
     assert_eq!(on_image(&world, &id, "image:2"), 3);
@@ -233,7 +233,7 @@ fn a_failing_update_pauses_and_a_new_spec_goes_on() {
         world.pass(Millis::secs(6));
     }
     world.settle();
-    assert_eq!(on_image(&world, &id, "image:1"), 2, "two go on serving");
+    assert_eq!(on_image(&world, &id, "image:1"), 3, "all go on serving");
     let status = world.service(&id).update_status.clone().unwrap();
     assert_eq!(status.state, UpdateState::Paused);
     let message = status.message;
@@ -473,7 +473,7 @@ fn failures_within_the_ratio_or_ignored_do_not_pause() {
         let mut world = World::new(&["n1"]);
         let id = start(&mut world, 3, update);
         to_image(&mut world, &id, "image:2");
-        world.settle();
+        world.settle_with_images();
         let old = world.tasks().into_iter().find(|t| t.desired == TaskState::Shutdown).unwrap();
         world.end(&old, TaskState::Shutdown);
         world.settle();
@@ -492,7 +492,7 @@ fn a_global_service_is_updated_node_by_node_and_scaling_goes_beside() {
     let id = add_service(&mut world.state, agent, world.now);
     world.run();
     to_image(&mut world, &id, "image:2");
-    world.settle();
+    world.settle_with_images();
     assert_eq!(world.tasks().iter().filter(|t| t.desired == TaskState::Shutdown).count(), 1);
     world.run();
     assert_eq!(on_image(&world, &id, "image:2"), 3);

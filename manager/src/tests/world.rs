@@ -3,10 +3,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{Millis, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use proto::model::{
+    Availability, Millis, NodeSpec, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
+    Timestamp,
+};
 
 use super::fixture;
-use crate::{allocator::Allocator, control_loop::Plan, orchestrator, scheduler, store::state::State};
+use crate::{
+    allocator::Allocator,
+    control_loop::Plan,
+    orchestrator, scheduler,
+    store::{command::Command, state::State},
+};
 
 pub(super) struct World {
     pub state: State,
@@ -93,8 +101,18 @@ impl World {
         self.now = self.now.after(span);
     }
 
+    /// Like [`Self::settle`], and successors get their images meanwhile.
+    pub fn settle_with_images(&mut self) {
+        self.settle();
+        for task in self.tasks().iter().filter(|t| t.is_successor() && t.status.state == TaskState::Assigned)
+        {
+            fixture::report(&mut self.state, task, TaskState::Ready, self.now);
+        }
+        self.settle();
+    }
+
     /// Moves all tasks on ready nodes to their desired states. Returns whether any has changed.
-    fn agents(&mut self) -> bool {
+    pub fn agents(&mut self) -> bool {
         let mut moved = false;
         for task in self.tasks() {
             let ready = task.node_id.as_ref().and_then(|id| self.state.nodes.get(id));
@@ -103,7 +121,7 @@ impl World {
             if !ready || state < TaskState::Assigned || state.is_terminal() {
                 continue;
             }
-            let to = if task.desired > TaskState::Running { TaskState::Shutdown } else { task.desired };
+            let to = task.desired.clamp(TaskState::Ready, TaskState::Shutdown);
             if to > state {
                 fixture::report(&mut self.state, &task, to, self.now);
                 moved = true;
@@ -145,6 +163,45 @@ impl World {
     pub fn serve(&mut self, name: &str, replicas: u64) -> ServiceId {
         let service = fixture::service(&self.state, name, replicas, &["app"], &[]);
         fixture::add_service(&mut self.state, service, self.now)
+    }
+
+    /// Creates the service `web` with this spec, and runs it.
+    pub fn run_web(&mut self, replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+        let mut service = fixture::service(&self.state, "web", replicas, &["app"], &[]);
+        edit(&mut service.spec);
+        let id = fixture::add_service(&mut self.state, service, self.now);
+        self.run();
+        id
+    }
+
+    /// Number of tasks that take requests.
+    pub fn serving(&self, service: &ServiceId) -> usize {
+        self.live(service).iter().filter(|t| t.status.state == TaskState::Running).count()
+    }
+
+    /// Like [`Self::run`]. Returns the fewest tasks that have taken requests at any time, and the most that were wanted.
+    pub fn run_watching(&mut self, service: &ServiceId) -> (usize, usize) {
+        let (mut fewest, mut most) = (usize::MAX, 0);
+        loop {
+            self.settle();
+            (fewest, most) = (fewest.min(self.serving(service)), most.max(self.live(service).len()));
+            if !self.agents() {
+                return (fewest, most);
+            }
+        }
+    }
+
+    /// The wanted task that was created last.
+    pub fn newest(&self, service: &ServiceId) -> Arc<Task> {
+        self.live(service).into_iter().max_by_key(|t| t.meta.created_in).unwrap()
+    }
+
+    /// Sets a node's availability now.
+    pub fn set_availability(&mut self, name: &str, availability: Availability) {
+        let node = self.state.nodes.get(name).unwrap();
+        let spec = NodeSpec { availability, ..node.spec.clone() };
+        let command = Command::SetNodeSpec { id: node.id.clone(), expect: node.meta.version, spec };
+        fixture::must(&mut self.state, vec![command], self.now);
     }
 
     pub fn end(&mut self, task: &Task, to: TaskState) {

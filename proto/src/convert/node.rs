@@ -40,6 +40,8 @@ impl From<model::NodeDescription> for pb::NodeDescription {
             generic_resources: m.generic_resources.into(),
             own_subnets: texts(m.own_subnets),
             drivers: m.drivers,
+            allows_privileged: m.grants.privileged,
+            allowed_devices: m.grants.devices,
         }
     }
 }
@@ -64,6 +66,7 @@ impl TryFrom<pb::NodeDescription> for model::NodeDescription {
             generic_resources: p.generic_resources.into(),
             own_subnets: parse_all("own_subnets", &p.own_subnets)?,
             drivers: p.drivers,
+            grants: model::Grants { privileged: p.allows_privileged, devices: p.allowed_devices },
         })
     }
 }
@@ -110,6 +113,18 @@ impl TryFrom<pb::ManagerStatus> for model::ManagerStatus {
     }
 }
 
+impl From<model::LocalVolumes> for pb::LocalVolumes {
+    fn from(m: model::LocalVolumes) -> Self {
+        Self { names: m.names() }
+    }
+}
+
+impl From<pb::LocalVolumes> for model::LocalVolumes {
+    fn from(p: pb::LocalVolumes) -> Self {
+        p.names.into_iter().collect()
+    }
+}
+
 impl From<model::Node> for pb::Node {
     fn from(m: model::Node) -> Self {
         Self {
@@ -126,6 +141,8 @@ impl From<model::Node> for pb::Node {
             conditions: into_all(m.conditions),
             spec_version: m.spec_version.0,
             keys: m.keys.into_iter().map(|key| key.0).collect(),
+            drained_at: m.drained_at.0,
+            volumes: m.volumes.map(Into::into),
         }
     }
 }
@@ -148,6 +165,8 @@ impl TryFrom<pb::Node> for model::Node {
             conditions: into_all(p.conditions),
             spec_version: model::Revision(p.spec_version),
             keys: p.keys.into_iter().map(model::NodeKey).collect(),
+            drained_at: model::Timestamp(p.drained_at),
+            volumes: p.volumes.map(Into::into),
         })
     }
 }

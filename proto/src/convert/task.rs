@@ -330,6 +330,7 @@ impl From<model::Task> for pb::Task {
             job: m.job,
             generic_resources: m.generic_resources.into(),
             log_driver: m.log_driver.map(Into::into),
+            evicted_in: m.evicted_in.0,
         }
     }
 }
@@ -358,6 +359,7 @@ impl TryFrom<pb::Task> for model::Task {
             job: p.job,
             generic_resources: p.generic_resources.into(),
             log_driver: p.log_driver.map(Into::into),
+            evicted_in: model::Revision(p.evicted_in),
         })
     }
 }

@@ -254,6 +254,7 @@ fn a_task_survives_the_wire() {
         job: true,
         generic_resources: generic_resources(),
         log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
+        evicted_in: Revision(9),
     };
     assert_eq!(Task::try_from(pb::Task::from(&task)), Ok(task));
 }
@@ -285,6 +286,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
             generic_resources: generic_resources(),
             own_subnets: vec!["10.0.0.0/24".parse().unwrap(), "fd00::/64".parse().unwrap()],
             drivers: vec!["local".into()],
+            grants: Grants { privileged: true, devices: vec!["/dev/dri".into()] },
         }),
         status: NodeStatus {
             state: NodeState::Ready,
@@ -304,6 +306,8 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         conditions: vec![condition()],
         spec_version: Revision(5),
         keys: vec![NodeKey(vec![4, 1, 2])],
+        drained_at: Timestamp(7),
+        volumes: Some(["db".to_owned()].into_iter().collect()),
     };
     assert_eq!(Node::try_from(pb::Node::from(&node)), Ok(node));
 

@@ -167,6 +167,8 @@ codes! {
         "let the program listen on all addresses, or publish the port that it uses";
     TasksFailing: "tasks-failing", "tasks-failing", Error,
         "see rnctl service ps --no-trunc and rnctl service logs";
+    VolumeLeftBehind: "volume-left-behind", "volume-left-behind", Warning,
+        "keep tasks with their data: rnctl service update --follow-volumes SERVICE; if it need not move with them: --follow-volumes=false";
     Unknown: "unknown", "", Warning,
         "a later release has set this condition; ask a manager that runs it";
 }

@@ -23,8 +23,10 @@ impl Level {
     pub const SECRETS: Self = Self(1);
     /// The managers record the level itself, and the nodes' public keys.
     pub const NODE_KEYS: Self = Self(2);
+    /// A task keeps running until its successor can take over. Nodes report their volumes, and may give tasks devices.
+    pub const HANDOVER: Self = Self(3);
     /// The highest level that this version can do.
-    pub const NEWEST: Self = Self::NODE_KEYS;
+    pub const NEWEST: Self = Self::HANDOVER;
 
     /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
     pub fn of_engine(version: &str) -> Option<Self> {
@@ -41,7 +43,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version that this node reports: `0.1.0+level.2`. The level is part of it because managers of all releases store and
+/// The version that this node reports: `0.1.0+level.3`. The level is part of it because managers of all releases store and
 /// show this text, while they would drop a new field.
 pub fn engine_version() -> String {
     format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)

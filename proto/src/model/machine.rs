@@ -1,5 +1,5 @@
 //! Access that a container has to its host: devices, shared namespaces, privileges, further limits. Tasks of services
-//! support only `oom_score_adj`, swap limits and a part of the confinement.
+//! support only `oom_score_adj`, swap limits, a part of the confinement, and what their node grants.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +20,8 @@ pub struct MachineAccess {
     pub joined: BTreeMap<MachineNamespace, String>,
     /// Devices of the host.
     pub devices: Vec<DeviceMapping>,
+    /// A task runs without the privileges and devices that its node does not allow, instead of not running there.
+    pub is_optional: bool,
     /// Device cgroup rules: devices that it may use if it has a node for them.
     pub device_rules: Vec<DeviceRule>,
     /// Size of `/dev/shm` in bytes; 0 = 64 MiB.
@@ -81,6 +83,34 @@ pub struct DeviceMapping {
     pub inside: String,
     /// Any of `r`, `w` and `m` (read, write, mknod).
     pub access: String,
+}
+
+/// `HOST[:CONTAINER][:ACCESS]`, as for `--device`.
+impl FromStr for DeviceMapping {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (path, inside, access) = match text.split(':').collect::<Vec<_>>()[..] {
+            [path] => (path, path, "rwm"),
+            [path, access] if DeviceRule::is_access(access) => (path, path, access),
+            [path, inside] => (path, inside, "rwm"),
+            [path, inside, access] => (path, inside, access),
+            _ => return Err(format!("invalid device specification: {text}")),
+        };
+        if !path.starts_with('/') || !inside.starts_with('/') {
+            return Err(format!("invalid device specification: {text}: the path must be absolute"));
+        }
+        if !DeviceRule::is_access(access) {
+            return Err(format!("invalid mode for device: {access}: use a combination of r, w and m"));
+        }
+        Ok(Self { path: path.to_owned(), inside: inside.to_owned(), access: access.to_owned() })
+    }
+}
+
+impl fmt::Display for DeviceMapping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.path, self.inside, self.access)
+    }
 }
 
 /// A device cgroup rule: `c 7:128 rwm`, `b 8:* r`, `a *:* m`.

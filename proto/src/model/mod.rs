@@ -17,6 +17,7 @@ mod event;
 mod exec;
 mod file;
 mod generic;
+mod grant;
 mod health;
 mod id;
 mod idempotency;
@@ -64,6 +65,7 @@ pub use event::{Event, EventKind};
 pub use exec::{ExecSpec, ExecState, ExecView};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
+pub use grant::{DEVICES_SETTING, Grants, PRIVILEGED_SETTING, Withheld};
 pub use health::{Check, Health, HealthReport};
 pub use id::{
     CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, ExecId, IdempotencyKey, InvalidId, NetworkId, NodeId,
@@ -82,26 +84,26 @@ pub use meta::{Meta, Millis, Revision, Timestamp};
 pub use mount::{Mount, MountKind, MountPoint};
 pub use network::{IpamConfig, Network, NetworkAllocation, NetworkMember, NetworkSpec, ROUTERS, Subnet};
 pub use node::{
-    Availability, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState, NodeStatus,
-    Reachability, Role,
+    Availability, DRAIN_DEADLINE, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState,
+    NodeStatus, Reachability, Role,
 };
 pub use path::{Change, ChangeKind, PathStat};
 pub use platform::go_arch;
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use restart::{RestartRule, restart_delay};
 pub use service::{
-    EndpointMode, EndpointSpec, FailureAction, PortConfig, PublishMode, ReplicatedJob, Service,
-    ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState,
-    UpdateStatus, Vip,
+    EndpointMode, EndpointSpec, FOLLOW_VOLUMES, FailureAction, PortConfig, PublishMode, ReplicatedJob,
+    Service, ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig, UpdateOrder,
+    UpdateState, UpdateStatus, Vip,
 };
 pub use task::{
     Attachment, BRIDGE_NETWORK, GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, NetworkAttachmentConfig,
-    OPTION_VIP, Placement, Resources, RestartCondition, RestartPolicy, Task, TaskAllocation, TaskSpec,
-    TaskState, TaskStatus,
+    OPTION_VIP, Placement, Resources, RestartCondition, RestartPolicy, SlotId, Task, TaskAllocation,
+    TaskSpec, TaskState, TaskStatus,
 };
 pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
-pub use volume::{Volume, plugin_name};
+pub use volume::{LocalVolumes, Volume, plugin_name};
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, path::PathBuf, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::volume::{ANONYMOUS_LABEL, is_plugin};
+use super::volume::{ANONYMOUS_LABEL, is_on_disk, is_plugin};
 use crate::error::ApiError;
 
 /// What is mounted.
@@ -79,6 +79,14 @@ impl Mount {
     /// The volume plugin that it names, if any.
     pub fn plugin(&self) -> Option<&str> {
         Some(self.driver.as_str()).filter(|driver| is_plugin(driver))
+    }
+
+    /// Whether it is a volume on the node's own disk, in which the next task of a slot expects to find this one's data.
+    pub fn is_local_data(&self) -> bool {
+        let is_per_task =
+            [".Task.ID", ".Task.Name", ".Node."].iter().any(|field| self.source.contains(field));
+        let is_named = self.kind == MountKind::Volume && !self.source.is_empty();
+        is_named && !is_per_task && self.plugin().is_none() && is_on_disk(&self.driver_options)
     }
 
     /// Whether its volume was named by a daemon, and so may go with the container.

@@ -4,7 +4,13 @@ use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr};
 
 use ipnet::IpNet;
 
-use super::{Condition, GenericResources, Level, Meta, NodeId, Revision};
+use super::{
+    Condition, GenericResources, Grants, Level, LocalVolumes, Meta, Millis, NodeId, Revision, Timestamp,
+};
+use crate::parse::duration;
+
+/// Label of a node: how long after the start of a drain the tasks that are left are stopped at once.
+pub const DRAIN_DEADLINE: &str = "rn.drain-deadline";
 
 /// A node's role. It is also the organisational unit of the node's certificate.
 #[derive(
@@ -89,6 +95,16 @@ pub struct NodeSpec {
     pub availability: Availability,
 }
 
+impl NodeSpec {
+    /// The value of [`DRAIN_DEADLINE`], or its default.
+    ///
+    /// # Errors
+    /// It is not a duration.
+    pub fn drain_deadline(&self) -> Result<Millis, String> {
+        self.labels.get(DRAIN_DEADLINE).map_or(Ok(Millis::secs(600)), |text| duration::millis(text))
+    }
+}
+
 /// What a node reports about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeDescription {
@@ -122,6 +138,8 @@ pub struct NodeDescription {
     pub own_subnets: Vec<IpNet>,
     /// `local` and the names of its plugins, of whatever kind; none = unknown.
     pub drivers: Vec<String>,
+    /// What its settings allow tasks.
+    pub grants: Grants,
 }
 
 /// The dispatcher's view of a node.
@@ -181,9 +199,39 @@ pub struct Node {
     pub spec_version: Revision,
     /// The keys of its latest certificates, oldest first. Written by the CA, from [`Level::NODE_KEYS`] on.
     pub keys: Vec<NodeKey>,
+    /// When it was drained, by the leader's clock; 0 = it is not, or was before [`Level::HANDOVER`].
+    pub drained_at: Timestamp,
+    /// Its volumes, as it has last reported them; none = unknown.
+    pub volumes: Option<LocalVolumes>,
 }
 
 impl Node {
+    /// A node that is not stored yet, and has reported nothing.
+    pub fn new(id: NodeId, spec: NodeSpec) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            role: spec.role,
+            spec,
+            description: None,
+            status: NodeStatus::default(),
+            manager_status: None,
+            ingress_addrs: Vec::new(),
+            raft_id: 0,
+            raft_addr: None,
+            conditions: Vec::new(),
+            spec_version: Revision::default(),
+            keys: Vec::new(),
+            drained_at: Timestamp::default(),
+            volumes: None,
+        }
+    }
+
+    /// Whether it has had a session, and has yet to find a new leader.
+    pub fn is_reconnecting(&self) -> bool {
+        self.status.state == NodeState::Unknown && self.description.is_some()
+    }
+
     /// Host name, or the empty string before the first session.
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or("", |d| d.hostname.as_str())

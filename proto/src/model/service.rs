@@ -7,6 +7,9 @@ use super::{
     Revision, ServiceId, TaskSpec, Timestamp,
 };
 
+/// Label of a service. `true`: a slot only runs where its local volumes are. `false`: they may be left behind without a warning.
+pub const FOLLOW_VOLUMES: &str = "rn.follow-volumes";
+
 /// How a published port is reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PublishMode {
@@ -153,6 +156,16 @@ pub struct UpdateConfig {
     pub order: UpdateOrder,
 }
 
+impl UpdateConfig {
+    /// How many more slots may be replaced while `busy` ones are.
+    pub fn room(&self, busy: usize) -> usize {
+        match self.parallelism {
+            0 => usize::MAX,
+            n => usize::try_from(n).unwrap_or(usize::MAX).saturating_sub(busy),
+        }
+    }
+}
+
 impl Default for UpdateConfig {
     fn default() -> Self {
         Self {
@@ -265,6 +278,15 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// The value of [`FOLLOW_VOLUMES`]; none = it is not set.
+    pub fn follows_volumes(&self) -> Option<bool> {
+        match self.labels.get(FOLLOW_VOLUMES)?.as_str() {
+            "" | "true" => Some(true),
+            "false" => Some(false),
+            _ => None,
+        }
+    }
+
     /// Whether the client has switched AppArmor off. Below cluster level 2, only the text says so.
     pub fn is_written_without_apparmor(&self) -> bool {
         self.as_written.contains(r#""AppArmor":{"Mode":"disabled"}"#)

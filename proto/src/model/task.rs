@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use super::{
     Condition, ContainerId, ContainerSpec, GenericResources, LogDriver, Meta, Millis, NetworkId, NodeId,
-    PortConfig, Revision, ServiceId, SubnetAddr, TaskId, Timestamp,
+    PortConfig, Revision, ServiceId, Severity, SubnetAddr, TaskId, Timestamp,
 };
 
 /// State of a task, in the order of its life cycle. The observed state only rises (swarmkit `design/task_model.md`).
@@ -295,6 +295,9 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
 }
 
+/// A place of a service: the number of a slot or, for a global service, a node.
+pub type SlotId<'a> = (&'a ServiceId, u64, Option<&'a NodeId>);
+
 /// A task.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Task {
@@ -316,7 +319,7 @@ pub struct Task {
     pub allocation: Option<TaskAllocation>,
     /// Its node; none until the scheduler has run.
     pub node_id: Option<NodeId>,
-    /// `Ready` (prepare, but do not start yet), `Running`, `Shutdown` or `Remove`.
+    /// `Accepted` (see [`Task::is_successor`]), `Ready` (prepare, but do not start yet), `Running`, `Shutdown` or `Remove`.
     pub desired: TaskState,
     /// The status that its node reports.
     pub status: TaskStatus,
@@ -338,6 +341,8 @@ pub struct Task {
     /// Log driver if the service does not choose one: the cluster's default when the task was created. A later change of
     /// that default does not replace tasks.
     pub log_driver: Option<LogDriver>,
+    /// The log entry that asked to move it to another node; 0 = none has.
+    pub evicted_in: Revision,
 }
 
 impl Task {
@@ -363,6 +368,7 @@ impl Task {
             job: false,
             generic_resources: GenericResources::default(),
             log_driver: None,
+            evicted_in: Revision::default(),
         }
     }
 
@@ -382,10 +388,36 @@ impl Task {
         }
     }
 
+    /// What it shares with the tasks that it replaces, and with those that replace it.
+    pub fn slot_id(&self) -> SlotId<'_> {
+        (&self.service_id, self.slot, self.node_id.as_ref().filter(|_| self.slot == 0))
+    }
+
+    /// Whether it is to replace a task that has not stopped yet. Its node only fetches the image and then reports `Ready`,
+    /// so the two can be given the same ports and resources.
+    pub fn is_successor(&self) -> bool {
+        self.desired == TaskState::Accepted
+    }
+
+    /// Whether it is to move to another node, for the sake of an even spread.
+    pub fn is_evicted(&self) -> bool {
+        self.evicted_in != Revision::default()
+    }
+
+    /// Whether it has ever been running.
+    pub fn has_run(&self) -> bool {
+        self.running_at != Timestamp::default()
+    }
+
     /// What users call it: `task web.1.x`, `container db`.
     pub fn described(&self) -> String {
         let kind = if self.attached_container.is_some() { "container" } else { "task" };
         format!("{kind} {}", self.name())
+    }
+
+    /// Why it cannot get addresses or a node.
+    pub fn obstacle(&self) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.kind.code().severity() == Severity::Error)
     }
 
     /// What went wrong, what it waits for if it is not running, or what is unusual if it is; empty if there is nothing to
@@ -394,8 +426,10 @@ impl Task {
         let TaskStatus { state, err, message, .. } = &self.status;
         match self.conditions.first() {
             _ if !err.is_empty() => err,
-            Some(condition) if *state < TaskState::Running => &condition.message,
-            _ if (*state, self.desired) == (TaskState::Ready, TaskState::Ready) => {
+            _ if let Some(obstacle) = self.obstacle().filter(|_| *state < TaskState::Running) => {
+                &obstacle.message
+            }
+            _ if *state == TaskState::Ready && self.desired <= TaskState::Ready => {
                 if self.start_after > self.meta.created_at {
                     "waiting for the restart delay to pass"
                 } else {
@@ -408,6 +442,7 @@ impl Task {
             {
                 message
             }
+            Some(condition) if *state <= TaskState::Running => &condition.message,
             _ => "",
         }
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
+    sync::Arc,
 };
 
 use super::ContainerId;
@@ -21,6 +22,47 @@ pub(super) fn is_plugin(driver: &str) -> bool {
 pub fn plugin_name(driver: &str) -> &str {
     let last = driver.rsplit('/').next().unwrap_or(driver);
     last.split([':', '@']).next().unwrap_or(last)
+}
+
+/// Whether the driver `local` keeps a volume with these options on the machine's own disks.
+pub(super) fn is_on_disk(options: &BTreeMap<String, String>) -> bool {
+    // `host:/export` for NFS and Ceph, `//host/share` for SMB.
+    let is_remote = options.get("device").is_some_and(|d| d.contains(":/") || d.starts_with("//"));
+    !is_remote && options.get("type").is_none_or(|kind| kind != "tmpfs")
+}
+
+/// The names of the volumes whose data only one node has. Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LocalVolumes(Arc<BTreeSet<String>>);
+
+impl LocalVolumes {
+    /// The most that a node reports, since every manager keeps them in memory.
+    pub const MOST: usize = 4096;
+
+    /// Those among a machine's volumes. Beyond [`Self::MOST`], those in use are taken first.
+    pub fn of(mut volumes: Vec<Volume>) -> Self {
+        volumes.retain(|v| v.plugin.is_none() && !v.is_anonymous() && is_on_disk(&v.options));
+        volumes.sort_by_key(|volume| volume.users.is_empty());
+        volumes.into_iter().map(|volume| volume.name).collect()
+    }
+
+    /// Whether there is one with this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.contains(name)
+    }
+
+    /// The names, sorted.
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().cloned().collect()
+    }
+}
+
+impl FromIterator<String> for LocalVolumes {
+    fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Self {
+        /// A volume is a directory.
+        const NAME_MAX: usize = 255;
+        Self(Arc::new(names.into_iter().filter(|name| name.len() <= NAME_MAX).take(Self::MOST).collect()))
+    }
 }
 
 /// A volume.

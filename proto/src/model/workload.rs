@@ -262,7 +262,7 @@ pub struct Workload {
     pub ingress_addrs: Vec<IpAddr>,
     /// Its published ports.
     pub ports: Vec<PortConfig>,
-    /// `Ready` (prepare, do not start yet), `Running` or `Shutdown`.
+    /// `Accepted` (fetch the image), `Ready` (prepare, do not start yet), `Running` or `Shutdown`.
     pub desired: TaskState,
     /// The last known status.
     pub status: TaskStatus,

@@ -4,7 +4,7 @@ use docker_api::container::{
     bind,
     host_config::{Device, DeviceRequest, RestartPolicy, ThrottleDevice, WeightDevice},
 };
-use proto::parse::size;
+use proto::{model::DeviceMapping, parse::size};
 
 use super::{csv, from_here, refusal};
 
@@ -37,26 +37,8 @@ pub fn restart(text: &str) -> Result<RestartPolicy, String> {
 
 /// `/dev/a[:/dev/b][:rwm]`.
 pub fn device(text: &str) -> Result<Device, String> {
-    let is_mode = |word: &str| !word.is_empty() && word.chars().all(|c| "rwm".contains(c));
-    let parts: Vec<&str> = text.split(':').collect();
-    let (host, container, mode) = match parts.as_slice() {
-        [host] => (*host, *host, "rwm"),
-        [host, mode] if is_mode(mode) => (*host, *host, *mode),
-        [host, container] => (*host, *container, "rwm"),
-        [host, container, mode] => (*host, *container, *mode),
-        _ => return Err(format!("invalid device specification: {text}")),
-    };
-    if !host.starts_with('/') || !container.starts_with('/') {
-        return Err(format!("invalid device specification: {text}: the path must be absolute"));
-    }
-    if !is_mode(mode) {
-        return Err(format!("invalid mode for device: {mode}: use a combination of r, w and m"));
-    }
-    Ok(Device {
-        path_on_host: host.to_owned(),
-        path_in_container: container.to_owned(),
-        cgroup_permissions: mode.to_owned(),
-    })
+    let DeviceMapping { path, inside, access } = text.parse()?;
+    Ok(Device { path_on_host: path, path_in_container: inside, cgroup_permissions: access })
 }
 
 /// `all`, a number, or `count=2,driver=nvidia,capabilities=utility`, `device=0`.

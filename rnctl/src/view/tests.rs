@@ -52,6 +52,8 @@ fn node() -> Node {
         conditions: vec![],
         spec_version: Default::default(),
         keys: Vec::new(),
+        drained_at: Default::default(),
+        volumes: None,
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::listener::{self, Listener};
+use super::{access::Role, listener::Listener, tls::HANDSHAKE};
 
 /// Time within which a request's head has to arrive, counted from the start of the connection or the previous answer.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,7 +56,7 @@ pub async fn serve(listener: Listener, router: Router) {
     let slots = Arc::new(Semaphore::new(max_connections(descriptors)));
     loop {
         let accepted = match &listener {
-            Listener::Unix(unix) => unix.accept().await.map(|(stream, _)| Stream::Unix(stream)),
+            Listener::Unix(unix, _) => unix.accept().await.map(|(stream, _)| Stream::Unix(stream)),
             Listener::Tcp(tcp, _) => tcp.accept().await.map(|(stream, peer)| Stream::Tcp(stream, peer)),
         };
         let stream = match accepted {
@@ -68,9 +68,9 @@ pub async fn serve(listener: Listener, router: Router) {
                 continue;
             }
         };
-        let tls = match &listener {
-            Listener::Tcp(_, tls) => tls.clone(),
-            Listener::Unix(_) => None,
+        let (tls, role) = match &listener {
+            Listener::Tcp(_, tls) => (tls.clone(), Role::Admin),
+            Listener::Unix(_, role) => (None, *role),
         };
         let Ok(slot) = slots.clone().try_acquire_owned() else {
             tokio::spawn(async move {
@@ -88,11 +88,11 @@ pub async fn serve(listener: Listener, router: Router) {
             let socket = stream.watched();
             // Disconnects are normal.
             match (stream, tls) {
-                (Stream::Unix(stream), _) => _ = answer(stream, socket, router).await,
-                (Stream::Tcp(stream, _), None) => _ = answer(stream, socket, router).await,
+                (Stream::Unix(stream), _) => _ = answer(stream, socket, role, router).await,
+                (Stream::Tcp(stream, _), None) => _ = answer(stream, socket, role, router).await,
                 (Stream::Tcp(stream, peer), Some(tls)) => {
-                    match timeout(listener::HANDSHAKE, listener::handshake(&tls, stream)).await {
-                        Ok(Ok(stream)) => _ = answer(stream, socket, router).await,
+                    match timeout(HANDSHAKE, tls.accept(stream)).await {
+                        Ok(Ok((stream, role))) => _ = answer(stream, socket, role, router).await,
                         Ok(Err(error)) => tracing::info!(%peer, %error, "refused a client of the API"),
                         Err(_) => tracing::info!(%peer, "the TLS handshake of an API client timed out"),
                     }
@@ -171,9 +171,11 @@ async fn turn_away(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Resul
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     socket: RawFd,
+    role: Role,
     router: Router,
 ) -> hyper::Result<()> {
     let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(role);
         if request.headers().contains_key(header::UPGRADE) {
             // SAFETY: this is only called by the connection, which owns the stream.
             let copy = unsafe { BorrowedFd::borrow_raw(socket) }.try_clone_to_owned();

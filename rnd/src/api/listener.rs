@@ -11,21 +11,14 @@ use std::{
         },
     },
     path::Path,
-    sync::Arc,
-    time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 use nix::unistd::Group;
 use proto::model::Protocol;
-use rustls::{RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-use tokio::{
-    io::AsyncWriteExt,
-    net::{TcpListener, TcpStream, UnixListener},
-};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio::net::{TcpListener, UnixListener};
 
+use super::{access::Role, tls::Tls};
 use crate::{
     docker_paths,
     host::{Listen, TlsFiles, listen_text},
@@ -33,24 +26,15 @@ use crate::{
     systemd::KeptSockets,
 };
 
-/// Timeout for a TLS handshake.
-pub const HANDSHAKE: Duration = Duration::from_secs(10);
-
-/// First byte of a TLS handshake record (RFC 8446, 5.1).
-const HANDSHAKE_RECORD: u8 = 22;
-
-/// The answer of Go's server to clients without TLS, which they display.
-const PLAIN: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
-
 /// The group of the unix sockets if none is configured, provided that it exists.
 const DEFAULT_GROUP: &str = "docker";
 
 /// A listening socket.
 pub enum Listener {
-    /// A unix socket.
-    Unix(UnixListener),
+    /// A unix socket, and what its clients are.
+    Unix(UnixListener, Role),
     /// A TCP socket, with TLS if there are certificates.
-    Tcp(TcpListener, Option<TlsAcceptor>),
+    Tcp(TcpListener, Option<Tls>),
 }
 
 /// The id of the unix sockets' group, which is configured by name or number.
@@ -73,14 +57,14 @@ pub fn adopt(socket: OwnedFd, tls: Option<&TlsFiles>) -> Result<(Listen, Listene
     let socket = std::net::TcpListener::from(socket);
     socket.set_nonblocking(true)?;
     if let Ok(addr) = socket.local_addr() {
-        let listener = Listener::Tcp(TcpListener::from_std(socket)?, tls.map(acceptor).transpose()?);
+        let listener = Listener::Tcp(TcpListener::from_std(socket)?, tls.map(Tls::load).transpose()?);
         return Ok((Listen::Tcp(addr, tls.cloned()), listener));
     }
     let socket = StdUnixListener::from(OwnedFd::from(socket));
     let path = socket.local_addr().ok().and_then(|addr| addr.as_pathname().map(Path::to_owned));
     let path =
         path.context("host fd://: the socket unit needs ListenStream= with a path or a TCP address")?;
-    Ok((Listen::Unix(path), Listener::Unix(UnixListener::from_std(socket)?)))
+    Ok((Listen::Unix(path), Listener::Unix(UnixListener::from_std(socket)?, Role::Admin)))
 }
 
 /// Opens a listening socket.
@@ -89,18 +73,29 @@ pub fn adopt(socket: OwnedFd, tls: Option<&TlsFiles>) -> Result<(Listen, Listene
 /// Another daemon answers there, the address cannot be had, or a certificate cannot be used.
 pub fn open(listen: &Listen, group: Option<u32>, kept: &mut KeptSockets) -> Result<Listener> {
     match listen {
-        Listen::Unix(path) => unix(path, kept).and_then(|socket| {
-            if group.is_some() {
-                chown(path, None, group).context("cannot set its group")?;
-            }
-            Ok(Listener::Unix(socket))
-        }),
+        Listen::Unix(path) => open_unix(path, group, Role::Admin, kept),
         Listen::Tcp(addr, tls) => {
-            let tls = tls.as_ref().map(acceptor).transpose()?;
-            Ok(Listener::Tcp(tcp(*addr)?, tls))
+            let tls = tls.as_ref().map(Tls::load).transpose()?;
+            Ok(Listener::Tcp(
+                tcp(*addr).with_context(|| format!("cannot listen on {}", listen_text(listen)))?,
+                tls,
+            ))
         }
     }
-    .with_context(|| format!("cannot listen on {}", listen_text(listen)))
+}
+
+/// Opens a unix socket whose clients have this role.
+///
+/// # Errors
+/// Another daemon answers there, or the path cannot be had.
+pub fn open_unix(path: &Path, group: Option<u32>, role: Role, kept: &mut KeptSockets) -> Result<Listener> {
+    let opened = unix(path, kept).and_then(|socket| {
+        if group.is_some() {
+            chown(path, None, group).context("cannot set its group")?;
+        }
+        Ok(Listener::Unix(socket, role))
+    });
+    opened.with_context(|| format!("cannot listen on unix://{}", path.display()))
 }
 
 fn unix(path: &Path, kept: &mut KeptSockets) -> Result<UnixListener> {
@@ -136,52 +131,4 @@ fn tcp(addr: SocketAddr) -> Result<TcpListener> {
         .map_err(|e| io::Error::new(e.kind(), port::reason(&e, Protocol::Tcp, addr)))?;
     listener.set_nonblocking(true)?;
     Ok(TcpListener::from_std(listener)?)
-}
-
-/// TLS with the daemon's certificate. If a CA is given, clients need a certificate from it.
-fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor> {
-    let provider = Arc::new(ring::default_provider());
-    let builder =
-        ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
-    let builder = match &files.ca {
-        None => builder.with_no_client_auth(),
-        Some(ca) => {
-            let mut roots = RootCertStore::empty();
-            for certificate in certificates(ca)? {
-                roots.add(certificate).with_context(|| format!("authority {}", ca.display()))?;
-            }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            builder.with_client_cert_verifier(verifier.build()?)
-        }
-    };
-    let key = PrivateKeyDer::from_pem_file(&files.key)
-        .with_context(|| format!("cannot read key {}", files.key.display()))?;
-    let mut config = builder
-        .with_single_cert(certificates(&files.cert)?, key)
-        .with_context(|| format!("certificate {} and key {}", files.cert.display(), files.key.display()))?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let read = || CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
-    let all = read().with_context(|| format!("cannot read certificate {}", path.display()))?;
-    if all.is_empty() {
-        bail!("{} contains no certificate in PEM format", path.display());
-    }
-    Ok(all)
-}
-
-/// Performs the TLS handshake. Tells clients without TLS that they need it.
-///
-/// # Errors
-/// The client has no valid certificate, or does not speak TLS.
-pub async fn handshake(tls: &TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    let mut first = [0];
-    if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD] {
-        stream.write_all(PLAIN).await?;
-        stream.shutdown().await?;
-        return Err(io::Error::other("the client does not use TLS"));
-    }
-    tls.accept(stream).await
 }

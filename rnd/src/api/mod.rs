@@ -1,14 +1,16 @@
 //! The HTTP server for Docker's Engine API.
 //!
-//! * [`listener`]: sockets and TLS. [`connection`]: connections and their limits.
+//! * [`listener`]: sockets. [`tls`]: certificates. [`connection`]: connections and their limits.
 //! * [`routes`]: the table of paths. [`request`]: parses requests. [`respond`]: creates responses; an `ApiError` becomes
 //!   Docker's HTTP status and JSON by [`respond::Refusal`].
+//! * [`access`]: what read-only clients may ask.
 //! * [`remote`]: requests that a manager passes to another node.
 //! * One file per group of paths: [`system`], [`swarm`], …. The crate `docker-api` translates the JSON.
 //!
 //! Requests about the swarm go to this node's manager within the process, through the same code as requests from the
 //! network. It forwards them to the leader if necessary.
 
+mod access;
 mod archive;
 mod buildkit;
 mod cni;
@@ -37,6 +39,7 @@ mod streams;
 mod swarm;
 mod system;
 mod tasks;
+mod tls;
 mod trace;
 mod upgrade;
 mod volumes;
@@ -51,6 +54,7 @@ use proto::error::ApiError;
 use tokio::sync::mpsc;
 use worker::agent::InboundTunnel;
 
+use self::access::Role;
 use crate::{
     config::Config, host::Listen, managers::Managers, networks::Networks, swarm::Swarm, systemd::KeptSockets,
 };
@@ -74,8 +78,12 @@ pub fn listen(config: &Config, kept: &mut KeptSockets) -> anyhow::Result<Listene
     let own = config.hosts.iter().filter(|listen| !activated.contains(listen));
     let mut all: Vec<_> =
         own.map(|listen| listener::open(listen, group, kept)).collect::<anyhow::Result<_>>()?;
+    if let Some(path) = &config.read_only_socket {
+        let group = config.read_only_group.as_deref().map_or(Ok(group), |own| listener::group(Some(own)))?;
+        all.push(listener::open_unix(path, group, Role::Reader, kept)?);
+    }
     let in_files = all.iter().filter_map(|listener| match listener {
-        listener::Listener::Unix(socket) => Some(socket.as_fd()),
+        listener::Listener::Unix(socket, _) => Some(socket.as_fd()),
         listener::Listener::Tcp(..) => None,
     });
     if let Err(error) = kept.keep(&in_files.collect::<Vec<_>>()) {
@@ -93,7 +101,7 @@ pub fn serve(
 ) -> impl Future<Output = ()> {
     let router = routes::router(swarm.clone());
     let tunnels = remote::inbound::serve(tunnels, router.clone(), swarm.clone());
-    let router = remote::forward::around(router, swarm);
+    let router = access::around(remote::forward::around(router, swarm));
     let all = listeners.all.into_iter().map(move |listener| connection::serve(listener, router.clone()));
     futures::future::join(futures::future::join_all(all), tunnels).map(drop)
 }

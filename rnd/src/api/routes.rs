@@ -1,4 +1,4 @@
-//! The table of paths, and common response headers.
+//! The table of paths with who may use them, and common response headers.
 
 use std::convert::Infallible;
 
@@ -6,7 +6,7 @@ use axum::{
     Router,
     body::Body,
     response::{IntoResponse, Response},
-    routing::{delete, get, post},
+    routing,
 };
 use docker_api::{
     error::PAGE_NOT_FOUND,
@@ -17,130 +17,154 @@ use proto::error::ApiError;
 use tower::ServiceExt;
 
 use super::{
+    access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutTokens},
     archive, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info, load,
-    logs, networks, nodes, report, respond::Refusal, services, streams, swarm, system, tasks, trace, volumes,
-    web_socket,
+    logs, networks, nodes, report,
+    respond::Refusal,
+    services, streams, swarm, system, tasks, trace, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
-/// All paths.
-pub fn router(state: Swarm) -> Router {
-    Router::new()
-        .route("/_ping", get(system::ping))
-        .route("/version", get(info::version))
-        .route("/info", get(info::info))
-        .route("/system/df", get(system::disk_usage))
-        .route("/events", get(system::events))
-        .route("/auth", post(system::auth))
-        .route("/plugins", get(system::plugins))
-        .route("/plugins/{*rest}", axum::routing::any(system::no_plugins))
-        .route("/build", post(images::build))
-        .route("/build/cancel", post(buildkit::cancel))
-        .route("/build/prune", post(system::prune_builds))
-        .route("/commit", post(images::commit))
-        .route("/session", post(buildkit::refuse))
-        .route("/grpc", post(buildkit::refuse))
-        .route("/swarm", get(swarm::inspect))
-        .route("/swarm/init", post(swarm::init))
-        .route("/swarm/join", post(swarm::join))
-        .route("/swarm/leave", post(swarm::leave))
-        .route("/swarm/update", post(swarm::update))
-        .route("/swarm/unlockkey", get(swarm::unlock_key))
-        .route("/swarm/unlock", post(swarm::unlock))
-        .route("/nodes", get(nodes::list))
-        .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))
-        .route("/nodes/{id}/update", post(nodes::update))
-        .route("/services", get(services::list))
-        .route("/services/create", post(services::create))
-        .route("/services/{id}", get(services::inspect).delete(services::remove))
-        .route("/services/{id}/update", post(services::update))
-        .route("/services/{id}/logs", get(logs::of_service))
-        .route("/tasks", get(tasks::list))
-        .route("/tasks/{id}", get(tasks::inspect))
-        .route("/tasks/{id}/logs", get(logs::of_task))
-        .route("/secrets", get(files::secrets))
-        .route("/secrets/create", post(files::create_secret))
-        .route("/secrets/{id}", get(files::secret).delete(files::remove_secret))
-        .route("/secrets/{id}/update", post(files::update_secret))
-        .route("/configs", get(files::configs))
-        .route("/configs/create", post(files::create_config))
-        .route("/configs/{id}", get(files::config).delete(files::remove_config))
-        .route("/configs/{id}/update", post(files::update_config))
-        .route("/networks", get(networks::list))
-        .route("/networks/create", post(networks::create))
-        .route("/networks/prune", post(networks::prune))
-        .route("/networks/{*rest}", get(networks::inspect).post(networks::to_one).delete(networks::remove))
-        .route("/distribution/{*rest}", get(images::in_registry))
-        .route("/containers/json", get(containers::list))
-        .route("/containers/create", post(containers::create))
-        .route("/containers/prune", post(containers::prune))
-        .route("/containers/{id}", delete(containers::remove))
-        .route("/containers/{id}/{alias}", delete(containers::unlink))
-        .route("/containers/{id}/json", get(containers::inspect))
-        .route("/containers/{id}/top", get(exec::top))
-        .route("/containers/{id}/start", post(containers::start))
-        .route("/containers/{id}/stop", post(containers::stop))
-        .route("/containers/{id}/restart", post(containers::restart))
-        .route("/containers/{id}/kill", post(containers::kill))
-        .route("/containers/{id}/rename", post(containers::rename))
-        .route("/containers/{id}/pause", post(containers::pause))
-        .route("/containers/{id}/unpause", post(containers::unpause))
-        .route("/containers/{id}/update", post(containers::update))
-        .route("/containers/{id}/stats", get(containers::stats))
-        .route("/containers/{id}/archive", get(archive::get).head(archive::stat).put(archive::put))
-        .route("/containers/{id}/export", get(archive::export))
-        .route("/containers/{id}/changes", get(archive::changes))
-        .route("/containers/{id}/wait", post(containers::wait))
-        .route("/containers/{id}/logs", get(streams::logs))
-        .route("/containers/{id}/attach", post(streams::attach))
-        .route("/containers/{id}/attach/ws", get(web_socket::attach))
-        .route("/containers/{id}/resize", post(streams::resize))
-        .route("/containers/{id}/exec", post(exec::create))
-        .route("/exec/{id}/start", post(exec::start))
-        .route("/exec/{id}/resize", post(exec::resize))
-        .route("/exec/{id}/json", get(exec::inspect))
-        .route("/images/json", get(images::list))
-        .route("/images/create", post(images::create))
-        .route("/images/load", post(images::load))
-        .route("/images/prune", post(images::prune))
-        .route("/images/get", get(images::save))
-        .route("/images/search", get(images::search))
-        .route("/images/{*rest}", get(images::of_one).post(images::to_one).delete(images::remove))
-        .route("/volumes", get(volumes::list))
-        .route("/volumes/create", post(volumes::create))
-        .route("/volumes/prune", post(volumes::prune))
-        .route(
-            "/volumes/{*id}",
-            get(volumes::inspect).delete(volumes::remove).put(system::no_cluster_volumes),
-        )
-        .route("/rn/doctor", get(doctor::diagnose))
-        .route("/rn/facts", get(doctor::facts))
-        .route("/rn/converged", get(converged::watch))
-        .route("/rn/swarm/raise-level", post(swarm::raise_level))
-        .route("/rn/stats", get(containers::stats_of_many))
-        .route("/rn/log", get(report::log))
-        .route("/rn/assignments", get(report::assignments))
-        .route("/rn/kernel", get(report::kernel_objects))
-        .route("/rn/metrics", get(report::metrics))
-        .route("/rn/services/check", post(services::check))
-        .route("/rn/dry-run", post(dry_run::run))
-        .route("/rn/dry-run/ports", post(dry_run::ports))
-        .route("/rn/trace", post(trace::run))
-        .route("/rn/trace/route", post(trace::route))
-        .route("/rn/trace/listeners", post(trace::listeners))
-        .route("/rn/trace/connect", post(trace::connect))
-        .route("/rn/networks/{id}/update", post(networks::update))
-        .route("/rn/flows", get(flows::list))
-        .route("/rn/load", get(load::of_swarm))
-        .route("/rn/load/local", get(load::of_machine))
-        .route("/rn/cni/add", post(cni::add))
-        .route("/rn/cni/check", post(cni::check))
-        .route("/rn/cni/del", post(cni::delete))
-        .route("/rn/cni/gc", post(cni::collect))
-        .route("/rn/cni/status", get(cni::status))
-        .fallback(not_found)
-        .method_not_allowed_fallback(not_found)
-        .with_state(state)
+/// Makes the router and the list of who may use what from the same rows, so that no route is without an answer to that.
+macro_rules! routes {
+    ($($method:ident $path:literal $handler:path, $access:expr;)*) => {
+        /// Method, path, and who may use it.
+        pub(super) const ROUTES: &[(&str, &str, Access)] = &[$((stringify!($method), $path, $access)),*];
+
+        /// All paths.
+        pub fn router(state: Swarm) -> Router {
+            Router::new()
+                $(.route($path, routing::$method($handler)))*
+                .fallback(not_found)
+                .method_not_allowed_fallback(not_found)
+                .with_state(state)
+        }
+    };
+}
+
+routes! {
+    get    "/_ping"                         system::ping,                 Reader;
+    get    "/version"                       info::version,                Reader;
+    get    "/info"                          info::info,                   Reader;
+    get    "/system/df"                     system::disk_usage,           Reader;
+    get    "/events"                        system::events,               Reader;
+    post   "/auth"                          system::auth,                 Admin;
+    get    "/plugins"                       system::plugins,              Reader;
+    any    "/plugins/{*rest}"               system::no_plugins,           Admin;
+    post   "/build"                         images::build,                Admin;
+    post   "/build/cancel"                  buildkit::cancel,             Admin;
+    post   "/build/prune"                   system::prune_builds,         Admin;
+    post   "/commit"                        images::commit,               Admin;
+    post   "/session"                       buildkit::refuse,             Admin;
+    post   "/grpc"                          buildkit::refuse,             Admin;
+    get    "/swarm"                         swarm::inspect,               ReaderWithoutTokens;
+    post   "/swarm/init"                    swarm::init,                  Admin;
+    post   "/swarm/join"                    swarm::join,                  Admin;
+    post   "/swarm/leave"                   swarm::leave,                 Admin;
+    post   "/swarm/update"                  swarm::update,                Admin;
+    get    "/swarm/unlockkey"               swarm::unlock_key,            Admin;
+    post   "/swarm/unlock"                  swarm::unlock,                Admin;
+    get    "/nodes"                         nodes::list,                  Reader;
+    get    "/nodes/{id}"                    nodes::inspect,               Reader;
+    delete "/nodes/{id}"                    nodes::remove,                Admin;
+    post   "/nodes/{id}/update"             nodes::update,                Admin;
+    get    "/services"                      services::list,               Reader;
+    post   "/services/create"               services::create,             Admin;
+    get    "/services/{id}"                 services::inspect,            Reader;
+    delete "/services/{id}"                 services::remove,             Admin;
+    post   "/services/{id}/update"          services::update,             Admin;
+    get    "/services/{id}/logs"            logs::of_service,             Reader;
+    get    "/tasks"                         tasks::list,                  Reader;
+    get    "/tasks/{id}"                    tasks::inspect,               Reader;
+    get    "/tasks/{id}/logs"               logs::of_task,                Reader;
+    get    "/secrets"                       files::secrets,               Admin;
+    post   "/secrets/create"                files::create_secret,         Admin;
+    get    "/secrets/{id}"                  files::secret,                Admin;
+    delete "/secrets/{id}"                  files::remove_secret,         Admin;
+    post   "/secrets/{id}/update"           files::update_secret,         Admin;
+    get    "/configs"                       files::configs,               Reader;
+    post   "/configs/create"                files::create_config,         Admin;
+    get    "/configs/{id}"                  files::config,                Reader;
+    delete "/configs/{id}"                  files::remove_config,         Admin;
+    post   "/configs/{id}/update"           files::update_config,         Admin;
+    get    "/networks"                      networks::list,               Reader;
+    post   "/networks/create"               networks::create,             Admin;
+    post   "/networks/prune"                networks::prune,              Admin;
+    get    "/networks/{*rest}"              networks::inspect,            Reader;
+    post   "/networks/{*rest}"              networks::to_one,             Admin;
+    delete "/networks/{*rest}"              networks::remove,             Admin;
+    get    "/distribution/{*rest}"          images::in_registry,          Admin;
+    get    "/containers/json"               containers::list,             Reader;
+    post   "/containers/create"             containers::create,           Admin;
+    post   "/containers/prune"              containers::prune,            Admin;
+    delete "/containers/{id}"               containers::remove,           Admin;
+    delete "/containers/{id}/{alias}"       containers::unlink,           Admin;
+    get    "/containers/{id}/json"          containers::inspect,          Reader;
+    get    "/containers/{id}/top"           exec::top,                    Admin;
+    post   "/containers/{id}/start"         containers::start,            Admin;
+    post   "/containers/{id}/stop"          containers::stop,             Admin;
+    post   "/containers/{id}/restart"       containers::restart,          Admin;
+    post   "/containers/{id}/kill"          containers::kill,             Admin;
+    post   "/containers/{id}/rename"        containers::rename,           Admin;
+    post   "/containers/{id}/pause"         containers::pause,            Admin;
+    post   "/containers/{id}/unpause"       containers::unpause,          Admin;
+    post   "/containers/{id}/update"        containers::update,           Admin;
+    get    "/containers/{id}/stats"         containers::stats,            Reader;
+    get    "/containers/{id}/archive"       archive::get,                 Admin;
+    head   "/containers/{id}/archive"       archive::stat,                Admin;
+    put    "/containers/{id}/archive"       archive::put,                 Admin;
+    get    "/containers/{id}/export"        archive::export,              Admin;
+    get    "/containers/{id}/changes"       archive::changes,             Admin;
+    post   "/containers/{id}/wait"          containers::wait,             Admin;
+    get    "/containers/{id}/logs"          streams::logs,                Reader;
+    post   "/containers/{id}/attach"        streams::attach,              Admin;
+    get    "/containers/{id}/attach/ws"     web_socket::attach,           Admin;
+    post   "/containers/{id}/resize"        streams::resize,              Admin;
+    post   "/containers/{id}/exec"          exec::create,                 Admin;
+    post   "/exec/{id}/start"               exec::start,                  Admin;
+    post   "/exec/{id}/resize"              exec::resize,                 Admin;
+    get    "/exec/{id}/json"                exec::inspect,                Reader;
+    get    "/images/json"                   images::list,                 Reader;
+    post   "/images/create"                 images::create,               Admin;
+    post   "/images/load"                   images::load,                 Admin;
+    post   "/images/prune"                  images::prune,                Admin;
+    get    "/images/get"                    images::save,                 Admin;
+    get    "/images/search"                 images::search,               Admin;
+    get    "/images/{*rest}"                images::of_one,               ReaderOf(&["/json", "/history"]);
+    post   "/images/{*rest}"                images::to_one,               Admin;
+    delete "/images/{*rest}"                images::remove,               Admin;
+    get    "/volumes"                       volumes::list,                Reader;
+    post   "/volumes/create"                volumes::create,              Admin;
+    post   "/volumes/prune"                 volumes::prune,               Admin;
+    get    "/volumes/{*id}"                 volumes::inspect,             Reader;
+    delete "/volumes/{*id}"                 volumes::remove,              Admin;
+    put    "/volumes/{*id}"                 system::no_cluster_volumes,   Admin;
+    get    "/rn/doctor"                     doctor::diagnose,             Reader;
+    get    "/rn/facts"                      doctor::facts,                Admin;
+    get    "/rn/converged"                  converged::watch,             Reader;
+    post   "/rn/swarm/raise-level"          swarm::raise_level,           Admin;
+    get    "/rn/stats"                      containers::stats_of_many,    Reader;
+    get    "/rn/log"                        report::log,                  Admin;
+    get    "/rn/assignments"                report::assignments,          Admin;
+    get    "/rn/kernel"                     report::kernel_objects,       Admin;
+    get    "/rn/metrics"                    report::metrics,              Reader;
+    post   "/rn/services/check"             services::check,              Admin;
+    post   "/rn/services/{id}/rebalance"    services::rebalance,          Admin;
+    post   "/rn/dry-run"                    dry_run::run,                 Admin;
+    post   "/rn/dry-run/ports"              dry_run::ports,               Admin;
+    post   "/rn/trace"                      trace::run,                   Admin;
+    post   "/rn/trace/route"                trace::route,                 Admin;
+    post   "/rn/trace/listeners"            trace::listeners,             Admin;
+    post   "/rn/trace/connect"              trace::connect,               Admin;
+    post   "/rn/networks/{id}/update"       networks::update,             Admin;
+    get    "/rn/flows"                      flows::list,                  Reader;
+    get    "/rn/load"                       load::of_swarm,               Reader;
+    get    "/rn/load/local"                 load::of_machine,             Reader;
+    post   "/rn/cni/add"                    cni::add,                     Admin;
+    post   "/rn/cni/check"                  cni::check,                   Admin;
+    post   "/rn/cni/del"                    cni::delete,                  Admin;
+    post   "/rn/cni/gc"                     cni::collect,                 Admin;
+    get    "/rn/cni/status"                 cni::status,                  Admin;
 }
 
 async fn not_found() -> Refusal {

@@ -5,12 +5,16 @@ use docker_api::{
     rn::{CheckedServices, ServicesToCheck},
     service::{
         self, ServiceCreateResponse, ServiceUpdateResponse,
+        rebalance::Rebalance,
         spec::{self, ServiceSpec},
     },
 };
 use http::{HeaderMap, StatusCode};
 use manager::scheduler::constraint;
-use proto::{error::ApiError, model, pb};
+use proto::{
+    error::{ApiError, Kind},
+    model, pb,
+};
 
 use super::{
     Answer,
@@ -117,6 +121,21 @@ pub async fn update(
     };
     managers.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;
     json(&ServiceUpdateResponse { warnings: (!warnings.is_empty()).then_some(warnings) })
+}
+
+/// `POST /rn/services/{id}/rebalance`.
+pub async fn rebalance(State(managers): State<Managers>, Key(key): Key, query: Params) -> Answer {
+    let request = pb::RebalanceRequest { key, dry_run: query.flag("dryRun") };
+    let reply =
+        managers.control().rebalance_service(request).await.map_err(|status| match status.into() {
+            // A manager denies every RPC that its role table does not have.
+            ApiError { kind: Kind::Denied | Kind::Unsupported, message, .. } => {
+                ApiError::unsupported(format!("the leader of the swarm cannot rebalance: {message}"))
+                    .help("upgrade all nodes")
+            }
+            error => error,
+        })?;
+    json(&Rebalance::from(reply.into_inner()))
 }
 
 /// `DELETE /services/{id}`.

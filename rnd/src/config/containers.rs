@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use node::defaults::Defaults;
 use proto::{
-    model::{Millis, SeccompProfile, Ulimit},
+    model::{DEVICES_SETTING, Grants, Millis, SeccompProfile, Ulimit},
     parse::{size, text::decode},
     rules,
 };
@@ -69,6 +69,8 @@ fn seccomp_profile(text: &str) -> anyhow::Result<Option<SeccompProfile>> {
     }
 }
 
+const SERVICES: &str = "What services may have of this machine";
+
 /// The settings as given by flags or in the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -97,6 +99,12 @@ pub struct ContainerKeys {
     /// Time between a container's stop signal and SIGKILL [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub default_stop_timeout: Option<u32>,
+    /// Let tasks of services be privileged, which includes all devices [default: false]
+    #[arg(long, help_heading = SERVICES, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub allow_privileged_services: Option<bool>,
+    /// Let tasks of services have this device, or those below this directory; may be repeated
+    #[arg(long = "allow-service-device", help_heading = SERVICES, value_name = "PATH")]
+    pub allow_service_devices: Vec<String>,
 }
 
 impl ContainerKeys {
@@ -110,7 +118,8 @@ impl ContainerKeys {
         either!(
             default_ulimits "default-ulimits", default_shm_size "default-shm-size", init "init",
             no_new_privileges "no-new-privileges", seccomp_profile "seccomp-profile",
-            default_cgroupns_mode "default-cgroupns-mode", default_stop_timeout "default-stop-timeout"
+            default_cgroupns_mode "default-cgroupns-mode", default_stop_timeout "default-stop-timeout",
+            allow_privileged_services "allow-privileged-services", allow_service_devices "allow-service-devices"
         )
     }
 
@@ -124,7 +133,12 @@ impl ContainerKeys {
             None => 0,
         };
         let profile = self.seccomp_profile.unwrap_or_default();
+        if let Some(path) = self.allow_service_devices.iter().find(|path| !path.starts_with('/')) {
+            return Err(refuse(DEVICES_SETTING, format!("{path:?} is not an absolute path, like /dev/dri")));
+        }
+        let privileged = self.allow_privileged_services == Some(true);
         Ok(Defaults {
+            grants: Grants { privileged, devices: self.allow_service_devices },
             seccomp: seccomp_profile(&profile)
                 .map_err(|why| refuse("seccomp-profile", format!("{profile}: {why}")))?,
             private_cgroups: self.default_cgroupns_mode.map(|mode| mode == CgroupnsMode::Private),

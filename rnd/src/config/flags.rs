@@ -41,6 +41,15 @@ pub struct Flags {
     /// Group of the unix sockets, whose members are as good as root [default: docker, if it exists]
     #[arg(short = 'G', long, value_name = "GROUP")]
     pub group: Option<String>,
+    /// A second socket, whose clients can read objects, events and logs and nothing else; or none [default: rn-ro.sock in --exec-root]
+    #[arg(long, value_name = "PATH")]
+    pub read_only_socket: Option<PathBuf>,
+    /// Group of that socket [default: that of the others]
+    #[arg(long, value_name = "GROUP")]
+    pub read_only_group: Option<String>,
+    /// With --tlsverify, a second CA, whose clients can only read
+    #[arg(long, value_name = "FILE")]
+    pub read_only_tlscacert: Option<PathBuf>,
     /// Let binds of /var/run/docker.sock and /var/lib/docker lead to this daemon [default: on a machine without Docker]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub docker_paths: Option<bool>,

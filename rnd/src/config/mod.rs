@@ -89,6 +89,10 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// The group of the unix sockets, if not the default.
     pub group: Option<String>,
+    /// The socket for clients that only read; none = switched off.
+    pub read_only_socket: Option<PathBuf>,
+    /// Its group, if not that of the others.
+    pub read_only_group: Option<String>,
     /// Whether binds of Docker's paths lead to this daemon; none = on a machine without Docker.
     pub docker_paths: Option<bool>,
     /// About settings that are ignored.
@@ -223,6 +227,11 @@ fn either<T: MaybeSet>(name: &str, flag: T, in_file: T, twice: &mut Vec<String>)
 }
 
 impl Config {
+    /// The paths of all unix sockets of the API.
+    pub fn sockets(&self) -> impl Iterator<Item = &PathBuf> {
+        self.hosts.iter().filter_map(Listen::path).chain(&self.read_only_socket)
+    }
+
     fn merge(flags: Flags, file: File) -> Result<Self> {
         let mut twice = Vec::new();
         let hosts = match (file.host, file.hosts) {
@@ -256,6 +265,8 @@ impl Config {
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
             firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only", manager_access "manager-access",
             count_connections "count-connections", image_gc_threshold "image-gc-threshold",
+            read_only_socket "read-only-socket", read_only_group "read-only-group",
+            read_only_tlscacert "read-only-tlscacert",
             mesh_fast_path "mesh-fast-path", mesh_flowtable "mesh-flowtable", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
@@ -285,7 +296,27 @@ impl Config {
             );
         }
         let verify = tlsverify.unwrap_or_else(|| hosts.iter().any(Host::is_remote));
-        let tls = uses_tls.then(|| tls_files(verify, tlscacert, tlscert, tlskey));
+        if read_only_tlscacert.is_some() && !(uses_tls && verify) {
+            let why = "it needs tlsverify: without that, clients need no certificate and can do everything";
+            return Err(refuse("read-only-tlscacert", why).into());
+        }
+        let tls = uses_tls.then(|| TlsFiles {
+            read_only_ca: read_only_tlscacert,
+            ..tls_files(verify, tlscacert, tlscert, tlskey)
+        });
+        let listens = host::listen(&hosts, tls.as_ref()).map_err(of_hosts)?;
+        let read_only_socket = read_only_socket.unwrap_or_else(|| exec_root.join("rn-ro.sock"));
+        let read_only_socket =
+            (read_only_socket.as_os_str() != "none").then(|| absolute(read_only_socket)).transpose()?;
+        if let Some(path) =
+            listens.iter().filter_map(Listen::path).find(|path| Some(*path) == read_only_socket.as_ref())
+        {
+            let why = format!(
+                "{} is among the hosts, whose clients can do everything; choose another path",
+                path.display()
+            );
+            return Err(refuse("read-only-socket", why).into());
+        }
         let log_driver = usual_log_driver(log_driver, log_opts.into_iter().collect())?;
         warnings.extend(log_driver.warning());
         let labels = pairs("labels", labels)?.into_iter().collect();
@@ -307,10 +338,12 @@ impl Config {
         Ok(Self {
             data_root: absolute(data_root.unwrap_or_else(|| "/var/lib/rn".into()))?,
             exec_root: absolute(exec_root)?,
-            hosts: host::listen(&hosts, tls.as_ref()).map_err(of_hosts)?,
+            hosts: listens,
             activation: hosts.iter().filter_map(activation).collect(),
             tls,
             group,
+            read_only_socket,
+            read_only_group,
             docker_paths,
             pidfile,
             log_format: log_format.unwrap_or_default(),
@@ -372,6 +405,7 @@ fn tls_files(verify: bool, ca: Option<PathBuf>, cert: Option<PathBuf>, key: Opti
     let dir = dockers.unwrap_or_else(|| CERTIFICATES.into());
     let or_usual = |file: Option<PathBuf>, usual: &str| file.unwrap_or_else(|| dir.join(usual));
     TlsFiles {
+        read_only_ca: None,
         ca: verify.then(|| or_usual(ca, "ca.pem")),
         cert: or_usual(cert, "cert.pem"),
         key: or_usual(key, "key.pem"),

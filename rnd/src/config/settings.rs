@@ -38,6 +38,8 @@ const RELOADED: &[&str] = &[
     "seccomp-profile",
     "default-cgroupns-mode",
     "default-stop-timeout",
+    "allow-privileged-services",
+    "allow-service-devices",
 ];
 
 /// The settings and their sources.

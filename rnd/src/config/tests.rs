@@ -49,6 +49,7 @@ fn hosts_and_certificates_are_dockerds() {
     let config = merge(Flags::default(), file).unwrap();
     let tls = TlsFiles {
         ca: Some("/etc/rn/ca.pem".into()),
+        read_only_ca: None,
         cert: "/etc/rn/cert.pem".into(),
         key: "/etc/rn/key.pem".into(),
     };

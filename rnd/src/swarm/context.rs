@@ -475,7 +475,8 @@ impl NodeContext {
             self.config.gossip_port,
             self.config.generic_resources.clone(),
         );
-        NodeDescription { drivers: self.drivers(), ..machine }
+        let grants = self.live.borrow().defaults.grants.clone();
+        NodeDescription { drivers: self.drivers(), grants, ..machine }
     }
 
     /// The volume drivers that this node may have. A plugin tells its kind only when it is activated, which is left to

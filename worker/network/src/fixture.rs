@@ -239,21 +239,8 @@ impl World {
     pub fn node(&mut self, name: &str, vtep: &str, ingress: &[&str]) {
         let ingress_addrs: Vec<IpAddr> = ingress.iter().map(|a| ip(a)).collect();
         if self.member.me == id(name) {
-            self.assigned.node = Some(Arc::new(Node {
-                id: id(name),
-                meta: Meta::default(),
-                spec: NodeSpec::default(),
-                description: None,
-                status: NodeStatus::default(),
-                manager_status: None,
-                role: Role::Worker,
-                ingress_addrs: ingress_addrs.clone(),
-                raft_id: 0,
-                raft_addr: None,
-                spec_version: Default::default(),
-                keys: Vec::new(),
-                conditions: vec![],
-            }));
+            let node = Node::new(id(name), NodeSpec::default());
+            self.assigned.node = Some(Arc::new(Node { ingress_addrs: ingress_addrs.clone(), ..node }));
         }
         let fact = NodeFact {
             node: id(name),

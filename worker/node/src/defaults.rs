@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 
 pub use ipam::Pool;
 use proto::model::{
-    ContainerSpec, DnsConfig, MachineAccess, MachineNamespace, Millis, SeccompProfile, Ulimit,
+    ContainerSpec, DnsConfig, Grants, MachineAccess, MachineNamespace, Millis, SeccompProfile, Ulimit,
 };
 use tokio::sync::watch;
 
@@ -37,6 +37,8 @@ pub struct Defaults {
     pub private_cgroups: Option<bool>,
     /// Time between the stop signal and SIGKILL (`default-stop-timeout`).
     pub stop_grace_period: Option<Millis>,
+    /// What tasks may have of this machine (`allow-privileged-services`, `allow-service-devices`).
+    pub grants: Grants,
     /// Where binds of Docker's paths lead (`docker-paths`); none = to what is there.
     pub docker_paths: Option<DockerPaths>,
 }

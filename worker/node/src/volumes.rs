@@ -1,13 +1,14 @@
 //! Volumes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use concurrency::blocking;
 use proto::{
     error::ApiError,
-    model::{ContainerId, Event, EventKind, Mount, Volume},
+    model::{ContainerId, Event, EventKind, LocalVolumes, Mount, Volume},
 };
 use runtime::{RuntimeError, ShimRuntime};
+use tokio::sync::broadcast::error::RecvError;
 
 use crate::disk_usage::size_of_dir;
 
@@ -20,6 +21,29 @@ impl Volumes {
     /// All volumes, and warnings about plugins that do not answer.
     pub async fn list(&self) -> Result<(Vec<Volume>, Vec<String>), ApiError> {
         Ok(self.runtime.volumes.list().await?)
+    }
+
+    /// Tells which volumes have their data on this machine, now and after each change.
+    pub async fn follow_local(&self, tell: impl Fn(LocalVolumes)) {
+        let is_change =
+            |e: &Event| e.kind == EventKind::Volume && ["create", "destroy"].contains(&e.action.as_str());
+        loop {
+            // Anew each time: the list covers all events so far.
+            let (_, mut events) = self.runtime.events().subscribe(u64::MAX);
+            match blocking(|| self.runtime.volumes.local()) {
+                Ok(volumes) => tell(LocalVolumes::of(volumes)),
+                Err(error) => tracing::warn!(%error, "cannot list the volumes for the managers"),
+            }
+            loop {
+                match events.recv().await {
+                    Ok(event) if !is_change(&event) => {}
+                    Ok(_) | Err(RecvError::Lagged(_)) => break,
+                    Err(RecvError::Closed) => return,
+                }
+            }
+            // Containers often come in bursts.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// The volume with this name.

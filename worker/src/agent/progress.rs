@@ -7,7 +7,7 @@ use network::{
     assigned::{Assigned, Fence},
     error::{Fault, UnitFailure},
 };
-use proto::model::ConditionCode;
+use proto::model::{ConditionCode, LocalVolumes};
 
 use super::digest;
 
@@ -28,6 +28,8 @@ pub struct Progress {
     pub silent_peers: Vec<SocketAddr>,
     /// The first probes of new nodes have not ended.
     pub is_probing: bool,
+    /// The volumes whose data is on this node; none until they are listed.
+    pub volumes: Option<LocalVolumes>,
 }
 
 /// Why the newest assignments are not applied yet.

@@ -388,9 +388,10 @@ impl Sessions {
         session: &str,
         mut progress: watch::Receiver<Progress>,
     ) -> Result<Infallible, SessionError> {
+        let mut told = None;
         loop {
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
-            let Progress { applied, lag, faults, disk, diagnosed, silent_peers, is_probing } =
+            let Progress { applied, lag, faults, disk, diagnosed, silent_peers, is_probing, volumes } =
                 progress.borrow_and_update().clone();
             let lag = lag.or(is_probing.then_some(Lag::Probes));
             let diagnosed = diagnosed.into_iter().map(|(code, message)| (code.into(), message));
@@ -406,7 +407,9 @@ impl Sessions {
                 now: Timestamp::now().0,
                 faults: faults.map(|(kind, message)| pb::Fault { kind: kind.into(), message }).collect(),
                 silent_peers: silent_peers.iter().map(ToString::to_string).collect(),
+                volumes: volumes.clone().filter(|_| volumes != told).map(Into::into),
             };
+            told = volumes;
             let limit = self.pace.beat();
             let reply = within_time(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
             let period = Duration::from_millis(reply.period.max(10));

@@ -316,6 +316,7 @@ pub(crate) fn read(host: &HostConfig) -> Result<MachineAccess, ApiError> {
     let (namespaces, joined) = namespaces(host)?;
     Ok(MachineAccess {
         privileged: host.privileged,
+        is_optional: false,
         namespaces,
         joined,
         devices: host.devices.iter().map(device).collect(),

@@ -1,5 +1,6 @@
 //! Services.
 
+pub mod access;
 mod as_written;
 pub mod container_spec;
 pub mod endpoint;
@@ -9,6 +10,7 @@ pub mod mount;
 mod patch;
 pub mod policy;
 pub mod reach;
+pub mod rebalance;
 pub mod resources;
 pub mod spec;
 

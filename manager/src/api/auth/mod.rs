@@ -59,6 +59,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Control/GetService", Manager),
         ("Control/UpdateService", Manager),
         ("Control/RemoveService", Manager),
+        ("Control/RebalanceService", Manager),
         ("Control/ListTasks", Manager),
         ("Control/GetTask", Manager),
         ("Control/CreateSecret", Manager),

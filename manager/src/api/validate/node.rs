@@ -2,7 +2,7 @@
 
 use proto::{
     error::ApiError,
-    model::{Node, NodeSpec, NodeState, Role},
+    model::{DRAIN_DEADLINE, Node, NodeSpec, NodeState, Role},
 };
 
 use crate::store::state::State;
@@ -10,6 +10,9 @@ use crate::store::state::State;
 /// Checks a new spec for `node`. The last manager cannot be demoted.
 pub fn update(state: &State, node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
     super::labels(&format!("node {}", label(node)), &spec.labels)?;
+    if let Err(why) = spec.drain_deadline() {
+        return Err(ApiError::invalid(format!("node {}: label {DRAIN_DEADLINE}: {why}", label(node))));
+    }
     let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
     if demoted && node.raft_id != 0 && managers(state) <= 1 {
         return Err(ApiError::precondition(format!(
@@ -59,25 +62,15 @@ fn managers(state: &State) -> usize {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use proto::model::{Meta, NodeId, NodeStatus};
+    use proto::model::{NodeId, NodeStatus};
 
     use super::*;
 
     fn node(role: Role, state: NodeState) -> Node {
         Node {
-            id: NodeId::random(),
-            meta: Meta::default(),
-            spec: NodeSpec { role, ..NodeSpec::default() },
-            description: None,
             status: NodeStatus { state, ..NodeStatus::default() },
-            manager_status: None,
-            role,
-            ingress_addrs: Vec::new(),
             raft_id: u64::from(role == Role::Manager),
-            raft_addr: None,
-            spec_version: Default::default(),
-            keys: Vec::new(),
-            conditions: Vec::new(),
+            ..Node::new(NodeId::random(), NodeSpec { role, ..NodeSpec::default() })
         }
     }
 

@@ -81,6 +81,11 @@ impl AssignmentSet {
         Self { roster: Some(view.roster.on(self.networks.keys())), digests: BTreeMap::new(), ..self }
     }
 
+    /// The node knows its volumes itself.
+    fn node(&self) -> pb::Node {
+        Node { volumes: None, ..Node::clone(&self.node) }.into()
+    }
+
     /// The complete set, as the first message of a stream.
     pub fn complete(&self) -> pb::AssignmentsMessage {
         pb::AssignmentsMessage {
@@ -92,7 +97,7 @@ impl AssignmentSet {
             services: self.services.values().map(|s| service(s)).collect(),
             secrets: self.secrets.values().map(|s| (**s).clone().into()).collect(),
             configs: self.configs.values().map(|c| (**c).clone().into()).collect(),
-            node: Some(pb::Node::from(&*self.node)),
+            node: Some(self.node()),
             digests: digests(self.digests.iter()),
             roster: self.roster.as_ref().map(Roster::complete),
             ..pb::AssignmentsMessage::default()
@@ -121,7 +126,7 @@ impl AssignmentSet {
             removed_secrets,
             configs: configs.map(|c| (**c).clone().into()).collect(),
             removed_configs,
-            node: (!same_node(&before.node, &self.node)).then(|| pb::Node::from(&*self.node)),
+            node: (!same_node(&before.node, &self.node)).then(|| self.node()),
             digests: digests(
                 self.digests.iter().filter(|(id, digest)| before.digests.get(*id) != Some(*digest)),
             ),

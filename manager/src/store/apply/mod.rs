@@ -93,6 +93,7 @@ impl Applying<'_> {
             Command::ReportNode { id, status, description } => {
                 self.report_node(id, status.as_ref(), description.as_deref())
             }
+            Command::ReportVolumes { id, volumes } => self.report_volumes(id, volumes),
             Command::AllocateNode { id, ingress_addrs } => self.allocate_node(id, ingress_addrs),
             Command::CreateNetwork(network) => self.create_network(network),
             Command::RemoveNetwork(id) => self.remove_network(id),
@@ -113,6 +114,7 @@ impl Applying<'_> {
             Command::SetTaskDesired { id, desired, start_after } => {
                 self.set_task_desired(id, *desired, *start_after)
             }
+            Command::SetEvictions { service, tasks } => self.set_evictions(service, tasks),
             Command::RemoveTask(id) => self.remove_task(id),
             Command::AllocateTask { id, allocation } => self.allocate_task(id, allocation),
             Command::PlaceTask { id, node, generic_resources } => {

@@ -3,7 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use proto::model::{
-    Level, Node, NodeDescription, NodeId, NodeKey, NodeSpec, NodeStatus, Revision, Role, TaskState,
+    Availability, Level, LocalVolumes, Node, NodeDescription, NodeId, NodeKey, NodeSpec, NodeStatus,
+    Revision, Role, TaskState, Timestamp,
 };
 
 use super::{Applying, in_sequence, refuse};
@@ -45,8 +46,14 @@ impl Applying<'_> {
             return refuse(format!("node {id} is the last manager of the swarm and cannot be demoted"));
         }
         let version = if self.rules >= 1 { self.revision } else { node.spec_version };
+        let drained_at = match (node.spec.availability, spec.availability) {
+            (Availability::Drain, Availability::Drain) => node.drained_at,
+            (_, Availability::Drain) if self.rules >= 6 => self.at,
+            _ => Timestamp::default(),
+        };
         self.update(node, |n| {
             n.spec = spec.clone();
+            n.drained_at = drained_at;
             n.spec_version = version;
         });
         Ok(())
@@ -140,6 +147,12 @@ impl Applying<'_> {
                 n.description = Some(description.clone());
             }
         });
+        Ok(())
+    }
+
+    pub(super) fn report_volumes(&mut self, id: &NodeId, volumes: &LocalVolumes) -> Outcome {
+        let node = self.found::<Node>(id)?;
+        self.update(node, |n| n.volumes = Some(volumes.clone()));
         Ok(())
     }
 

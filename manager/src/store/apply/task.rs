@@ -1,8 +1,10 @@
 //! Commands for tasks. Each part of a task has only one writer, and its observed state never decreases.
 
+use std::collections::BTreeSet;
+
 use proto::model::{
-    GenericResources, Network, Node, NodeId, NodeState, PortConfig, PublishMode, Service, Task,
-    TaskAllocation, TaskId, TaskState, TaskStatus, Timestamp,
+    GenericResources, Network, Node, NodeId, NodeState, PortConfig, PublishMode, Revision, Service,
+    ServiceId, Task, TaskAllocation, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
 use super::{Applying, refuse};
@@ -23,7 +25,7 @@ impl Applying<'_> {
         if task.status.state != TaskState::New || task.allocation.is_some() {
             return refuse("a new task cannot have a state or addresses");
         }
-        if !is_wish(task.desired) || task.desired > TaskState::Running {
+        if !self.is_wish(task.desired) || task.desired > TaskState::Running {
             return refuse(format!("a new task cannot have the desired state {}", task.desired));
         }
         let mut task = task.clone();
@@ -81,7 +83,7 @@ impl Applying<'_> {
         start_after: Timestamp,
     ) -> Outcome {
         let task = self.found::<Task>(id)?;
-        if !is_wish(desired) {
+        if !self.is_wish(desired) {
             return refuse(format!("a task cannot have the desired state {desired}"));
         }
         if desired < task.desired {
@@ -94,6 +96,22 @@ impl Applying<'_> {
             t.desired = desired;
             t.start_after = start_after;
         });
+        Ok(())
+    }
+
+    /// Whether this can be a task's desired state.
+    fn is_wish(&self, state: TaskState) -> bool {
+        use TaskState::{Accepted, Ready, Remove, Running, Shutdown};
+        matches!(state, Ready | Running | Shutdown | Remove) || state == Accepted && self.rules >= 6
+    }
+
+    pub(super) fn set_evictions(&mut self, service: &ServiceId, evicted: &BTreeSet<TaskId>) -> Outcome {
+        self.found::<Service>(service)?;
+        let wanted = self.state.tasks_by_service(service).filter(|task| task.desired <= TaskState::Running);
+        for task in wanted.cloned().collect::<Vec<_>>() {
+            let evicted_in = if evicted.contains(&task.id) { self.revision } else { Revision::default() };
+            self.update(task, |t| t.evicted_in = evicted_in);
+        }
         Ok(())
     }
 
@@ -151,7 +169,9 @@ impl Applying<'_> {
             return refuse(format!("task {id} is bound to another node"));
         }
         self.host_ports_free(&task, node)?;
-        if let Some(kind) = self.state.generic_resources_left(&there).lacks(given) {
+        if let Some(kind) =
+            self.state.generic_resources_left(&there, |other| inherits(&task, other)).lacks(given)
+        {
             return refuse(format!("node {node} does not have enough {kind} left for task {id}"));
         }
         self.rise(task, TaskState::Assigned, "scheduler assigned task to node", |t| {
@@ -178,7 +198,8 @@ impl Applying<'_> {
         }
         // A global service's tasks are bound to their nodes from the beginning, but only use ports once they are placed.
         let placed = |t: &Task| t.status.state >= TaskState::Assigned && holds_resources(t);
-        let others = self.state.tasks_by_node(node).filter(|t| t.id != task.id && placed(t));
+        let others =
+            self.state.tasks_by_node(node).filter(|t| t.id != task.id && placed(t) && !inherits(task, t));
         others.flat_map(|t| host_ports(t).map(move |p| (p, &**t))).find_map(|(held, holder)| {
             let same = |p: &&&PortConfig| match self.rules >= 3 {
                 true => p.overlaps(held),
@@ -234,9 +255,9 @@ impl Applying<'_> {
     }
 }
 
-/// Whether this can be a task's desired state.
-fn is_wish(state: TaskState) -> bool {
-    matches!(state, TaskState::Ready | TaskState::Running | TaskState::Shutdown | TaskState::Remove)
+/// Whether `task` may have what `other` holds, because it starts only after that has stopped.
+fn inherits(task: &Task, other: &Task) -> bool {
+    task.is_successor() && task.slot_id() == other.slot_id()
 }
 
 fn expect_state(task: &Task, state: TaskState) -> Outcome {

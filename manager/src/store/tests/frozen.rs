@@ -196,3 +196,52 @@ fn level_1_gets_no_fields_of_level_2_in_a_users_command() {
     let plain = once(1, Command::CreateNetwork(Box::new(network(1))));
     assert_eq!(crate::store::level::fit(Level::SECRETS, once(1, network_as_written())), Ok(plain));
 }
+
+fn service_with_access(edit: impl FnOnce(&mut proto::model::MachineAccess)) -> Command {
+    let mut service = crate::store::fixtures::service(1, &[1], Vec::new());
+    edit(&mut service.spec.task.container.machine);
+    Command::CreateService(Box::new(service))
+}
+
+#[test]
+fn frozen_fields_of_level_3_are_read_and_kept_from_level_2() {
+    use proto::model::{Grants, LocalVolumes, NodeDescription};
+
+    use crate::store::{fixtures::task, level::fit};
+    let volumes: LocalVolumes = ["db".to_owned()].into_iter().collect();
+    let grants = Grants { privileged: true, devices: vec!["/dev/dri".into()] };
+    let description = Some(Box::new(NodeDescription { grants, ..Default::default() }));
+    let optional = service_with_access(|access| {
+        (access.privileged, access.is_optional) = (true, true);
+        access.devices = vec!["/dev/a:/dev/b:r".parse().unwrap()];
+    });
+    let successor = proto::model::Task { desired: TaskState::Accepted, ..task(1, 1) };
+    for (name, command, at_level_2) in [
+        ("report_volumes", Command::ReportVolumes { id: id("node", 1), volumes: volumes.clone() }, None),
+        (
+            "set_evictions",
+            Command::SetEvictions { service: id("service", 1), tasks: [id("task", 1)].into() },
+            None,
+        ),
+        ("create_successor", Command::CreateTask(Box::new(successor)), None),
+        ("create_privileged_service", service_with_access(|access| access.privileged = true), None),
+        ("create_service_with_optional_access", optional, Some(service_with_access(|_| {}))),
+        (
+            "report_node_with_grants",
+            Command::ReportNode { id: id("node", 1), status: None, description },
+            Some(node_with(&[])),
+        ),
+    ] {
+        assert_eq!(fit(Level::NODE_KEYS, command.clone()).ok(), at_level_2, "{name}");
+        let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+        let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+        assert_eq!(decode_proposal(&frozen(name, &bytes)), Ok(proposal), "{name}");
+    }
+
+    let mut state = State::default();
+    state.put(Cluster { level: Level(3), ..cluster() });
+    state.put(proto::model::Node { drained_at: Timestamp(7), volumes: Some(volumes), ..node(1) });
+    state.put(proto::model::Task { evicted_in: Revision(9), ..task(1, 1) });
+    let read = snapshot::decode(&frozen("snapshot_at_level_3", &snapshot::encode(&state))).unwrap();
+    assert_eq!(state.diff(&read), []);
+}

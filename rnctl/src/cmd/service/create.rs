@@ -6,7 +6,7 @@ use docker_api::{
     service::{ServiceCreateResponse, reach},
 };
 use proto::{
-    model::{ReplicatedJob, ServiceMode, ServiceSpec, TaskSpec},
+    model::{DeviceMapping, ReplicatedJob, ServiceMode, ServiceSpec, TaskSpec},
     parse::generic,
 };
 
@@ -15,7 +15,7 @@ use super::{
     health::HealthFlags,
     image::{AUTH, ImageFlags},
     log_driver::LogDriverFlags,
-    progress, references,
+    own_flags, progress, references,
 };
 use crate::{
     api::Client,
@@ -52,6 +52,11 @@ pub struct CreateArgs {
     /// Reserve a generic resource for each task: NAME=AMOUNT; may be repeated
     #[arg(long, value_name = "KIND=N")]
     pub generic_resource: Vec<String>,
+    /// Give the tasks a device of their node, if its setting allow-service-devices has it; may be repeated
+    #[arg(long, help_heading = "Container", value_name = "PATH[:INSIDE][:rwm]", value_parser = own_flags::device)]
+    pub device: Vec<DeviceMapping>,
+    #[command(flatten)]
+    pub switches: own_flags::Switches,
     #[command(flatten)]
     pub network: flags::NetworkFlags,
     #[command(flatten)]
@@ -153,10 +158,13 @@ impl CreateArgs {
         task.restart = self.restart.policy(None);
         task.networks.clone_from(&self.network.network);
         let endpoint = self.network.endpoint();
+        let mut labels = keyval::map(&self.label);
+        self.switches.apply(&mut labels);
+        own_flags::change_devices(&mut labels, &self.device, &[])?;
         let spec = ServiceSpec {
             // If it is empty, the daemon chooses one.
             name: self.name.unwrap_or_default(),
-            labels: keyval::map(&self.label),
+            labels,
             task,
             mode,
             update,
@@ -176,7 +184,8 @@ pub async fn run(
     wait: WaitFlags,
     is_dry_run: bool,
 ) -> Result<(), Failure> {
-    if let Some((label, _)) = reach::labels(&spec.endpoint).first_key_value() {
+    let own = own_flags::LABELS.into_iter().find(|label| spec.labels.contains_key(*label));
+    if let Some(label) = reach::labels(&spec.endpoint).into_keys().next().as_deref().or(own) {
         // dockerd would store the label without any effect.
         rn.needs_rnd(&format!("label {label}"))?;
     }

@@ -9,8 +9,11 @@ pub mod list;
 pub mod list_changes;
 pub mod log_driver;
 pub mod logs;
+pub mod moves;
+pub mod own_flags;
 pub mod progress;
 pub mod ps;
+pub mod rebalance;
 pub mod references;
 pub mod scale;
 pub mod stats;
@@ -59,6 +62,8 @@ pub enum Command {
     Update(Box<update::UpdateArgs>),
     /// Roll a service back to its previous spec
     Rollback(update::RollbackArgs),
+    /// Move the fewest tasks that spread services evenly, after a node has come or returned
+    Rebalance(rebalance::RebalanceArgs),
     /// Show the logs of a service or a task
     Logs(logs::LogsArgs),
     /// Run a command in a task of a service, on any node
@@ -109,6 +114,7 @@ pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
         Command::Scale(args) => scale::run(&rn.await?, args).await,
         Command::Update(args) => update::run(&rn.await?, *args).await,
         Command::Rollback(args) => update::rollback(&rn.await?, args).await,
+        Command::Rebalance(args) => rebalance::run(&rn.await?, args).await,
         Command::Logs(args) => logs::run(&rn.await?, args).await,
         Command::Exec(args) => exec::run(&manager().await?, host.node.as_deref(), args).await,
         Command::Stats(args) => stats::run(&manager().await?, host.node.as_deref(), args).await,

@@ -8,7 +8,7 @@ use docker_api::{
 };
 use proto::{
     error::ApiError,
-    model::{EndpointSpec, HOST_NETWORK, ServiceMode, ServiceSpec},
+    model::{DeviceMapping, EndpointSpec, HOST_NETWORK, ServiceMode, ServiceSpec},
 };
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
     image::{ImageFlags, Pinned},
     list_changes::ListChanges,
     log_driver::LogDriverFlags,
-    progress,
+    own_flags, progress,
 };
 use crate::{api::Client, cmd::dry_run, exit::Failure, output, parse::shell, view::service::image_of};
 
@@ -60,6 +60,14 @@ pub struct UpdateArgs {
     /// Refuse connections from other services, except allowed ones; =false allows all and clears that list
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_possible_values = true)]
     isolate: Option<bool>,
+    /// Give the tasks a device of their node, in the format of --device in 'service create'; may be repeated
+    #[arg(long, help_heading = "Container", value_name = "DEVICE", value_parser = own_flags::device)]
+    device_add: Vec<DeviceMapping>,
+    /// Take a device away, by its path on the node or in the container; may be repeated
+    #[arg(long, help_heading = "Container", value_name = "PATH")]
+    device_rm: Vec<String>,
+    #[command(flatten)]
+    switches: own_flags::Switches,
     #[command(flatten)]
     lists: ListChanges,
     #[command(flatten)]
@@ -95,7 +103,10 @@ impl UpdateArgs {
             callers: says_callers.then(Vec::new),
             ..EndpointSpec::default()
         };
-        reach::labels(&endpoint).into_keys().next()
+        let mut labels = reach::labels(&endpoint);
+        self.switches.apply(&mut labels);
+        own_flags::change_devices(&mut labels, &self.device_add, &[]).ok()?;
+        labels.into_keys().next()
     }
 
     /// The new spec. `removed_networks` are ids.
@@ -103,6 +114,8 @@ impl UpdateArgs {
         let before = ServiceSpec::try_from(service.spec.clone())?;
         let mut shown = service.spec.clone();
         let of_ports = self.lists.labels(&mut shown.labels);
+        self.switches.apply(&mut shown.labels);
+        own_flags::change_devices(&mut shown.labels, &self.device_add, &self.device_rm)?;
         let mut spec = ServiceSpec::try_from(shown)?;
         self.apply(&mut spec, removed_networks)?;
         if self.rollback {

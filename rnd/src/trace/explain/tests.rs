@@ -54,6 +54,8 @@ fn traced(to_b: Outcome, to_c: Outcome) -> Trace {
         manager_status: None,
         role: Default::default(),
         ingress_addrs: Vec::new(),
+        drained_at: Timestamp(0),
+        volumes: None,
         raft_id: 0,
         raft_addr: None,
         spec_version: Default::default(),

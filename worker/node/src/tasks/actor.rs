@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::{
-    TaskNetwork,
+    TaskNetwork, access,
     advertise::{self, records},
     expanded_spec,
     families::Families,
@@ -94,6 +94,10 @@ pub(super) struct Actor {
     failure: Option<ApiError>,
     /// Its container was created before this actor.
     adopted: bool,
+    /// Its image, from when it was fetched until there is a container.
+    fetched: Option<ImagePin>,
+    /// What it runs without.
+    access_note: Option<String>,
     /// Why its image may not be the one that its user expects.
     image_note: Option<String>,
     found: bool,
@@ -120,6 +124,8 @@ impl Actor {
             advertised: Advertised::Nothing,
             health: None,
             families: Families::default(),
+            fetched: None,
+            access_note: None,
             image_note: None,
             failure: None,
             adopted: false,
@@ -220,6 +226,12 @@ impl Actor {
 
     async fn perform(&mut self, action: Action) -> Step {
         match action {
+            Action::Fetch => {
+                self.report(TaskState::Preparing);
+                self.fetched = self.image().await?;
+                self.report(TaskState::Ready);
+                Ok(())
+            }
             Action::Prepare => self.prepare().await,
             Action::Ready => {
                 self.report(TaskState::Ready);
@@ -291,7 +303,11 @@ impl Actor {
         self.report(TaskState::Accepted);
         self.report(TaskState::Preparing);
         // Pulled before waiting for the start limit, so that a slow registry does not block other tasks.
-        let _image = self.image().await?;
+        let _image = match self.fetched.take() {
+            // The slot has no running task now, so the registry is not asked again.
+            Some(fetched) => Some(fetched),
+            None => self.image().await?,
+        };
         let _permit = self.permit(TaskState::Preparing).await.ok_or(Failure::Unwanted)?;
         let deps = self.deps.clone();
         let spec = self.complete_spec().await.map_err(rejected)?;
@@ -339,10 +355,14 @@ impl Actor {
     }
 
     /// The container spec as the runtime needs it: with the node's defaults, and without templates.
-    async fn complete_spec(&self) -> Result<ContainerSpec, ApiError> {
+    async fn complete_spec(&mut self) -> Result<ContainerSpec, ApiError> {
         let defaults = self.deps.defaults.borrow().clone();
         let mut spec = expanded_spec(&self.workload, &self.deps.assigned.borrow())?;
         spec.env.extend(self.workload.task().iter().flat_map(|task| task.generic_resources.environment()));
+        if self.workload.task().is_some() {
+            self.access_note =
+                access::restrict(&mut spec.machine, &defaults.grants, &self.deps.node.hostname)?;
+        }
         defaults.complete(&mut spec);
         host_gateway::fill_in(&mut spec, &*self.deps.network).await?;
         Ok(spec)
@@ -450,7 +470,8 @@ impl Actor {
         if let Some(pid) = self.state.as_ref().and_then(|s| s.borrow().pid()) {
             self.status.pid = u32::try_from(pid).unwrap_or(0);
         }
-        let notes = self.image_note.clone().into_iter().chain([self.note()]).filter(|note| !note.is_empty());
+        let notes = [self.access_note.clone(), self.image_note.clone()].into_iter().flatten();
+        let notes = notes.chain([self.note()]).filter(|note| !note.is_empty());
         let note = notes.collect::<Vec<_>>().join("; ");
         let message = match note.is_empty() {
             // The notes of its start still hold.

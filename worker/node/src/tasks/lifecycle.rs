@@ -6,6 +6,8 @@ use proto::model::{Health, TaskState, Workload};
 /// What the managers, or a user, want for a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
+    /// Only fetch its image: the task that it replaces may still have its ports and volumes.
+    Fetch,
     /// Prepare it, but do not start it yet.
     Prepare,
     /// Run it.
@@ -21,6 +23,7 @@ impl Goal {
     pub fn of(workload: Option<&Workload>) -> Self {
         match workload {
             None => Goal::Forget,
+            Some(workload) if workload.desired < TaskState::Ready => Goal::Fetch,
             Some(workload) if workload.desired < TaskState::Running => Goal::Prepare,
             Some(workload) if workload.desired == TaskState::Running => Goal::Run,
             Some(_) => Goal::Stop,
@@ -28,7 +31,7 @@ impl Goal {
     }
 
     const fn is_up_wanted(self) -> bool {
-        matches!(self, Goal::Prepare | Goal::Run)
+        matches!(self, Goal::Fetch | Goal::Prepare | Goal::Run)
     }
 }
 
@@ -85,6 +88,8 @@ pub struct Observed {
 /// A step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
+    /// Get the image, and report that it is ready.
+    Fetch,
     /// Prepare image, sandbox and container.
     Prepare,
     /// Report that it is ready to start.
@@ -128,6 +133,13 @@ pub fn next(o: &Observed) -> Action {
         };
     }
     match (o.goal.is_up_wanted(), o.held) {
+        (true, ContainerPhase::Nothing) if o.goal == Goal::Fetch => {
+            if o.reported < TaskState::Ready {
+                Action::Fetch
+            } else {
+                Action::Wait
+            }
+        }
         (true, ContainerPhase::Nothing) => Action::Prepare,
         (true, ContainerPhase::Created | ContainerPhase::Running) if !o.network => Action::Adopt,
         (true, ContainerPhase::Created) => match o.goal {
@@ -188,7 +200,7 @@ mod tests {
                 found: false,
                 ..o
             },
-            Action::Ready => Observed { reported: TaskState::Ready, ..o },
+            Action::Fetch | Action::Ready => Observed { reported: TaskState::Ready, ..o },
             Action::Adopt => Observed { network: true, ..o },
             Action::Start => {
                 Observed { held: ContainerPhase::Running, reported: o.reported.max(TaskState::Starting), ..o }
@@ -236,6 +248,15 @@ mod tests {
         let (actions, stopped) = run(Observed { goal: Goal::Stop, ..running });
         assert_eq!(actions, [Drain, Stop, Finish(TaskState::Shutdown)]);
         assert_eq!(run(Observed { goal: Goal::Forget, ..stopped }).0, [Delete]);
+    }
+
+    #[test]
+    fn successor_has_only_its_image_until_it_may_start() {
+        use Action::*;
+        let (actions, waiting) = run(fresh(Goal::Fetch));
+        assert_eq!((actions, waiting.reported, waiting.network), (vec![Fetch], TaskState::Ready, false));
+        assert_eq!(run(Observed { goal: Goal::Run, ..waiting }).0, [Prepare, Start, Announce]);
+        assert_eq!(run(Observed { goal: Goal::Stop, ..waiting }).0, [Finish(TaskState::Shutdown)]);
     }
 
     #[test]

@@ -4,8 +4,9 @@
 //!   each task.
 //! * [`StartLimiter`]: limits how many tasks start at the same time.
 //! * `pull`: progress of pulls. `health`, [`listening`]: detect when a task is ready. `advertise`: publishes its endpoints by
-//!   gossip. [`logs`]: output of tasks.
+//!   gossip. [`logs`]: output of tasks. `access`: the privileges and devices that this node allows.
 
+mod access;
 mod actor;
 mod advertise;
 mod families;

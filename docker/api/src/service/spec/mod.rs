@@ -13,6 +13,7 @@ use crate::{
     json::{empty, means_something},
     node::Platform,
     service::{
+        access,
         as_written::Written,
         container_spec::ContainerSpec,
         endpoint::EndpointSpec,
@@ -341,10 +342,12 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
         if spec.task_template.networks.is_empty() {
             spec.task_template.networks = std::mem::take(&mut spec.networks);
         }
+        let mut task: model::TaskSpec = spec.task_template.try_into()?;
+        access::apply(&spec.labels, &mut task.container.machine)?;
         let plain = Self {
             name: spec.name,
             labels: spec.labels,
-            task: spec.task_template.try_into()?,
+            task,
             mode: spec.mode.try_into()?,
             update: spec.update_config.map(TryInto::try_into).transpose()?,
             rollback: spec.rollback_config.map(TryInto::try_into).transpose()?,

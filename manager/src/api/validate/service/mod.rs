@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proto::{
     error::ApiError,
     model::{
-        Config, EndpointSpec, Network, NetworkAttachmentConfig, ReplicatedJob, Secret, Service, ServiceId,
-        ServiceMode, ServiceSpec, UpdateConfig,
+        Config, EndpointSpec, FOLLOW_VOLUMES, Network, NetworkAttachmentConfig, ReplicatedJob, Secret,
+        Service, ServiceId, ServiceMode, ServiceSpec, UpdateConfig,
     },
     rules,
     template::Context,
@@ -82,6 +82,9 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     let object = format!("service {}", spec.name);
     replicas(&object, spec.mode, own.map(|service| service.spec.mode))?;
     super::labels(&object, &spec.labels)?;
+    if let Some(value) = spec.labels.get(FOLLOW_VOLUMES).filter(|_| spec.follows_volumes().is_none()) {
+        return Err(ApiError::invalid(format!("{object}: label {FOLLOW_VOLUMES}={value}: true or false")));
+    }
     // Check the spec as it is after a node has filled in its templates.
     let filled_in = Context::example(&spec.name, &spec.labels).container(&spec.task.container);
     let filled_in = filled_in.map_err(|why| ApiError::invalid(format!("{object}: {why}")))?;

@@ -19,7 +19,7 @@ use docker_api::{
     },
     task::Task,
 };
-use proto::model::{TaskState, UpdateState};
+use proto::model::{ConditionCode, TaskState, UpdateState};
 
 use super::tasks;
 use crate::{
@@ -176,7 +176,8 @@ impl Progress {
             .filter(|t| t.desired() <= TaskState::Running && !t.state().is_terminal())
             .count()
             .saturating_sub(places.len());
-        let condition = service.rn.as_ref().and_then(|rn| rn.conditions.first().cloned());
+        let mut conditions = service.rn.iter().flat_map(|rn| &rn.conditions);
+        let condition = conditions.find(|c| c.code != ConditionCode::VolumeLeftBehind.as_str()).cloned();
         let status = status.filter(|_| state.is_some_and(UpdateState::is_rollback));
         let rollback = status.map(|u| u.message.clone()).unwrap_or_default();
         Self { running, wanted, places, surplus, condition, rollback, vague }

@@ -1,5 +1,7 @@
 //! `node`.
 
+mod drain;
+
 use clap::{Args, Subcommand};
 use docker_api::{
     dry_run::{Changes, NodeChange},
@@ -40,6 +42,8 @@ pub enum Command {
     Ps(PsArgs),
     /// Change a node
     Update(UpdateArgs),
+    /// Move a node's tasks to other nodes, and wait until it is empty
+    Drain(drain::DrainArgs),
     /// Promote nodes to managers
     Promote(Names),
     /// Demote managers to workers
@@ -110,6 +114,7 @@ pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
             ps::of_nodes(rn, keys, args.flags).await
         }
         Command::Update(args) => update(rn, args).await,
+        Command::Drain(args) => drain::run(rn, args).await,
         Command::Promote(args) => change_roles(rn, &args.nodes, Role::Manager).await,
         Command::Demote(args) => change_roles(rn, &args.nodes, Role::Worker).await,
         Command::Rm(args) => remove(rn, args).await,
@@ -176,6 +181,13 @@ async fn change(rn: &Client, node: &DockerNode) -> Result<(), Failure> {
         .await
 }
 
+/// The same for a dry run.
+fn changes(node: &DockerNode) -> Changes {
+    let change =
+        NodeChange { id: node.id.clone(), version: node.meta.version.index, spec: node.spec.clone() };
+    Changes { nodes: vec![change], ..Changes::default() }
+}
+
 async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
     let mut node = fetch(rn, &args.node).await?;
     let spec = &mut node.spec;
@@ -198,8 +210,10 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
         })?;
     }
     if args.dry_run {
-        let nodes = vec![NodeChange { id: node.id, version: node.meta.version.index, spec: node.spec }];
-        return dry_run::run(rn, &Changes { nodes, ..Changes::default() }).await;
+        return dry_run::run(rn, &changes(&node)).await;
+    }
+    if matches!(args.availability, Some(Availability::Drain)) {
+        drain::warn(rn, &node).await;
     }
     change(rn, &node).await?;
     output::line(&args.node);

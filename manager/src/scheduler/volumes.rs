@@ -1,0 +1,134 @@
+//! Where the data of a slot is. A local volume stays on its node, and a task elsewhere gets an empty one of the same name.
+//!
+//! Nodes report their volumes. Several may have one of that name, so the slot's last run decides while its volume exists.
+
+use std::collections::{BTreeSet, HashMap};
+
+use proto::{
+    model::{Condition, ConditionCode, Node, NodeId, Service, ServiceId, Task, TaskState},
+    template::Context,
+};
+
+use super::NodeInfo;
+use crate::{api::validate::node::label, store::state::State};
+
+/// The most tasks that a service's condition names.
+const NAMED: usize = 5;
+
+/// Whether the scheduler has to know where this task's slot ran before.
+pub(super) fn matter(task: &Task) -> bool {
+    task.slot != 0 && task.spec.container.mounts.iter().any(|mount| mount.is_local_data())
+}
+
+/// The names of a task's local volumes. They are the same on every node.
+fn names(task: &Task, state: &State) -> Vec<String> {
+    let expanded = |source: &str| {
+        let labels = state.services.get(&task.service_id)?.spec.labels.clone();
+        Context::of(task, state.nodes.values().next()?, labels).expand(source).ok()
+    };
+    let mounts = task.spec.container.mounts.iter().filter(|mount| mount.is_local_data());
+    mounts
+        .filter_map(|m| if m.source.contains("{{") { expanded(&m.source) } else { Some(m.source.clone()) })
+        .collect()
+}
+
+fn has(node: &Node, name: &str) -> bool {
+    node.volumes.as_ref().is_some_and(|volumes| volumes.contains(name))
+}
+
+/// The node of `old`, and those of the volumes of `new` that are there.
+fn kept<'a>(old: &Task, new: &Task, state: &'a State) -> Option<(&'a Node, Vec<String>)> {
+    let node = state.nodes.get(old.node_id.as_ref()?)?;
+    // A node's list may be missing, or a moment behind.
+    let is_presumed = node.volumes.is_none() || !old.status.state.is_terminal();
+    let mut volumes = names(old, state);
+    let wanted = names(new, state);
+    volumes.retain(|name| wanted.contains(name) && (is_presumed || has(node, name)));
+    (!volumes.is_empty()).then_some((node, volumes))
+}
+
+/// The same, if `new` is to run on another node, and its service does not put up with that.
+pub fn left<'a>(old: &Task, new: &Task, to: &NodeId, state: &'a State) -> Option<(&'a Node, Vec<String>)> {
+    let minds = state.services.get(&new.service_id)?.spec.follows_volumes() != Some(false) && !new.job;
+    kept(old, new, state).filter(|(node, _)| minds && node.id != *to)
+}
+
+/// The condition of a service whose current tasks have moved away from their data.
+pub fn left_behind(state: &State, service: &Service) -> Option<Condition> {
+    let mounts = &service.spec.task.container.mounts;
+    if service.spec.follows_volumes() == Some(false) || !mounts.iter().any(|mount| mount.is_local_data()) {
+        return None;
+    }
+    let live = state.tasks_by_service(&service.id).filter(|task| task.desired <= TaskState::Running);
+    let mut own =
+        live.flat_map(|t| &t.conditions).filter(|c| c.kind.code() == ConditionCode::VolumeLeftBehind);
+    let mut all = own.next()?.clone();
+    own.take(NAMED - 1).for_each(|other| all.message += &format!("; {}", other.message));
+    Some(all)
+}
+
+/// The nodes to which a task is tied.
+pub(super) struct Tie {
+    pub nodes: BTreeSet<NodeId>,
+    /// `volume db is on host2`.
+    pub reason: String,
+}
+
+/// The last task that has run in each slot of a service.
+pub(super) struct LastRuns<'a> {
+    state: &'a State,
+    tasks: HashMap<u64, &'a Task>,
+}
+
+impl<'a> LastRuns<'a> {
+    pub fn of(state: &'a State, service: &ServiceId) -> Self {
+        let mut ran: Vec<&Task> =
+            state.tasks_by_service(service).map(|t| &**t).filter(|t| t.has_run()).collect();
+        ran.sort_by_key(|task| task.meta.created_in);
+        Self { state, tasks: ran.into_iter().map(|task| (task.slot, task)).collect() }
+    }
+
+    /// Where the task has to run if its service follows its volumes; none if its slot has no data yet.
+    pub fn tie(&self, task: &Task, nodes: &[NodeInfo]) -> Option<Tie> {
+        self.state.services.get(&task.service_id)?.spec.follows_volumes().filter(|follows| *follows)?;
+        let home = self.tasks.get(&task.slot).and_then(|last| kept(last, task, self.state));
+        let (holders, volumes) = match home {
+            Some((node, volumes)) => (vec![node], volumes),
+            None => self.holders(task, nodes)?,
+        };
+        let names: Vec<&str> = holders.iter().take(NAMED).map(|node| label(node)).collect();
+        let reason = format!("volume {} is on {}", volumes.join(", "), names.join(", "));
+        Some(Tie { nodes: holders.iter().map(|node| node.id.clone()).collect(), reason })
+    }
+
+    /// For a slot without a past: the nodes that have most of its volumes, unless these are another slot's.
+    fn holders<'n>(&self, task: &Task, nodes: &'n [NodeInfo]) -> Option<(Vec<&'n Node>, Vec<String>)> {
+        let mut volumes = names(task, self.state);
+        let mut mounts = task.spec.container.mounts.iter();
+        let is_per_slot = mounts.any(|mount| mount.is_local_data() && mount.source.contains(".Task.Slot"));
+        if is_per_slot {
+            let other_slots = names(&Task { slot: task.slot + 1, ..task.clone() }, self.state);
+            volumes.retain(|name| !other_slots.contains(name));
+        }
+        let others = self.tasks.values().filter(|other| other.slot != task.slot);
+        let homes: BTreeSet<&NodeId> = others.filter_map(|other| other.node_id.as_ref()).collect();
+        let is_taken = |info: &NodeInfo| homes.contains(&info.node.id) || info.tasks_of(&task.service_id) > 0;
+        let free = || nodes.iter().filter(|info| is_per_slot || !is_taken(info)).map(|info| &*info.node);
+        let count = |node: &Node| volumes.iter().filter(|name| has(node, name)).count();
+        let most = free().map(count).max().filter(|most| *most > 0)?;
+        let holders: Vec<&Node> = free().filter(|node| count(node) == most).collect();
+        volumes.retain(|name| holders.iter().any(|node| has(node, name)));
+        Some((holders, volumes))
+    }
+
+    /// The message for a task that is placed away from its slot's data.
+    pub fn warning(&self, task: &Task, to: &Node) -> Option<String> {
+        let (from, volumes) = left(self.tasks.get(&task.slot)?, task, &to.id, self.state)?;
+        let (name, slot, volumes) = (&task.service_name, task.slot, volumes.join(", "));
+        Some(format!(
+            "{name}.{slot} has moved to {}, and the data of volume {volumes} is on {}",
+            label(to),
+            label(from)
+        ))
+    }
+}

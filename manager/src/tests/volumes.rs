@@ -1,0 +1,116 @@
+//! Tests of tasks that have their data on a node.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use proto::model::{
+    Availability::{Active, Drain},
+    Cluster, ClusterSpec, FOLLOW_VOLUMES, Mount, NodeState, ServiceId, ServiceMode, ServiceSpec, TaskState,
+};
+
+use super::{
+    fixture::{self, edit_service, node_id, report_node},
+    world::World,
+};
+use crate::{scheduler::volumes::left_behind, store::command::Command};
+
+fn with_volume(source: &str, follows: Option<&str>) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| {
+        spec.task.container.mounts =
+            vec![Mount { source: source.into(), target: "/data".into(), ..Mount::default() }];
+        spec.labels.extend(follows.map(|value| (FOLLOW_VOLUMES.into(), value.into())));
+    }
+}
+
+fn has(world: &mut World, node: &str, names: &[&str]) {
+    let volumes = names.iter().map(ToString::to_string).collect();
+    fixture::must(&mut world.state, vec![Command::ReportVolumes { id: node_id(node), volumes }], world.now);
+}
+
+fn nodes(world: &World, id: &ServiceId) -> Vec<String> {
+    world.live(id).iter().map(|task| task.node_id.as_ref().map_or("-".into(), ToString::to_string)).collect()
+}
+
+fn scale(world: &mut World, id: &ServiceId, replicas: u64) {
+    edit_service(&mut world.state, id, world.now, |spec| spec.mode = ServiceMode::Replicated(replicas));
+    world.run();
+}
+
+#[test]
+fn slot_that_follows_waits_for_its_node_until_that_is_removed() {
+    let mut world = World::new(&["n1", "n2"]);
+    let cluster = Cluster::clone(world.state.cluster.as_ref().unwrap());
+    world
+        .state
+        .put(Cluster { spec: ClusterSpec { task_history_limit: 1, ..ClusterSpec::default() }, ..cluster });
+    let id = world.run_web(1, with_volume("db", Some("true")));
+    // An empty one of the same name, from an earlier move.
+    has(&mut world, "n2", &["db"]);
+    has(&mut world, "n1", &["db"]);
+    world.set_availability("n1", Drain);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["-"]);
+    let reason = "volume db is on n1: no suitable node (not available for new tasks (drained) on 1 node)";
+    assert_eq!(world.newest(&id).reason(), reason);
+    world.set_availability("n1", Active);
+    world.run();
+    world.end(&world.newest(&id), TaskState::Failed);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n1"]);
+
+    report_node(&mut world.state, "n1", NodeState::Down);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["-"]);
+    fixture::must(&mut world.state, vec![Command::RemoveNode(node_id("n1"))], world.now);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n2"]);
+}
+
+#[test]
+fn slots_without_a_past_find_their_volumes() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    has(&mut world, "n3", &["data-1", "data-2"]);
+    has(&mut world, "n2", &["data-3"]);
+    let id = world.run_web(4, with_volume("data-{{.Task.Slot}}", Some("true")));
+    assert_eq!(nodes(&world, &id), ["n3", "n3", "n2", "n1"]);
+
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    has(&mut world, "n3", &["data"]);
+    let id = world.run_web(2, with_volume("data", Some("true")));
+    assert_eq!(nodes(&world, &id), ["n3", "n1"], "a volume is one slot's");
+    has(&mut world, "n1", &["data"]);
+    report_node(&mut world.state, "n3", NodeState::Down);
+    scale(&mut world, &id, 3);
+    assert_eq!(nodes(&world, &id), ["-", "n1", "n2"], "also while that waits");
+}
+
+#[test]
+fn slot_follows_a_volume_that_was_moved_by_hand() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    let id = world.run_web(1, with_volume("db", Some("true")));
+    has(&mut world, "n1", &["db"]);
+    world.set_availability("n1", Drain);
+    world.run_out();
+    has(&mut world, "n3", &["db"]);
+    has(&mut world, "n1", &[]);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n3"]);
+    assert_eq!(left_behind(&world.state, world.service(&id)), None);
+}
+
+#[test]
+fn move_away_from_data_is_a_condition_unless_that_is_intended() {
+    let moved = "web.1 has moved to n2, and the data of volume db is on n1";
+    for (source, follows, expected) in [
+        ("db", None, Some(moved)),
+        ("db", Some("false"), None),
+        ("db-{{.Task.ID}}", None, None),
+        ("", None, None),
+    ] {
+        let mut world = World::new(&["n1", "n2"]);
+        let id = world.run_web(1, with_volume(source, follows));
+        world.set_availability("n1", Drain);
+        world.run_out();
+        assert_eq!((nodes(&world, &id), world.serving(&id)), (vec!["n2".to_owned()], 1));
+        let condition = left_behind(&world.state, world.service(&id));
+        assert_eq!(condition.as_ref().map(|c| c.message.as_str()), expected, "{source} {follows:?}");
+    }
+}
