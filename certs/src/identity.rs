@@ -181,8 +181,8 @@ impl Identity {
         &self.cert_pem
     }
 
-    /// The private key, for [`crate::CertificateDir`].
-    pub(crate) fn key_pem(&self) -> &str {
+    /// The private key, to store it.
+    pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 

@@ -14,12 +14,13 @@
 //! * [`tls`]: TLS 1.3 without resumption, so that every connection authenticates anew.
 //! * [`transport`]: gRPC (tonic) over those connections. [`join`]: the requests of joining and renewing nodes.
 //! * [`renewal`]: when to renew. [`possession`]: who may. [`rotation`]: replacing the root, with a cross-signed one in
-//!   between.
+//!   between. [`Summons`]: a restored manager's word of where it is.
 //! * [`disk`]: the files, replaced atomically. [`lock`]: autolock, which encrypts secrets on disk with a key that the user
 //!   keeps.
 //!
 //! A node's identity is its certificate: common name = node id, organisational unit = role, organisation = cluster id.
-//! Addresses are only hints of where to find it. Private keys are created where they are used and never sent.
+//! Addresses are only hints of where to find it. Private keys are created where they are used and never sent; only the backup
+//! of a swarm with an external CA has one.
 
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -39,6 +40,7 @@ pub mod possession;
 pub mod renewal;
 pub mod root;
 pub mod rotation;
+mod summons;
 pub mod tls;
 pub mod token;
 pub mod transport;
@@ -50,5 +52,6 @@ pub use identity::{Identity, Peer, SharedIdentity};
 pub use issue::{Subject, new_csr};
 pub use lock::{LockError, UnlockKey};
 pub use root::{RootCa, RootCertificate, RootDigest};
+pub use summons::Summons;
 pub use token::{JoinToken, TokenError};
 pub use transport::{ConnInfo, ConnectError, Connector, Listener, Target};

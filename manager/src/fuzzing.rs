@@ -4,6 +4,7 @@
 use proto::model::Revision;
 
 use crate::{
+    backup::{self, Backup},
     raft::wire as messages,
     store::{apply::apply, convert, snapshot, state::State},
 };
@@ -37,6 +38,12 @@ pub fn proposals(mut bytes: &[u8]) {
 /// A snapshot.
 pub fn state(bytes: &[u8]) {
     let _ = snapshot::decode(bytes);
+}
+
+/// The file of a backup. Random bytes do not pass its checksum, so they are also taken as its content.
+pub fn backup(bytes: &[u8]) {
+    let _ = Backup::open(bytes, None);
+    let _ = backup::decode(bytes);
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     api::membership,
+    backup::Stragglers,
     dispatcher::{Dispatcher, Nodes},
     logs::LogBroker,
     loops::{self, LoopSettings},
@@ -24,6 +25,7 @@ pub async fn run(
     dispatcher: Dispatcher,
     logs: LogBroker,
     settings: LoopSettings,
+    stragglers: Stragglers,
     shutdown: CancellationToken,
 ) {
     let mut leadership = store.leadership();
@@ -42,7 +44,8 @@ pub async fn run(
         // What belongs to the term ends with this future, in any case.
         let work = async {
             let (nodes, _readers) = (dispatcher.begin(number), logs.begin(number));
-            lead(&store.of_term(number), nodes.term().clone(), settings, stop.clone()).await
+            lead(&store.of_term(number), nodes.term().clone(), settings, stragglers.clone(), stop.clone())
+                .await
         };
         let ended = tokio::select! {
             ended = work => Some(ended),
@@ -75,6 +78,7 @@ async fn lead(
     store: &Store,
     nodes: Arc<Term<Nodes>>,
     settings: LoopSettings,
+    stragglers: Stragglers,
     stop: CancellationToken,
 ) -> String {
     // Wait until the state contains everything that earlier leaders committed.
@@ -86,8 +90,11 @@ async fn lead(
         }
     }
     let mut work: JoinSet<String> = JoinSet::new();
-    let token = stop.clone();
-    work.spawn(async move { named("node watch", nodes.watch(token).await) });
+    let (arrived, token) = (stragglers.arrived(store.clone()), stop.clone());
+    work.spawn(async move {
+        token.run_until_cancelled(arrived).await;
+        named("node watch", nodes.watch(token).await)
+    });
     let (members, token) = (store.clone(), stop.clone());
     work.spawn(async move { named("demotion", membership::demote(members, token).await) });
     let mut loops = loops::spawn(store, settings, &stop);

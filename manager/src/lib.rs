@@ -9,6 +9,7 @@
 //! * [`run`]: [`run::Manager`], a whole manager. `leader`: what only the leader does. `control_loop`: the loop that
 //!   orchestrator, allocator and scheduler share.
 //! * `term`: state that exists for one term of leadership. [`bootstrap`]: the initial state of a cluster.
+//!   [`backup`]: the state in a file, and a swarm that goes on from it.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. `logs`: logs of services.
 //! * [`level`]: when the cluster level rises. `replica`: questions about each manager's own copy of the state.
 //! * `dry_run`: the same loops on a copy of the state, to tell what a change would do.
@@ -22,6 +23,7 @@
 mod address_update;
 mod allocator;
 pub mod api;
+pub mod backup;
 mod blocking;
 pub mod bootstrap;
 pub mod ca;

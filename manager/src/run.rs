@@ -35,6 +35,7 @@ use crate::{
         raft::RaftService,
         validate::cluster::Limits,
     },
+    backup::Stragglers,
     bootstrap::Bootstrap,
     ca::Ca,
     dispatcher::Dispatcher,
@@ -69,6 +70,8 @@ pub enum Start {
     Joining(Vec<SocketAddr>),
     /// As the only remaining manager: `swarm init --force-new-cluster`.
     ForceNewCluster,
+    /// With the state that `swarm restore` has just put on its disk.
+    Restored(Stragglers),
 }
 
 /// Configuration of a manager.
@@ -158,7 +161,7 @@ impl From<ManagerError> for ApiError {
             ManagerError::Store(cause) if cause.is_damage() => ApiError::internal(cause.to_string()).help(
                 "if there are other managers, let this node join again: rnctl swarm leave --force here, \
                      rnctl node rm --force on another manager, then rnctl swarm join. If it is the only one, \
-                     restore swarm/ in the data root from a backup",
+                     restore a backup: see the guide on recovery",
             ),
             ManagerError::Threads(_)
             | ManagerError::Store(_)
@@ -218,7 +221,7 @@ impl Manager {
         let begun = match &start {
             Start::First(bootstrap) => store.initialise(bootstrap.commands()).await,
             Start::ForceNewCluster => store.settle_alone().await,
-            Start::Again | Start::Joining(_) => Ok(()),
+            Start::Again | Start::Joining(_) | Start::Restored(_) => Ok(()),
         };
         if let Err(error) = begun {
             store.shutdown().await;
@@ -263,7 +266,11 @@ impl Manager {
             .add_routes(network)
             .serve_with_incoming_shutdown(sorted.others, stop.clone().cancelled_owned());
         work.spawn(async move { Ok(server.await?) });
-        let leading = leader::run(store.clone(), dispatcher, logs, loops, stop.clone());
+        let stragglers = match &start {
+            Start::Restored(stragglers) => stragglers.clone(),
+            _ => Stragglers::default(),
+        };
+        let leading = leader::run(store.clone(), dispatcher, logs, loops, stragglers, stop.clone());
         work.spawn(async move {
             leading.await;
             Ok(())

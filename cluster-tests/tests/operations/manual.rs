@@ -158,22 +158,43 @@ fn guides_run_as_written() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn recovery_guide_restores_the_swarm() -> Result<()> {
-    let guide = page("docs/guides/recovery.md")?;
-    let [_, backup, lost_quorum, restore] = guide.split("\n## ").collect::<Vec<_>>().try_into().unwrap();
-    let mut reader = Reader::new(Cluster::managed(3, 4)?)?;
+/// The parts of the guide on recovery, and a reader with the swarm of its examples.
+fn recovery() -> Result<([String; 5], Reader)> {
+    let guide = page("docs/guides/recovery.md")?.replace("\n### ", "\n## ");
+    let parts: Vec<_> = guide.split("\n## ").skip(1).map(str::to_owned).collect();
+    let reader = Reader::new(Cluster::managed(3, 4)?)?;
     let create = "echo hush | rnctl secret create key - &&
                   rnctl service create --name web --replicas 4 --secret key --publish 8080:80 nginx";
     reader.shell(reader.cluster.manager(), create)?;
+    Ok((parts.try_into().unwrap(), reader))
+}
+
+#[test]
+fn recovery_guide_restores_a_backup() -> Result<()> {
+    let ([backup, _, restore, ..], mut reader) = recovery()?;
     let survivor = reader.cluster.container(reader.cluster.host("host4")?, "web")?;
-    reader.follow(backup)?;
+    reader.follow(&backup)?;
+    (0..3).try_for_each(|_| reader.lose(0))?;
+    let mut fresh = Host::new(&reader.cluster.lan, reader.dir.path(), "host5")?;
+    fresh.start()?;
+    reader.import_nginx(&fresh)?;
+    reader.cluster.hosts.push(fresh);
+    reader.follow(&restore)?;
+    ensure!(reader.cluster.host("host4")?.containers()?.contains(&survivor));
+    Ok(())
+}
+
+#[test]
+fn recovery_guide_restores_the_swarm() -> Result<()> {
+    let ([_, lost_quorum, _, backup, restore], mut reader) = recovery()?;
+    let survivor = reader.cluster.container(reader.cluster.host("host4")?, "web")?;
+    reader.follow(&backup)?;
     reader.cluster.wait_managers(3)?;
 
     reader.lose(2)?;
     reader.lose(1)?;
     reader.cluster.manager().says(&["service", "scale", "web=4"], &["leader"])?;
-    reader.follow(lost_quorum)?;
+    reader.follow(&lost_quorum)?;
     reader.cluster.wait_running("web", 4)?;
     reader.enter("$ rnctl service create --name later --mode global nginx", &[])?;
 
@@ -184,7 +205,7 @@ fn recovery_guide_restores_the_swarm() -> Result<()> {
     replacement.start()?;
     reader.import_nginx(&replacement)?;
     reader.cluster.hosts.insert(0, replacement);
-    reader.follow(restore)?;
+    reader.follow(&restore)?;
 
     for host in &reader.cluster.hosts {
         ensure!(host.exec(&reader.cluster.container(host, "web")?, &["cat", "/run/secrets/key"])? == "hush");

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod any_node;
+mod backup;
 mod clocks;
 mod external_ca;
 mod identity;

@@ -19,8 +19,7 @@ use certs::{
 use proto::{
     error::ApiError,
     model::{
-        self, Availability, Cluster, ConditionCode, Level, Node, NodeId, NodeKey, NodeSpec, NodeStatus,
-        Role, Timestamp,
+        self, Availability, Cluster, ConditionCode, Level, Node, NodeId, NodeKey, NodeSpec, Role, Timestamp,
     },
     pb::{self, ca_server},
 };
@@ -261,7 +260,7 @@ fn chained(leaf: String, ca: &model::RootCa) -> String {
 
 /// Has a certificate signed by an external CA, if the swarm has one for its root, else by the managers' key. `own`
 /// authenticates this manager.
-async fn sign(
+pub(crate) async fn sign(
     cluster: &Cluster,
     own: &Identity,
     csr_pem: &str,
@@ -280,7 +279,7 @@ async fn sign(
 }
 
 /// Signs a certificate with the managers' key.
-fn issue(
+pub(crate) fn issue(
     cluster: &Cluster,
     csr_pem: &str,
     subject: &Subject,
@@ -308,7 +307,7 @@ fn availability(wire: i32) -> Availability {
     }
 }
 
-fn not_ready() -> ApiError {
+pub(crate) fn not_ready() -> ApiError {
     ApiError::unavailable("this manager does not know the swarm yet").help("try again in a second")
 }
 

@@ -48,7 +48,7 @@ pub(super) fn rewrite(disk: &Disk, node_id: &NodeId, member: Member) -> Result<u
 /// Returns the next epoch. If this manager was away, it may not know of epochs that others have begun meanwhile. So
 /// epochs follow the clock (seconds since 1970), and the latest command wins if clocks are right. If this clock is
 /// behind, the epoch is one more than `known`.
-fn next_epoch(known: u64, now: Timestamp) -> u64 {
+pub(crate) fn next_epoch(known: u64, now: Timestamp) -> u64 {
     (known + 1).max(now.0 / 1000)
 }
 

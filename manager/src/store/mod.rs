@@ -18,9 +18,10 @@ pub(crate) mod disk;
 pub mod error;
 #[cfg(test)]
 pub(crate) mod fixtures;
-mod force_new_cluster;
+pub(crate) mod force_new_cluster;
 pub(crate) mod format;
 pub(crate) mod index;
+pub(crate) mod install;
 pub mod kind;
 mod leadership;
 pub(crate) mod level;

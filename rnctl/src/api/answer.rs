@@ -72,7 +72,8 @@ impl Response {
         self.connection.host()
     }
 
-    async fn whole(mut self) -> Result<Bytes, Failure> {
+    /// Reads the body.
+    pub async fn whole(mut self) -> Result<Bytes, Failure> {
         let body = self.answer.into_body().collect().await;
         let body = body.map_err(|error| lost(&self.connection, &error))?.to_bytes();
         self.connection.release();

@@ -12,6 +12,7 @@
 
 mod access;
 mod archive;
+mod backup;
 mod buildkit;
 mod cni;
 mod connection;

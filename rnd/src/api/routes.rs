@@ -18,7 +18,7 @@ use tower::ServiceExt;
 
 use super::{
     access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutTokens},
-    archive, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info, load,
+    archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info, load,
     logs, networks, nodes, report,
     respond::Refusal,
     services, streams, swarm, system, tasks, trace, volumes, web_socket,
@@ -143,6 +143,10 @@ routes! {
     get    "/rn/facts"                      doctor::facts,                Admin;
     get    "/rn/converged"                  converged::watch,             Reader;
     post   "/rn/swarm/raise-level"          swarm::raise_level,           Admin;
+    post   "/rn/swarm/backup"               backup::take,                 Admin;
+    post   "/rn/swarm/verify-backup"        backup::verify,               Admin;
+    post   "/rn/swarm/restore"              backup::restore,              Admin;
+    post   "/rn/swarm/follow"               backup::follow,               Admin;
     get    "/rn/stats"                      containers::stats_of_many,    Reader;
     get    "/rn/log"                        report::log,                  Admin;
     get    "/rn/assignments"                report::assignments,          Admin;

@@ -7,7 +7,7 @@ use proto::error::ApiError;
 use serde::{Deserialize, Serialize};
 
 /// TCP port of the managers.
-const CONTROL_PORT: u16 = 2377;
+pub(super) const CONTROL_PORT: u16 = 2377;
 
 /// The stored parameters of `swarm init` or `swarm join`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,6 +29,12 @@ pub struct Membership {
     /// The device with the data-path address.
     #[serde(default)]
     pub data_path_device: Option<String>,
+    /// Whether this node has restored the swarm from a backup, so that other nodes may not know it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_restored: bool,
+    /// The epoch of the last manager that this node was pointed to.
+    #[serde(default)]
+    pub followed_epoch: u64,
 }
 
 impl Membership {
@@ -75,6 +81,8 @@ impl Membership {
             managers: manager.into_iter().collect(),
             advertise_device: facts.device_of(ip).map(|d| d.name.clone()),
             data_path_device: facts.device_of(data_path_addr).map(|d| d.name.clone()),
+            has_restored: false,
+            followed_epoch: 0,
         })
     }
 

@@ -113,7 +113,7 @@ impl NodeContext {
         Limits { min_cert_expiry: self.config.min_cert_expiry }
     }
 
-    fn certificates(&self) -> CertificateDir {
+    pub(super) fn certificates(&self) -> CertificateDir {
         CertificateDir::new(&self.paths.data_root)
     }
 
@@ -171,8 +171,8 @@ impl NodeContext {
         );
         let membership = match addresses {
             Ok(m) => {
-                let old = &member.membership;
-                Membership { data_path_port: old.data_path_port, managers: old.managers.clone(), ..m }
+                let Membership { data_path_port, managers, has_restored, .. } = member.membership.clone();
+                Membership { data_path_port, managers, has_restored, ..m }
             }
             Err(error) => return Err((Some(member), error)),
         };
@@ -186,7 +186,7 @@ impl NodeContext {
         started.map(Box::new).map_err(|error| (None, error))
     }
 
-    fn save_membership(&self, membership: &Membership) -> Result<(), ApiError> {
+    pub(super) fn save_membership(&self, membership: &Membership) -> Result<(), ApiError> {
         self.save(&self.paths.membership(), membership)
     }
 
@@ -346,7 +346,7 @@ impl NodeContext {
     }
 
     /// Checks that the gossip port is free, before anything is created.
-    fn check_gossip_port(&self, membership: &Membership) -> Result<(), ApiError> {
+    pub(super) fn check_gossip_port(&self, membership: &Membership) -> Result<(), ApiError> {
         let addr = self.gossip_bind(membership.advertise_addr.ip());
         match std::net::UdpSocket::bind(addr) {
             Ok(_) => Ok(()),
@@ -377,6 +377,11 @@ impl NodeContext {
             Ok(()) => self.start(membership, identity, files, start).await,
             Err(error) => Err(error),
         };
+        self.kept_if_started(started)
+    }
+
+    /// Deletes the files of a new membership that could not be started.
+    pub(super) fn kept_if_started(&self, started: Result<Member, ApiError>) -> Result<Member, ApiError> {
         if started.is_err()
             && let Err(error) = self.forget()
         {
@@ -385,7 +390,7 @@ impl NodeContext {
         started
     }
 
-    async fn start(
+    pub(super) async fn start(
         &self,
         membership: Membership,
         identity: SharedIdentity,
@@ -467,7 +472,7 @@ impl NodeContext {
     }
 
     /// The description of this node for the managers.
-    fn describe(&self, membership: &Membership) -> NodeDescription {
+    pub(super) fn describe(&self, membership: &Membership) -> NodeDescription {
         let machine = self.machine.describe(
             membership.advertise_addr.ip(),
             membership.data_path_addr,

@@ -205,6 +205,11 @@ impl LocalManager {
         if key.is_empty() { Some(None) } else { key.parse().ok().map(Some) }
     }
 
+    /// The key that opens the files on disk.
+    pub fn unlock_key(&self) -> Option<UnlockKey> {
+        self.lock().clone()
+    }
+
     /// Whether the manager's state is encrypted with exactly this key.
     pub fn is_wrapped_with(&self, key: Option<&UnlockKey>) -> bool {
         self.lock().as_ref() == key

@@ -3,10 +3,13 @@
 //! * [`state`] holds it. [`context`] makes a [`member`]: everything that runs while the node is in a swarm.
 //! * [`local_manager`]: the member's manager. [`role`]: keeps certificate and role as the managers want them.
 //! * [`manager_addresses`]: where the managers may be. [`addresses`]: this node's own.
+//! * [`backup`]: taking and restoring one. [`follow`]: how the other nodes find a restored manager.
 
 mod addresses;
+mod backup;
 mod context;
 mod events;
+mod follow;
 mod local_manager;
 mod manager_addresses;
 mod member;
@@ -29,6 +32,7 @@ use proto::{
 
 use self::state::{PendingJoin, SwarmStateCell};
 pub use self::{
+    backup::RestoreOptions,
     context::NodeContext,
     member::Member,
     state::{Change, SwarmState},
@@ -298,14 +302,21 @@ impl Swarm {
         let _ = self.state.change(Change::Resuming, may, resume).await;
     }
 
-    /// Restarts the member when the machine's addresses change. For containers this is like a restart of the daemon.
+    /// Restarts the member when the machine's addresses change, or its managers were restored. For containers this is like
+    /// a restart of the daemon.
     pub async fn follow_addresses(self) {
+        let mut assigned = self.context.engine.assigned();
         loop {
             tokio::time::sleep(ADDRESS_INTERVAL).await;
+            self.with_member(Member::summon).await;
+            self.heed_summons().await;
+            let before = std::mem::replace(&mut assigned, self.context.engine.assigned());
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };
-            if tokio::task::spawn_blocking(move || here.moved()).await.ok().flatten().is_none() {
-                continue;
-            }
+            let change = match tokio::task::spawn_blocking(move || here.moved()).await.ok().flatten() {
+                Some(_) => Change::Moving,
+                None if self.is_set_back(&before, &assigned).await => Change::Following,
+                None => continue,
+            };
             let context = self.context.clone();
             let restart = async move |state| match state {
                 SwarmState::Active(member) => {
@@ -316,7 +327,9 @@ impl Swarm {
                 other => (other, Ok(())),
             };
             // Fails while another change is in progress; tried again in a second.
-            let _ = self.state.change(Change::Moving, |_| Ok(()), restart).await;
+            if self.state.change(change, |_| Ok(()), restart).await.is_err() {
+                assigned = before;
+            }
         }
     }
 
@@ -380,6 +393,17 @@ async fn try_again(context: &NodeContext, pending: PendingJoin) -> SwarmState {
             tracing::error!(%error, "the managers accepted this node, but it cannot join the swarm");
             SwarmState::Failed(error)
         }
+    }
+}
+
+/// The member, or why there is none.
+fn member_of(state: &SwarmState) -> Result<&Member, ApiError> {
+    match state {
+        SwarmState::Active(member) => Ok(member),
+        SwarmState::Inactive => Err(not_a_member()),
+        SwarmState::Pending(join) => Err(join.refusal()),
+        SwarmState::Failed(error) => Err(error.clone()),
+        SwarmState::Changing(change) => Err(change.refusal()),
     }
 }
 

@@ -339,7 +339,8 @@ pub(super) async fn unlock_key(
     Err(last)
 }
 
-async fn ask(manager: SocketAddr, identity: &SharedIdentity) -> Result<Identity, ApiError> {
+/// Has this manager renew the node's certificate.
+pub(super) async fn ask(manager: SocketAddr, identity: &SharedIdentity) -> Result<Identity, ApiError> {
     let channel = Connector::member(identity.clone()).connect(Target::manager(manager)).await?;
     join::renew(channel, &identity.current()).await
 }

@@ -70,6 +70,10 @@ pub enum Change {
     Unlocking,
     /// `swarm init --force-new-cluster`.
     StartingOver,
+    /// `swarm restore`.
+    Restoring,
+    /// `swarm follow`, or a summons.
+    Following,
     /// The machine's addresses have changed.
     Moving,
     /// Another attempt to resume the stored membership.
@@ -86,6 +90,8 @@ impl fmt::Display for Change {
             Change::Leaving => "this node is leaving its swarm",
             Change::Unlocking => "this node is being unlocked",
             Change::StartingOver => "this node is starting a new swarm from its state",
+            Change::Restoring => "this node is restoring a swarm from a backup",
+            Change::Following => "this node is changing to another manager",
             Change::Moving => "this node is changing to its new addresses",
             Change::Resuming => "this node is reconnecting to its swarm",
             Change::Stopping => "the daemon is stopping",
@@ -102,7 +108,7 @@ impl Change {
 
     /// Whether the node is a member before and after the change.
     pub fn is_passing(self) -> bool {
-        matches!(self, Change::StartingOver | Change::Moving | Change::Resuming)
+        matches!(self, Change::StartingOver | Change::Following | Change::Moving | Change::Resuming)
     }
 }
 

@@ -58,6 +58,7 @@ pub(super) enum Command {
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
     TellProber(NodeId, serde_json::Value),
     Prober(mpsc::Sender<(NodeId, serde_json::Value)>),
+    Summon(Vec<SocketAddr>, Vec<u8>),
     LeaveCluster(oneshot::Sender<()>),
     Shutdown,
 }
@@ -67,7 +68,7 @@ pub(super) struct Actor {
     commands: mpsc::UnboundedReceiver<Command>,
     direct: mpsc::Receiver<DirectMessage>,
     keys: watch::Receiver<KeyRing>,
-    mux: Arc<Mux>,
+    pub(super) mux: Arc<Mux>,
     /// Notified by chitchat when a record changes.
     record_changed: Arc<Notify>,
     cluster: ChitchatInstance,
@@ -283,6 +284,11 @@ impl Actor {
                 }
             }
             Command::Prober(inbox) => self.prober = Some(inbox),
+            Command::Summon(nodes, summons) => {
+                for node in nodes {
+                    self.mux.summon(node, &summons).await;
+                }
+            }
             Command::LeaveCluster(done) => {
                 self.announce_departure().await;
                 let _ = done.send(());

@@ -55,6 +55,7 @@ pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
 
 use actor::{Actor, Command};
+use transport::LastSummons;
 
 /// Pause before a task that has panicked continues. Without gossip the node would keep its last view for ever.
 const RESTART: Duration = Duration::from_millis(100);
@@ -152,6 +153,7 @@ pub struct Gossip {
     commands: mpsc::UnboundedSender<Command>,
     view: watch::Receiver<Arc<PeerView>>,
     local: SocketAddr,
+    summons: LastSummons,
     task: Arc<std::sync::Mutex<Option<JoinHandle<()>>>>,
 }
 
@@ -171,8 +173,9 @@ impl Gossip {
     ) -> Result<Self, GossipError> {
         let (commands, rx) = mpsc::unbounded_channel();
         let (actor, view, local) = Actor::start(config, wire, keys, rx).await?;
+        let summons = actor.mux.summons.clone();
         let task = tokio::spawn(actor.run());
-        Ok(Self { commands, view, local, task: Arc::new(std::sync::Mutex::new(Some(task))) })
+        Ok(Self { commands, view, local, summons, task: Arc::new(std::sync::Mutex::new(Some(task))) })
     }
 
     /// Gossip without other nodes, for containers outside a swarm.
@@ -180,7 +183,7 @@ impl Gossip {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());
         let local = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { commands, view, local, task: Arc::default() }
+        Self { commands, view, local, summons: Arc::default(), task: Arc::default() }
     }
 
     fn send(&self, command: Command) {
@@ -266,6 +269,16 @@ impl Gossip {
     /// Sets where such messages from other nodes go.
     pub fn set_prober(&self, inbox: mpsc::Sender<(NodeId, serde_json::Value)>) {
         self.send(Command::Prober(inbox));
+    }
+
+    /// Sends a restored manager's summons to these nodes, in clear: they may have other keys.
+    pub fn summon(&self, nodes: Vec<SocketAddr>, summons: Vec<u8>) {
+        self.send(Command::Summon(nodes, summons));
+    }
+
+    /// The latest summons since the last call. Anybody may have sent it.
+    pub fn take_summons(&self) -> Option<Vec<u8>> {
+        self.summons.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
 
     /// Leaves the cluster for good, then ends. Takes at most a second.

@@ -32,6 +32,12 @@ use super::{
 /// Messages buffered per chitchat instance. When full, they are dropped, which gossip tolerates.
 const QUEUE: usize = 256;
 
+/// Begins a summons, which is not encrypted. No version of the encrypted datagrams is 0, so earlier releases drop it.
+const SUMMONS: &[u8] = b"\0rn summons\n";
+
+/// The latest summons that nobody has taken yet.
+pub(super) type LastSummons = Arc<Mutex<Option<Vec<u8>>>>;
+
 /// A message for the node itself rather than for a chitchat instance.
 #[derive(Debug)]
 pub(super) struct DirectMessage {
@@ -55,6 +61,7 @@ pub(super) struct Mux {
     channels: Arc<Channels>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     last_heard: Arc<Mutex<LastHeard>>,
+    pub(super) summons: LastSummons,
     // Dropped last: the reading task is then the only one that still has the socket.
     _reader: ReaderTask,
 }
@@ -80,6 +87,7 @@ impl Mux {
         let channels = Arc::new(Channels::default());
         let dropped = Arc::new(Mutex::default());
         let last_heard = Arc::new(Mutex::default());
+        let summons = LastSummons::default();
         let reader = Reader {
             socket: socket.clone(),
             opener: DatagramOpener::new(node.clone()),
@@ -88,6 +96,7 @@ impl Mux {
             direct,
             dropped: Arc::clone(&dropped),
             last_heard: Arc::clone(&last_heard),
+            summons: summons.clone(),
         };
         let mux = Self {
             encoder: AsyncMutex::new(socket.serialiser()),
@@ -97,6 +106,7 @@ impl Mux {
             channels,
             dropped,
             last_heard,
+            summons,
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
         (Arc::new(mux), direct_rx)
@@ -133,6 +143,13 @@ impl Mux {
         sent
     }
 
+    /// Sends a summons. Errors are ignored, since it is repeated.
+    pub(super) async fn summon(&self, to: SocketAddr, summons: &[u8]) {
+        if let Err(error) = self.socket.send_to(&[SUMMONS, summons].concat(), to).await {
+            tracing::debug!(%error, %to, "cannot send a summons");
+        }
+    }
+
     /// A transport for chitchat on one channel.
     pub(super) fn transport(self: &Arc<Self>, channel: Channel) -> ChannelTransport {
         ChannelTransport { mux: self.clone(), channel }
@@ -148,6 +165,7 @@ struct Reader {
     direct: mpsc::Sender<DirectMessage>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     last_heard: Arc<Mutex<LastHeard>>,
+    summons: LastSummons,
 }
 
 impl Reader {
@@ -171,6 +189,10 @@ impl Reader {
                     continue;
                 }
             };
+            if let Some(summons) = buffer[..n].strip_prefix(SUMMONS) {
+                *self.summons.lock().unwrap_or_else(PoisonError::into_inner) = Some(summons.to_vec());
+                continue;
+            }
             let received = {
                 let keys = self.keys.borrow();
                 self.opener.open(&keys, &mut buffer[..n], Instant::now())

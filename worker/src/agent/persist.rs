@@ -134,6 +134,18 @@ impl WorkerDir {
         self.save(SESSION, &session.encode_to_vec())
     }
 
+    /// Prepares the next start for managers whose state may be from a backup. The known managers are forgotten, so that only
+    /// the given ones are tried. So are ended tasks: the backup may have them as running, and their end must be reported again.
+    pub fn forget_managers(&self) -> Result<(), PersistError> {
+        if let Some(mut assigned) = self.assigned()? {
+            assigned.tasks.retain(|_, task| !task.status.state.is_terminal());
+            self.save_assigned(&assigned)?;
+            self.sync_assigned()?;
+        }
+        let Some(session) = self.session()? else { return Ok(()) };
+        self.save_session(&pb::SessionMessage { managers: Vec::new(), ..session })
+    }
+
     fn save(&self, name: &str, bytes: &[u8]) -> Result<(), PersistError> {
         let path = self.dir.join(name);
         durable::save(&path, bytes, PRIVATE).map_err(|source| PersistError::Io {

@@ -1,5 +1,6 @@
 //! The swarm: its settings, root CA and join tokens.
 
+pub mod backup;
 pub mod membership;
 
 use std::collections::BTreeMap;

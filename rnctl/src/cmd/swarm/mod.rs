@@ -1,7 +1,11 @@
 //! `swarm`.
 
+mod backup;
 mod ca;
+mod passphrase;
+mod restore;
 mod settings;
+mod typed;
 
 use std::path::PathBuf;
 
@@ -44,6 +48,12 @@ pub enum Command {
     Unlock,
     /// Show or replace the key that unlocks managers
     UnlockKey(UnlockKeyArgs),
+    /// Write the swarm's state, with its keys and secrets, to a file
+    Backup(backup::Args),
+    /// Make this machine the only manager of the swarm in a backup
+    Restore(restore::Args),
+    /// Point this node to a restored manager, and keep its tasks
+    Follow(restore::FollowArgs),
 }
 
 /// Whether a node gets tasks.
@@ -211,6 +221,9 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Ca(args) => ca::run(rn, args).await,
         Command::Unlock => unlock(rn).await,
         Command::UnlockKey(args) => unlock_key(rn, args).await,
+        Command::Backup(args) => backup::run(rn, args).await,
+        Command::Restore(args) => restore::run(rn, args).await,
+        Command::Follow(args) => restore::follow(rn, args).await,
     }
 }
 
@@ -357,27 +370,9 @@ async fn unlock(rn: &Client) -> Result<(), Failure> {
         "locked" => {}
         _ => return Err(Failure::local("Error: swarm is not locked")),
     }
-    let key = read_key().map_err(|e| Failure::local(format!("cannot read the key: {e}")))?;
+    let key = typed::hidden_line("Enter unlock key: ")
+        .map_err(|e| Failure::local(format!("cannot read the key: {e}")))?;
     rn.post(&["swarm", "unlock"]).body(&UnlockKey { unlock_key: key.trim().to_owned() }).done().await
-}
-
-/// Reads the key from the terminal without showing it, or from standard input.
-fn read_key() -> std::io::Result<String> {
-    use std::io::{IsTerminal, stdin};
-    let mut key = String::new();
-    if !stdin().is_terminal() {
-        stdin().read_line(&mut key)?;
-        return Ok(key);
-    }
-    output::bytes(true, b"Enter unlock key: ");
-    let before = nix::sys::termios::tcgetattr(stdin())?;
-    let mut quiet = before.clone();
-    quiet.local_flags.remove(nix::sys::termios::LocalFlags::ECHO);
-    nix::sys::termios::tcsetattr(stdin(), nix::sys::termios::SetArg::TCSANOW, &quiet)?;
-    let read = stdin().read_line(&mut key);
-    nix::sys::termios::tcsetattr(stdin(), nix::sys::termios::SetArg::TCSANOW, &before)?;
-    output::bytes(true, b"\n");
-    read.map(|_| key)
 }
 
 /// The key that unlocks managers; empty if autolock is off.
