@@ -163,6 +163,11 @@ impl Host {
         format!("unix://{}", self.dir.join("rn.sock").display())
     }
 
+    /// The same for the read-only socket.
+    pub fn read_only_socket(&self) -> String {
+        format!("unix://{}", self.exec_root().join("rn-ro.sock").display())
+    }
+
     /// The daemon's pid.
     pub fn pid(&self) -> Option<i32> {
         self.daemon.as_ref().and_then(|child| i32::try_from(child.id()).ok())

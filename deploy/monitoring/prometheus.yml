@@ -8,7 +8,7 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: rn
     dockerswarm_sd_configs:
-      - host: unix:///run/rn/rn.sock
+      - host: unix:///run/rn/rn-ro.sock
         role: nodes
         port: 9323
     relabel_configs:

@@ -207,7 +207,8 @@ inside() {
     mount --bind "$work/run" /run
     export DOCKER_HOST=unix:///run/docker.sock HOME=$work/home
     case $at in
-        rnd) "$bin/rnd" --data-root "$work/data" --exec-root "$work/exec" -H unix:///run/docker.sock >"$cache/rnd-$suite.log" 2>&1 & ;;
+        rnd) export READ_ONLY_SOCKET=$work/exec/rn-ro.sock
+            "$bin/rnd" --data-root "$work/data" --exec-root "$work/exec" -H unix:///run/docker.sock >"$cache/rnd-$suite.log" 2>&1 & ;;
         dockerd) start_dockerd "$work" "$DOCKER_HOST" >"$cache/dockerd-$suite.log" 2>&1 & ;;
     esac
     daemon=$!

@@ -48,6 +48,13 @@ stack_serves_traefik_nginx_and_postgresql() {
     docker stack rm --detach=false shop
 }
 
+traefik_routes_by_the_read_only_socket() {
+    SOCKET=$READ_ONLY_SOCKET PASSWORD=sesame docker stack deploy --resolve-image never -c stack.yml shop
+    await page_has 8080 'nginx at the shop'
+    [[ $(docker -H "unix://$READ_ONLY_SOCKET" service rm shop_web 2>&1) == *read-only* ]]
+    docker stack rm --detach=false shop
+}
+
 compose_runs_a_project_and_keeps_it() {
     docker-compose up --wait
     page_has 8081 'built for the shop'
@@ -79,7 +86,7 @@ ansible_finds_nothing_to_change_the_second_time() {
 docker import -c 'ENV PATH=/usr/lib/postgresql/current/bin:/usr/sbin:/usr/bin:/bin' "$dir/debian.tar" debian >&2
 docker swarm init --advertise-addr 192.0.2.1 >&2
 [ $# -gt 0 ] || set -- stack_serves_traefik_nginx_and_postgresql compose_runs_a_project_and_keeps_it \
-    ansible_finds_nothing_to_change_the_second_time
+    ansible_finds_nothing_to_change_the_second_time ${READ_ONLY_SOCKET:+traefik_routes_by_the_read_only_socket}
 for test in "$@"; do
     # Not as the condition of an `if`, where `set -e` has no effect.
     (set -ex; "$test") >&2 </dev/null

@@ -11,7 +11,7 @@ services:
       - --global.checknewversion=false
     ports: ["8080:80"]
     networks: [front]
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
+    volumes: ["${SOCKET:-/var/run/docker.sock}:/var/run/docker.sock:ro"]
     deploy:
       mode: global
       placement: {constraints: [node.role == manager]}

@@ -69,8 +69,9 @@ fn next(task: &Task, assigned: &Assigned, now: TaskState, fails: bool) -> Option
         Running => task.job.then_some(Complete),
         Assigned => Some(Accepted),
         Accepted => Some(Preparing),
-        Preparing => secrets::have_arrived(task, assigned).then_some(Ready),
-        Ready => Some(Starting),
+        // A successor only gets its image.
+        Preparing => (task.is_successor() || secrets::have_arrived(task, assigned)).then_some(Ready),
+        Ready => secrets::have_arrived(task, assigned).then_some(Starting),
         _ => Some(Running),
     }
 }
@@ -191,6 +192,7 @@ impl Supervisor {
         now: &Assigned,
     ) -> Option<Vec<EndpointRecord>> {
         let state = match state {
+            _ if task.is_successor() => return None,
             TaskState::Ready | TaskState::Starting => EndpointState::Starting,
             TaskState::Running => EndpointState::Ready,
             _ => return None,
@@ -203,8 +205,11 @@ impl Supervisor {
     }
 
     fn report(&self, task: &Task, state: TaskState) {
-        if state == TaskState::Ready && !task.spec.container.secrets.is_empty() {
+        if state == TaskState::Starting && !task.spec.container.secrets.is_empty() {
             self.trace.count("tasks that got their secrets", 1);
+        }
+        if state == TaskState::Ready && task.is_successor() {
+            self.trace.count("images fetched before the old task stopped", 1);
         }
         if state > TaskState::Assigned {
             let err = if state == TaskState::Failed { "exit 1" } else { "" };

@@ -15,6 +15,7 @@ use proto::model::{
 use crate::{
     digests::Digests,
     effects::{self, Effects},
+    placement::Placements,
     users::{LedgerEntries, NUMBER, Told},
 };
 
@@ -50,6 +51,7 @@ pub struct Invariants {
     /// For each node, the latest revision at which it was seen, and whether it was down.
     nodes: BTreeMap<NodeId, (u64, bool)>,
     effects: Effects,
+    placements: Placements,
     digests: Digests,
     /// Number of states checked.
     pub looked: u64,
@@ -109,6 +111,7 @@ impl Invariants {
         self.given_up(state, around)?;
         kept(state, book)?;
         self.effects.look(state, book)?;
+        self.placements.look(state)?;
         Ok(digest)
     }
 
@@ -243,7 +246,8 @@ fn owners(state: &State) -> Result<(), Broken> {
         if let Some(ingress) = &ingress {
             endpoint(ingress, &allocation.ingress_addrs, owner())?;
         }
-        let placed = task.status.state >= TaskState::Assigned;
+        // A successor takes its ports when its predecessor has given them up.
+        let placed = task.status.state >= TaskState::Assigned && !task.is_successor();
         let Some(node) = task.node_id.as_ref().filter(|_| placed) else { continue };
         for port in allocation.ports.iter().filter(|p| p.mode == PublishMode::Host && p.published != 0) {
             host.take((node.clone(), port.protocol, port.published), owner())?;
@@ -284,7 +288,11 @@ pub fn complete(state: &State, book: &LedgerEntries) -> Result<(), Broken> {
     effects::none_refused(state, book)
 }
 
-fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Broken> {
+/// Checks that a state has an acknowledged change.
+///
+/// # Errors
+/// It is lost.
+pub fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Broken> {
     let lost = |what: &str| {
         let Told { kind, name, version, number, .. } = told;
         let now = state.revision.0;

@@ -9,6 +9,7 @@
 //! Each seed runs in its own process, so that no state carries over.
 
 mod agent;
+mod backups;
 mod clock_and_random;
 mod digests;
 mod disk;
@@ -19,6 +20,7 @@ mod host;
 mod invariants;
 mod many;
 mod net;
+mod placement;
 mod processes;
 mod secrets;
 mod tcp;

@@ -18,17 +18,21 @@ use manager::{
     run::{Environment, Manager, ManagerConfig, Start},
     store::database::{Database, OpenDatabase},
 };
-use proto::{model::NodeDescription, pb};
+use proto::{
+    model::{Grants, NodeDescription},
+    pb,
+};
 use tokio::sync::{mpsc, watch};
 use worker::{agent::Agent, agent::AgentConfig, agent::Progress, agent::WorkerDir};
 
 use crate::{
     agent::{self, Containers, NoLogs, Supervisor},
+    backups,
     disk::Disk,
     endpoints::Ends,
     host::{Shown, ShownWorker, Window},
     net::{self, Lines, Net},
-    udp,
+    placement, udp,
     users::{self, Ledger, Op},
 };
 
@@ -129,9 +133,10 @@ async fn manage(
         None => anyhow::bail!("this host has neither a seat nor a way to one"),
     };
     let addr = net::addr(host);
+    let identity = files.load()?.context("an identity")?;
     let config = ManagerConfig {
         dir: dir.join("raft"),
-        identity: SharedIdentity::new(files.load()?.context("an identity")?),
+        identity: SharedIdentity::new(identity.clone()),
         listen_addr: addr,
         advertise_addr: addr,
         loops: LoopSettings::default(),
@@ -152,7 +157,11 @@ async fn manage(
             biased;
             error = manager.failed() => return Err(error.into()),
             Some(op) = ops.recv() => {
-                tokio::spawn(users::ask(op, gate.clone(), ledger.clone()));
+                let (gate, ledger) = (gate.clone(), ledger.clone());
+                match op {
+                    Op::Backup => tokio::spawn(backups::take(manager.store().clone(), gate, identity.clone(), ledger)),
+                    op => tokio::spawn(users::ask(op, gate, ledger)),
+                };
             }
         }
     }
@@ -197,6 +206,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         memory_bytes: 8 << 30,
         advertise_addr: Some(net::addr(host).ip()),
         underlay_mtu: 1500,
+        grants: Grants { privileged: placement::is_permissive(host), devices: Vec::new() },
         ..NodeDescription::default()
     };
     let (node, cluster) = (identity.node_id().clone(), identity.cluster_id().clone());

@@ -10,7 +10,7 @@ use manager::api::forward::LeaderProxy;
 use node::managers::{AttachmentRequest, Attachments};
 use proto::{
     error::{ApiError, Kind},
-    model::{ContainerId, EndpointSettings, NetworkSpec},
+    model::{ContainerId, EndpointSettings, FOLLOW_VOLUMES, NetworkSpec, UpdateConfig, UpdateOrder},
     pb::{self, control_client::ControlClient, service_mode::Mode},
 };
 use tokio::time::timeout;
@@ -21,6 +21,8 @@ use crate::{secrets, trace::Trace};
 pub const NUMBER: &str = "number";
 /// How long a user waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// Between the requests of a sequence: long enough for tasks to start.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// A request.
 #[derive(Debug, Clone)]
@@ -45,6 +47,8 @@ pub enum Op {
         ports: Vec<(u32, bool)>,
         /// Its secrets.
         secrets: Vec<String>,
+        /// What is special about it.
+        quirk: Option<Quirk>,
     },
     /// Update a service and label it with this number.
     Update {
@@ -57,6 +61,12 @@ pub enum Op {
     },
     /// Remove the service with this name.
     Remove(String),
+    /// Rebalance the service with this name.
+    Rebalance(String),
+    /// Several requests, with a pause after each.
+    Sequence(Vec<Op>),
+    /// Take a backup.
+    Backup,
     /// Drain a node, or make it active again.
     Drain(String, bool),
     /// Promote or demote a node.
@@ -68,6 +78,35 @@ pub enum Op {
     Run(String),
     /// Leave the swarm. This goes to a host with an agent, too.
     Leave,
+}
+
+/// Something that changes where and how a service's tasks are replaced.
+#[derive(Debug, Clone, Copy)]
+pub enum Quirk {
+    /// A new task runs before the old one stops.
+    StartsFirst,
+    /// Its tasks stay with their volume.
+    FollowsVolume,
+    /// Its tasks are privileged.
+    Privileged,
+}
+
+impl Quirk {
+    fn apply(self, spec: &mut pb::ServiceSpec) {
+        let container = spec.task.get_or_insert_default().container.get_or_insert_default();
+        match self {
+            Self::StartsFirst => {
+                spec.update =
+                    Some(UpdateConfig { order: UpdateOrder::StartFirst, ..Default::default() }.into());
+            }
+            Self::FollowsVolume => {
+                let (kind, source, target) = ("volume".into(), spec.name.clone(), "/data".into());
+                container.mounts.push(pb::Mount { kind, source, target, ..Default::default() });
+                spec.labels.insert(FOLLOW_VOLUMES.into(), "true".into());
+            }
+            Self::Privileged => container.machine.get_or_insert_default().privileged = true,
+        }
+    }
 }
 
 /// What an update changes.
@@ -146,6 +185,9 @@ impl Ledger {
             Op::Update { name, number, .. } => (name.clone(), Some(*number)),
             Op::Remove(_)
             | Op::RemoveSecret(_)
+            | Op::Rebalance(_)
+            | Op::Sequence(_)
+            | Op::Backup
             | Op::Drain(..)
             | Op::Role(_)
             | Op::Forget(_)
@@ -215,6 +257,13 @@ fn service(
 
 /// Sends a request and records the answer.
 pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
+    if let Op::Sequence(ops) = op {
+        for op in ops {
+            Box::pin(ask(op, gate.clone(), ledger.clone())).await;
+            tokio::time::sleep(PAUSE).await;
+        }
+        return;
+    }
     if let Op::Remove(name) | Op::RemoveSecret(name) = &op {
         ledger.book().removing.insert(name.clone());
     }
@@ -273,8 +322,12 @@ async fn carry_out(
             ledger.1.line(format_args!("acknowledged removal of {name}"));
             ledger.1.count("secrets removed", 1);
         }
-        Op::Service { name, job, replicas, networks, ports, secrets } => {
-            let spec = Some(service(name, mode(*job, *replicas), networks, ports, secrets));
+        Op::Service { name, job, replicas, networks, ports, secrets, quirk } => {
+            let mut spec = service(name, mode(*job, *replicas), networks, ports, secrets);
+            if let Some(quirk) = quirk {
+                quirk.apply(&mut spec);
+            }
+            let spec = Some(spec);
             let made = control.create_service(pb::CreateServiceRequest { spec }).await?.into_inner();
             let version = version(made.meta.as_ref());
             ledger.tell("service", name, made.id, version, None);
@@ -310,6 +363,11 @@ async fn carry_out(
             ledger.1.line(format_args!("acknowledged removal of {name}"));
             ledger.1.count("writes acknowledged", 1);
         }
+        Op::Rebalance(name) => {
+            let reply =
+                control.rebalance_service(pb::RebalanceRequest { key: name.clone(), dry_run: false }).await?;
+            reply.get_ref().moves.iter().for_each(|_| ledger.1.count("tasks evicted by a rebalance", 1));
+        }
         Op::Drain(node, drain) => {
             let known = control.get_node(pb::GetRequest { key: node.clone() }).await?.into_inner();
             let Some(mut spec) = known.spec else { return Ok(()) };
@@ -328,7 +386,9 @@ async fn carry_out(
             control.remove_node(pb::RemoveRequest { key: node.clone(), force: true }).await?;
             ledger.1.count("writes acknowledged", 1);
         }
-        Op::Run(_) | Op::Leave => return Err(ApiError::unsupported("this is a request to a worker")),
+        Op::Run(_) | Op::Leave | Op::Backup | Op::Sequence(_) => {
+            return Err(ApiError::unsupported("this is no call of the managers' API"));
+        }
     }
     Ok(())
 }

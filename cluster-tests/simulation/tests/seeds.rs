@@ -30,6 +30,9 @@ fn ten_seeds_keep_the_rules() {
         "worker removed",
         "datagrams delivered",
         "views checked",
+        "backups with all changes",
+        "tasks evicted by a rebalance",
+        "images fetched before the old task stopped",
     ];
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");

@@ -27,7 +27,7 @@ impl Move {
             Ok(world.get(host, "/info")?["Swarm"]["LocalNodeState"] == state)
         };
         match self {
-            Self::Drain => manage(format!("node update --availability drain {host}")).map(drop),
+            Self::Drain => manage(format!("node drain -d {host}")).map(drop),
             Self::Activate => manage(format!("node update --availability active {host}")).map(drop),
             Self::Promote => manage(format!("node update --role manager {host}")).map(drop),
             Self::Demote => manage(format!("node update --role worker {host}")).map(drop),

@@ -1,12 +1,13 @@
 //! `make chaos`: real daemons under a random workload and random faults, judged from outside.
 //!
-//! * Pure: `plan` turns a seed into steps, with `dice`, `workload` (users' commands) and `roster` (who is in the swarm).
-//!   `ledger` has what was acknowledged.
+//! * Pure: `plan` turns a seed into steps, with `dice`, `workload` and `chores` (users' commands) and `roster` (who is in
+//!   the swarm). `ledger` has what was acknowledged.
 //! * `run` carries the steps out in a `world` of five hosts, each with a `disk`: commands, `membership`, `fault`s.
 //! * `judges` compare a `survey` with ledger and roster, and send packets. `evidence` is what is kept of a failure.
 //!
 //! A seed determines the steps but not their timing, so a failure may need several runs to show again.
 
+mod chores;
 mod dice;
 mod disk;
 mod evidence;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{
+    chores::Chores,
     dice::Dice,
     fault::{Blow, Damage, Outage, Process},
     membership::Move,
@@ -21,6 +22,10 @@ const PAUSES: [u64; 6] = [100, 300, 1000, 2000, 4000, 9000];
 pub(super) enum Step {
     Change(Change),
     Move(HostId, Move),
+    /// A backup that this manager hands out has to be intact.
+    BackUp(HostId),
+    /// A command that the host's read-only socket has to refuse.
+    Overreach(HostId, String),
     Strike(HostId, Blow),
     Begin(HostId, Outage),
     End(HostId, Outage),
@@ -34,6 +39,8 @@ impl fmt::Display for Step {
         match self {
             Self::Change(Change { host, line, .. }) => write!(f, "{host}: rnctl {line}"),
             Self::Move(host, what) => write!(f, "{host}: {what:?}"),
+            Self::BackUp(host) => write!(f, "{host}: rnctl swarm backup"),
+            Self::Overreach(host, line) => write!(f, "{host}, read-only: rnctl {line}"),
             Self::Strike(host, blow) => write!(f, "{host}: {blow:?}"),
             Self::Begin(host, outage) => write!(f, "{host}: begin {outage}"),
             Self::End(host, outage) => write!(f, "{host}: end {outage}"),
@@ -59,6 +66,7 @@ impl Plan {
         let mut planner = Planner {
             dice: Dice::new(seed),
             workload: Workload::default(),
+            chores: Chores::new(seed),
             roster: Roster::default(),
             outages: BTreeMap::new(),
             steps: Vec::new(),
@@ -81,6 +89,7 @@ impl fmt::Display for Plan {
 struct Planner {
     dice: Dice,
     workload: Workload,
+    chores: Chores,
     roster: Roster,
     /// The outages that end in this round.
     outages: BTreeMap<HostId, Outage>,
@@ -89,6 +98,7 @@ struct Planner {
 
 impl Planner {
     fn round(&mut self) {
+        self.steps.extend(self.spared().map(|host| Step::Move(host, Move::Drain)));
         // Once at most: a change of seats may have to wait for the round's end, and the next one builds on it.
         let reseat_at = self.dice.below(ROUND * 3 / 2);
         for k in 0..ROUND {
@@ -96,9 +106,17 @@ impl Planner {
                 self.reseat();
             }
             while self.choose().is_none() {}
+            self.steps.extend(self.chores.next(self.reaches(), self.workload.replicated_services()));
         }
         while self.end_outage().is_some() {}
-        self.steps.push(Step::Judge(self.roster.clone()));
+        self.steps.extend(self.spared().map(|host| Step::Move(host, Move::Activate)));
+        let drained = self.roster.drained.filter(|_| self.spared().is_none());
+        self.steps.push(Step::Judge(Roster { drained, ..self.roster.clone() }));
+    }
+
+    /// The drained host, if it has to be active during verdicts because tasks may wait for it.
+    fn spared(&self) -> Option<HostId> {
+        self.roster.drained.filter(|_| self.chores.has_tied_tasks)
     }
 
     /// Adds a step, unless the dice ask for one that is impossible now.
@@ -113,10 +131,16 @@ impl Planner {
     }
 
     fn reach(&mut self) -> Option<Reach> {
+        self.dice.pick(self.reaches())
+    }
+
+    /// One for each manager that answers.
+    fn reaches(&self) -> Vec<Reach> {
         let answers = |host: &HostId| self.outages.get(host).is_none_or(|outage| outage.spares_the_api());
         let answering = |hosts: Vec<HostId>| hosts.into_iter().filter(answers).collect::<Vec<_>>();
         let (daemons, active) = (answering(self.roster.powered()), answering(self.roster.active()));
-        Some(Reach { manager: self.dice.pick(answering(self.roster.managers()))?, daemons, active })
+        let through = |manager| Reach { manager, daemons: daemons.clone(), active: active.clone() };
+        answering(self.roster.managers()).into_iter().map(through).collect()
     }
 
     fn change(&mut self) -> Option<()> {

@@ -82,6 +82,17 @@ impl<'a> Run<'a> {
                 self.postponed.push_back((*host, *what));
                 return Ok(self.catch_up().err().map(|e| remark("postponed", e)).unwrap_or_default());
             }
+            Step::BackUp(host) => {
+                let file = self.world.cluster.hosts[host.0].dir().join("swarm.backup").display().to_string();
+                if let Err(error) = self.world.rnctl(*host, &format!("swarm backup {file}")) {
+                    return Ok(remark("failed", error));
+                }
+                return self.world.rnctl(*host, &format!("swarm restore --verify {file}"));
+            }
+            Step::Overreach(host, line) => {
+                let refusal = self.world.rnctl_as_reader(*host, line).err().context("it was allowed")?;
+                return Ok(remark("refused", refusal));
+            }
             Step::Strike(host, blow) => {
                 return Ok(blow.strike(self.world.host(*host)).unwrap_or_else(|e| remark("missed", e)));
             }

@@ -57,6 +57,7 @@ pub struct Service {
     pub revision: usize,
     pub port: Option<u16>,
     pub secret: Option<String>,
+    pub has_device: bool,
     pub vips: Addresses,
 }
 
@@ -199,6 +200,7 @@ impl Service {
             revision: revision.with_context(|| format!("no revision in {spec}"))?,
             port: spec["EndpointSpec"]["Ports"][0]["PublishedPort"].as_u64().and_then(|n| n.try_into().ok()),
             secret: container["Secrets"][0]["SecretName"].as_str().map(str::to_owned),
+            has_device: spec["Labels"]["rn.devices"].is_string(),
             vips,
         })
     }

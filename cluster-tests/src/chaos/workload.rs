@@ -72,12 +72,12 @@ pub fn secret_content(name: &str) -> String {
 }
 
 impl Reach {
-    fn change(&self, line: String, writes: impl Into<Vec<(Key, Value)>>) -> Change {
+    pub fn change(&self, line: String, writes: impl Into<Vec<(Key, Value)>>) -> Change {
         Change { host: self.manager, line, input: String::new(), writes: writes.into() }
     }
 }
 
-fn service_writes(name: &str, replicas: Value, revision: Value) -> [(Key, Value); 2] {
+pub fn service_writes(name: &str, replicas: Value, revision: Value) -> [(Key, Value); 2] {
     [(Key::Replicas(name.into()), replicas), (Key::Revision(name.into()), revision)]
 }
 
@@ -114,6 +114,10 @@ impl Workload {
         let choice =
             dice.pick(weighted.into_iter().flat_map(|(n, choice)| std::iter::repeat_n(choice, n)))?;
         choice(self, dice, reach)
+    }
+
+    pub fn replicated_services(&self) -> Vec<&str> {
+        self.services.iter().filter(|service| !service.is_global).map(|service| &*service.name).collect()
     }
 
     fn number(&mut self) -> usize {

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{
+    chores::{COPIED, DEVICE},
     disk::Disk,
     fault::Outage,
     ledger::Ledger,
@@ -48,8 +49,14 @@ impl World {
     }
 
     pub fn form_swarm(&mut self) -> Result<()> {
-        self.cluster.hosts.iter_mut().try_for_each(Host::start)?;
+        for host in &mut self.cluster.hosts {
+            host.flags.push(format!("--allow-service-device={DEVICE}"));
+            host.start()?;
+        }
         self.cluster.import()?;
+        for id in HostId::all().take(MANAGERS) {
+            self.rnctl(id, &format!("tag {IMAGE} {COPIED}"))?;
+        }
         for id in HostId::all() {
             // The default bridge comes with its first container, and stays.
             self.rnctl(id, &format!("run --rm {IMAGE} true"))?;
@@ -79,10 +86,19 @@ impl World {
 
     /// The same, with a standard input.
     pub fn rnctl_with(&self, id: HostId, line: &str, input: &str) -> Result<String> {
+        self.rnctl_at(id, &self.host(id).socket(), line, input)
+    }
+
+    /// The same, on the read-only socket.
+    pub fn rnctl_as_reader(&self, id: HostId, line: &str) -> Result<String> {
+        self.rnctl_at(id, &self.host(id).read_only_socket(), line, "")
+    }
+
+    fn rnctl_at(&self, id: HostId, socket: &str, line: &str, input: &str) -> Result<String> {
         let host = self.answering(id)?;
         let mut command = host.ns.command("timeout");
         command.arg((ANSWER * wait::patience()).as_secs().to_string()).arg(host::binary("rnctl")?);
-        command.args(["-H", &host.socket()]).args(line.split_whitespace());
+        command.args(["-H", socket]).args(line.split_whitespace());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         // If it has ended without reading, its status says why.

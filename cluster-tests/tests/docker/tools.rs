@@ -24,7 +24,7 @@ const COMPOSE: Need<'static> = Need::Tool { program: "docker-compose", package: 
 
 /// A configuration with which Prometheus discovers targets through a host's read-only socket.
 fn discovery(host: &Host) -> String {
-    let socket = format!("unix://{}", host.exec_root().join("rn-ro.sock").display());
+    let socket = host.read_only_socket();
     let sd = |kind: &str, more: &str| format!("{kind}: [{{host: \"{socket}\", refresh_interval: 1s{more}}}]");
     let swarm = |role: &str| sd("dockerswarm_sd_configs", &format!(", role: {role}"));
     let jobs = [

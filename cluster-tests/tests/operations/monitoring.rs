@@ -40,7 +40,7 @@ fn prometheus_finds_the_nodes_and_all_that_is_asked_for_is_served() -> Result<()
     }
 
     let config = fs::read_to_string(files.join("prometheus.yml"))?
-        .replace("unix:///run/rn/rn.sock", &host.socket())
+        .replace("unix:///run/rn/rn-ro.sock", &host.read_only_socket())
         .replace("scrape_interval: 15s", "scrape_interval: 1s")
         .replace("alerts.yml", &files.join("alerts.yml").to_string_lossy());
     let _prometheus = Prometheus::start(host, &config)?;

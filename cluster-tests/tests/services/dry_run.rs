@@ -105,7 +105,7 @@ fn dry_run_foretells_and_changes_nothing() -> Result<()> {
     write("", "")?;
     foretells(cluster, &deploy, 0, &["- remove service shop_web", "2 to stop"])?;
     std::fs::write(&secret, "second")?;
-    foretells(cluster, &deploy, 1, &["only updates to Labels are allowed"])?;
+    foretells(cluster, &deploy, 0, &["+ create secret", ".v2"])?;
 
     rnctl(cluster, "network create -d overlay --subnet 10.99.0.0/29 small")?;
     let _holder = cluster.hosts[cluster.leader()?].ns.enter(|| TcpListener::bind("0.0.0.0:9000"))??;

@@ -61,7 +61,7 @@ const MANAGERS: [&str; 42] = [
 ];
 
 /// The RPCs that any node may call.
-const NODES: [&str; 12] = [
+const NODES: [&str; 16] = [
     "Dispatcher/Session",
     "Dispatcher/Heartbeat",
     "Dispatcher/Assignments",
@@ -73,6 +73,10 @@ const NODES: [&str; 12] = [
     "LogBroker/Publish",
     "Tunnels/Listen",
     "Tunnels/Accept",
+    "Tunnels/ShareImages",
+    "Tunnels/FindImage",
+    "Tunnels/FetchImage",
+    "Tunnels/CheckImages",
     "Ca/IssueCertificate",
 ];
 

@@ -15,6 +15,7 @@ fn ask(host: &Host, node: Option<&str>, method: &str, path: &str) -> Result<http
 #[test]
 fn reader_sees_objects_and_logs_and_is_refused_everything_else() -> Result<()> {
     let cluster = Cluster::managed(2, 2)?;
+    cluster.import()?;
     let host = cluster.manager();
     host.rnctl(&["swarm", "update", "--autolock"])?;
     host.rnctl(&[
@@ -31,7 +32,7 @@ fn reader_sees_objects_and_logs_and_is_refused_everything_else() -> Result<()> {
         "echo up; sleep 999",
     ])?;
     cluster.wait_running("web", 2)?;
-    let socket = format!("unix://{}", host.exec_root().join("rn-ro.sock").display());
+    let socket = host.read_only_socket();
     let look = |line: &str| {
         let mut command = host.ns.command(cluster_tests::host::binary("rnctl")?);
         cluster_tests::lan::run(command.args(["-H", &socket]).args(line.split(' ')))

@@ -18,8 +18,8 @@ use tower::ServiceExt;
 
 use super::{
     access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutTokens},
-    archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info, load,
-    logs, networks, nodes, report,
+    archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info,
+    load, logs, networks, nodes, report,
     respond::Refusal,
     services, streams, swarm, system, tasks, trace, volumes, web_socket,
 };

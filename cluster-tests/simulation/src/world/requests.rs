@@ -9,7 +9,7 @@ use rand::{
 use super::World;
 use crate::{
     faults::FaultLevel,
-    users::{Change, Op},
+    users::{Change, Op, Quirk},
 };
 
 /// The objects that users have asked for, whether they were created or not.
@@ -44,12 +44,15 @@ fn port(rng: &mut StdRng) -> (u32, bool) {
 }
 
 impl World {
-    /// Sends a request to a manager, and sometimes starts a container by hand.
+    /// Sends a request to a manager, and sometimes starts a container by hand or takes a backup.
     pub(super) fn ask(&mut self) {
         let op = self.next_request();
         let n = self.rng.random_range(0..self.managers);
         self.trace.count("writes asked", 1);
         self.hosts[n].ask(op);
+        if self.rng.random_bool(0.05) {
+            self.hosts[n].ask(Op::Backup);
+        }
         if self.rng.random_bool(0.1)
             && let Some(network) = self.named.networks.choose(&mut self.rng)
         {
@@ -64,7 +67,7 @@ impl World {
         let number = named.last;
         let (service, secret) = (named.services.choose(rng).cloned(), named.secrets.choose(rng).cloned());
         // In a mild simulation, users do nothing that replaces tasks.
-        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..120 };
+        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..128 };
         match (rng.random_range(kinds), service, secret) {
             (0..18, ..) => Op::Network(add(&mut named.networks, "net", number)),
             (18..25, ..) => Op::Secret(add(&mut named.secrets, "secret", number)),
@@ -75,6 +78,9 @@ impl World {
                 networks: some(rng, &named.networks),
                 ports: (0..rng.random_range(0..3)).map(|_| port(rng)).collect(),
                 secrets: some(rng, &named.secrets),
+                quirk: [Quirk::StartsFirst, Quirk::FollowsVolume, Quirk::Privileged]
+                    .get(rng.random_range(0..5))
+                    .copied(),
             },
             (40..80, Some(name), _) => {
                 let change = match rng.random_range(0..4) {
@@ -95,9 +101,34 @@ impl World {
                 networks: some(rng, &named.networks),
                 ports: Vec::new(),
                 secrets: some(rng, &named.secrets),
+                quirk: None,
             },
             // The name stays, so that removals race with services that begin to use it.
-            (110.., _, Some(name)) => Op::RemoveSecret(name),
+            (110..120, _, Some(name)) => Op::RemoveSecret(name),
+            // A service that begins while a node is away is uneven afterwards.
+            (120.., ..) => {
+                let node = format!("host{}", rng.random_range(self.managers..self.hosts.len()));
+                let (name, quirk) = (
+                    add(&mut named.services, "svc", number),
+                    rng.random_bool(0.5).then_some(Quirk::StartsFirst),
+                );
+                let (networks, ports, secrets) = Default::default();
+                let service = Op::Service {
+                    name: name.clone(),
+                    job: false,
+                    replicas: 4,
+                    networks,
+                    ports,
+                    secrets,
+                    quirk,
+                };
+                Op::Sequence(vec![
+                    Op::Drain(node.clone(), true),
+                    service,
+                    Op::Drain(node, false),
+                    Op::Rebalance(name),
+                ])
+            }
             _ => {
                 let n = rng.random_range(self.managers..self.hosts.len());
                 Op::Drain(format!("host{n}"), rng.random_bool(0.3))

@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::Case;
 use crate::chaos::{
+    chores::{RELEASED, SENSOR},
     ledger::Key,
     roster::{HostId, Seat},
     survey::{Container, Node, Owner, Service},
@@ -87,6 +88,12 @@ fn follows(container: &Container, service: &Service) -> Result<()> {
     if let Some(secret) = &service.secret {
         let content = container.file(&format!("root/run/secrets/{secret}"))?;
         ensure!(content == secret_content(secret), "{secret} contains {content:?}");
+    }
+    let has_device = container.process.as_ref().is_some_and(|dir| dir.join(format!("root{SENSOR}")).exists());
+    ensure!(has_device == service.has_device, "it has {SENSOR}: {has_device}");
+    if service.name.starts_with(RELEASED.0) {
+        let content = container.file(&format!("root{}", RELEASED.1))?;
+        ensure!(content == service.revision.to_string(), "its config is that of release {content}");
     }
     Ok(())
 }

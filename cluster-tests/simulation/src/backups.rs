@@ -1,0 +1,28 @@
+//! Invariant 18: a backup is a state that the managers have had, with all that was acknowledged before unless it says otherwise.
+
+use anyhow::{Result, anyhow, ensure};
+use certs::Identity;
+use manager::{api::forward::LeaderProxy, backup::Backup, store::Store};
+
+use crate::{digests::Digests, invariants::there, users::Ledger};
+
+/// Takes a backup on a manager, reads the file, and checks it.
+pub async fn take(store: Store, gate: LeaderProxy, identity: Identity, ledger: Ledger) {
+    let acknowledged = ledger.book().told.len();
+    let Ok(taken) = Backup::take(&store, gate, &identity).await else { return };
+    match check(&taken, &ledger, acknowledged) {
+        Ok(()) if taken.is_current => ledger.trace().count("backups with all changes", 1),
+        Ok(()) => ledger.trace().count("backups without a leader", 1),
+        Err(error) => ledger.trace().fail(format!("a backup is wrong (invariant 18): {error}")),
+    }
+}
+
+fn check(taken: &Backup, ledger: &Ledger, acknowledged: usize) -> Result<()> {
+    let read =
+        taken.seal(None).and_then(|file| Backup::open(&*file, None)).map_err(|e| anyhow!(e.message))?;
+    let mut digests = Digests::default();
+    ensure!(digests.of(&read.state) == digests.of(&taken.state), "the file has another state");
+    let book = ledger.book();
+    let mut promised = book.told.iter().take(if read.is_current { acknowledged } else { 0 });
+    promised.try_for_each(|told| there(&read.state, told, &book)).map_err(anyhow::Error::msg)
+}
