@@ -24,8 +24,12 @@ use crate::{
     blocking, ca,
     run::ManagerError,
     store::{
-        Command, CommandError, OpenDatabase, State, apply::apply, command::Proposal,
-        force_new_cluster::next_epoch, install::install, level,
+        Command, CommandError, OpenDatabase, State,
+        apply::apply,
+        command::Proposal,
+        force_new_cluster::{fresh_second, next_epoch},
+        install::install,
+        level,
     },
 };
 
@@ -69,7 +73,7 @@ impl Backup {
             ..ca::joined(&NodeId::random(), Role::Manager, heir.availability)
         };
         // A fresh machine may not have set its clock yet.
-        let state = inherited(self, &node, Timestamp::now().max(self.taken_at))?;
+        let state = inherited(self, &node, fresh_second().await.max(self.taken_at))?;
         let (cluster, version) = (&self.cluster, auth::version(&state));
         let subject =
             Subject { node_id: node.id.clone(), role: Role::Manager, cluster_id: cluster.id.clone() };

@@ -52,6 +52,15 @@ pub(crate) fn next_epoch(known: u64, now: Timestamp) -> u64 {
     (known + 1).max(now.0 / 1000)
 }
 
+/// Waits for the next second, and returns the time. A restore knows nothing of an epoch that began a moment before it, and
+/// would get the same number.
+pub(crate) async fn fresh_second() -> Timestamp {
+    let now = Timestamp::now().0;
+    let rest = 1000 - now % 1000;
+    tokio::time::sleep(std::time::Duration::from_millis(rest)).await;
+    Timestamp(now + rest)
+}
+
 impl Store {
     /// Waits until this manager leads as the only one, then updates the state: it begins a new epoch, and the others are
     /// no longer Raft members. They keep their nodes and roles until they come back or are removed.
@@ -65,6 +74,7 @@ impl Store {
             let why = "this manager did not become the leader of its new cluster";
             return Err(ProposeError::Unavailable(why.into()).into());
         }
+        let now = fresh_second().await;
         let state = self.read_index().await?;
         let known = state.cluster.as_ref().map_or(0, |c| c.epoch);
         let members = state.nodes.values().filter(|n| n.raft_id != 0 || n.id == *self.node_id());
@@ -76,7 +86,7 @@ impl Store {
                 raft_addr: own.then_some(self.inner.addr),
             }
         });
-        let epoch = Command::BeginEpoch(next_epoch(known, Timestamp::now()));
+        let epoch = Command::BeginEpoch(next_epoch(known, now));
         for outcome in self.propose(std::iter::once(epoch).chain(commands).collect()).await? {
             outcome?;
         }
