@@ -20,6 +20,8 @@ use tokio::{io::AsyncWriteExt, process::Command};
 
 use crate::{ContainerFile, ContainerState, Result, RuntimeError};
 
+const SEAL_TRIES: usize = 20;
+
 /// A sealed in-memory copy of `rn-shim`, made when the daemon starts and used for all shims.
 ///
 /// It is sealed because root in a container can reach the program that enters the container (`/proc/self/exe`). If root
@@ -46,7 +48,9 @@ impl ShimBinary {
                 | SealFlag::F_SEAL_GROW
                 | SealFlag::F_SEAL_SHRINK
                 | SealFlag::F_SEAL_SEAL;
-            fcntl(&memory, FcntlArg::F_ADD_SEALS(seals))?;
+            // The kernel refuses while it holds on to a page, as it does to reclaim or move it. Each try waits for that.
+            let mut tries = (0..SEAL_TRIES).map(|_| fcntl(&memory, FcntlArg::F_ADD_SEALS(seals)));
+            tries.find(|sealed| *sealed != Err(Errno::EBUSY)).unwrap_or(Err(Errno::EBUSY))?;
             Ok(memory.into())
         };
         let memory = sealed().map_err(RuntimeError::io("load the shim", program))?;
