@@ -120,12 +120,13 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
+# `nodes` has three parts: itself, `hollow` and `detector`.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
-           probes sandbox backends kernel raft_writes control_plane
+           probes nodes sandbox backends kernel raft_writes control_plane
 
-bench: deps ## run the benchmarks, each with a baseline (needs root; about half an hour)
+bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half)
 	cargo build --workspace --profile bench $(STARTED) --bench '*'
-	@failed=; for bench in $(BENCHES); do \
+	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \
 	if [ -n "$$failed" ]; then echo "could not measure:$$failed" >&2; exit 1; fi
 

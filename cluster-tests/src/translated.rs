@@ -63,6 +63,10 @@ impl Translated {
         match links.collect::<Result<Vec<_>>>() {
             // The daemon may just be switching to nftables, and has removed its pins.
             Err(_) if HOOKS.iter().any(|(name, _)| !pins.join(name).exists()) => Ok(None),
+            // A cgroup takes 64 programs for each hook. Only benchmarks have more hosts, and they connect from outside.
+            Err(error) if error.downcast_ref().and_then(io::Error::raw_os_error) == Some(libc::E2BIG) => {
+                Ok(None)
+            }
             links => Ok(Some(Self { _links: links?, _group: group })),
         }
     }

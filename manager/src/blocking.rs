@@ -15,3 +15,11 @@ pub(crate) async fn run<T: Send + 'static>(
         _ => tokio::task::spawn_blocking(work).await,
     }
 }
+
+/// Like [`run`], for work that borrows. The tasks of this thread move to another meanwhile.
+pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::CurrentThread => work(),
+        _ => tokio::task::block_in_place(work),
+    }
+}

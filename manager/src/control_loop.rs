@@ -11,10 +11,13 @@ use proto::model::{Condition, ConditionCode, Millis, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::store::{
-    ProposeError, Store,
-    command::{Command, ObjectId},
-    state::State,
+use crate::{
+    blocking,
+    store::{
+        ProposeError, Store,
+        command::{Command, ObjectId},
+        state::State,
+    },
 };
 
 /// Commands per proposal (swarmkit `store.MaxChangesPerTransaction`), so that no log entry delays others for long.
@@ -24,8 +27,10 @@ const DEBOUNCE: Duration = Duration::from_millis(2);
 /// After a pass, a loop rests this many times as long as the pass took. With a large state that changes all the time, all
 /// loops together then leave a core to other work.
 const REST: u32 = 9;
-/// Longest rest, however long the pass took.
+/// Longest rest, unless a loop would then take more than a quarter of a core.
 const MAX_REST: Duration = Duration::from_millis(250);
+/// With so many tasks, a pass takes long enough to hold up heartbeats that share its thread.
+const MANY_TASKS: usize = 5000;
 /// First delay after a pass whose commands were all refused; doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -107,7 +112,10 @@ pub async fn run(
             }
             changed.borrow_and_update();
             let started = Instant::now();
-            let Plan { commands, next_at } = plan(&store.read(), Timestamp::now());
+            let Plan { commands, next_at } = match (store.read(), Timestamp::now()) {
+                (state, now) if state.tasks.len() < MANY_TASKS => plan(&state, now),
+                (state, now) => blocking::in_place(|| plan(&state, now)),
+            };
             let took = started.elapsed();
             Ok::<_, ProposeError>((propose(name, &store, commands).await?, next_at, started, took))
         };
@@ -127,7 +135,7 @@ pub async fn run(
                     _ = timeout(until.min(period), changed.changed()) => {}
                 }
                 let rested = started.elapsed().saturating_sub(took);
-                (took * REST).min(MAX_REST).saturating_sub(rested).max(DEBOUNCE)
+                (took * REST).min(MAX_REST.max(took * 3)).saturating_sub(rested).max(DEBOUNCE)
             }
             Ok((Progress::None, ..)) => grow(&mut backoff),
             Err(error @ (ProposeError::NotLeader { .. } | ProposeError::Unavailable(_))) => {

@@ -90,6 +90,11 @@ async fn lead(
         }
     }
     let mut work: JoinSet<String> = JoinSet::new();
+    let (streams, token) = (nodes.clone(), stop.clone());
+    work.spawn(async move {
+        token.run_until_cancelled(streams.wake_streams()).await;
+        "waking the nodes' streams: it has ended".to_owned()
+    });
     let (arrived, token) = (stragglers.arrived(store.clone()), stop.clone());
     work.spawn(async move {
         token.run_until_cancelled(arrived).await;

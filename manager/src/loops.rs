@@ -13,7 +13,8 @@ use crate::{
     control_loop::{self, LoopError, Plan},
     keys::{KeyManager, ROTATION},
     level::LevelRaiser,
-    orchestrator, scheduler,
+    orchestrator::{self, Agenda},
+    scheduler,
     store::{Store, state::State},
 };
 
@@ -39,15 +40,18 @@ pub fn spawn(
     settings: LoopSettings,
     shutdown: &CancellationToken,
 ) -> JoinSet<Result<(), LoopError>> {
+    let (mut services, mut histories) = (Agenda::default(), Agenda::default());
     let mut allocator = Allocator::default();
     let mut keys = KeyManager::new(settings.key_rotation);
     let mut raiser = LevelRaiser::default();
     let mut loops = Loops { store, shutdown, running: JoinSet::new() };
-    loops.start("orchestrator", |state, now| orchestrator::plan(state, now, &mut TaskId::random));
+    loops.start("orchestrator", move |state, now| {
+        orchestrator::plan_by(&mut services, state, now, &mut TaskId::random)
+    });
     loops.start("allocator", move |state, now| allocator.plan(state, now));
     loops.start("scheduler", scheduler::plan);
     loops.start("root CA", |state, _| ca::rotation::plan(state));
-    loops.start("reaper", orchestrator::reap::plan);
+    loops.start("reaper", move |state, now| orchestrator::reap::plan_by(&mut histories, state, now));
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));
     loops.start("level", move |state, now| raiser.plan(state, now));
     loops.running

@@ -239,7 +239,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         generation,
         timing: Timing::default(),
     };
-    let gossip = Gossip::start_on(Arc::new(udp::Socket::bind(net, host)), config, agent.keys()).await?;
+    let gossip = Gossip::start_on(Arc::new(udp::Socket::bind(net, host)), config, agent.keys());
     gossip.set_roster(agent.assigned().borrow().roster.clone());
     let (assigned, mut status, reports) = (agent.assigned(), agent.status(), agent.reports());
     let (attachments, leave_notice, trace) = (agent.attachments(), agent.leave_notice(), ledger.trace());

@@ -51,3 +51,10 @@ pub fn cpu_time(pid: i32) -> Result<Duration> {
     let per_second = sysconf(SysconfVar::CLK_TCK)?.context("clock ticks")?;
     Ok(Duration::from_secs_f64((ticks(11)? + ticks(12)?) as f64 / per_second as f64))
 }
+
+/// The same to the nanosecond, but without threads that have ended.
+pub fn exact_cpu_time(pid: i32) -> Result<Duration> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+    Ok(Duration::from_nanos(stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum()))
+}

@@ -36,6 +36,11 @@ use anyhow::{Result, ensure};
 
 use crate::interrupt;
 
+/// A size that an environment variable can change.
+pub fn size(variable: &str, default: usize) -> usize {
+    std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
 /// Runs a benchmark and prints whether it succeeded. After an interrupt, everything is cleaned up.
 pub fn run(title: &str, bench: impl FnOnce() -> Result<()>) -> ExitCode {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();

@@ -29,6 +29,7 @@ impl Unit {
             Self::Time if value < 1e-3 => format!("{:.0} us", value * 1e6),
             Self::Time if value < 1.0 => format!("{:.1} ms", value * 1e3),
             Self::Time => format!("{value:.2} s"),
+            Self::Bytes if value < 1e5 => format!("{:.1} kB", value / 1e3),
             Self::Bytes => format!("{:.1} MB", value / 1e6),
             Self::Count => format!("{value:.0}"),
             Self::Bits if value < 1e9 => format!("{:.0} Mbit/s", value / 1e6),
@@ -50,6 +51,11 @@ impl Samples {
     /// No values yet.
     pub fn new(unit: Unit) -> Self {
         Self { unit, values: Vec::new() }
+    }
+
+    /// A single value.
+    pub fn one(unit: Unit, value: f64) -> Self {
+        Self { unit, values: vec![value] }
     }
 
     /// Adds a value.

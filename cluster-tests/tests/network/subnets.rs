@@ -51,7 +51,6 @@ fn a_network_that_runs_short_gets_another_subnet_while_it_is_used() -> Result<()
     let update = ["network", "update", "--subnet-add"];
     for (subnet, network, words) in [
         ("10.60.1.0/28", "app", &["10.60.1.0/2", "app"][..]),
-        ("10.61.0.0/24", "ingress", &["ingress", "no subnet can be added"]),
         ("10.61.0.0/24", "rn_gwbridge", &["rn_gwbridge", "networks of the swarm"]),
         ("10.61.0.0/24", "nosuch", &["nosuch"]),
     ] {

@@ -214,6 +214,18 @@ impl NetworkSpace {
             && families.iter().all(|v6| addrs.iter().any(|a| a.is_ipv6() == *v6))
     }
 
+    /// Adds a subnet.
+    pub fn add(&mut self, subnet: &Subnet) {
+        self.subnets.push(SubnetSpace::new(subnet));
+    }
+
+    /// How many IPv4 addresses are free, and how many there are.
+    pub fn ipv4_room(&self) -> (u128, u128) {
+        let subnets = || self.subnets.iter().filter(|s| !s.is_v6());
+        let capacity: u128 = subnets().map(SubnetSpace::capacity).sum();
+        (capacity.saturating_sub(subnets().map(SubnetSpace::in_use).sum()), capacity)
+    }
+
     /// Assigns one free address per family, IPv4 first; all or none.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 //! one address to two owners. The crate [`ipam`] chooses subnets and addresses.
 
 mod error;
+mod growth;
 mod mtu;
 mod network;
 mod node;
@@ -17,6 +18,7 @@ mod vni;
 mod working_set;
 
 pub use error::AllocateError;
+pub use growth::{Demand, grow};
 pub use mtu::overlay_mtu;
 pub use network::further_subnets;
 pub use plan::Allocator;

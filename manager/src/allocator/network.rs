@@ -46,8 +46,17 @@ pub fn further_subnets(
     wanted: &[IpamConfig],
     state: &State,
 ) -> Result<Vec<Subnet>, AllocateError> {
+    cut_further(network, wanted, state, &WorkingSet::of(state, &LastAllocated::default()))
+}
+
+/// The same beside the subnets in `set`.
+pub(super) fn cut_further(
+    network: &Network,
+    wanted: &[IpamConfig],
+    state: &State,
+    set: &WorkingSet,
+) -> Result<Vec<Subnet>, AllocateError> {
     let pools = state.cluster.as_deref().map(pools).unwrap_or_default();
-    let set = WorkingSet::of(state, &LastAllocated::default());
     let spec = NetworkSpec { ipam: wanted.to_vec(), ..network.spec.clone() };
     let subnets = beside_nodes(state, |avoided| ipam::network::asked(&spec, &pools, &set.subnets, avoided))?;
     Ok(subnets)

@@ -4,10 +4,14 @@
 use std::collections::BTreeMap;
 
 use proto::model::{
-    ConditionCode::NotAllocated, Network, NetworkId, Node, Service, Task, TaskAllocation, Timestamp,
+    ConditionCode::NotAllocated, EndpointMode, Network, NetworkId, Node, Service, Task, TaskAllocation,
+    TaskSpec, Timestamp,
 };
 
-use super::{AllocateError, LastAllocated, WorkingSet, network, node, places::Predecessors, service, task};
+use super::{
+    AllocateError, Demand, LastAllocated, WorkingSet, grow, network, node, places::Predecessors, service,
+    task,
+};
 use crate::{
     control_loop::Plan,
     store::{
@@ -41,13 +45,15 @@ impl Allocator {
                 plan.push(Command::AllocateNetwork { id: network.id.clone(), allocation });
             }
         }
+        plan.commands.extend(grow(state, &waiting.demand(state), &mut set));
         // Within this plan, the ingress network exists once it has subnets.
         let ingress = waiting.ingress.filter(|id| set.spaces.contains_key(*id));
+        let mut numbers = if waiting.nodes.is_empty() { Default::default() } else { node::numbers(state) };
         for node in waiting.nodes {
             if node::is_settled(node, ingress, &set) {
                 continue;
             }
-            let result = node::allocate(ingress, &mut set, &mut self.hints);
+            let result = node::allocate(ingress, &mut numbers, &mut set, &mut self.hints);
             let object = ObjectId::Node(node.id.clone());
             if let Some(ingress_addrs) = plan.settle(object, &node.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateNode { id: node.id.clone(), ingress_addrs });
@@ -135,6 +141,30 @@ impl<'a> Waiting<'a> {
             tasks,
             ingress: ingress.map(|n| &n.id),
         }
+    }
+
+    /// The addresses that they need.
+    fn demand(&self, state: &State) -> Demand {
+        let mut demand = Demand::new();
+        let mut need = |network: &NetworkId, count| *demand.entry(network.clone()).or_default() += count;
+        let networks = |spec: &TaskSpec, service: Option<&Service>| {
+            let own = task::networks(spec, state).unwrap_or_default().into_iter().map(|network| &network.id);
+            own.chain(self.ingress.filter(|_| service.is_some_and(|service| service.spec.uses_ingress())))
+        };
+        for task in &self.tasks {
+            networks(&task.spec, state.services.get(&task.service_id).map(|s| &**s))
+                .for_each(|id| need(id, 1));
+        }
+        for service in self.services.iter().filter(|service| service.spec.endpoint.mode == EndpointMode::Vip)
+        {
+            let has_vip = |id: &NetworkId| {
+                service.allocation.iter().flat_map(|a| &a.vips).any(|vip| vip.network == *id)
+            };
+            networks(&service.spec.task, Some(service)).filter(|id| !has_vip(id)).for_each(|id| need(id, 1));
+        }
+        // Not every address suits a node.
+        self.ingress.into_iter().for_each(|id| need(id, 2 * self.nodes.len() as u128));
+        demand
     }
 
     fn is_empty(&self) -> bool {

@@ -85,6 +85,12 @@ impl WorkingSet {
         self.spaces.insert(network.id.clone(), space);
     }
 
+    /// Adds a further subnet to a network.
+    pub fn add_subnet(&mut self, network: &Network, subnet: &Subnet) {
+        self.subnets.push(AllocatedSubnet { subnet: subnet.subnet, holder: network.spec.name.clone() });
+        self.spaces.entry(network.id.clone()).and_modify(|space| space.add(subnet));
+    }
+
     fn hold(&mut self, network: &NetworkId, addrs: impl Iterator<Item = IpAddr>) {
         if let Some(space) = self.spaces.get_mut(network) {
             addrs.for_each(|addr| space.hold(addr));

@@ -42,9 +42,11 @@ pub fn unsettled(
         .filter_map(|s| Some(Unsettled::Service { name: s.spec.name.clone(), reason: of_service(state, s)? }))
         .collect();
     // Changes that the orchestrator is about to make are not visible in the tasks yet.
-    let open = !orchestrator::plan(state, now, &mut TaskId::random).commands.is_empty()
-        || !scheduler::plan(state, now).commands.is_empty();
-    if open && all.is_empty() {
+    let is_open = || {
+        !orchestrator::plan(state, now, &mut TaskId::random).commands.is_empty()
+            || !scheduler::plan(state, now).commands.is_empty()
+    };
+    if all.is_empty() && is_open() {
         let reason = "the managers are still creating or placing tasks".to_owned();
         all.push(Unsettled::Service { name: "(all)".into(), reason });
     }

@@ -38,5 +38,6 @@ fn list(view: &View, network: &NetworkId) -> Vec<pb::Endpoint> {
             node_addr: vtep.map(|a| a.to_string()).unwrap_or_default(),
         })
     };
-    view.roster.holders(network).iter().filter_map(endpoint).collect()
+    let tasks = view.roster.holders(network).iter().filter_map(|holder| view.state.tasks.get(&holder.id));
+    tasks.filter_map(endpoint).collect()
 }

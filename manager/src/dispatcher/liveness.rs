@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    GRACE_PERIODS, GRACE_PERIODS_NEW_LEADER, Nodes, clock::ClockOffset, faults, grace,
+    BATCH, GRACE_PERIODS, GRACE_PERIODS_NEW_LEADER, Nodes, clock::ClockOffset, faults, grace,
     leader_pause::PauseDetector, sessions::Presence, silence,
 };
 use crate::store::{ProposeError, command::Command, state::State};
@@ -16,6 +16,8 @@ use crate::store::{ProposeError, command::Command, state::State};
 const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Delay before a failed proposal is repeated.
 const RETRY: Duration = Duration::from_millis(500);
+/// A pass looks at every node. In a large cluster, the next waits so many times as long as it took.
+const REST: u32 = 19;
 
 impl Nodes {
     /// Watches the nodes until `shutdown`.
@@ -36,7 +38,9 @@ impl Nodes {
         let mut down_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
         loop {
             changed.mark_unchanged();
+            let began = Instant::now();
             let mut commands = self.verdicts();
+            let rest = Some((began.elapsed() * REST).min(RETRY)).filter(|rest| *rest >= BATCH);
             let (now, state) = (Instant::now(), store.read());
             down_since.retain(|id, _| is_down(&state, id));
             for node in state.nodes.values().filter(|n| n.status.state == NodeState::Down) {
@@ -66,6 +70,9 @@ impl Nodes {
             let orphan = down_since.values().map(|since| *since + ORPHAN_AFTER).filter(|at| *at > now).min();
             let next = [self.sessions().next_deadline(), retry, orphan].into_iter().flatten().min();
             let moved = async {
+                if let Some(rest) = rest {
+                    tokio::time::sleep(rest).await;
+                }
                 tokio::select! {
                     () = self.deadlines.notified() => true,
                     alive = changed.changed() => alive.is_ok(),
@@ -96,6 +103,11 @@ impl Nodes {
                 nodes,
                 "most nodes stopped sending heartbeats at the same time: this manager or its network is \
                  probably at fault"
+            );
+        }
+        if silence.is_strain_new {
+            tracing::warn!(
+                "many heartbeats are late, so silent nodes get more time: the swarm is overloaded"
             );
         }
         sessions.retain(|id| state.nodes.get(id).is_some());

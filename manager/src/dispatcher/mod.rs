@@ -3,8 +3,10 @@
 //!
 //! * [`service`]: the RPCs.
 //! * [`sessions`]: which nodes have a session, and when each is declared down. Pure.
+//! * `strain`: whether nodes are slow rather than dead. Pure.
 //! * [`session`]: the content of a session's stream.
 //! * [`view`], [`assignments`]: the part of the state that one node needs, and changes to it. Pure.
+//! * `wakeups`: tells the streams of those nodes that a change concerns.
 //! * [`roster`]: the part of it that gossip may not contradict. [`fragments`]: cuts large messages. Pure.
 //! * [`attach`]: attaches containers started by hand to networks. Pure.
 //! * [`endpoints`]: the list of a network's endpoints, for workers whose gossip view misses some. Pure.
@@ -35,7 +37,9 @@ pub mod session;
 pub mod sessions;
 pub mod silence;
 pub mod status;
+mod strain;
 pub mod view;
+mod wakeups;
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -48,7 +52,7 @@ use proto::{
 };
 use tokio::sync::Notify;
 
-use self::{convergence::Unsettled, sessions::Sessions, status::Reports, view::ViewCache};
+use self::{convergence::Unsettled, sessions::Sessions, status::Reports, wakeups::Views};
 use crate::{
     store::{Store, state::State},
     term::{PerTerm, TermGuard},
@@ -58,6 +62,8 @@ use crate::{
 pub const GRACE_PERIODS: u64 = 3;
 /// After a change of leader, nodes have this many heartbeat periods to find the new one.
 pub const GRACE_PERIODS_NEW_LEADER: u64 = 6;
+/// The heartbeat period is at least so long for each node, so that the leader gets 250 a second at most.
+const HEARTBEAT_PER_NODE: Millis = Millis(4);
 /// Minimum interval between two messages of a stream, so that changes are sent together. Swarm waits 100 ms; our workers
 /// handle any number of changes at once, so a short wait suffices.
 pub const BATCH: Duration = Duration::from_millis(5);
@@ -76,7 +82,7 @@ pub struct Nodes {
     sessions: Mutex<Sessions>,
     /// Wakes the liveness loop: a deadline is earlier now, or a node's status has to be updated.
     deadlines: Notify,
-    views: ViewCache,
+    views: Views,
     reports: Reports,
 }
 
@@ -93,7 +99,7 @@ impl Dispatcher {
         self.terms.begin(number, |over| Nodes {
             sessions: Mutex::new(Sessions::new(over)),
             deadlines: Notify::new(),
-            views: ViewCache::default(),
+            views: Views::default(),
             reports: Reports::spawn(store.clone(), over.clone()),
             store,
         })
@@ -105,8 +111,8 @@ impl Dispatcher {
     /// This manager is not the leader.
     pub async fn unsettled(&self, state: &State, revision: Revision) -> Result<Vec<Unsettled>, ApiError> {
         let term = self.terms.get().await?;
-        let sessions = term.sessions();
-        let progress = |node: &NodeId| sessions.progress_of(node).cloned();
+        // Heartbeats need the table too, so it is not held while the services are examined.
+        let progress = |node: &NodeId| term.sessions().standing_of(node);
         Ok(convergence::unsettled(state, Timestamp::now(), revision, progress))
     }
 }
@@ -118,12 +124,11 @@ impl Nodes {
     }
 }
 
-/// The heartbeat period in the cluster's settings.
+/// The heartbeat period: that of the cluster's settings, unless there are too many nodes for it.
 pub(crate) fn heartbeat(state: &State) -> Millis {
-    state
-        .cluster
-        .as_ref()
-        .map_or(ClusterSpec::default().dispatcher_heartbeat, |c| c.spec.dispatcher_heartbeat)
+    let set = state.cluster.as_ref().map(|cluster| cluster.spec.dispatcher_heartbeat);
+    let least = Millis(HEARTBEAT_PER_NODE.0 * state.nodes.len() as u64);
+    set.unwrap_or_else(|| ClusterSpec::default().dispatcher_heartbeat).max(least)
 }
 
 /// The duration of `periods` heartbeats.

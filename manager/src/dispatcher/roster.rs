@@ -1,53 +1,120 @@
-//! The roster: which tasks hold addresses on a node's networks, and which nodes are down or removed. Nodes believe no gossip that
-//! contradicts it. Pure.
+//! The roster: which tasks hold addresses on a node's networks, and which nodes exist, are down or removed. Nodes believe no
+//! gossip that contradicts it. Pure.
 
-use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    cmp::Ordering,
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use proto::{
-    model::{Cluster, NetworkId, NodeId, NodeState, Task, TaskState},
+    model::{
+        Cluster, EndpointDigest, NetworkId, NodeId, NodeState, Task, TaskId, TaskState, endpoint_digest,
+        members_digest,
+    },
     pb,
 };
 
-use crate::store::state::State;
+use super::{session::gossip_addr, view::Audience};
+use crate::store::{change::Edit, state::State};
 
-/// The tasks on one network, ordered by id.
+/// Beyond so many members, a new one wakes nobody. It greets all others itself, and their next message lists it.
+const ANNOUNCED_MEMBERS: usize = 64;
+
+/// The tasks on one network, ordered by id. Only what the roster says of them is current.
 type Holders = Arc<Vec<Arc<Task>>>;
 
 /// The roster of some networks.
 #[derive(Clone, Default)]
 pub struct Roster {
     networks: BTreeMap<NetworkId, Holders>,
+    /// Ordered by id.
+    members: Arc<Vec<(NodeId, SocketAddr)>>,
+    members_digest: u64,
     down: Arc<Vec<NodeId>>,
     /// Has the removed nodes, a list that only grows.
     cluster: Option<Arc<Cluster>>,
 }
 
+/// The networks on which a task holds addresses.
+fn held<'a>(task: &'a Task, state: &'a State) -> impl Iterator<Item = &'a NetworkId> {
+    let holds = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    task.allocation.iter().filter(move |_| holds).flat_map(|allocation| {
+        let mesh = state.ingress_network().filter(|_| !allocation.ingress_addrs.is_empty());
+        allocation.attachments.iter().map(|a| &a.network).chain(mesh.map(|network| &network.id))
+    })
+}
+
+/// Replaces `shared` if its value differs, and says so.
+fn replace<T: PartialEq>(shared: &mut Arc<T>, value: T) -> bool {
+    let differs = **shared != value;
+    if differs {
+        *shared = Arc::new(value);
+    }
+    differs
+}
+
 impl Roster {
-    /// The roster of all networks.
-    pub fn of(state: &State) -> Self {
-        let ingress = state.ingress_network().map(|network| &network.id);
-        let mut networks: BTreeMap<&NetworkId, Vec<Arc<Task>>> = BTreeMap::new();
-        let holds =
-            |task: &&Arc<Task>| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-        for task in state.tasks.values().filter(holds) {
-            let Some(allocation) = &task.allocation else { continue };
-            let mesh = ingress.filter(|_| !allocation.ingress_addrs.is_empty());
-            for network in allocation.attachments.iter().map(|a| &a.network).chain(mesh) {
-                networks.entry(network).or_default().push(task.clone());
+    /// The roster of all networks after these edits, which lead from one state to the other. Adds who has to hear of it.
+    pub fn following(
+        &self,
+        [before, state]: [&State; 2],
+        tasks: &[Edit<Task>],
+        have_nodes_changed: bool,
+        audience: &mut Audience,
+    ) -> Self {
+        let mut edits: BTreeMap<&NetworkId, BTreeMap<&TaskId, Option<&Arc<Task>>>> = BTreeMap::new();
+        for Edit { old, new } in tasks {
+            let [was, is] = [(old, before), (new, state)].map(|(task, state)| {
+                let networks =
+                    task.iter().flat_map(|task| held(task, state).map(move |network| (network, task)));
+                networks.collect::<BTreeMap<_, _>>()
+            });
+            for (network, task) in was.iter().chain(&is) {
+                let [old, new] = [&was, &is].map(|on| on.get(network).map(|task| holder(task, network)));
+                if old != new {
+                    edits.entry(network).or_default().insert(&task.id, is.get(network).copied());
+                }
             }
         }
-        let down = state.nodes.values().filter(|node| node.status.state == NodeState::Down);
-        Self {
-            networks: networks.into_iter().map(|(id, tasks)| (id.clone(), Arc::new(tasks))).collect(),
-            down: Arc::new(down.map(|node| node.id.clone()).collect()),
-            cluster: state.cluster.clone(),
+        let mut next = Self { cluster: state.cluster.clone(), ..self.clone() };
+        for (network, edits) in edits {
+            let kept = self.holders(network).iter().filter(|task| !edits.contains_key(&task.id));
+            let mut holders: Vec<Arc<Task>> =
+                kept.chain(edits.values().flatten().copied()).cloned().collect();
+            // Two sorted runs, which this merges.
+            holders.sort_by(|a, b| a.id.cmp(&b.id));
+            match holders.is_empty() {
+                true => next.networks.remove(network),
+                false => next.networks.insert(network.clone(), Arc::new(holders)),
+            };
+            audience.networks.insert(network.clone());
         }
+        if have_nodes_changed {
+            let down = state.nodes.values().filter(|node| node.status.state == NodeState::Down);
+            let members = state.nodes.values().filter_map(|node| Some((node.id.clone(), gossip_addr(node)?)));
+            audience.is_everybody |= replace(&mut next.down, down.map(|node| node.id.clone()).collect());
+            let is_news = replace(&mut next.members, members.collect());
+            audience.is_everybody |= is_news && next.members.len() <= ANNOUNCED_MEMBERS;
+            if is_news {
+                next.members_digest = members_digest(next.members.iter().map(|(node, addr)| (node, addr)));
+            }
+        }
+        next
+    }
+
+    /// The digest of a network's running endpoints, for nodes that know no rosters.
+    pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
+        let running = self.holders(network).iter().filter(|task| task.status.state == TaskState::Running);
+        endpoint_digest(running.map(|task| &task.id))
     }
 
     /// The part for a node on these networks.
     pub fn on<'a>(&self, networks: impl Iterator<Item = &'a NetworkId>) -> Self {
         let networks = networks.filter_map(|id| Some((id.clone(), self.networks.get(id)?.clone())));
-        Self { networks: networks.collect(), down: self.down.clone(), cluster: self.cluster.clone() }
+        let (members, down, cluster) = (self.members.clone(), self.down.clone(), self.cluster.clone());
+        Self { networks: networks.collect(), members, members_digest: self.members_digest, down, cluster }
     }
 
     /// The tasks on a network.
@@ -59,9 +126,12 @@ impl Roster {
         self.cluster.as_ref().map_or(&[], |cluster| &cluster.removed_nodes)
     }
 
-    /// The complete roster.
-    pub fn complete(&self) -> pb::Roster {
-        self.since(&Self::default(), self.networks.keys()).unwrap_or_default()
+    /// The complete roster, without the members if they have the digest that the node knows. They are most of a new session's cost.
+    pub fn complete(&self, known: Option<u64>) -> pb::Roster {
+        let same_members = known == Some(self.members_digest);
+        let members = if same_members { self.members.clone() } else { Arc::default() };
+        let rest = self.since(&Self { members, ..Self::default() }, self.networks.keys());
+        pb::Roster { same_members, ..rest.unwrap_or_default() }
     }
 
     /// The changes since `before`, on these networks; none if there are none.
@@ -70,12 +140,34 @@ impl Roster {
         before: &Self,
         networks: impl Iterator<Item = &'a NetworkId>,
     ) -> Option<pb::Roster> {
+        let networks = networks.filter(|id| !std::ptr::eq(before.holders(id), self.holders(id)));
         let networks = networks.map(|id| changes(id, before.holders(id), self.holders(id)));
         let networks: Vec<_> = networks.filter(|n| !n.holders.is_empty() || !n.ended.is_empty()).collect();
         let removed = self.removed().get(before.removed().len()..).unwrap_or_default();
         let ids = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect();
-        let is_news = !networks.is_empty() || !removed.is_empty() || self.down != before.down;
-        is_news.then(|| pb::Roster { networks, down: ids(&self.down), removed: ids(removed) })
+        let members = self.members_since(before);
+        let is_news =
+            !networks.is_empty() || !removed.is_empty() || !members.is_empty() || self.down != before.down;
+        is_news.then(|| pb::Roster {
+            networks,
+            members,
+            down: ids(&self.down),
+            removed: ids(removed),
+            same_members: false,
+        })
+    }
+
+    fn members_since(&self, before: &Self) -> Vec<pb::Member> {
+        if Arc::ptr_eq(&self.members, &before.members) {
+            return Vec::new();
+        }
+        let mut known = before.members.iter().peekable();
+        let new = self.members.iter().filter(|member| {
+            while known.next_if(|old| old < member).is_some() {}
+            known.next_if_eq(member).is_none()
+        });
+        new.map(|(node, addr)| pb::Member { node_id: node.to_string(), gossip_addr: addr.to_string() })
+            .collect()
     }
 }
 

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     BATCH, Dispatcher, GRACE_PERIODS, Nodes, assignments::AssignmentSet, attach, clock::ClockOffset,
-    endpoints, faults, fragments, grace, heartbeat, session, silence,
+    endpoints, faults, fragments, grace, heartbeat, session, silence, view::View,
 };
 use crate::{
     api::auth::Caller,
@@ -60,12 +60,18 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let (session, ended) =
             term.register(&node, caller.remote.map(|r| r.ip().to_canonical()), description).await?;
         let (tx, rx) = mpsc::channel(STREAM_BUFFER);
-        tokio::spawn(stream(term.clone(), tx, ended, move |state, sent: &mut Option<pb::SessionMessage>| {
-            let message = session::message(state, &node, &session)?;
-            let news = sent.as_ref() != Some(&message);
-            *sent = Some(message.clone());
-            Some(news.then_some(message))
-        }));
+        tokio::spawn(stream(
+            term.clone(),
+            node.clone(),
+            tx,
+            ended,
+            move |view, sent: &mut Option<pb::SessionMessage>| {
+                let message = session::message(view, &node, &session)?;
+                let news = sent.as_ref() != Some(&message);
+                *sent = Some(message.clone());
+                Some(news.then_some(message))
+            },
+        ));
         Ok(Response::new(ReceiverStream::new(rx)))
     }
 
@@ -76,11 +82,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let caller = Caller::of(&request)?;
         let term = self.terms.get().await?;
         let state = term.store.read();
-        let deadline = Instant::now() + grace(&state, GRACE_PERIODS);
+        let (now, grace) = (Instant::now(), grace(&state, GRACE_PERIODS));
         let (node, request) = (caller.node()?, request.into_inner());
         {
             let mut sessions = term.sessions();
-            sessions.beat(node, &request.session_id, deadline)?;
+            sessions.hear(node, now, grace);
+            sessions.beat(node, &request.session_id, now + grace)?;
             // Generations of an earlier epoch are not comparable.
             let epoch = state.cluster.as_ref().map_or(0, |c| c.epoch);
             let applied = if request.epoch == epoch { request.applied } else { 0 };
@@ -120,18 +127,18 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
         let caller = Caller::of(&request)?;
         let node = caller.node()?.clone();
-        let pb::AssignmentsRequest { session_id: session, rosters, fragments } = request.into_inner();
+        let pb::AssignmentsRequest { session_id: session, rosters, fragments, members_digest } =
+            request.into_inner();
         let term = self.terms.get().await?;
         let ended = term.sessions().check(&node, &session)?;
         let (tx, rx) = mpsc::channel(STREAM_BUFFER);
         let nodes = term.clone();
         let mut count = 0_u64;
-        tokio::spawn(stream(term, tx, ended, move |_, sent: &mut Option<AssignmentSet>| {
-            let view = nodes.views.get(nodes.store.read());
-            let set = AssignmentSet::of(&view, &node)?;
-            let set = if rosters { set.with_roster(&view) } else { set };
+        tokio::spawn(stream(term, node.clone(), tx, ended, move |view, sent: &mut Option<AssignmentSet>| {
+            let set = AssignmentSet::of(view, &node, sent.as_ref())?;
+            let set = if rosters { set.with_roster(view) } else { set.with_digests(view) };
             let message = match sent {
-                None => Some(set.complete()),
+                None => Some(set.complete(members_digest)),
                 Some(before) => set.since(before),
             };
             let message = message.map(|m| {
@@ -245,7 +252,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node = caller.node()?;
         term.sessions().check(node, &request.get_ref().session_id)?;
         let network = parse(&request.get_ref().network_id)?;
-        let endpoints = endpoints::told(&term.views.get(term.store.read()), node, &network);
+        let endpoints = endpoints::told(&term.views.at(term.store.read()), node, &network);
         Ok(Response::new(pb::ListEndpointsReply { endpoints }))
     }
 }
@@ -273,7 +280,19 @@ impl Nodes {
             if let Some(given) = state.idempotency_records.get(key) {
                 return Ok(given.object.clone());
             }
-            let task = attach::plan(&state, node, wanted.clone())?;
+            let task = match attach::plan(&state, node, wanted.clone()) {
+                Ok(task) => task,
+                Err(refusal) => {
+                    let room = attach::room(&state, &wanted);
+                    if room.is_empty() || attempts >= ATTEMPTS {
+                        return Err(refusal);
+                    }
+                    // If these are refused, somebody else has taken the subnet, or made room.
+                    self.store.propose(room).await?;
+                    attempts += 1;
+                    continue;
+                }
+            };
             let id = task.id.to_string();
             match self.store.propose_once(key, id, Command::Attach(Box::new(task))).await {
                 Err(CommandError::Rejected(Rejected::Taken { .. })) if attempts < ATTEMPTS => attempts += 1,
@@ -297,7 +316,9 @@ impl Nodes {
         let addr = description.as_ref().and_then(|d| d.advertise_addr).or(remote);
         let status = NodeStatus { state: NodeState::Ready, message: String::new(), addr };
         let news = known.status != status || (description.is_some() && known.description != description);
-        let begun = self.sessions().register(node, Instant::now() + grace(&state, GRACE_PERIODS));
+        let (now, grace) = (Instant::now(), grace(&state, GRACE_PERIODS));
+        self.sessions().hear(node, now, grace);
+        let begun = self.sessions().register(node, now + grace);
         self.deadlines.notify_one();
         if news {
             let description = description.map(Box::new);
@@ -325,21 +346,26 @@ impl Nodes {
     }
 }
 
-/// Sends what `next` derives from each new state, until the session ends or the worker disconnects. `next` returns `None` if
+/// Sends what `next` derives from each view that concerns the node, until the session ends or the worker disconnects. `next` returns `None` if
 /// the node no longer exists, and no messages if there is nothing new for it.
 async fn stream<T, S: Default, M: IntoIterator<Item = T>>(
     term: Arc<Term<Nodes>>,
+    node: NodeId,
     tx: mpsc::Sender<Result<T, Status>>,
     ended: CancellationToken,
-    mut next: impl FnMut(&State, &mut S) -> Option<M>,
+    mut next: impl FnMut(&View, &mut S) -> Option<M>,
 ) {
-    let mut changed = term.store.watch();
-    let mut sent = S::default();
+    let mut changed = term.sessions().wakeups(&node);
+    let (mut sent, mut is_first) = (S::default(), true);
     loop {
         changed.mark_unchanged();
         // Read before the state, so that if the session ended because the node was removed, the worker is told so.
         let over = ended.is_cancelled();
-        let messages = match next(&term.store.read(), &mut sent) {
+        let is_fresh = std::mem::take(&mut is_first) || over;
+        let view = if is_fresh { term.views.at(term.store.read()) } else { term.views.newest() };
+        let news = next(&view, &mut sent);
+        drop(view);
+        let messages = match news {
             Some(messages) if !over => messages,
             known => {
                 let why = if known.is_some() {
@@ -361,7 +387,8 @@ async fn stream<T, S: Default, M: IntoIterator<Item = T>>(
         tokio::select! {
             () = tx.closed() => return,
             () = ended.cancelled() => continue,
-            alive = changed.changed() => if alive.is_err() { return },
+            // It only fails when the session has ended.
+            Ok(()) = changed.changed() => {}
         }
         pause.await;
     }

@@ -7,6 +7,7 @@ use proto::{
     pb,
 };
 
+use super::view::View;
 use crate::store::state::State;
 
 /// Default UDP port of gossip.
@@ -14,18 +15,35 @@ const GOSSIP_PORT: u16 = 7946;
 /// Maximum number of gossip seeds: enough to find the others, few enough to send often.
 const MAX_SEEDS: usize = 32;
 
+/// What all sessions say about other nodes.
+#[derive(Debug, Default, PartialEq)]
+pub struct Directory {
+    managers: Vec<pb::ManagerPeer>,
+    /// One more than a node gets, since it may be among them.
+    seeds: Vec<(NodeId, SocketAddr)>,
+}
+
+impl Directory {
+    /// The directory of this state.
+    pub fn of(state: &State) -> Self {
+        Self { managers: managers(state), seeds: seeds(state) }
+    }
+}
+
 /// The message for `node`; none if it is no longer in the cluster.
-pub fn message(state: &State, node: &NodeId, session: &SessionId) -> Option<pb::SessionMessage> {
+pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::SessionMessage> {
+    let View { state, directory, .. } = view;
+    let seeds = directory.seeds.iter().filter(|(seed, _)| seed != node).take(MAX_SEEDS);
     let (cluster, node) = (state.cluster.as_ref()?, state.nodes.get(node)?);
     Some(pb::SessionMessage {
         session_id: session.to_string(),
         node: Some(pb::Node::from(&settled(node))),
-        managers: managers(state),
+        managers: directory.managers.clone(),
         network_keys: cluster.network_keys.iter().map(pb::NetworkKey::from).collect(),
         root_ca_pem: cluster.root_ca.trusted_pem(),
         cluster_id: cluster.id.to_string(),
         data_path_port: cluster.data_path_port.into(),
-        gossip_seeds: seeds(state, &node.id),
+        gossip_seeds: seeds.map(|(_, addr)| addr.to_string()).collect(),
         level: state.level().0,
     })
 }
@@ -50,13 +68,14 @@ fn managers(state: &State) -> Vec<pb::ManagerPeer> {
         .collect()
 }
 
-/// Nodes from which to join the gossip; managers first, since they are the most stable.
-fn seeds(state: &State, own: &NodeId) -> Vec<String> {
-    let there = |s: NodeState| matches!(s, NodeState::Ready | NodeState::Unknown);
-    let mut nodes: Vec<&Node> =
-        state.nodes.values().map(|n| &**n).filter(|n| n.id != *own && there(n.status.state)).collect();
-    nodes.sort_by_key(|n| n.raft_id == 0);
-    nodes.into_iter().filter_map(gossip_addr).take(MAX_SEEDS).map(|addr| addr.to_string()).collect()
+/// Nodes from which to join the gossip: managers, since they are the most stable, and then the oldest. So a new node does not change
+/// the list, which would wake all others.
+fn seeds(state: &State) -> Vec<(NodeId, SocketAddr)> {
+    let there =
+        state.nodes.values().filter(|n| matches!(n.status.state, NodeState::Ready | NodeState::Unknown));
+    let mut nodes: Vec<_> = there.filter_map(|node| Some((node, gossip_addr(node)?))).collect();
+    nodes.sort_by_cached_key(|(node, _)| (node.raft_id == 0, node.meta.created_in));
+    nodes.into_iter().take(MAX_SEEDS + 1).map(|(node, addr)| (node.id.clone(), addr)).collect()
 }
 
 /// Where other nodes reach a node's gossip.
@@ -104,7 +123,7 @@ mod tests {
         for n in [own, elsewhere, node(NodeState::Down, 3, 0), node(NodeState::Unknown, 4, 7)] {
             state.put(n);
         }
-        let told = message(&state, &id, &session).unwrap();
+        let told = message(&View::of(state.clone().into()), &id, &session).unwrap();
         assert_eq!(
             told.gossip_seeds,
             ["192.0.2.4:7946", "192.0.2.2:7947"],
@@ -118,7 +137,11 @@ mod tests {
         beaten.status.message = "seen".into();
         beaten.meta.version.0 += 1;
         state.put(beaten);
-        assert_eq!(message(&state, &id, &session).unwrap(), told, "what changes by itself is no news");
-        assert!(message(&state, &NodeId::random(), &session).is_none());
+        assert_eq!(
+            message(&View::of(state.clone().into()), &id, &session).unwrap(),
+            told,
+            "what changes by itself is no news"
+        );
+        assert!(message(&View::of(state.clone().into()), &NodeId::random(), &session).is_none());
     }
 }

@@ -9,14 +9,18 @@ use proto::{
     error::ApiError,
     model::{LocalVolumes, NodeId, Revision, SessionId},
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     clock::ClockOffset,
     faults::Fault,
     leader_pause::{self, PauseCheck, PauseDetector, ResetReasons},
+    strain::Strain,
 };
+
+/// While many nodes are heard late, a silent one gets so many grace periods more, at most.
+const STRAINED_GRACES: u32 = 8;
 
 /// The sessions during one term of leadership.
 #[derive(Default)]
@@ -34,6 +38,11 @@ pub struct Sessions {
     doubted: BTreeSet<NodeId>,
     remarks: ResetReasons,
     attention: PauseDetector,
+    strain: Strain,
+    /// When to look again at the nodes that were spared because of strain.
+    spared_until: Option<Instant>,
+    /// All whom the changes up to this one concern have been woken.
+    pub swept: Revision,
 }
 
 /// What the dispatcher knows about a node.
@@ -57,6 +66,8 @@ struct Session {
     ended: CancellationToken,
     progress: Progress,
     ahead: ClockOffset,
+    /// The last change for which its streams were woken.
+    due: watch::Sender<Revision>,
 }
 
 /// The nodes whose deadline has passed.
@@ -66,6 +77,8 @@ pub struct ExpiredSessions {
     pub down: Vec<NodeId>,
     /// Nodes whose deadline was reset instead, because most nodes fell silent together.
     pub doubted: Vec<NodeId>,
+    /// Nodes are spared from now on, because many others are slow.
+    pub is_strain_new: bool,
 }
 
 /// How far a node has applied changes.
@@ -103,7 +116,8 @@ impl Sessions {
     /// Starts a session of `node` and ends its previous one. The returned token is cancelled when the session ends.
     pub fn register(&mut self, node: &NodeId, deadline: Instant) -> (SessionId, CancellationToken) {
         let (id, ended) = (SessionId::random(), self.over.child_token());
-        let session = Session { id, ended, progress: Progress::default(), ahead: ClockOffset::default() };
+        let (progress, ahead, due) = Default::default();
+        let session = Session { id, ended, progress, ahead, due };
         let begun = (session.id.clone(), session.ended.clone());
         if let Some(before) = self.sessions.insert(node.clone(), session) {
             before.ended.cancel();
@@ -118,6 +132,14 @@ impl Sessions {
     /// Gives `node` until `deadline` to register. For nodes that an earlier leader knew.
     pub fn expect(&mut self, node: &NodeId, deadline: Instant) {
         self.deadlines.entry(node.clone()).or_insert(deadline);
+    }
+
+    /// Notes whether a sign of life is late. To be called before it moves the deadline.
+    pub fn hear(&mut self, node: &NodeId, now: Instant, grace: Duration) {
+        let is_late = self.deadlines.get(node).is_some_and(|deadline| *deadline < now + grace / 2);
+        if is_late || self.silent.contains(node) {
+            self.strain.note(node, now + grace);
+        }
     }
 
     /// Extends the deadline of a node after a heartbeat.
@@ -170,6 +192,28 @@ impl Sessions {
         self.sessions.get(node).map(|s| &s.progress)
     }
 
+    /// The same, with the changes counted as seen for which the node did not have to be woken.
+    pub fn standing_of(&self, node: &NodeId) -> Option<Progress> {
+        let Session { progress, due, .. } = self.sessions.get(node)?;
+        let is_current = progress.seen != Revision::default() && progress.seen >= *due.borrow();
+        let seen = if is_current { progress.seen.max(self.swept) } else { progress.seen };
+        Some(Progress { seen, ..progress.clone() })
+    }
+
+    /// Tells a stream of `node` when there is a change for it.
+    pub fn wakeups(&self, node: &NodeId) -> watch::Receiver<Revision> {
+        self.sessions.get(node).map_or_else(|| watch::channel(Revision::default()).1, |s| s.due.subscribe())
+    }
+
+    /// Wakes the streams of these nodes, or of all, for the changes up to `revision`.
+    pub fn wake(&self, nodes: Option<BTreeSet<NodeId>>, revision: Revision) {
+        let wake = |session: &Session| _ = session.due.send_replace(revision);
+        match nodes {
+            Some(nodes) => nodes.iter().filter_map(|node| self.sessions.get(node)).for_each(wake),
+            None => self.sessions.values().for_each(wake),
+        }
+    }
+
     /// Records the offset of a node's clock. Returns the new status message if it changes.
     pub fn hear_clock(&mut self, node: &NodeId, session: &str, ahead: ClockOffset) -> Option<String> {
         let current = self.sessions.get_mut(node).filter(|s| s.id.as_str() == session)?;
@@ -218,12 +262,17 @@ impl Sessions {
                 }
             }
         }
-        let past = self.deadlines.iter().filter(|(_, deadline)| **deadline <= now);
+        let is_strained = self.strain.is_high(now, self.deadlines.len());
+        let patience = if is_strained { grace * STRAINED_GRACES } else { Duration::ZERO };
+        let past = self.deadlines.iter().filter(|(_, deadline)| **deadline + patience <= now);
         silence.down = past.map(|(node, _)| node.clone()).collect();
         for node in &silence.down {
             self.end(node);
             self.silent.insert(node.clone());
         }
+        let is_sparing = self.deadlines.values().any(|deadline| *deadline <= now);
+        silence.is_strain_new = is_sparing && self.spared_until.is_none();
+        self.spared_until = is_sparing.then_some(now + beat);
         silence
     }
 
@@ -258,7 +307,8 @@ impl Sessions {
 
     /// When [`Self::expire`] has to run next.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.values().min().copied().into_iter().chain(self.remarks.next()).min()
+        let deadline = self.spared_until.or_else(|| self.deadlines.values().min().copied());
+        deadline.into_iter().chain(self.remarks.next()).min()
     }
 
     /// What is known about `node`.
@@ -308,6 +358,30 @@ mod tests {
         let silence = sessions.expire(now, BEAT, GRACE);
         assert_eq!(silence.doubted, []);
         silence.down
+    }
+
+    #[test]
+    fn a_silent_node_is_spared_while_many_others_are_heard_late_but_not_for_ever() {
+        // Nodes whose heartbeats come every 9 s, until when, and when the silent node is down.
+        for (slow, until, down_at) in [(7, 200, 15), (8, 27, 42), (8, 200, 135)] {
+            let start = Instant::now();
+            let at = |s: u64| start + Duration::from_secs(s);
+            let (mut sessions, silent) = (Sessions::default(), NodeId::random());
+            let others: Vec<_> = (0..20).map(|_| NodeId::random()).collect();
+            sessions.register(&silent, at(15));
+            let is_down = |second: &u64| {
+                for (n, node) in others.iter().enumerate() {
+                    if second.is_multiple_of(if n < slow && *second <= until { 9 } else { 5 }) {
+                        sessions.hear(node, at(*second), GRACE);
+                        sessions.register(node, at(second + 15));
+                    }
+                }
+                let down = expire(&mut sessions, at(*second));
+                assert!(sessions.next_deadline() > Some(at(*second)));
+                down == [silent.clone()]
+            };
+            assert_eq!((0..200).find(is_down), Some(down_at));
+        }
     }
 
     #[test]
@@ -408,7 +482,7 @@ mod tests {
         let mut silent = nodes[1..].to_vec();
         silent.sort();
         let silence = sessions.expire(at(15), BEAT, GRACE);
-        assert_eq!(silence, ExpiredSessions { down: vec![], doubted: silent });
+        assert_eq!(silence, ExpiredSessions { down: vec![], doubted: silent, is_strain_new: false });
         assert_eq!(sessions.presence(&nodes[2]), Presence::Here, "the session may go on");
         assert!(
             sessions.remark_of(&nodes[3]).unwrap().starts_with("3 of 4 nodes stopped sending heartbeats")

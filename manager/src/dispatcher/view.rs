@@ -1,72 +1,131 @@
-//! Data from which all nodes' assignments are derived; computed once per revision and shared.
+//! Data from which all nodes' assignments are derived. It is computed once per revision, from the one before, and shares with that
+//! what has not changed. On the way it finds out whom the changes concern. Pure.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
-use proto::model::{EndpointDigest, NetworkId, Service, TaskState};
+use proto::model::{NetworkId, NodeId, Service, ServiceOutline};
 
-use super::roster::Roster;
-use crate::store::state::State;
+use super::{roster::Roster, session::Directory};
+use crate::store::{change::Edit, state::State};
 
 /// The state, indexed for what each node would otherwise have to search.
 #[derive(Default)]
 pub struct View {
     /// The underlying state.
     pub state: Arc<State>,
-    /// The services on each network.
-    pub services: BTreeMap<NetworkId, Vec<Arc<Service>>>,
-    /// The services with mesh ports, which every node needs.
-    pub meshed: Vec<Arc<Service>>,
-    /// Digests of the running endpoints on each network, including `ingress`, for nodes that know no rosters.
-    pub digests: BTreeMap<NetworkId, EndpointDigest>,
+    /// Which services nodes need.
+    pub services: Arc<ServiceIndex>,
     /// The roster of all networks.
     pub roster: Roster,
+    /// The ways into the cluster.
+    pub directory: Arc<Directory>,
+}
+
+/// The services that a node needs beside those of its own tasks.
+#[derive(Default)]
+pub struct ServiceIndex {
+    /// Those on each network.
+    pub on: BTreeMap<NetworkId, Vec<Arc<Service>>>,
+    /// Those with mesh ports, which every node needs.
+    pub meshed: Vec<Arc<Service>>,
+}
+
+impl ServiceIndex {
+    fn of(state: &State) -> Self {
+        let mut index = Self::default();
+        for service in state.services.values() {
+            for network in networks(service, state) {
+                index.on.entry(network).or_default().push(service.clone());
+            }
+            if service.spec.uses_ingress() {
+                index.meshed.push(service.clone());
+            }
+        }
+        index
+    }
+}
+
+fn networks(service: &Service, state: &State) -> Vec<NetworkId> {
+    let configs = service.spec.task.networks.iter();
+    configs.filter_map(|config| Some(state.networks.get(config.target.as_str())?.id.clone())).collect()
+}
+
+/// A set of nodes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Audience {
+    /// It has all of them.
+    pub is_everybody: bool,
+    /// It has those with tasks on these networks,
+    pub networks: BTreeSet<NetworkId>,
+    /// and these.
+    pub nodes: BTreeSet<NodeId>,
+}
+
+impl Audience {
+    /// Its nodes; none for all.
+    pub fn resolve(self, view: &View) -> Option<BTreeSet<NodeId>> {
+        let has_ingress =
+            view.state.ingress_network().is_some_and(|ingress| self.networks.contains(&ingress.id));
+        if self.is_everybody || has_ingress {
+            return None;
+        }
+        let holders = self.networks.iter().flat_map(|network| view.roster.holders(network));
+        Some(holders.filter_map(|task| task.node_id.clone()).chain(self.nodes).collect())
+    }
+}
+
+/// Whom changes concern.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Concerned {
+    /// Nodes that have to act.
+    pub urgently: Audience,
+    /// Nodes that only have to know. Gossip tells them of endpoints meanwhile.
+    pub soon: Audience,
 }
 
 impl View {
     /// Indexes `state`.
+    #[cfg(test)]
     pub fn of(state: Arc<State>) -> Self {
-        let mut view = Self::default();
-        for service in state.services.values() {
-            for config in &service.spec.task.networks {
-                if let Some(network) = state.networks.get(config.target.as_str()) {
-                    view.services.entry(network.id.clone()).or_default().push(service.clone());
-                }
-            }
-            if service.spec.uses_ingress() {
-                view.meshed.push(service.clone());
-            }
-        }
-        let ingress = state.ingress_network().map(|n| n.id.clone());
-        for task in state.tasks.values().filter(|t| t.status.state == TaskState::Running) {
-            let Some(allocation) = &task.allocation else { continue };
-            for attachment in &allocation.attachments {
-                view.digests.entry(attachment.network.clone()).or_default().add(&task.id);
-            }
-            if let Some(ingress) = ingress.as_ref().filter(|_| !allocation.ingress_addrs.is_empty()) {
-                view.digests.entry(ingress.clone()).or_default().add(&task.id);
-            }
-        }
-        view.roster = Roster::of(&state);
-        view.state = state;
-        view
+        Self::default().following(state, &mut Concerned::default())
     }
-}
 
-/// The newest view. The first caller at a new revision computes it.
-#[derive(Default)]
-pub struct ViewCache(Mutex<Arc<View>>);
+    /// The view of a later state. Adds whom the differences concern.
+    pub fn following(&self, state: Arc<State>, concerned: &mut Concerned) -> Self {
+        let (before, Concerned { urgently, soon }) = (&self.state, concerned);
+        let nodes = state.nodes.edits_since(&before.nodes);
+        urgently.nodes.extend(nodes.iter().filter_map(Edit::either).map(|node| node.id.clone()));
+        let tasks = state.tasks.edits_since(&before.tasks);
+        let moved = tasks.iter().flat_map(|edit| edit.old.iter().chain(&edit.new));
+        urgently.nodes.extend(moved.filter_map(|task| task.node_id.clone()));
+        // A task may start in a new subnet at once, and its callers need the route.
+        let networks = state.networks.edits_since(&before.networks);
+        urgently.networks.extend(networks.iter().filter_map(Edit::either).map(|network| network.id.clone()));
 
-impl ViewCache {
-    /// The view of `state`, or of a newer one that was already requested.
-    pub fn get(&self, state: Arc<State>) -> Arc<View> {
-        let mut newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Any non-empty state has a higher revision than the default view.
-        if newest.state.revision < state.revision {
-            *newest = Arc::new(View::of(state));
+        let mut services = state.services.edits_since(&before.services);
+        let outline =
+            |service: &Arc<Service>| (ServiceOutline::from(&**service), service.spec.uses_ingress());
+        services.retain(|edit| edit.old.as_ref().map(outline) != edit.new.as_ref().map(outline));
+        for service in services.iter().flat_map(|edit| edit.old.iter().chain(&edit.new)) {
+            soon.is_everybody |= service.spec.uses_ingress();
+            soon.networks.extend(self::networks(service, &state));
+            soon.nodes.extend(state.tasks_by_service(&service.id).filter_map(|task| task.node_id.clone()));
         }
-        newest.clone()
+        let is_indexed = services.is_empty() && networks.is_empty();
+        let services = if is_indexed { self.services.clone() } else { Arc::new(ServiceIndex::of(&state)) };
+
+        let roster = self.roster.following([before, &state], &tasks, !nodes.is_empty(), soon);
+        let directory =
+            (!nodes.is_empty()).then(|| Directory::of(&state)).filter(|new| *new != *self.directory);
+        soon.is_everybody |= directory.is_some()
+            || before.cluster != state.cluster
+            || before.ingress_network().map(|n| &n.id) != state.ingress_network().map(|n| &n.id)
+            || state.secrets.edits_since(&before.secrets).iter().any(|edit| edit.new.is_none())
+            || state.configs.edits_since(&before.configs).iter().any(|edit| edit.new.is_none());
+        let directory = directory.map_or_else(|| self.directory.clone(), Arc::new);
+        Self { state, services, roster, directory }
     }
 }

@@ -6,7 +6,9 @@
 //! * `replicated`, `global`, `job`: the service modes. `slot`: a slot with its current and former tasks.
 //! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `eviction`: drains and rebalancing.
 //! * `handover`: how both of these replace a running task. `reap`: deletes old tasks.
+//! * `agenda`: which services a pass can leave out.
 
+mod agenda;
 mod eviction;
 mod global;
 mod handover;
@@ -25,14 +27,25 @@ use crate::{
     control_loop::Plan,
     store::{command::Command, state::State},
 };
+pub use agenda::Agenda;
 pub use eviction::is_leaving;
 pub use rolling::is_outdated;
 use slot::{Key, Slot};
 
 /// Creates and stops tasks so that every service approaches its spec. `new_id` generates ids for new tasks.
 pub fn plan(state: &State, now: Timestamp, new_id: &mut dyn FnMut() -> TaskId) -> Plan {
-    let mut plan = Plan::default();
-    for service in state.services.values() {
+    plan_by(&mut Agenda::default(), state, now, new_id)
+}
+
+/// The same, for a loop.
+pub fn plan_by(
+    agenda: &mut Agenda,
+    state: &State,
+    now: Timestamp,
+    new_id: &mut dyn FnMut() -> TaskId,
+) -> Plan {
+    agenda.plan(state, now, |service| {
+        let mut plan = Plan::default();
         let tasks = state.tasks_by_service(&service.id).map(Arc::as_ref);
         let slots = slot::group(tasks);
         let mut pass = Pass { state, now, service, new_id, plan: &mut plan, raised: BTreeMap::new() };
@@ -48,8 +61,8 @@ pub fn plan(state: &State, now: Timestamp, new_id: &mut dyn FnMut() -> TaskId) -
                 global::reconcile(&mut pass, &run);
             }
         }
-    }
-    plan
+        plan
+    })
 }
 
 /// Whether a task belongs to the current run of its service. Only jobs have several runs.

@@ -1,11 +1,11 @@
 //! Deletes tasks that are no longer needed.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use proto::model::{Service, Task, TaskState, Timestamp};
 
 use super::{
-    rolling,
+    Agenda, rolling,
     slot::{self, Slot},
 };
 use crate::{
@@ -15,9 +15,15 @@ use crate::{
 
 /// Deletes tasks that were to be removed and have ended, tasks that never got a node and are no longer wanted, and history
 /// beyond the cluster's limit.
-pub fn plan(state: &State, _now: Timestamp) -> Plan {
+pub fn plan(state: &State, now: Timestamp) -> Plan {
+    plan_by(&mut Agenda::default(), state, now)
+}
+
+/// The same, for a loop.
+pub fn plan_by(agenda: &mut Agenda, state: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(cluster) = &state.cluster else { return plan };
+    let services: HashSet<_> = state.services.iter().map(|(id, _)| id).collect();
     for task in state.tasks.values() {
         if task.attached_container.is_some() {
             // Only its node ends such a task.
@@ -26,21 +32,20 @@ pub fn plan(state: &State, _now: Timestamp) -> Plan {
             {
                 plan.push(Command::RemoveTask(task.id.clone()));
             }
-        } else if state.services.get(&task.service_id).is_none() && task.desired < TaskState::Remove {
+        } else if !services.contains(&task.service_id) && task.desired < TaskState::Remove {
             let (id, start_after) = (task.id.clone(), task.start_after);
             plan.push(Command::SetTaskDesired { id, desired: TaskState::Remove, start_after });
         } else if is_to_go(task, state) {
             plan.push(Command::RemoveTask(task.id.clone()));
         }
     }
-    for service in state.services.values() {
-        let Some(limit) = limit(cluster.spec.task_history_limit, service) else { continue };
-        for slot in slot::group(state.tasks_by_service(&service.id).map(Arc::as_ref)) {
-            for task in beyond(&slot, limit, service, state) {
-                plan.push(Command::RemoveTask(task.id.clone()));
-            }
-        }
-    }
+    let history = agenda.plan(state, now, |service| {
+        let Some(limit) = limit(cluster.spec.task_history_limit, service) else { return Plan::default() };
+        let slots = slot::group(state.tasks_by_service(&service.id).map(Arc::as_ref));
+        let tasks = slots.iter().flat_map(|slot| beyond(slot, limit, service, state));
+        Plan { commands: tasks.map(|task| Command::RemoveTask(task.id.clone())).collect(), next_at: None }
+    });
+    plan.commands.extend(history.commands);
     plan
 }
 

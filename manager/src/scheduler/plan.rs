@@ -164,16 +164,18 @@ impl<'a> Pass<'a> {
         // Once no node is suitable, the reason is the same for the rest of the group, which may be thousands of tasks.
         let mut why: Option<String> = None;
         let mut picked = None;
+        let mut ranks: Vec<_> = self.nodes.iter().map(|info| spread::rank(info, first)).collect();
         for task in group {
-            picked = spread::pick(task, &self.nodes, if equipped.is_empty() { &suitable } else { &equipped });
+            let candidates = if equipped.is_empty() { &suitable } else { &equipped };
+            picked = spread::pick(task, &self.nodes, candidates, |i| ranks[i]);
             let explained = || {
                 let why = explain(&refusals.values().cloned().collect::<Vec<_>>());
                 tie.map_or(why.clone(), |tie| format!("{}: {why}", tie.reason))
             };
             self.place(task, picked.ok_or_else(|| why.get_or_insert_with(explained).clone()));
-            if let Some(i) = picked
-                && let Err(refusal) = filter::check(task, &self.nodes[i], self.state)
-            {
+            let Some(i) = picked else { continue };
+            ranks[i] = spread::rank(&self.nodes[i], task);
+            if let Err(refusal) = filter::check(task, &self.nodes[i], self.state) {
                 suitable.retain(|s| *s != i);
                 equipped.retain(|s| *s != i);
                 refusals.insert(i, refusal);

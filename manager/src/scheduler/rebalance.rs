@@ -104,7 +104,8 @@ impl<'a> Counted<'a> {
         };
         let suitable: Vec<usize> = (0..nodes.len()).filter(fits).collect();
         let loads = spread::loads(task, nodes);
-        let to = spread::pick(task, nodes, &suitable).filter(|to| loads[*to] < loads[from]);
+        let to = spread::pick(task, nodes, &suitable, |i| spread::rank(&nodes[i], task))
+            .filter(|to| loads[*to] < loads[from]);
         match to {
             Some(to) => _ = self.nodes[to].give(task),
             None => *self.nodes[from].leaving_mut(&task.service_id) -= 1,

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use proto::model::{Node, ServiceId, Task};
+use proto::model::{Node, Task};
 
 use super::NodeInfo;
 
 /// Chooses from `suitable` (indexes into `nodes`). Placement preferences come first: each balances the service's tasks over
 /// the values of a label. Then the node with the fewest tasks of the service, then with the fewest tasks. Nodes where the
 /// service keeps failing come last.
-pub(super) fn pick(task: &Task, nodes: &[NodeInfo], suitable: &[usize]) -> Option<usize> {
+pub(super) fn pick(
+    task: &Task,
+    nodes: &[NodeInfo],
+    suitable: &[usize],
+    rank: impl Fn(usize) -> Rank,
+) -> Option<usize> {
     let service = &task.service_id;
     let mut candidates = suitable.to_vec();
     // The nodes that remain after each preference. Counts include unsuitable nodes.
@@ -27,7 +32,7 @@ pub(super) fn pick(task: &Task, nodes: &[NodeInfo], suitable: &[usize]) -> Optio
         candidates.retain(|i| label.of(&nodes[*i].node) == fewest);
         branch.retain(|i| label.of(&nodes[*i].node) == fewest);
     }
-    candidates.into_iter().min_by_key(|i| rank(&nodes[*i], service, task))
+    candidates.into_iter().min_by_key(|i| (rank(*i), *i))
 }
 
 /// How crowded each node is with the task's service: the number of tasks in its group under each preference, then its own.
@@ -47,8 +52,11 @@ pub(super) fn loads(task: &Task, nodes: &[NodeInfo]) -> Vec<Vec<u64>> {
     loads
 }
 
-fn rank<'a>(info: &'a NodeInfo, service: &ServiceId, task: &Task) -> (bool, u64, u64, &'a str) {
-    (info.is_failing(task), info.tasks_of(service), info.total(), info.node.id.as_str())
+/// Among nodes that the preferences leave, the lowest is chosen, and of equal ones the first.
+pub(super) type Rank = (bool, u64, u64);
+
+pub(super) fn rank(info: &NodeInfo, task: &Task) -> Rank {
+    (info.is_failing(task), info.tasks_of(&task.service_id), info.total())
 }
 
 /// A label that a preference spreads over.

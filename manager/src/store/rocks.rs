@@ -22,7 +22,6 @@ use super::{
     disk::Family,
     error::OpenError,
 };
-use crate::raft::threads;
 
 /// A database to which families can be added while it is shared.
 type Db = DBWithThreadMode<MultiThreaded>;
@@ -67,7 +66,7 @@ impl Rocks {
         let flusher = db.clone();
         let thread = thread::Builder::new().name("raft-flush".into()).spawn(move || {
             // Like Raft's own thread: each entry waits for this one, so other work of the manager must not delay it.
-            let _ = threads::nice();
+            let _ = concurrency::priority::nice();
             while let Ok(first) = waiting.recv() {
                 let mut batch = vec![first];
                 batch.extend(waiting.try_iter());

@@ -1,6 +1,6 @@
 //! The replicated state: tables in memory. They are persistent maps, so a clone for readers or for a snapshot is cheap.
 
-use std::{borrow::Borrow, net::IpAddr, sync::Arc};
+use std::{borrow::Borrow, cmp::Ordering, net::IpAddr, sync::Arc};
 
 use immutable_chunkmap::{map, set};
 use proto::model::{
@@ -82,6 +82,27 @@ impl<K: Kind> Table<K> {
     /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.objects.len() == 0
+    }
+
+    /// What differs from an earlier version. Nearly all objects are the same, which costs one comparison of pointers each.
+    pub fn edits_since(&self, before: &Self) -> Vec<Edit<K>> {
+        let (mut before, mut after) = (before.iter().peekable(), self.iter().peekable());
+        let mut edits = Vec::new();
+        loop {
+            let order = match (before.peek(), after.peek()) {
+                (None, None) => return edits,
+                (Some((_, old)), Some((_, new))) if Arc::ptr_eq(old, new) => {
+                    _ = (before.next(), after.next());
+                    continue;
+                }
+                (Some((old, _)), Some((new, _))) => old.cmp(new),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+            };
+            let old = before.next_if(|_| order.is_le()).map(|(_, object)| object.clone());
+            let new = after.next_if(|_| order.is_ge()).map(|(_, object)| object.clone());
+            edits.push(Edit { old, new });
+        }
     }
 
     /// Only for [`State::set`].

@@ -21,6 +21,8 @@ pub(super) struct World {
     pub now: Timestamp,
     allocator: Allocator,
     ids: u32,
+    /// Of the orchestrator and of the reaper. Each of their plans is compared with one that remembers nothing.
+    agendas: [orchestrator::Agenda; 2],
 }
 
 impl World {
@@ -29,18 +31,27 @@ impl World {
         let mut state = fixture::state();
         fixture::add_nodes(&mut state, nodes);
         fixture::add_networks(&mut state, &["app"]);
-        let mut world = Self { state, now: Timestamp(1_000_000), allocator: Allocator::default(), ids: 0 };
+        let mut world = Self {
+            state,
+            now: Timestamp(1_000_000),
+            allocator: Allocator::default(),
+            ids: 0,
+            agendas: Default::default(),
+        };
         world.settle();
         world
     }
 
     pub fn orchestrate(&mut self) -> Plan {
-        let ids = &mut self.ids;
-        let mut new_id = || -> TaskId {
+        let next = |ids: &mut u32| -> TaskId {
             *ids += 1;
             format!("task{ids:08}").parse().unwrap()
         };
-        orchestrator::plan(&self.state, self.now, &mut new_id)
+        let mut same_ids = self.ids;
+        let plan =
+            orchestrator::plan_by(&mut self.agendas[0], &self.state, self.now, &mut || next(&mut self.ids));
+        assert_eq!(plan, orchestrator::plan(&self.state, self.now, &mut || next(&mut same_ids)));
+        plan
     }
 
     pub fn allocate(&mut self) -> Plan {
@@ -75,7 +86,9 @@ impl World {
     }
 
     fn reap(&mut self) -> Plan {
-        orchestrator::reap::plan(&self.state, self.now)
+        let plan = orchestrator::reap::plan_by(&mut self.agendas[1], &self.state, self.now);
+        assert_eq!(plan, orchestrator::reap::plan(&self.state, self.now));
+        plan
     }
 
     /// Runs control loops and agents in turn until nothing changes, without advancing the time. Returns the time of the

@@ -1,6 +1,8 @@
-//! The digest by which a worker notices that its gossip view has missed a change.
+//! The digests by which a worker and the leader find out whether they know the same.
 
-use super::TaskId;
+use std::net::{IpAddr, SocketAddr};
+
+use super::{NodeId, TaskId};
 
 /// A digest of the set of running tasks on one network.
 ///
@@ -30,6 +32,17 @@ pub fn endpoint_digest<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Endpo
         digest.add(task);
     }
     digest
+}
+
+/// The digest of a set of nodes, with the addresses of their gossip.
+pub fn members_digest<'a>(members: impl IntoIterator<Item = (&'a NodeId, &'a SocketAddr)>) -> u64 {
+    members.into_iter().fold(0, |digest, (node, addr)| {
+        let ip = match addr.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+            IpAddr::V6(ip) => ip,
+        };
+        digest ^ fnv1a(&[node.as_str().as_bytes(), &ip.octets(), &addr.port().to_be_bytes()].concat())
+    })
 }
 
 /// FNV-1a, 64 bit, with the offset basis and prime of the specification (draft-eastlake-fnv).

@@ -25,6 +25,8 @@ impl Level {
     pub const NODE_KEYS: Self = Self(2);
     /// A task keeps running until its successor can take over. Nodes report their volumes, and may give tasks devices.
     pub const HANDOVER: Self = Self(3);
+    /// The network of the routing mesh may have several subnets.
+    pub const GROWING_INGRESS: Self = Self::HANDOVER;
     /// The highest level that this version can do.
     pub const NEWEST: Self = Self::HANDOVER;
 

@@ -54,7 +54,7 @@ pub use container::{ContainerSpec, DnsConfig, Healthcheck, RegistryAuth, Ulimit}
 pub use definition::{
     ContainerInterface, CreateOptions, Definition, DefinitionUpdate, NetworkMode, OF_CONTAINER, StartFailure,
 };
-pub use digest::{EndpointDigest, endpoint_digest};
+pub use digest::{EndpointDigest, endpoint_digest, members_digest};
 pub use driver::{
     BridgeOptions, DRIVERS, DriverError, DriverInfo, GatewayMode, IpvlanFlag, IpvlanMode, IpvlanOptions,
     MacvlanMode, MacvlanOptions, NetworkDriver, NetworkScope, OPTION_BRIDGE_NAME, OPTION_ENCRYPTED,

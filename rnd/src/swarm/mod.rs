@@ -55,7 +55,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval at which the daemon checks whether the machine still has its advertised addresses.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the disk's space and the plugins are checked for the managers.
-const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_secs(4);
 
 /// This node, in a swarm or not. Cheap to clone.
 #[derive(Clone)]
@@ -312,7 +312,7 @@ impl Swarm {
             self.heed_summons().await;
             let before = std::mem::replace(&mut assigned, self.context.engine.assigned());
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };
-            let change = match tokio::task::spawn_blocking(move || here.moved()).await.ok().flatten() {
+            let change = match here.moved() {
                 Some(_) => Change::Moving,
                 None if self.is_set_back(&before, &assigned).await => Change::Following,
                 None => continue,

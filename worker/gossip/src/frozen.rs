@@ -9,7 +9,7 @@ use proto::model::{KeySubsystem, NetworkKey};
 use super::{
     EndpointState, KeyRing,
     codec::Codec,
-    notice::Message,
+    notice::{Message, Notice},
     sealed::{Channel, DatagramOpener},
     wire::Serialiser,
 };
@@ -39,9 +39,8 @@ async fn released_datagrams_are_read_whole() {
             if received.channel != Channel::DirectMessage {
                 codec.decode(&received.message).await.expect("a message of chitchat");
                 rounds += 1;
-            } else if let Message::Notice { fact, changes, .. } =
-                serde_json::from_slice(&received.message).unwrap()
-            {
+            } else if let Message::Notice(notice) = serde_json::from_slice(&received.message).unwrap() {
+                let Notice { fact, changes, .. } = *notice;
                 assert_eq!((fact.hostname.as_str(), fact.vtep.to_string().as_str()), ("host2", "10.77.0.2"));
                 for change in changes {
                     assert!(change.record.iter().all(|r| r.service_name == "web" && r.addrs[0].is_ipv4()));

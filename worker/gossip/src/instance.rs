@@ -1,4 +1,4 @@
-//! chitchat instances: one for all nodes, and one per network.
+//! A chitchat instance.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 
@@ -104,13 +104,16 @@ pub(super) async fn open_instance(
         // Only determines with whom chitchat gossips. `liveness` decides which nodes are dead.
         failure_detector_config: FailureDetectorConfig {
             initial_interval: config.timing.round,
+            // Heartbeats come ten times as fast while something changes.
+            phi_threshold: 100.0,
+            max_interval: config.timing.round * 10,
             dead_node_grace_period: config.timing.forget_after,
             ..FailureDetectorConfig::default()
         },
         marked_for_deletion_grace_period: config.timing.forget_after,
         catchup_callback: None,
         extra_liveness_predicate: None,
-        // Compresses digests, so that a thousand nodes fit into one message.
+        // Compresses digests.
         protocol_version: ProtocolVersion::V1,
     };
     let handle = spawn_chitchat(chitchat, Vec::new(), &mux.transport(channel))

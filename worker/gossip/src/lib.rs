@@ -2,32 +2,33 @@
 //!
 //! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
 //!   received. `roster`: the managers' word, which outranks it.
-//! * `notice`: changes sent directly to each member, and acknowledged. `liveness`: detects dead nodes. `actor`: the task
-//!   that runs everything.
-//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `codec`, `instance`:
-//!   chitchat, which does the background gossip.
-//!
-//! One chitchat instance spans all nodes (node facts). There is another one for each network that this node is on
-//! (endpoints), so only members of a network receive its endpoints.
+//! * `notice`: changes sent directly to each member, and acknowledged (`outbox`, `inbox`). [`liveness`]: detects dead nodes.
+//!   `strangers`: finds new ones. `actor`: the task that runs everything.
+//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket.
+//! * `background`, `instance`, `codec`: chitchat, which relays facts and records in small clusters and networks.
 
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod actor;
+mod background;
 mod codec;
 #[cfg(test)]
 mod frozen;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod inbox;
 mod instance;
 mod keyring;
-mod liveness;
+pub mod liveness;
 mod notice;
+mod outbox;
 mod peer_table;
 pub mod record;
 mod replay;
 mod roster;
 mod sealed;
+mod strangers;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -43,13 +44,10 @@ use std::{
 };
 
 use proto::model::{ClusterId, NetworkId, NodeId, TaskId, WireguardEnd};
-use tokio::{
-    sync::{mpsc, oneshot, watch},
-    task::JoinHandle,
-};
+use tokio::sync::{mpsc, oneshot, watch};
 
 pub use keyring::KeyRing;
-pub use notice::{AckReport, ChangeHandle};
+pub use outbox::{AckReport, ChangeHandle};
 pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
@@ -94,15 +92,15 @@ pub struct GossipConfig {
 /// Intervals and timeouts of gossip.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// Interval of gossip rounds. Changes are sent as notices, so it need not be short.
+    /// Interval of background gossip at rest. Changes are sent as notices, so it need not be short.
     pub round: Duration,
-    /// A node is dead after this time without a sign of life: three rounds.
+    /// A node is dead at most this long after its last answer.
     pub dead_after: Duration,
     /// A dead node is forgotten after this time. Its addresses are kept until then; the managers decide much earlier.
     pub forget_after: Duration,
     /// First and longest delay between repetitions of a notice.
     pub retry: (Duration, Duration),
-    /// A notice is repeated for this long; then gossip has to deliver it. Also how long a drain waits.
+    /// A notice is repeated for this long. Also how long a drain waits.
     pub give_up: Duration,
     /// How long records from before a node's restart stay valid, unless it reports earlier that it has settled. A busy
     /// node may take many seconds to adopt its containers, which are unreachable once their records have expired.
@@ -112,7 +110,7 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            round: Duration::from_secs(1),
+            round: Duration::from_secs(20),
             dead_after: Duration::from_secs(3),
             forget_after: Duration::from_secs(600),
             retry: (Duration::from_millis(50), Duration::from_millis(200)),
@@ -142,7 +140,7 @@ pub enum GossipError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// chitchat could not be started.
+    /// Its thread, or chitchat, could not be started.
     #[error("cannot start gossip: {0}")]
     Start(String),
 }
@@ -154,28 +152,46 @@ pub struct Gossip {
     view: watch::Receiver<Arc<PeerView>>,
     local: SocketAddr,
     summons: LastSummons,
-    task: Arc<std::sync::Mutex<Option<JoinHandle<()>>>>,
 }
 
 impl Gossip {
     /// Starts gossip. Nothing is sent or received until `keys` contains a key.
+    ///
+    /// It gets a thread of its own, which comes before others, so that a node whose processors are busy still answers.
     pub async fn start(config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Result<Self, GossipError> {
-        let addr = config.bind;
-        let udp = wire::Udp::bind(addr).map_err(|source| GossipError::Bind { addr, source })?;
-        Self::start_on(Arc::new(udp), config, keys).await
+        let failed = |error: &dyn std::error::Error| GossipError::Start(error.to_string());
+        let (reply, started) = oneshot::channel();
+        let serve = async move {
+            let addr = config.bind;
+            match wire::Udp::bind(addr) {
+                Ok(udp) => {
+                    let (gossip, actor) = Self::with_actor(Arc::new(udp), config, keys);
+                    let _ = reply.send(Ok(gossip));
+                    actor.run().await;
+                }
+                Err(source) => _ = reply.send(Err(GossipError::Bind { addr, source })),
+            }
+        };
+        concurrency::priority::spawn_urgent("rn-gossip", serve).map_err(|error| failed(&error))?;
+        started.await.map_err(|error| failed(&error))?
     }
 
-    /// The same on another wire than the kernel's UDP.
-    pub async fn start_on(
+    /// The same on any wire, and on the caller's runtime.
+    pub fn start_on(wire: Arc<dyn wire::Wire>, config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Self {
+        let (gossip, actor) = Self::with_actor(wire, config, keys);
+        tokio::spawn(actor.run());
+        gossip
+    }
+
+    fn with_actor(
         wire: Arc<dyn wire::Wire>,
         config: GossipConfig,
         keys: watch::Receiver<KeyRing>,
-    ) -> Result<Self, GossipError> {
-        let (commands, rx) = mpsc::unbounded_channel();
-        let (actor, view, local) = Actor::start(config, wire, keys, rx).await?;
-        let summons = actor.mux.summons.clone();
-        let task = tokio::spawn(actor.run());
-        Ok(Self { commands, view, local, summons, task: Arc::new(std::sync::Mutex::new(Some(task))) })
+    ) -> (Self, Actor) {
+        let (commands, inbox) = mpsc::unbounded_channel();
+        let actor = Actor::new(config, wire, keys, inbox);
+        let (local, summons) = (actor.mux.local_addr(), actor.mux.summons.clone());
+        (Self { commands, view: actor.view.subscribe(), local, summons }, actor)
     }
 
     /// Gossip without other nodes, for containers outside a swarm.
@@ -183,7 +199,7 @@ impl Gossip {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());
         let local = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { commands, view, local, summons: Arc::default(), task: Arc::default() }
+        Self { commands, view, local, summons: Arc::default() }
     }
 
     fn send(&self, command: Command) {
@@ -246,8 +262,8 @@ impl Gossip {
         self.send(Command::Applied(revision, failed));
     }
 
-    /// Adds nodes through which to find all others.
-    pub fn add_seeds(&self, seeds: Vec<SocketAddr>) {
+    /// Sets the nodes through which to find all others.
+    pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
         self.send(Command::Seeds(seeds));
     }
 
@@ -292,9 +308,6 @@ impl Gossip {
     /// Ends gossip. Other nodes keep this node's records until it returns or is considered dead.
     pub async fn shutdown(&self) {
         self.send(Command::Shutdown);
-        let task = self.task.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
-        if let Some(task) = task {
-            let _ = task.await;
-        }
+        self.commands.closed().await;
     }
 }

@@ -1,181 +1,392 @@
-//! Detects which nodes are alive. Pure; callers pass in the time.
+//! Detects which nodes this one can reach, with the same few probes a second in a cluster of any size. Pure; callers pass in the
+//! time.
 //!
-//! chitchat's phi detector scales with the mean interval between signs of life. In a small cluster that is a fraction of a
-//! round, so it would report dead nodes too early there or, with a safer threshold, much too late elsewhere. A simple
-//! deadline suffices: a node from which nobody has heard for [`Limits::dead_after`] is dead, until the next sign of life.
+//! Only this node's own probes decide, because a link may fail between two nodes, and in one direction. That rules out SWIM, whose
+//! verdict is the whole cluster's, and chitchat's detector, which believes relayed heartbeats.
 //!
-//! But signs of life that other nodes relay arrive late and say nothing about the path between that node and this one. And
-//! hearing a node does not prove that it hears us: a link may fail in one direction only, and connections in that direction
-//! are lost. So each node is probed [`Limits::ask_after`] its last answer. If it does not answer before the deadline, it
-//! counts as dead, whatever else is heard. An answer proves that both directions work. In a large cluster only some nodes
-//! are probed per tick, those without an answer for longest first, and for the others any sign of life counts.
+//! Each round probes the next nodes by id, so that every node is watched, and others in turn. Whoever misses an answer tells all
+//! nodes, and they probe for themselves. So a wrong suspicion costs one probe each, and kills nobody.
+//!
+//! Overload must not feed itself. A node whose answers come late gets more time and fewer tries. So do all, if no
+//! answer at all is quick. And after several suspicions that were wrong, nobody tells more for a while.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Unbounded},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use proto::model::NodeId;
 
-/// Parameters of the detector.
+/// Nodes that are probed in every round.
+const WATCHED: usize = 2;
+/// Live nodes that a round probes in all, and dead ones.
+const PER_ROUND: usize = 4;
+/// In a cluster of up to so many, each node probes a new one.
+const FEW: usize = 32;
+/// How often a suspicion is told, since it is not acknowledged.
+const TELLINGS: u8 = 2;
+/// After so many wrong suspicions, none is told. Each round forgives one.
+const FALSE_ALARMS: u8 = 4;
+/// If so many answers in a row are late, the cause is this node or all.
+const RECENT: usize = 6;
+/// With so many probes under way, as after a start, the next take as long again,
+const CROWD: usize = 8;
+/// but no more than so many times.
+const SLOWEST: usize = 15;
+/// With so many, none is added that can wait.
+const BUSY: usize = 32;
+
+/// Parameters of the detector. Its other times are shares of `dead_after`; their comments give them for 3 s.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
-    /// Time without a sign of life after which a node is dead.
-    pub(super) dead_after: Duration,
-    /// Time since its last answer after which a node is probed; shorter than `dead_after`.
-    pub(super) ask_after: Duration,
-    /// Maximum number of nodes probed per tick.
-    pub(super) asked_per_tick: usize,
-    /// Time after which a dead node is forgotten.
-    pub(super) forget_after: Duration,
-    /// Interval at which [`Liveness::tick`] is called.
-    pub(super) tick: Duration,
+pub struct Limits {
+    /// A node that stops answering is dead to all others after this time at most.
+    pub dead_after: Duration,
+    /// Time without a sign of life after which a dead node is forgotten.
+    pub forget_after: Duration,
 }
 
-/// Changes in a tick.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Verdicts {
-    pub(super) died: Vec<NodeId>,
-    /// Nodes to probe.
-    pub(super) ask: Vec<NodeId>,
-    pub(super) forgotten: Vec<NodeId>,
-}
+impl Limits {
+    /// Between rounds: 1 s.
+    fn round(self) -> Duration {
+        self.dead_after / 3
+    }
 
-#[derive(Debug)]
-struct NodeLiveness {
-    /// Last sign of life, direct or relayed.
-    last: Instant,
-    /// When it last answered a probe; initially when it became known.
-    answered: Instant,
-    /// When it was last probed, if it has not answered since.
-    probed_at: Option<Instant>,
-    alive: bool,
-    /// It has not answered a probe, so only an answer makes it alive again.
-    unreachable: bool,
-    /// When it was last heard directly.
-    last_direct: Instant,
-    /// It was silent and is heard again, so it is probed at once.
-    needs_probe: bool,
-    /// Set from then until it has answered the probe or failed to.
-    returning: bool,
-}
+    /// Between the tries of a probe: 150 ms.
+    fn retry(self) -> Duration {
+        self.dead_after / 20
+    }
 
-impl NodeLiveness {
-    /// It is heard. Returns whether it was dead before and is alive now.
-    fn revive(&mut self, now: Instant) -> bool {
-        self.last = now;
-        if self.alive || self.unreachable {
-            return false;
-        }
-        self.alive = true;
-        true
+    /// From the suspicion to the verdict: 1.25 s.
+    fn doubt(self) -> Duration {
+        self.dead_after * 5 / 12
+    }
+
+    /// The most time that lateness adds: 15 s.
+    fn leniency(self) -> Duration {
+        self.dead_after * 5
+    }
+
+    /// The most time between two tries, so that a few lost ones kill nobody: 2.5 s.
+    fn longest_pause(self) -> Duration {
+        self.leniency() / 6
+    }
+
+    /// From the first try to the verdict: 2 s.
+    fn patience(self) -> Duration {
+        self.dead_after - self.round()
+    }
+
+    /// The same for a node that is seldom asked: 4.5 s. The kernel may have to find its MAC first, and tries that once a second.
+    fn first_contact(self) -> Duration {
+        self.dead_after * 3 / 2
     }
 }
 
-/// State of all nodes.
+/// What a tick has decided.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Verdicts {
+    /// A round has begun.
+    pub is_round: bool,
+    /// Nodes to probe.
+    pub ask: Vec<NodeId>,
+    /// Nodes that all others should probe.
+    pub suspects: Vec<NodeId>,
+    /// Nodes that have not answered in time.
+    pub died: Vec<NodeId>,
+    /// Dead nodes of which nothing was heard for long.
+    pub expired: Vec<NodeId>,
+}
+
+/// A live node whose answer is awaited.
 #[derive(Debug)]
-pub(super) struct Liveness {
+struct Probe {
+    since: Instant,
+    next_try: Instant,
+    pause: Duration,
+    deadline: Instant,
+    /// How often the others are still to be told, once it is suspect.
+    tellings: u8,
+    /// Somebody has told all nodes of it.
+    is_told_of: bool,
+}
+
+#[derive(Debug)]
+struct Dead {
+    /// Its last sign of life, direct or not.
+    heard: Instant,
+    heard_directly: Option<Instant>,
+    /// It was silent and is heard again: until then its answer is expected.
+    returning: Option<Instant>,
+}
+
+/// The detector. It keeps nothing for a node that answers, beside its id.
+#[derive(Debug)]
+pub struct Liveness {
+    me: NodeId,
     limits: Limits,
-    seen: BTreeMap<NodeId, NodeLiveness>,
-    last_tick: Instant,
+    nodes: Arc<BTreeSet<NodeId>>,
+    probes: BTreeMap<NodeId, Probe>,
+    dead: BTreeMap<NodeId, Dead>,
+    /// The live and the dead node whose turn it was last.
+    turn: NodeId,
+    dead_turn: NodeId,
+    /// Dead nodes to probe at once.
+    urgent: Vec<NodeId>,
+    next_round: Instant,
+    /// When the next tick is due.
+    next: Instant,
+    last_answer: Instant,
+    /// How long the last answers took, the latest first.
+    recent: [Duration; RECENT],
+    /// The same for each node whose last answer was late.
+    slow: BTreeMap<NodeId, Duration>,
+    false_alarms: u8,
 }
 
 impl Liveness {
-    pub(super) fn new(limits: Limits, now: Instant) -> Self {
-        Self { limits, seen: BTreeMap::new(), last_tick: now }
+    /// A detector for `me`, to which `nodes` are alive.
+    pub fn new(me: NodeId, nodes: Arc<BTreeSet<NodeId>>, limits: Limits, now: Instant) -> Self {
+        let (probes, dead, urgent, recent, slow, false_alarms) = Default::default();
+        let (turn, dead_turn) = (me.clone(), me.clone());
+        Self {
+            me,
+            limits,
+            nodes,
+            probes,
+            dead,
+            turn,
+            dead_turn,
+            urgent,
+            next_round: now,
+            next: now,
+            last_answer: now,
+            recent,
+            slow,
+            false_alarms,
+        }
     }
 
-    /// The node has answered a probe. Returns true if it was dead or unknown before.
-    pub(super) fn probe_answered(&mut self, node: &NodeId, now: Instant) -> bool {
-        let fresh = NodeLiveness {
-            last: now,
-            answered: now,
-            probed_at: None,
-            alive: true,
-            unreachable: false,
-            last_direct: now,
-            needs_probe: false,
-            returning: false,
-        };
-        self.seen.insert(node.clone(), fresh).is_none_or(|before| !before.alive)
+    /// When [`Self::tick`] has to be called next.
+    pub fn next(&self) -> Instant {
+        self.next
     }
 
-    /// The node was heard directly. Returns true if that makes a dead or unknown node alive.
-    pub(super) fn heard_directly(&mut self, node: &NodeId, now: Instant) -> bool {
-        let Some(seen) = self.seen.get_mut(node) else { return self.probe_answered(node, now) };
-        // If it was never silent, it does not hear us, and nothing has changed.
-        let again = seen.unreachable && now.duration_since(seen.last_direct) >= self.limits.ask_after;
-        seen.last_direct = now;
-        seen.needs_probe |= again;
-        seen.returning |= again;
-        seen.revive(now)
+    /// A node, or a new start of it, has become known and was just sent a message that it has to answer.
+    pub fn add(&mut self, node: &NodeId, now: Instant) {
+        Arc::make_mut(&mut self.nodes).insert(node.clone());
+        // It is meeting all other nodes too. In a large cluster, those that watch it are enough.
+        if self.nodes.len() <= FEW {
+            self.probe(node, now + self.limits.round(), self.limits.patience(), 0);
+        }
     }
 
-    /// Another node has reported a sign of life. Returns true if that makes a dead or unknown node alive.
-    pub(super) fn heard_indirectly(&mut self, node: &NodeId, now: Instant) -> bool {
-        let Some(seen) = self.seen.get_mut(node) else { return self.probe_answered(node, now) };
-        seen.revive(now)
+    /// Removes a node that has left, or is forgotten.
+    pub fn remove(&mut self, node: &NodeId) {
+        Arc::make_mut(&mut self.nodes).remove(node);
+        self.probes.remove(node);
+        self.dead.remove(node);
+        self.slow.remove(node);
+    }
+
+    /// There is a reason to think that the node does not answer.
+    pub fn doubt(&mut self, node: &NodeId, now: Instant) {
+        self.probe(node, now, self.limits.doubt(), 0);
+    }
+
+    /// Doubts as many of these nodes as there is room for. The caller names the others again later.
+    pub fn doubt_some<'a>(&mut self, nodes: impl IntoIterator<Item = &'a NodeId>, now: Instant) {
+        for node in nodes {
+            if self.probes.len() >= BUSY {
+                return;
+            }
+            self.doubt(node, now);
+        }
+    }
+
+    fn probe(&mut self, node: &NodeId, since: Instant, patience: Duration, tellings: u8) {
+        if *node == self.me || self.dead.contains_key(node) || !self.nodes.contains(node) {
+            return;
+        }
+        let (lateness, crowd) = (self.lateness(node), (self.probes.len() / CROWD).min(SLOWEST) as u32);
+        // Thousands may ask at once if somebody else has missed the first tries.
+        let is_regular = tellings > 0 || self.nodes.len() <= PER_ROUND;
+        let pause = self.limits.retry() * if is_regular { 1 } else { 2 } * (1 + crowd) + lateness;
+        let pause = pause.min(self.limits.longest_pause());
+        let deadline = since + patience + (lateness * 3 + patience * crowd).min(self.limits.leniency());
+        let probe = self.probes.entry(node.clone()).or_insert(Probe {
+            since,
+            next_try: since,
+            pause,
+            deadline,
+            tellings,
+            is_told_of: false,
+        });
+        (probe.deadline, probe.next_try) = (probe.deadline.min(deadline), probe.next_try.min(since + pause));
+        self.next = self.next.min(probe.next_try);
+    }
+
+    /// How long an answer of this node has to be expected to take, if that is long.
+    fn lateness(&self, node: &NodeId) -> Duration {
+        let of_all = self.recent.into_iter().min().filter(|took| *took > self.limits.retry());
+        self.slow.get(node).copied().max(of_all).unwrap_or_default()
+    }
+
+    /// The answer to a probe took this long. [`Self::answered`] has to follow.
+    pub fn timed(&mut self, node: &NodeId, took: Duration) {
+        self.recent.rotate_right(1);
+        self.recent[0] = took;
+        if took > self.limits.retry() && self.nodes.contains(node) {
+            self.slow.insert(node.clone(), took);
+        } else {
+            self.slow.remove(node);
+        }
+    }
+
+    /// Others have told of a node that they suspect.
+    pub fn suspected(&mut self, node: &NodeId, now: Instant) {
+        self.doubt(node, now);
+        self.probes.entry(node.clone()).and_modify(|probe| probe.is_told_of = true);
+    }
+
+    /// The node has answered, so both directions work. Returns whether it was dead.
+    pub fn answered(&mut self, node: &NodeId, now: Instant) -> bool {
+        self.last_answer = now;
+        let probe = self.probes.remove(node);
+        if probe.as_ref().is_some_and(|probe| probe.is_told_of) {
+            self.false_alarms = (self.false_alarms + 1).min(FALSE_ALARMS * 4);
+        }
+        if self.dead.remove(node).is_some() {
+            // What has brought one back may have brought back thousands.
+            let others = self.next_dead(2);
+            self.urgent.extend(others);
+            self.next = self.next.min(now);
+            return true;
+        }
+        if probe.is_some() && self.probes.is_empty() && self.urgent.is_empty() {
+            self.next = self.next_round;
+        }
+        false
+    }
+
+    /// A datagram of the node has arrived. That does not prove that it hears this one.
+    pub fn heard_directly(&mut self, node: &NodeId, now: Instant) {
+        let Some(dead) = self.dead.get_mut(node) else { return };
+        dead.heard = now;
+        // If it was never silent, it is deaf, and nothing has changed.
+        if dead.heard_directly.replace(now).is_none_or(|before| now - before >= self.limits.patience()) {
+            dead.returning = Some(now + self.limits.patience());
+            self.urgent.push(node.clone());
+            self.next = self.next.min(now);
+        }
+    }
+
+    /// Others say that the node lives.
+    pub fn heard_of(&mut self, node: &NodeId, now: Instant) {
+        self.dead.entry(node.clone()).and_modify(|dead| dead.heard = now);
     }
 
     /// Whether the node is just returning. It may hear and trust this node again before its answer arrives here.
-    pub(super) fn is_returning(&self, node: &NodeId) -> bool {
-        self.seen.get(node).is_some_and(|seen| seen.returning)
+    pub fn is_returning(&self, node: &NodeId, now: Instant) -> bool {
+        self.dead.get(node).and_then(|dead| dead.returning).is_some_and(|until| now < until)
     }
 
-    /// Evaluates all nodes.
-    pub(super) fn tick(&mut self, now: Instant) -> Verdicts {
-        let overslept = now.duration_since(self.last_tick).saturating_sub(self.limits.tick * 2);
-        self.last_tick = now;
-        let mut verdicts = Verdicts::default();
-        for (node, seen) in &mut self.seen {
-            if seen.alive && !overslept.is_zero() {
-                // If this process was suspended, it could not hear anybody, so that time does not count.
-                seen.last = (seen.last + overslept).min(now);
-                seen.answered = (seen.answered + overslept).min(now);
-                seen.probed_at = seen.probed_at.map(|at| (at + overslept).min(now));
-            }
-            let silence = now.duration_since(seen.last);
-            let patience = self.limits.dead_after.saturating_sub(self.limits.ask_after);
-            let silent = seen.alive && silence >= self.limits.dead_after;
-            // Probes to dead nodes are not repeated, so no answer would follow.
-            let unanswered = seen.probed_at.is_some_and(|at| silent || now.duration_since(at) >= patience);
-            if unanswered {
-                // It will be probed again when it is its turn.
-                (seen.unreachable, seen.probed_at, seen.answered) = (true, None, now);
-                (seen.needs_probe, seen.returning) = (false, false);
-            }
-            if silent || (seen.alive && unanswered) {
-                seen.alive = false;
-                verdicts.died.push(node.clone());
-            } else if !seen.alive && silence >= self.limits.forget_after {
-                verdicts.forgotten.push(node.clone());
-            }
+    /// Does what is due.
+    pub fn tick(&mut self, now: Instant) -> Verdicts {
+        self.excuse(now);
+        let mut verdicts = Verdicts { is_round: now >= self.next_round, ..Verdicts::default() };
+        if verdicts.is_round {
+            self.next_round = now + self.limits.round();
+            self.false_alarms = self.false_alarms.saturating_sub(1);
+            self.begin_round(now);
+            let expired = self.dead.iter().filter(|(_, dead)| now - dead.heard >= self.limits.forget_after);
+            verdicts.expired = expired.map(|(node, _)| node.clone()).collect();
         }
-        for node in &verdicts.forgotten {
-            self.seen.remove(node);
+        self.bear_with_all();
+        for (node, _) in self.probes.extract_if(.., |_, probe| probe.deadline <= now) {
+            self.dead.insert(node.clone(), Dead { heard: now, heard_directly: None, returning: None });
+            verdicts.died.push(node);
         }
-        let due = |s: &NodeLiveness| {
-            s.probed_at.is_none()
-                && (s.needs_probe || now.duration_since(s.answered) >= self.limits.ask_after)
-        };
-        let mut ask: Vec<_> = self.seen.iter_mut().filter(|(_, seen)| due(seen)).collect();
-        ask.sort_by_key(|(_, seen)| (!seen.needs_probe, seen.answered));
-        for (node, seen) in ask.into_iter().take(self.limits.asked_per_tick) {
-            (seen.probed_at, seen.needs_probe) = (Some(now), false);
+        for (node, probe) in self.probes.iter_mut().filter(|(_, probe)| probe.next_try <= now) {
+            probe.next_try = now + probe.pause;
             verdicts.ask.push(node.clone());
+            // A node that has heard no answer at all suspects itself.
+            let is_suspect = now + self.limits.doubt() >= probe.deadline && self.last_answer >= probe.since;
+            if is_suspect && probe.tellings > 0 && self.false_alarms < FALSE_ALARMS {
+                (probe.tellings, probe.is_told_of) = (probe.tellings - 1, true);
+                verdicts.suspects.push(node.clone());
+            }
         }
+        verdicts.ask.append(&mut self.urgent);
+        let due = self.probes.values().map(|probe| probe.next_try.min(probe.deadline));
+        self.next = due.fold(self.next_round, Instant::min);
         verdicts
     }
 
-    #[cfg(test)]
-    fn is_alive(&self, node: &NodeId) -> bool {
-        self.seen.get(node).is_some_and(|seen| seen.alive)
+    /// If all answers have become late, the probes under way get more time too.
+    fn bear_with_all(&mut self) {
+        let Some(lateness) = self.recent.into_iter().min().filter(|took| *took > self.limits.retry()) else {
+            return;
+        };
+        let patience = self.limits.patience() + (lateness * 3).min(self.limits.leniency());
+        for probe in self.probes.values_mut() {
+            (probe.deadline, probe.pause) = (
+                probe.deadline.max(probe.since + patience),
+                probe.pause.max(lateness.min(self.limits.longest_pause())),
+            );
+        }
     }
 
-    /// Removes a node that has left.
-    pub(super) fn remove(&mut self, node: &NodeId) {
-        self.seen.remove(node);
+    /// If this process has overslept, it could neither ask nor hear, so that time does not count.
+    fn excuse(&mut self, now: Instant) {
+        let late = now.saturating_duration_since(self.next);
+        if late > self.limits.retry() {
+            for probe in self.probes.values_mut() {
+                let late = late.min(now.saturating_duration_since(probe.since));
+                (probe.since, probe.deadline) = (probe.since + late, probe.deadline + late);
+            }
+        }
     }
+
+    fn begin_round(&mut self, now: Instant) {
+        let is_free = |node: &&NodeId| {
+            **node != self.me && !self.dead.contains_key(*node) && !self.probes.contains_key(*node)
+        };
+        let mut chosen: Vec<NodeId> =
+            ring(&self.nodes, &self.me).filter(is_free).take(WATCHED).cloned().collect();
+        let others = ring(&self.nodes, &self.turn).filter(is_free).filter(|node| !chosen.contains(node));
+        let others: Vec<NodeId> = others.take(PER_ROUND - WATCHED).cloned().collect();
+        self.turn = others.last().unwrap_or(&self.turn).clone();
+        chosen.extend(others);
+        // In a small cluster, all probe all.
+        let tellings = if self.nodes.len() > PER_ROUND { TELLINGS } else { 0 };
+        for (n, node) in chosen.iter().enumerate() {
+            let is_seldom = n >= WATCHED && self.nodes.len() > FEW;
+            self.probe(
+                node,
+                now,
+                if is_seldom { self.limits.first_contact() } else { self.limits.patience() },
+                tellings,
+            );
+        }
+        let dead = self.next_dead(PER_ROUND);
+        self.urgent.extend(dead);
+    }
+
+    /// The dead nodes whose turn it is.
+    fn next_dead(&mut self, most: usize) -> Vec<NodeId> {
+        let later = self.dead.range::<NodeId, _>((Excluded(&self.dead_turn), Unbounded));
+        let all = later.chain(self.dead.range::<NodeId, _>(..=&self.dead_turn));
+        let next: Vec<NodeId> = all.take(most).map(|(node, _)| node.clone()).collect();
+        self.dead_turn = next.last().unwrap_or(&self.dead_turn).clone();
+        next
+    }
+}
+
+/// All nodes, beginning with the one that follows `after`.
+fn ring<'a>(nodes: &'a BTreeSet<NodeId>, after: &NodeId) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+    nodes.range::<NodeId, _>((Excluded(after), Unbounded)).chain(nodes.range::<NodeId, _>(..=after))
 }
 
 #[cfg(test)]
@@ -185,156 +396,144 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn start() -> (Liveness, Instant, NodeId) {
-        let limits = Limits {
-            dead_after: 3000 * MS,
-            ask_after: 1000 * MS,
-            asked_per_tick: 2,
-            forget_after: 60_000 * MS,
-            tick: 250 * MS,
-        };
-        let now = Instant::now();
-        (Liveness::new(limits, now), now, "a".parse().unwrap())
+    fn node(n: usize) -> NodeId {
+        format!("n{n:03}").parse().unwrap()
     }
 
-    fn run(liveness: &mut Liveness, from: Instant, ms: u32) -> (Vec<u32>, Vec<u32>) {
-        run_with(liveness, from, ms, |_, _, _| {})
+    /// Node 0 of a cluster, and what it has decided at which millisecond.
+    struct Watcher {
+        liveness: Liveness,
+        began: Instant,
+        now: Instant,
+        asked: Vec<NodeId>,
+        suspects: Vec<(u128, NodeId)>,
+        died: Vec<(u128, NodeId)>,
+        expired: Vec<u128>,
     }
 
-    fn run_with(
-        liveness: &mut Liveness,
-        from: Instant,
-        ms: u32,
-        mut each: impl FnMut(&mut Liveness, Instant, &Verdicts),
-    ) -> (Vec<u32>, Vec<u32>) {
-        let (mut died, mut forgotten) = (Vec::new(), Vec::new());
-        for t in (250..=ms).step_by(250) {
-            let verdicts = liveness.tick(from + t * MS);
-            died.extend(verdicts.died.iter().map(|_| t));
-            forgotten.extend(verdicts.forgotten.iter().map(|_| t));
-            each(liveness, from + t * MS, &verdicts);
+    impl Watcher {
+        fn among(nodes: usize) -> Self {
+            let (now, limits) = (Instant::now(), Limits { dead_after: 3000 * MS, forget_after: 60_000 * MS });
+            let liveness = Liveness::new(node(0), Arc::new((1..nodes).map(node).collect()), limits, now);
+            let (asked, suspects, died, expired) = Default::default();
+            Self { liveness, began: now, now, asked, suspects, died, expired }
         }
-        (died, forgotten)
+
+        fn run(&mut self, ms: u32, answers: impl Fn(&NodeId) -> bool) {
+            let end = self.now + ms * MS;
+            while self.liveness.next() < end {
+                self.now = self.now.max(self.liveness.next());
+                let (verdicts, at) = (self.liveness.tick(self.now), (self.now - self.began).as_millis());
+                verdicts
+                    .ask
+                    .iter()
+                    .filter(|node| answers(node))
+                    .for_each(|node| _ = self.liveness.answered(node, self.now));
+                self.asked.extend(verdicts.ask);
+                self.suspects.extend(verdicts.suspects.into_iter().map(|node| (at, node)));
+                self.died.extend(verdicts.died.into_iter().map(|node| (at, node)));
+                self.expired.extend(verdicts.expired.iter().map(|_| at));
+            }
+            self.now = end;
+        }
     }
 
     #[test]
-    fn silence_kills_once_and_an_answer_revives() {
-        let (mut liveness, t0, node) = start();
-        assert!(liveness.heard_directly(&node, t0));
-        assert!(!liveness.heard_directly(&node, t0));
-        assert_eq!(run(&mut liveness, t0, 10_000), (vec![3000], vec![]));
-        assert!(!liveness.is_alive(&node));
-        assert!(liveness.probe_answered(&node, t0 + 10_000 * MS));
-        assert!(liveness.is_alive(&node));
+    fn probes_reach_everybody_at_the_same_rate_at_any_size() {
+        for nodes in [5, 50, 500] {
+            let mut watcher = Watcher::among(nodes);
+            watcher.run(250_000, |_| true);
+            assert_eq!(watcher.asked.len(), 250 * PER_ROUND);
+            assert_eq!(watcher.asked.iter().collect::<BTreeSet<_>>().len(), nodes - 1);
+            assert!(watcher.died.is_empty() && watcher.suspects.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_seldom_asked_node_survives_three_lost_requests_for_its_mac() {
+        let mut watcher = Watcher::among(100);
+        watcher.run(3100, |asked| [node(1), node(2)].contains(asked));
+        assert!(watcher.died.is_empty() && watcher.suspects.is_empty());
+    }
+
+    #[test]
+    fn a_node_that_was_once_very_late_still_gets_several_tries() {
+        let mut watcher = Watcher::among(2);
+        watcher.liveness.timed(&node(1), 20_000 * MS);
+        watcher.run(16_000, |_| false);
+        assert!(watcher.died.is_empty() && watcher.asked.len() >= 6, "{:?}", watcher.asked);
+    }
+
+    #[test]
+    fn a_watched_node_that_falls_silent_is_told_of_dies_once_and_is_forgotten() {
+        let mut watcher = Watcher::among(100);
+        watcher.run(1, |_| true);
+        watcher.run(63_500, |asked| *asked != node(1));
+        assert_eq!(watcher.suspects, [(1750, node(1)), (1900, node(1))]);
+        assert_eq!((watcher.died, watcher.expired), (vec![(3000, node(1))], vec![63_000]));
+    }
+
+    #[test]
+    fn a_suspicion_of_others_kills_only_who_does_not_answer_this_node() {
+        let mut watcher = Watcher::among(100);
+        [50, 60].iter().for_each(|n| watcher.liveness.suspected(&node(*n), watcher.now));
+        watcher.run(5000, |asked| *asked != node(60));
+        assert_eq!((watcher.died, watcher.suspects), (vec![(1250, node(60))], vec![]));
+    }
+
+    #[test]
+    fn a_deaf_node_tells_nobody_and_finds_all_again_at_once() {
+        let mut watcher = Watcher::among(100);
+        watcher.run(1, |_| true);
+        watcher.run(55_000, |_| false);
+        assert_eq!((watcher.died.len(), watcher.suspects.len()), (99, 0));
+        watcher.run(1000, |_| true);
+        assert!(watcher.liveness.dead.is_empty());
     }
 
     #[test]
     fn a_node_that_speaks_and_does_not_hear_is_dead_until_it_answers() {
-        let (mut liveness, t0, node) = start();
-        liveness.heard_directly(&node, t0);
-        // The node sends four messages per second, but does not answer any.
-        let speak = |liveness: &mut Liveness, now, _: &Verdicts| {
-            assert!(!liveness.heard_directly(&"a".parse().unwrap(), now));
-        };
-        assert_eq!(run_with(&mut liveness, t0, 20_000, speak).0, [3000]);
-        assert!(!liveness.is_alive(&node));
-        // When a dead node is heard again, it is probed immediately, and is alive once it answers.
-        let later = t0 + 20_250 * MS;
-        run(&mut liveness, t0 + 20_000 * MS, 5000);
-        let back = later + 5000 * MS;
-        liveness.heard_directly(&node, back);
-        assert!(liveness.is_returning(&node));
-        let mut asked = false;
-        for n in 0..12 {
-            asked |= liveness.tick(back + n * 250 * MS).ask == [node.clone()];
+        let mut watcher = Watcher::among(2);
+        for _ in 0..20 {
+            watcher.run(1000, |_| false);
+            watcher.liveness.heard_directly(&node(1), watcher.now);
         }
-        assert!(asked);
-        assert!(liveness.probe_answered(&node, back + 3000 * MS));
-        assert!(liveness.is_alive(&node) && !liveness.is_returning(&node));
+        assert!(watcher.died.len() == 1 && !watcher.liveness.is_returning(&node(1), watcher.now));
+        watcher.run(5000, |_| false);
+        watcher.liveness.heard_directly(&node(1), watcher.now);
+        assert!(watcher.liveness.is_returning(&node(1), watcher.now));
+        assert!(watcher.liveness.answered(&node(1), watcher.now));
     }
 
     #[test]
-    fn one_that_died_while_it_was_asked_does_not_die_again_when_it_is_back() {
-        let (mut liveness, t0, node) = start();
-        // The node is probed after several others.
-        for other in ["b", "c", "d", "e"] {
-            liveness.probe_answered(&other.parse().unwrap(), t0 - MS);
+    fn late_answers_earn_time_for_their_node_or_if_all_are_late_for_all() {
+        for (late, is_spared) in [(&[1][..], true), (&[9], false), (&[4, 5, 6, 7, 8, 9], true)] {
+            let mut watcher = Watcher::among(100);
+            late.iter().for_each(|n| watcher.liveness.timed(&node(*n), 2000 * MS));
+            watcher.run(7000, |asked| *asked != node(1));
+            assert_eq!([watcher.died.is_empty(), watcher.suspects.is_empty()], [is_spared; 2], "{late:?}");
+            watcher.run(2000, |asked| *asked != node(1));
+            assert_eq!(watcher.died.len(), 1);
         }
-        liveness.probe_answered(&node, t0);
-        let others = |liveness: &mut Liveness, now, verdicts: &Verdicts| {
-            for other in verdicts.ask.iter().filter(|n| n.as_str() != "a") {
-                liveness.probe_answered(other, now);
-            }
-        };
-        assert_eq!(run_with(&mut liveness, t0, 3000, others).0, [3000]);
-        liveness.heard_directly(&node, t0 + 3100 * MS);
-        let all = |liveness: &mut Liveness, now, verdicts: &Verdicts| {
-            for asked in &verdicts.ask {
-                liveness.probe_answered(asked, now);
-            }
-        };
-        assert!(run_with(&mut liveness, t0 + 3000 * MS, 10_000, all).0.is_empty());
-        assert!(liveness.is_alive(&node));
     }
 
     #[test]
-    fn what_others_say_does_not_keep_a_silent_node_alive() {
-        let (mut liveness, t0, node) = start();
-        liveness.heard_directly(&node, t0);
-        let gossip = |liveness: &mut Liveness, now, _: &Verdicts| {
-            assert!(!liveness.heard_indirectly(&"a".parse().unwrap(), now));
-        };
-        assert_eq!(run_with(&mut liveness, t0, 20_000, gossip).0, [3000]);
-        // The node is probed again and again, and its own answer counts.
-        let later = t0 + 20_000 * MS;
-        let answer = |liveness: &mut Liveness, now, verdicts: &Verdicts| {
-            if let [asked] = &verdicts.ask[..] {
-                liveness.probe_answered(asked, now);
-            }
-        };
-        assert!(run_with(&mut liveness, later, 20_000, answer).0.is_empty());
-        assert!(liveness.is_alive(&node));
-    }
-
-    #[test]
-    fn of_many_some_are_asked_and_others_words_count_for_the_rest() {
-        let (mut liveness, t0, _) = start();
-        let nodes: Vec<NodeId> = (0..100).map(|n| format!("n{n}").parse().unwrap()).collect();
-        for node in &nodes {
-            liveness.heard_indirectly(node, t0);
-        }
-        let mut asked = BTreeMap::new();
-        let each = |liveness: &mut Liveness, now, verdicts: &Verdicts| {
-            assert!(verdicts.ask.len() <= 2);
-            for node in &nodes {
-                liveness.heard_indirectly(node, now);
-            }
-            for node in &verdicts.ask {
-                *asked.entry(node.clone()).or_insert(0) += 1;
-                liveness.probe_answered(node, now);
-            }
-        };
-        assert!(run_with(&mut liveness, t0, 26_000, each).0.is_empty());
-        assert!(asked.len() == 100 && asked.values().all(|n| (1..=3).contains(n)), "in turn: {asked:?}");
-    }
-
-    #[test]
-    fn the_long_dead_are_forgotten() {
-        let (mut liveness, t0, node) = start();
-        liveness.heard_directly(&node, t0);
-        assert_eq!(run(&mut liveness, t0, 100_000), (vec![3000], vec![60_000]));
+    fn wrong_suspicions_silence_the_next() {
+        let mut watcher = Watcher::among(100);
+        (50..57).for_each(|n| watcher.liveness.suspected(&node(n), watcher.now));
+        watcher.run(3000, |asked| *asked != node(1));
+        assert_eq!((watcher.died.len(), watcher.suspects), (1, vec![]));
     }
 
     #[test]
     fn a_detector_that_was_asleep_accuses_nobody() {
-        let (mut liveness, t0, node) = start();
-        liveness.heard_directly(&node, t0);
-        run(&mut liveness, t0, 1000);
-        let woke = t0 + 20_000 * MS;
-        assert_eq!(liveness.tick(woke).died, []);
+        let mut watcher = Watcher::among(2);
+        watcher.run(1000, |_| false);
+        watcher.now += 20_000 * MS;
+        watcher.run(500, |_| false);
+        assert_eq!(watcher.died, []);
         // After that, the rest of the time limit still counts.
-        let (died, _) = run(&mut liveness, woke, 5000);
-        assert_eq!(died.len(), 1);
-        assert!(died[0] <= 3000);
+        watcher.run(1000, |_| false);
+        assert_eq!(watcher.died.len(), 1);
     }
 }

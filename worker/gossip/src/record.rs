@@ -124,6 +124,9 @@ pub struct NodeFact {
     /// It sends probes of the data path on request. Earlier releases do not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub probes: bool,
+    /// It answers pings, and needs no background gossip to find nodes and to repair its view. Earlier releases do neither.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pings: bool,
     /// It is leaving the cluster for good.
     #[serde(default)]
     pub left: bool,

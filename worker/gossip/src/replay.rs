@@ -27,9 +27,13 @@ impl Window {
     pub(super) fn mark(&mut self, counter: u64) {
         if counter > self.newest {
             // Clear the bits that the new counters take over from old ones.
-            for c in (self.newest + 1..=counter).rev().take(WINDOW as usize) {
-                let (word, bit) = Self::place(c);
-                self.bits[word] &= !bit;
+            // The sender counts its datagrams to all nodes, so in a large cluster most steps are long.
+            let mut left = (counter - self.newest).min(WINDOW);
+            while left > 0 {
+                let first = counter - (left - 1);
+                let count = left.min(64 - first % 64);
+                self.bits[Self::place(first).0] &= !(u64::MAX >> (64 - count) << (first % 64));
+                left -= count;
             }
             self.newest = counter;
         }

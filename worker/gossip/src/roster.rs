@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
@@ -68,6 +68,8 @@ pub struct Roster {
     pub as_of: Fence,
     /// The tasks on each network.
     pub networks: BTreeMap<NetworkId, Arc<Holders>>,
+    /// All nodes, with the addresses of their gossip; none from managers of earlier releases.
+    pub members: Arc<BTreeMap<NodeId, SocketAddr>>,
     /// Nodes that are down. Their containers may still run.
     pub down: Arc<BTreeSet<NodeId>>,
     /// Nodes that were removed from the swarm.

@@ -30,7 +30,7 @@ const MAX_FRAGMENTS: usize = 64;
 const MAX_PARTIAL: usize = 32;
 /// How long to wait for the rest of a message.
 const PARTIAL_LIFE: Duration = Duration::from_secs(2);
-/// Senders remembered: enough for a cluster of a thousand nodes, and others that have a valid key.
+/// Senders remembered: enough for a cluster of five thousand nodes, and others that have a valid key.
 const MAX_SENDERS: usize = 8192;
 
 const VERSION: u8 = 1;

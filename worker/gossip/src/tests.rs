@@ -1,10 +1,13 @@
 //! Several nodes in one process, which communicate by UDP on loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use proto::model::{KeySubsystem, NetworkKey, WireguardKey};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
 
 use super::*;
 
@@ -340,4 +343,104 @@ async fn a_node_is_on_a_network_until_its_last_endpoint_is_withdrawn() {
     assert!(is_on(&until(&node, "draining", |v| state_of(v, "t1") == Some(EndpointState::Draining)).await));
     node.gossip.withdraw(net(), "t1".parse().unwrap()).await;
     until(&node, "departure", |v| !is_on(v)).await;
+}
+
+/// UDP that receives nothing while it is deaf, and notes whether chitchat uses it.
+struct Unreliable {
+    udp: wire::Udp,
+    is_deaf: AtomicBool,
+    has_background: Arc<AtomicBool>,
+}
+
+struct Noting(Box<dyn wire::Serialiser>, Arc<AtomicBool>);
+
+#[async_trait::async_trait]
+impl wire::Serialiser for Noting {
+    async fn encode(&mut self, envelope: wire::ChitchatEnvelope) -> Option<Vec<u8>> {
+        self.1.store(true, Ordering::Relaxed);
+        self.0.encode(envelope).await
+    }
+
+    async fn decode(&mut self, bytes: &[u8]) -> Option<wire::ChitchatEnvelope> {
+        self.0.decode(bytes).await
+    }
+}
+
+#[async_trait::async_trait]
+impl wire::Wire for Unreliable {
+    fn local_addr(&self) -> SocketAddr {
+        self.udp.local_addr()
+    }
+
+    async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
+        self.udp.send_to(datagram, to).await
+    }
+
+    async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        loop {
+            let received = self.udp.recv_from(buffer).await;
+            if !self.is_deaf.load(Ordering::Relaxed) {
+                return received;
+            }
+        }
+    }
+
+    fn serialiser(&self) -> Box<dyn wire::Serialiser> {
+        Box::new(Noting(self.udp.serialiser(), self.has_background.clone()))
+    }
+}
+
+#[tokio::test]
+async fn a_large_cluster_meets_by_the_roster_and_repairs_what_a_node_has_missed() {
+    const NODES: usize = 34;
+    let members: Vec<(NodeId, _)> =
+        (0..NODES).map(|n| (format!("n{n}").parse().unwrap(), free_addr())).collect();
+    let has_background = Arc::new(AtomicBool::new(false));
+    // It has every task, so only gossip can remove one.
+    let holder = Arc::new(Holder { node: members[0].0.clone(), addrs: Vec::new(), running: true });
+    let holders: Holders = (0..70).map(|n| (format!("t{n}").parse().unwrap(), holder.clone())).collect();
+    let networks = [(net(), Arc::new(holders))].into();
+    let roster =
+        Roster { members: Arc::new(members.iter().cloned().collect()), networks, ..Roster::default() };
+    let (mut nodes, mut wires) = (Vec::new(), Vec::new());
+    for (id, addr) in members {
+        let (udp, has_background) = (wire::Udp::bind(addr).unwrap(), has_background.clone());
+        wires.push(Arc::new(Unreliable { udp, is_deaf: false.into(), has_background }));
+        let (keys, ring) = watch::channel(keys(&[(1, 1)]));
+        let timing = Timing { round: Duration::from_secs(600), ..Timing::default() };
+        let gossip =
+            Gossip::start_on(wires[nodes.len()].clone(), config(id.as_str(), addr, 1, &[], timing), ring);
+        gossip.set_roster(Some(roster.clone()));
+        gossip.join(net());
+        gossip.settled();
+        nodes.push(TestNode { id, gossip, keys });
+    }
+    for n in 0..40 {
+        nodes[0].gossip.publish(record(&format!("t{n}"), EndpointState::Ready)).await;
+    }
+    for node in &nodes {
+        reconciler(node, Duration::ZERO);
+        let knows_all = |v: &PeerView| v.nodes.values().filter(|f| f.alive && f.settled).count() == NODES;
+        until(node, "all nodes and endpoints", |v| knows_all(v) && v.endpoints.len() == 40).await;
+    }
+
+    wires[7].is_deaf.store(true, Ordering::Relaxed);
+    for node in nodes.iter().filter(|node| node.id != nodes[7].id) {
+        until(node, "the death", |v| !v.is_alive(&nodes[7].id)).await;
+    }
+    has_background.store(false, Ordering::Relaxed);
+    for n in [3, 39] {
+        nodes[0].gossip.withdraw(net(), format!("t{n}").parse().unwrap()).await;
+    }
+    nodes[0].gossip.publish(record("t50", EndpointState::Ready)).await;
+    nodes[0].gossip.set_ingress_addrs(vec!["10.0.0.9".parse().unwrap()]);
+    // Until no notice is repeated any more.
+    tokio::time::sleep(Timing::default().give_up).await;
+    wires[7].is_deaf.store(false, Ordering::Relaxed);
+    let truth = nodes[0].gossip.view().borrow().clone();
+    assert_eq!(truth.endpoints.len(), 39);
+    let is_repaired =
+        |v: &PeerView| v.endpoints == truth.endpoints && v.nodes[&nodes[0].id] == truth.nodes[&nodes[0].id];
+    until(&nodes[7], "the repair", |v| is_repaired(v) && v.nodes.values().all(|f| f.alive)).await;
+    assert!(!has_background.load(Ordering::Relaxed));
 }

@@ -31,6 +31,8 @@ use super::{
 
 /// Messages buffered per chitchat instance. When full, they are dropped, which gossip tolerates.
 const QUEUE: usize = 256;
+/// Direct messages that are buffered: an answer from each node of the largest cluster.
+const DIRECT_QUEUE: usize = 8192;
 
 /// Begins a summons, which is not encrypted. No version of the encrypted datagrams is 0, so earlier releases drop it.
 const SUMMONS: &[u8] = b"\0rn summons\n";
@@ -47,9 +49,6 @@ pub(super) struct DirectMessage {
     pub(super) message: Vec<u8>,
 }
 
-/// When each node was last heard directly, and with which generation.
-pub(super) type LastHeard = BTreeMap<NodeId, (Generation, Instant)>;
-
 type Channels = Mutex<HashMap<Channel, mpsc::Sender<RecvOutcome>>>;
 
 /// The socket and its channels. The receiving task ends with the last handle.
@@ -60,7 +59,6 @@ pub(super) struct Mux {
     encoder: AsyncMutex<Box<dyn Serialiser>>,
     channels: Arc<Channels>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
-    last_heard: Arc<Mutex<LastHeard>>,
     pub(super) summons: LastSummons,
     // Dropped last: the reading task is then the only one that still has the socket.
     _reader: ReaderTask,
@@ -83,10 +81,9 @@ impl Mux {
         generation: Generation,
         keys: watch::Receiver<KeyRing>,
     ) -> (Arc<Self>, mpsc::Receiver<DirectMessage>) {
-        let (direct, direct_rx) = mpsc::channel(4096);
+        let (direct, direct_rx) = mpsc::channel(DIRECT_QUEUE);
         let channels = Arc::new(Channels::default());
         let dropped = Arc::new(Mutex::default());
-        let last_heard = Arc::new(Mutex::default());
         let summons = LastSummons::default();
         let reader = Reader {
             socket: socket.clone(),
@@ -95,7 +92,6 @@ impl Mux {
             channels: channels.clone(),
             direct,
             dropped: Arc::clone(&dropped),
-            last_heard: Arc::clone(&last_heard),
             summons: summons.clone(),
         };
         let mux = Self {
@@ -105,7 +101,6 @@ impl Mux {
             sealer: Mutex::new(Sealer::new(node, generation)),
             channels,
             dropped,
-            last_heard,
             summons,
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
@@ -120,11 +115,6 @@ impl Mux {
     /// Number of dropped datagrams by reason.
     pub(super) fn dropped(&self) -> BTreeMap<DropReason, u64> {
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Nodes from which datagrams have arrived since the last call.
-    pub(super) fn last_heard(&self) -> LastHeard {
-        std::mem::take(&mut self.last_heard.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Sends a message to another node. Errors are ignored: gossip tolerates loss, and notices are repeated.
@@ -164,7 +154,6 @@ struct Reader {
     channels: Arc<Channels>,
     direct: mpsc::Sender<DirectMessage>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
-    last_heard: Arc<Mutex<LastHeard>>,
     summons: LastSummons,
 }
 
@@ -201,10 +190,6 @@ impl Reader {
                 self.dropped.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&self.opener.dropped);
                 continue;
             };
-            self.last_heard
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(received.node.clone(), (received.generation, Instant::now()));
             if received.channel == Channel::DirectMessage {
                 let direct = DirectMessage {
                     from,

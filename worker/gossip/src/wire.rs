@@ -8,9 +8,16 @@ use std::{
 
 use async_trait::async_trait;
 pub use chitchat::ChitchatEnvelope;
+use nix::sys::socket::{
+    setsockopt,
+    sockopt::{RcvBufForce, SndBufForce},
+};
 use tokio::net::UdpSocket;
 
 use super::codec::Codec;
+
+/// Room for a datagram to, or from, each of five thousand nodes. Memory is only taken while they wait.
+const BUFFER: usize = 8 << 20;
 
 /// Carries datagrams between nodes. They may be lost, or overtake each other.
 #[async_trait]
@@ -35,14 +42,17 @@ pub trait Serialiser: Send {
 }
 
 /// The kernel's UDP.
-pub(super) struct Udp {
+pub struct Udp {
     socket: UdpSocket,
     local: SocketAddr,
 }
 
 impl Udp {
     /// Binds the socket. `0.0.0.0` includes IPv6 if the machine supports it.
-    pub(super) fn bind(bind: SocketAddr) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// The address is in use, or not this machine's.
+    pub fn bind(bind: SocketAddr) -> io::Result<Self> {
         let socket = match bind.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => {
                 open(SocketAddr::from((Ipv6Addr::UNSPECIFIED, bind.port()))).or_else(|_| open(bind))
@@ -59,8 +69,9 @@ fn open(addr: SocketAddr) -> io::Result<UdpSocket> {
     if addr.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Large enough for a burst of notices from a thousand nodes. The kernel limits it to net.core.rmem_max.
-    socket.set_recv_buffer_size(4 << 20)?;
+    // Without the privilege, net.core.rmem_max and wmem_max limit them.
+    setsockopt(&socket, RcvBufForce, &BUFFER).or_else(|_| socket.set_recv_buffer_size(BUFFER))?;
+    setsockopt(&socket, SndBufForce, &BUFFER).or_else(|_| socket.set_send_buffer_size(BUFFER))?;
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
     UdpSocket::from_std(socket.into())
@@ -79,7 +90,8 @@ impl Wire for Udp {
             }
             _ => to,
         };
-        self.socket.send_to(datagram, to).await
+        // Never waits: datagrams for dead machines stay in the buffer for seconds, and must not hold up answers to the living.
+        socket2::SockRef::from(&self.socket).send_to(datagram, &to.into())
     }
 
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {

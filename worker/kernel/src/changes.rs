@@ -2,19 +2,31 @@
 //!
 //! The kernel counts the nftables transactions of each namespace, and we count our own. Of links, addresses, routes and the like
 //! it sends notifications, which wait in a socket until somebody asks. Those include our own changes, at the price of one
-//! needless look.
+//! needless look; except for neighbours, which change with every task in the cluster.
 
 use std::{io, path::PathBuf};
 
-use libc::{RTM_DELLINK, RTM_DELTFILTER, RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWQDISC};
+use libc::{RTM_DELLINK, RTM_DELNEIGH, RTM_DELTFILTER, RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWQDISC};
 use netlink_sys::Socket;
 use rtnetlink::MulticastGroup::{self, *};
 
-use super::{forwarding, link, linux::Namespace, netlink::wire::messages, nft, observed::Links, step::Ns};
+use super::{forwarding, link, linux::Namespace, netlink::wire::messages, nft, observed::Links};
 
-const DEVICE_GROUPS: [MulticastGroup; 2] = [Link, Tc];
-const ROUTING_GROUPS: [MulticastGroup; 7] =
-    [Neigh, Ipv4Ifaddr, Ipv4Route, Ipv4Rule, Ipv6Ifaddr, Ipv6Route, Ipv6Rule];
+const GROUPS: [MulticastGroup; 11] = [
+    Link,
+    Tc,
+    Neigh,
+    Ipv4Ifaddr,
+    Ipv4Route,
+    Ipv4Rule,
+    Ipv4Netconf,
+    Ipv6Ifaddr,
+    Ipv6Route,
+    Ipv6Rule,
+    Ipv6Netconf,
+];
+/// Notifications that are read at a time. The host may be a router, whose million routes never rest.
+const MOST: usize = 1024;
 /// Room for one notification.
 const ROOM: usize = 32 * 1024;
 
@@ -27,7 +39,7 @@ pub struct Changes {
     pub links: Links,
     /// Queueing disciplines or filters of a link.
     pub filters: bool,
-    /// Addresses, routes, rules or neighbours. Not reported for the host, which may be a router with a million routes.
+    /// Addresses, routes, rules, neighbours, or settings such as forwarding and `rp_filter`.
     pub routing: bool,
     /// The namespace is no longer mounted on its file. This path still leads to it, for [`Step::BindNetns`](super::Step).
     pub unmounted: Option<PathBuf>,
@@ -38,16 +50,17 @@ impl Changes {
     pub const NONE: Self =
         Self { tables: false, links: Links::NONE, filters: false, routing: false, unmounted: None };
 
-    /// Adds what the notifications in a datagram say.
-    pub(super) fn read(&mut self, datagram: &[u8]) {
+    /// Adds what the notifications in a datagram say. `own`: the port of the socket by which we make changes.
+    pub(super) fn read(&mut self, datagram: &[u8], own: u32) {
         for m in messages(datagram) {
             match m.kind {
                 RTM_NEWLINK | RTM_DELLINK => {
                     self.links.add(Links::Named(link::read(m).map(|link| link.name).into_iter().collect()));
                 }
                 RTM_NEWQDISC..=RTM_DELTFILTER => self.filters = true,
-                // The kernel resolves neighbours all the time.
-                RTM_NEWNEIGH if forwarding::permanent(m).is_none() => {}
+                RTM_NEWNEIGH | RTM_DELNEIGH if m.port == own => {}
+                // The kernel resolves neighbours all the time. One that a program deletes is no longer permanent either.
+                RTM_NEWNEIGH | RTM_DELNEIGH if m.port == 0 && forwarding::permanent(m).is_none() => {}
                 _ => self.routing = true,
             }
         }
@@ -64,13 +77,11 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Starts to watch.
-    pub(super) fn open(ns: &Ns, open: &Namespace) -> io::Result<Self> {
+    pub(super) fn open(open: &Namespace) -> io::Result<Self> {
         let subscribe = || {
             let mut socket = Socket::new(libc::NETLINK_ROUTE as isize)?;
             socket.bind_auto()?;
-            let routing = ROUTING_GROUPS.into_iter().filter(|_| *ns != Ns::Host);
-            let mut groups = DEVICE_GROUPS.into_iter().chain(routing);
-            groups.try_for_each(|group| socket.add_membership(group as u32))?;
+            GROUPS.into_iter().try_for_each(|group| socket.add_membership(group as u32))?;
             io::Result::Ok(socket)
         };
         let notifications = match &open.file {
@@ -84,11 +95,11 @@ impl Watch {
     pub(super) fn changes(&mut self, open: &Namespace) -> Changes {
         let before = std::mem::replace(&mut self.transactions, nft::foreign_transactions(open).ok());
         let mut changes = Changes { tables: self.transactions != before, ..Changes::NONE };
-        let mut room = Vec::with_capacity(ROOM);
-        loop {
+        let (mut room, own) = (Vec::with_capacity(ROOM), open.route().port);
+        for _ in 0..MOST {
             room.clear();
             match self.notifications.recv(&mut room, libc::MSG_DONTWAIT) {
-                Ok(_) => changes.read(&room),
+                Ok(_) => changes.read(&room, own),
                 // The queue has overflowed, so anything may have changed.
                 Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => {
                     changes = Changes { links: Links::All, filters: true, routing: true, ..changes };
@@ -96,5 +107,29 @@ impl Watch {
                 Err(_) => return changes,
             }
         }
+        Changes { links: Links::All, filters: true, routing: true, ..changes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use libc::{NUD_FAILED, NUD_PERMANENT};
+
+    use super::*;
+
+    #[test]
+    fn neighbours_count_if_another_program_has_changed_them() {
+        let counts = |port: u32, state: u16| {
+            let mut datagram = [0; 28];
+            datagram[..4].copy_from_slice(&28_u32.to_ne_bytes());
+            datagram[4..6].copy_from_slice(&RTM_NEWNEIGH.to_ne_bytes());
+            datagram[12..16].copy_from_slice(&port.to_ne_bytes());
+            datagram[24..26].copy_from_slice(&state.to_ne_bytes());
+            let mut changes = Changes::NONE;
+            changes.read(&datagram, 7);
+            changes.routing
+        };
+        assert!(counts(8, NUD_FAILED) && counts(8, NUD_PERMANENT) && counts(0, NUD_PERMANENT));
+        assert!(!counts(7, NUD_PERMANENT) && !counts(0, NUD_FAILED));
     }
 }

@@ -90,7 +90,7 @@ impl Namespace {
     /// Opens a namespace, and begins to watch it for changes.
     fn watched(ns: &Ns) -> Result<Self, Cause> {
         let open = Self::open(ns)?;
-        let watch = Watch::open(ns, &open).map_err(Cause::system("watch the namespace"))?;
+        let watch = Watch::open(&open).map_err(Cause::system("watch the namespace"))?;
         Ok(Self { watch: Mutex::new(Some(watch)), ..open })
     }
 

@@ -255,6 +255,7 @@ impl World {
             version: 1,
             settled: true,
             probes: false,
+            pings: true,
             left: false,
             alive: true,
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gossip::Roster;
 use network::assigned::{Assigned, Fence};
 use prost::Message;
 use proto::{
@@ -83,7 +84,12 @@ impl Fold {
         }
         let results_in = message.results_in.clone();
         let next = match message.kind() {
-            Kind::Complete => merged(Assigned::default(), message)?,
+            Kind::Complete => {
+                let is_kept = message.roster.as_ref().is_some_and(|roster| roster.same_members);
+                let members = self.assigned.roster.as_ref().filter(|_| is_kept).map(|r| r.members.clone());
+                let roster = members.map(|members| Roster { members, ..Roster::default() });
+                merged(Assigned { roster, ..Assigned::default() }, message)?
+            }
             Kind::Incremental if self.at.as_deref() == Some(message.applies_to.as_str()) => {
                 merged(self.assigned.clone(), message)?
             }
@@ -250,6 +256,18 @@ mod tests {
 
     fn complete(set: &Assigned, results_in: u64) -> pb::AssignmentsMessage {
         pb::AssignmentsMessage { results_in: results_in.to_string(), ..to_message(set) }
+    }
+
+    #[test]
+    fn members_outlive_a_session_only_if_the_leader_says_so() {
+        let members = Arc::new([("a".parse().unwrap(), "192.0.2.1:7946".parse().unwrap())].into());
+        let known = Assigned { roster: Some(Roster { members, ..Roster::default() }), ..Assigned::default() };
+        for (same_members, left) in [(true, 1), (false, 0)] {
+            let mut fold = Fold::new(known.clone());
+            let roster = Some(pb::Roster { same_members, ..pb::Roster::default() });
+            fold.apply(pb::AssignmentsMessage { roster, ..complete(&known, 1) }).unwrap();
+            assert_eq!(fold.assigned().roster.as_ref().unwrap().members.len(), left);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! managers' list can be requested. This covers messages that gossip has lost.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     time::{Duration, Instant},
 };
@@ -10,7 +10,7 @@ use std::{
 use gossip::{EndpointRecord, EndpointState, ListedEndpoint, PeerView};
 use network::assigned::Assigned;
 use proto::{
-    model::{EndpointDigest, NetworkId},
+    model::{EndpointDigest, NetworkId, TaskId},
     pb,
 };
 
@@ -28,6 +28,8 @@ struct Mismatch {
     /// The digests of this node and of the managers.
     between: [EndpointDigest; 2],
     put_off: u32,
+    /// The running tasks in the roster that the view has lacked all this time; none without a roster.
+    missing: Option<BTreeSet<TaskId>>,
     ask_at: Instant,
     pause: Duration,
 }
@@ -42,13 +44,22 @@ impl Mismatches {
         let mut ask = Vec::new();
         self.0.retain(|network, _| assigned.digests.contains_key(network));
         for (network, between) in compare(assigned, view) {
-            if between[0] == between[1] {
+            let missing = missing(assigned, view, network);
+            if between[0] == between[1] || missing.as_ref().is_some_and(BTreeSet::is_empty) {
                 self.0.remove(network);
                 continue;
             }
-            let fresh = Mismatch { between, put_off: 0, ask_at: now + PATIENCE, pause: PATIENCE };
+            // In a large cluster some task is always on its way, and that is no reason for all nodes to ask.
+            let before = self.0.get_mut(network).and_then(|mismatch| mismatch.missing.as_mut());
+            if let Some((before, now)) = before.zip(missing.as_ref()) {
+                before.retain(|task| now.contains(task));
+                if before.is_empty() {
+                    self.0.remove(network);
+                }
+            }
+            let fresh = Mismatch { between, missing, put_off: 0, ask_at: now + PATIENCE, pause: PATIENCE };
             let mismatch = self.0.entry(network.clone()).or_insert(fresh);
-            if mismatch.between != between && mismatch.put_off < PUT_OFF {
+            if mismatch.missing.is_none() && mismatch.between != between && mismatch.put_off < PUT_OFF {
                 (mismatch.between, mismatch.put_off) = (between, mismatch.put_off + 1);
                 mismatch.ask_at = mismatch.ask_at.max(now + PATIENCE);
             }
@@ -60,6 +71,21 @@ impl Mismatches {
         }
         ask
     }
+
+    /// Whether all digests were equal at the last check.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// The tasks that run according to the roster, but not in the view.
+fn missing(assigned: &Assigned, view: &PeerView, network: &NetworkId) -> Option<BTreeSet<TaskId>> {
+    let roster = assigned.roster.as_ref()?;
+    let holders = roster.networks.get(network).into_iter().flat_map(|holders| holders.iter());
+    let running = holders.filter(|(_, holder)| holder.running && !roster.down.contains(&holder.node));
+    let record = |task: &TaskId| view.endpoints.get(&(network.clone(), task.clone()));
+    let lacks = |task: &&TaskId| record(task).is_none_or(|record| record.state == EndpointState::Starting);
+    Some(running.map(|(task, _)| task).filter(lacks).cloned().collect())
 }
 
 /// The digests of this node and of the managers, for each network.

@@ -1,5 +1,5 @@
 //! What a worker stores on disk, so that it can run its tasks after a reboot while no manager answers: assignments, the
-//! managers' addresses, the gossip keys, and a counter of its starts. All under `<data-root>/worker` with mode 0700; each
+//! other nodes' addresses, the gossip keys, and a counter of its starts. All under `<data-root>/worker` with mode 0700; each
 //! file (0600) is replaced atomically.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 };
 
 use durable::{Loaded, PRIVATE, ReadError};
-use gossip::Generation;
+use gossip::{Generation, Roster};
 use network::assigned::Assigned;
 use prost::Message;
 use proto::pb;
@@ -20,9 +20,13 @@ use tokio::{
     sync::watch,
 };
 
-use super::assignments::{from_message, to_message};
+use super::{
+    assignments::{from_message, to_message},
+    roster,
+};
 
 const ASSIGNED: &str = "assigned.pb";
+const MEMBERS: &str = "members.pb";
 const SESSION: &str = "session.pb";
 const GENERATION: &str = "generation";
 
@@ -73,7 +77,7 @@ impl WorkerDir {
             move |source| PersistError::Io { verb: "removing", path, source }
         };
         durable::discard_drafts(&assigned).map_err(failed(&assigned))?;
-        for path in [assigned, self.dir.join(SESSION)] {
+        for path in [assigned, self.dir.join(MEMBERS), self.dir.join(SESSION)] {
             durable::remove(&path).map_err(failed(&path))?;
         }
         Ok(())
@@ -102,7 +106,23 @@ impl WorkerDir {
             from_message(message).map_err(|e| e.to_string())
         };
         let kept = durable::load_latest_or_set_aside(&self.dir.join(ASSIGNED), parse)?;
-        Ok(told(kept, "requesting the assignments from the managers"))
+        let mut assigned = told(kept, "requesting the assignments from the managers");
+        if let Some(roster) = assigned.as_mut().and_then(|assigned| assigned.roster.as_mut()) {
+            roster.members = self.members()?.unwrap_or_default().members;
+        }
+        Ok(assigned)
+    }
+
+    fn members(&self) -> Result<Option<Roster>, PersistError> {
+        let parse = |bytes: &[u8]| {
+            let (message, mut all) =
+                (pb::Roster::decode(bytes).map_err(|e| e.to_string())?, Roster::default());
+            roster::merge(&mut all, &message).map(|_| all).map_err(|e| e.to_string())
+        };
+        Ok(told(
+            durable::load_or_set_aside(&self.dir.join(MEMBERS), parse)?,
+            "waiting for the managers' list of nodes",
+        ))
     }
 
     /// Stores the assignments. They survive the death of this process at once, and a power failure after
@@ -163,10 +183,17 @@ fn told<T>(kept: Loaded<T>, instead: &str) -> Option<T> {
 
 /// Syncs the assignments to disk shortly after each change, until the sender is dropped.
 pub(super) async fn flush(dir: WorkerDir, mut assigned: watch::Receiver<Arc<Assigned>>) {
+    let mut stored = Arc::default();
     while assigned.changed().await.is_ok() {
         tokio::time::sleep(PAUSE).await;
         assigned.mark_unchanged();
         insist("the assignments may not survive a power loss", || dir.sync_assigned()).await;
+        let members = assigned.borrow().roster.as_ref().map(|roster| roster.members.clone());
+        if let Some(members) = members.filter(|members| *members != stored) {
+            let bytes = roster::members_to_message(&members).encode_to_vec();
+            insist("cannot store the list of nodes", || dir.save(MEMBERS, &bytes)).await;
+            stored = members;
+        }
     }
 }
 
@@ -225,6 +252,21 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         dir.clear().unwrap();
         assert!(dir.session().unwrap().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_come_back_with_the_assignments() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = WorkerDir::open(root.path()).unwrap();
+        let members = Arc::new([(proto::model::NodeId::random(), "192.0.2.1:7946".parse().unwrap())].into());
+        let assigned =
+            Assigned { roster: Some(Roster { members, ..Roster::default() }), ..Assigned::default() };
+        dir.save_assigned(&assigned).unwrap();
+        let (sender, receiver) = watch::channel(Arc::default());
+        sender.send_replace(Arc::new(assigned.clone()));
+        drop(sender);
+        flush(dir.clone(), receiver).await;
+        assert_eq!(dir.assigned().unwrap(), Some(assigned));
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! The roster in the assignments: from messages, and back for the disk. Pure.
 
-use std::{collections::BTreeSet, net::AddrParseError, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{AddrParseError, SocketAddr},
+    sync::Arc,
+};
 
 use gossip::{Holder, Roster};
 use proto::{
@@ -29,14 +33,22 @@ pub(super) fn merge(roster: &mut Roster, changes: &pb::Roster) -> Result<bool, F
             holders.insert(holder.task_id.parse()?, Arc::new(Holder { node, addrs, running }));
         }
     }
-    if !changes.removed.is_empty() {
-        Arc::make_mut(&mut roster.removed).extend(nodes(&changes.removed)?);
+    for member in &changes.members {
+        let addr = member
+            .gossip_addr
+            .parse()
+            .map_err(|e: AddrParseError| Malformed { field: "gossip_addr", reason: e.to_string() })?;
+        Arc::make_mut(&mut roster.members).insert(member.node_id.parse()?, addr);
+    }
+    for node in nodes(&changes.removed)? {
+        Arc::make_mut(&mut roster.members).remove(&node);
+        Arc::make_mut(&mut roster.removed).insert(node);
     }
     let down = Arc::new(nodes(&changes.down)?);
     Ok(std::mem::replace(&mut roster.down, down) != roster.down)
 }
 
-/// The complete roster.
+/// The complete roster but for its members, which are many and seldom change.
 pub(super) fn to_message(roster: &Roster) -> pb::Roster {
     let networks = roster.networks.iter().map(|(network, holders)| {
         let holders = holders.iter().map(|(task, holder)| pb::Holder {
@@ -48,5 +60,15 @@ pub(super) fn to_message(roster: &Roster) -> pb::Roster {
         pb::NetworkRoster { network_id: network.to_string(), holders: holders.collect(), ended: Vec::new() }
     });
     let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(ToString::to_string).collect();
-    pb::Roster { networks: networks.collect(), down: ids(&roster.down), removed: ids(&roster.removed) }
+    let (down, removed) = (ids(&roster.down), ids(&roster.removed));
+    pb::Roster { networks: networks.collect(), down, removed, ..pb::Roster::default() }
+}
+
+/// The members alone.
+pub(super) fn members_to_message(members: &BTreeMap<NodeId, SocketAddr>) -> pb::Roster {
+    let member = |(node, addr): (&NodeId, &SocketAddr)| pb::Member {
+        node_id: node.to_string(),
+        gossip_addr: addr.to_string(),
+    };
+    pb::Roster { members: members.iter().map(member).collect(), ..pb::Roster::default() }
 }

@@ -22,7 +22,7 @@ use prost::Message;
 use proto::{
     convert::Malformed,
     error::{ApiError, Kind},
-    model::{ConditionCode, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp},
+    model::{ConditionCode, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, members_digest},
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use rand::{Rng, seq::IndexedRandom};
@@ -41,12 +41,10 @@ use super::{
     leave_notice, logs,
     persist::{self, WorkerDir},
     progress::{Lag, Progress},
-    timeouts::{BACKOFF, CALL, RequestTimeouts},
+    timeouts::{BACKOFF, CALL, PATIENT_CALL, RequestTimeouts, early_beat},
     tunnels::{self, InboundTunnel},
 };
 
-/// Interval between heartbeats when there is something new to report.
-const EARLY_BEAT: Duration = Duration::from_millis(100);
 /// Interval at which endpoint digests are compared.
 const DIGEST_TICK: Duration = Duration::from_secs(1);
 /// How long changes of services wait until they are stored together.
@@ -163,6 +161,9 @@ impl Sessions {
             if matches!(&error, SessionError::Call(refusal) if refusal.kind == Kind::Removed) {
                 self.end_tasks();
             }
+            if matches!(error, SessionError::Timeout(_)) {
+                self.pace.timed_out();
+            }
             attempts.failed.extend(manager);
             attempts.last = manager;
             let text = error.to_string();
@@ -226,8 +227,7 @@ impl Sessions {
 
     async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<Infallible, SessionError> {
         let connector = Connector::member(self.identity.clone());
-        let entry = self.pace.entry();
-        let connecting = timeout(entry, connector.connect(Target::manager(addr))).await;
+        let connecting = timeout(self.pace.entry(), connector.connect(Target::manager(addr))).await;
         let channel = connecting.map_err(|_| SessionError::Timeout("the connection"))??;
         // Without a limit: managers of earlier releases send all assignments in one message.
         let mut client = DispatcherClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
@@ -235,8 +235,10 @@ impl Sessions {
         let mut description = self.description.clone();
         let described = (&*description.borrow_and_update()).into();
         let request = pb::SessionRequest { description: Some(described), previous_session: previous };
-        let mut stream = within_time(entry, "the registration", client.session(request)).await?.into_inner();
-        let first = within_time(entry, "the registration", stream.message()).await?;
+        let (limit, began) = (self.pace.registration(), tokio::time::Instant::now());
+        let mut stream = within(limit, "the registration", client.session(request)).await?.into_inner();
+        let first = within(limit, "the registration", stream.message()).await?;
+        self.pace.answered(began.elapsed());
         let first = first.ok_or(SessionError::Ended("session"))?;
         let session = first.session_id.clone();
         self.learn(first)?;
@@ -284,7 +286,7 @@ impl Sessions {
         if before.as_ref().is_none_or(|b| b.network_keys != message.network_keys) {
             self.keys.send_replace(KeyRing::new(&keys));
         }
-        self.gossip.add_seeds(message.gossip_seeds.iter().filter_map(|s| s.parse().ok()).collect());
+        self.gossip.set_seeds(message.gossip_seeds.iter().filter_map(|s| s.parse().ok()).collect());
         if !message.root_ca_pem.is_empty() && message.root_ca_pem != self.identity.current().root_pem() {
             match self.identity.current().with_roots(&message.root_ca_pem) {
                 Ok(identity) => self.identity.replace(identity),
@@ -300,10 +302,16 @@ impl Sessions {
         mut client: DispatcherClient<Channel>,
         session: &str,
     ) -> Result<Infallible, SessionError> {
-        let request =
-            pb::AssignmentsRequest { session_id: session.to_owned(), rosters: true, fragments: true };
-        let mut stream = within("the assignments", client.assignments(request)).await?.into_inner();
         let mut fold = Fold::new(Assigned::clone(&self.assigned.borrow()));
+        let members_digest = fold.assigned().roster.as_ref().map(|roster| members_digest(&*roster.members));
+        let request = pb::AssignmentsRequest {
+            session_id: session.to_owned(),
+            rosters: true,
+            fragments: true,
+            members_digest,
+        };
+        let mut stream =
+            within(PATIENT_CALL, "the assignments", client.assignments(request)).await?.into_inner();
         let mut stored: Option<Arc<Assigned>> = None;
         // When to store changes that can wait.
         let mut due = None;
@@ -377,7 +385,7 @@ impl Sessions {
                 updates,
                 now: Timestamp::now().0,
             };
-            within("the status report", client.update_task_status(request)).await?;
+            within(PATIENT_CALL, "the status report", client.update_task_status(request)).await?;
             self.reports.taken(&batch);
         }
     }
@@ -410,13 +418,15 @@ impl Sessions {
                 volumes: volumes.clone().filter(|_| volumes != told).map(Into::into),
             };
             told = volumes;
-            let limit = self.pace.beat();
-            let reply = within_time(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
+            let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
+            let reply = within(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
             let period = Duration::from_millis(reply.period.max(10));
             self.pace.set(period);
+            self.pace.answered(sent.elapsed());
+            let nodes = self.assigned.borrow().roster.as_ref().map_or(0, |roster| roster.members.len());
             // Report progress early, since somebody may be waiting for this node.
             let news = async {
-                sleep(EARLY_BEAT.min(period)).await;
+                sleep(early_beat(nodes).min(period)).await;
                 if progress.changed().await.is_err() {
                     pending().await
                 }
@@ -433,17 +443,25 @@ impl Sessions {
         let mut mismatches = Mismatches::default();
         let mut tick = interval(DIGEST_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let view = self.gossip.view();
+        let (mut view, mut assignments) = (self.gossip.view(), self.assigned.subscribe());
+        view.mark_changed();
         loop {
+            if mismatches.is_empty() {
+                tokio::select! {
+                    Ok(()) = view.changed() => {}
+                    _ = assignments.changed() => {}
+                }
+            }
             tick.tick().await;
-            let (assigned, now) = (self.assigned.borrow().clone(), view.borrow().clone());
+            let (assigned, now) = (assignments.borrow_and_update().clone(), view.borrow_and_update().clone());
             for network in mismatches.check(&assigned, &now, Instant::now()) {
                 let request = pb::ListEndpointsRequest {
                     session_id: session.to_owned(),
                     network_id: network.to_string(),
                 };
-                let reply =
-                    within("the list of endpoints", client.list_endpoints(request)).await?.into_inner();
+                let reply = within(PATIENT_CALL, "the list of endpoints", client.list_endpoints(request))
+                    .await?
+                    .into_inner();
                 tracing::debug!(%network, endpoints = reply.endpoints.len(), "gossip differs from the managers' list of endpoints; using the list");
                 let records = digest::records(&network, reply, &assigned);
                 self.gossip.listed(network, records);
@@ -471,13 +489,6 @@ fn updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<pb::update_task_status_requ
 }
 
 async fn within<T>(
-    what: &'static str,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, SessionError> {
-    within_time(CALL, what, call).await
-}
-
-async fn within_time<T>(
     limit: Duration,
     what: &'static str,
     call: impl Future<Output = Result<T, Status>>,

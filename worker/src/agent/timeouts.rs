@@ -1,7 +1,7 @@
 //! How long the agent waits for managers.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -16,15 +16,33 @@ const PERIOD: Duration = Duration::from_secs(5);
 const MIN_BEAT_CALL: Duration = Duration::from_secs(1);
 /// Minimum timeout for connecting and registering.
 const MIN_ENTRY: Duration = Duration::from_secs(2);
+/// Timeout for calls that may wait for the leader's other work. Heartbeats find a manager that hangs.
+pub(super) const PATIENT_CALL: Duration = Duration::from_secs(30);
+/// How often the timeouts for heartbeats and the registration may double.
+const DOUBLINGS: u32 = 3;
+/// Interval between heartbeats when there is something new to report,
+const EARLY_BEAT: Duration = Duration::from_millis(100);
+/// or so much for each node, since a change may make all report.
+const EARLY_BEAT_PER_NODE: Duration = Duration::from_millis(2);
+
+/// The shortest interval between heartbeats in a cluster of so many nodes.
+pub(super) fn early_beat(nodes: usize) -> Duration {
+    EARLY_BEAT_PER_NODE.saturating_mul(u32::try_from(nodes).unwrap_or(u32::MAX)).max(EARLY_BEAT)
+}
 
 /// Timeouts for requests to managers, derived from the heartbeat period. A node is declared down after three missed
 /// heartbeats, and by then must have found another manager if its own hangs.
+///
+/// A new session costs far more than a call. So after a timeout the next session waits longer, or overload would feed itself.
 #[derive(Debug)]
-pub(super) struct RequestTimeouts(AtomicU64);
+pub(super) struct RequestTimeouts {
+    period_ms: AtomicU64,
+    doublings: AtomicU32,
+}
 
 impl Default for RequestTimeouts {
     fn default() -> Self {
-        let pace = Self(AtomicU64::default());
+        let pace = Self { period_ms: AtomicU64::default(), doublings: AtomicU32::default() };
         pace.set(PERIOD);
         pace
     }
@@ -32,19 +50,38 @@ impl Default for RequestTimeouts {
 
 impl RequestTimeouts {
     pub(super) fn set(&self, period: Duration) {
-        self.0.store(u64::try_from(period.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.period_ms.store(u64::try_from(period.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// A manager did not answer in time, or only just.
+    pub(super) fn timed_out(&self) {
+        self.doublings.store((self.doublings.load(Relaxed) + 1).min(DOUBLINGS), Relaxed);
+    }
+
+    /// A heartbeat or the registration was answered after this time.
+    pub(super) fn answered(&self, took: Duration) {
+        if took > self.beat() / 2 {
+            self.timed_out();
+        } else if took < self.beat() / 16 {
+            self.doublings.store(self.doublings.load(Relaxed).saturating_sub(1), Relaxed);
+        }
     }
 
     fn period(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed))
+        Duration::from_millis(self.period_ms.load(Relaxed))
     }
 
     /// Timeout for a heartbeat.
     pub(super) fn beat(&self) -> Duration {
-        self.period().clamp(MIN_BEAT_CALL, CALL)
+        self.period().clamp(MIN_BEAT_CALL, CALL) * (1 << self.doublings.load(Relaxed))
     }
 
-    /// Timeout for connecting, and for each step of the registration.
+    /// Timeout for each step of the registration.
+    pub(super) fn registration(&self) -> Duration {
+        self.entry() * (1 << self.doublings.load(Relaxed))
+    }
+
+    /// Timeout for connecting. It does not grow, so that a manager that hangs is soon passed over.
     pub(super) fn entry(&self) -> Duration {
         (self.period() * 2).clamp(MIN_ENTRY, CALL)
     }
@@ -68,5 +105,18 @@ mod tests {
         assert_eq!(limits(&pace), [1, 2, 2]);
         pace.set(Duration::from_secs(60));
         assert_eq!(limits(&pace), [5, 5, 8]);
+    }
+
+    #[test]
+    fn timeouts_grow_under_overload_and_shrink_with_quick_answers() {
+        let pace = RequestTimeouts::default();
+        let limits = || [pace.beat(), pace.registration(), pace.entry()].map(|d| d.as_secs());
+        (0..5).for_each(|_| pace.timed_out());
+        pace.answered(Duration::from_secs(7));
+        assert_eq!(limits(), [40, 40, 5]);
+        (0..3).for_each(|_| pace.answered(Duration::from_millis(1)));
+        assert_eq!(limits(), [5, 5, 5]);
+        pace.answered(Duration::from_secs(3));
+        assert_eq!(limits(), [10, 10, 5]);
     }
 }

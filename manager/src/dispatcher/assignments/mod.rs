@@ -1,6 +1,9 @@
 //! The assignments of one node: a pure function of the state, and the difference between two of them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proto::{
     model::{
@@ -10,7 +13,10 @@ use proto::{
     pb,
 };
 
-use super::{roster::Roster, view::View};
+use super::{
+    roster::Roster,
+    view::{ServiceIndex, View},
+};
 use crate::store::{apply::file::FileKind, state::State};
 
 /// Everything that a node needs to know.
@@ -28,7 +34,9 @@ pub struct AssignmentSet {
     pub networks: BTreeMap<NetworkId, Arc<Network>>,
     /// Services on those networks, all services with mesh ports, and those of the node's own tasks, whose templates may use
     /// the services' labels.
-    pub services: BTreeMap<ServiceId, Arc<Service>>,
+    pub services: Arc<BTreeMap<ServiceId, Arc<Service>>>,
+    /// What they were chosen from, beside the networks.
+    sources: (Arc<ServiceIndex>, BTreeSet<ServiceId>),
     /// Secrets of tasks that have not ended.
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
     /// Configs of tasks that have not ended.
@@ -40,8 +48,9 @@ pub struct AssignmentSet {
 }
 
 impl AssignmentSet {
-    /// The assignments of `node`; none if it is no longer in the cluster.
-    pub fn of(view: &View, node: &NodeId) -> Option<Self> {
+    /// The assignments of `node`; none if it is no longer in the cluster. They share the services of `before` if those are the
+    /// same.
+    pub fn of(view: &View, node: &NodeId, before: Option<&Self>) -> Option<Self> {
         let state = &view.state;
         let node = state.nodes.get(node)?.clone();
         // A global service's task has its node from the start, but may lack addresses until the scheduler has placed it.
@@ -53,13 +62,19 @@ impl AssignmentSet {
         let networks: BTreeMap<_, _> =
             attached.chain(state.ingress_network()).map(|n| (n.id.clone(), n.clone())).collect();
         let own = tasks.values().filter(|t| !t.status.state.is_terminal());
-        let own = own.filter_map(|t| state.services.get(&t.service_id));
-        let seen = networks.keys().filter_map(|id| view.services.get(id)).flatten();
-        let services = seen.chain(&view.meshed).chain(own);
-        let services = services.map(|s| (s.id.clone(), s.clone())).collect();
+        let own: BTreeSet<ServiceId> = own.map(|t| t.service_id.clone()).collect();
+        let index = &view.services;
+        let same = before.filter(|before| {
+            Arc::ptr_eq(&before.sources.0, index)
+                && before.sources.1 == own
+                && before.networks.keys().eq(networks.keys())
+        });
+        let services = same.map(|before| before.services.clone()).unwrap_or_else(|| {
+            let seen = networks.keys().filter_map(|id| index.on.get(id)).flatten();
+            let all = seen.chain(&index.meshed).chain(own.iter().filter_map(|id| state.services.get(id)));
+            Arc::new(all.map(|s| (s.id.clone(), s.clone())).collect())
+        });
         let (secrets, configs) = (used::<Secret>(state, &tasks), used::<Config>(state, &tasks));
-        let digest = |id: &NetworkId| view.digests.get(id).copied().unwrap_or_default();
-        let digests = networks.keys().map(|id| (id.clone(), digest(id))).collect();
         let epoch = state.cluster.as_ref().map_or(0, |c| c.epoch);
         let generation = state.revision;
         Some(Self {
@@ -71,14 +86,23 @@ impl AssignmentSet {
             services,
             secrets,
             configs,
-            digests,
+            sources: (index.clone(), own),
+            digests: BTreeMap::new(),
             roster: None,
         })
     }
 
-    /// With a roster instead of the digests, which the node derives from it.
+    /// With the roster.
     pub fn with_roster(self, view: &View) -> Self {
-        Self { roster: Some(view.roster.on(self.networks.keys())), digests: BTreeMap::new(), ..self }
+        Self { roster: Some(view.roster.on(self.networks.keys())), ..self }
+    }
+
+    /// With digests, for a node that knows no rosters.
+    pub fn with_digests(self, view: &View) -> Self {
+        Self {
+            digests: self.networks.keys().map(|id| (id.clone(), view.roster.digest_of(id))).collect(),
+            ..self
+        }
     }
 
     /// The node knows its volumes itself.
@@ -86,8 +110,8 @@ impl AssignmentSet {
         Node { volumes: None, ..Node::clone(&self.node) }.into()
     }
 
-    /// The complete set, as the first message of a stream.
-    pub fn complete(&self) -> pb::AssignmentsMessage {
+    /// The complete set, as the first message of a stream. `members_digest`: of those that the node knows.
+    pub fn complete(&self, members_digest: Option<u64>) -> pb::AssignmentsMessage {
         pb::AssignmentsMessage {
             kind: pb::assignments_message::Kind::Complete.into(),
             epoch: self.epoch,
@@ -99,7 +123,7 @@ impl AssignmentSet {
             configs: self.configs.values().map(|c| (**c).clone().into()).collect(),
             node: Some(self.node()),
             digests: digests(self.digests.iter()),
-            roster: self.roster.as_ref().map(Roster::complete),
+            roster: self.roster.as_ref().map(|roster| roster.complete(members_digest)),
             ..pb::AssignmentsMessage::default()
         }
     }
@@ -108,7 +132,10 @@ impl AssignmentSet {
     pub fn since(&self, before: &Self) -> Option<pb::AssignmentsMessage> {
         let (tasks, removed_tasks) = diff(&before.tasks, &self.tasks, same_task);
         let (networks, removed_networks) = diff(&before.networks, &self.networks, same_network);
-        let (services, removed_services) = diff(&before.services, &self.services, same_service);
+        let none = BTreeMap::new();
+        let is_shared = Arc::ptr_eq(&before.services, &self.services);
+        let [old, new] = if is_shared { [&none; 2] } else { [&*before.services, &*self.services] };
+        let (services, removed_services) = diff(old, new, same_service);
         let (secrets, removed_secrets) = diff(&before.secrets, &self.secrets, same_file);
         let (configs, removed_configs) = diff(&before.configs, &self.configs, same_file);
         let rosters = self.roster.as_ref().zip(before.roster.as_ref());

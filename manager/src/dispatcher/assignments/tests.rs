@@ -10,6 +10,7 @@ use proto::model::{
 use proto::model::TaskSpec;
 
 use super::*;
+use crate::dispatcher::view::Concerned;
 use crate::{
     api::validate::service::tests::service,
     ca::joined,
@@ -88,7 +89,8 @@ impl World {
     }
 
     fn set(&self, node: usize) -> AssignmentSet {
-        AssignmentSet::of(&View::of(Arc::new(self.state.clone())), &self.nodes[node]).unwrap()
+        let view = View::of(Arc::new(self.state.clone()));
+        AssignmentSet::of(&view, &self.nodes[node], None).unwrap().with_digests(&view)
     }
 }
 
@@ -111,7 +113,7 @@ fn a_node_is_told_of_what_its_tasks_need_and_no_more() {
     assert!(names.len() == 2 && names.contains(&"web") && names.contains(&"api"), "{names:?}");
     assert_eq!(set.digests[&app], endpoint_digest([&task.id]));
     assert_eq!(set.digests[&world.ingress].count, 0);
-    assert!(AssignmentSet::of(&View::of(Arc::new(world.state.clone())), &NodeId::random()).is_none());
+    assert!(AssignmentSet::of(&View::of(Arc::new(world.state.clone())), &NodeId::random(), None).is_none());
 }
 
 #[test]
@@ -164,14 +166,14 @@ fn only_nodes_that_run_a_service_are_told_what_it_runs() {
     let set = world.set(0);
     let told = set.since(&before).unwrap().services;
     assert_eq!(told.len(), 1);
-    assert!(set.complete().services.contains(&told[0]));
+    assert!(set.complete(None).services.contains(&told[0]));
     let told = Service::try_from(told[0].clone()).unwrap();
     assert_eq!((&told.id, &told.spec.name, &told.spec.labels), (&web.id, &web.spec.name, &web.spec.labels));
     assert_eq!(told.spec.task, TaskSpec { networks: web.spec.task.networks.clone(), ..TaskSpec::default() });
     assert!(told.previous_spec.is_none() && told.spec.as_written.is_empty());
 
     world.task(&web, &app, 1, TaskState::Assigned);
-    let task = Task::try_from(world.set(1).complete().tasks[0].clone()).unwrap();
+    let task = Task::try_from(world.set(1).complete(None).tasks[0].clone()).unwrap();
     assert_eq!(task.spec.container.pull_auth, Some(auth), "its own task's");
 }
 
@@ -275,8 +277,8 @@ fn secrets_go_only_where_tasks_use_them_and_go_with_the_last() {
     let message = set.since(&before).unwrap();
     assert_eq!(message.secrets, [pb::Secret::from(fixtures::secret(1))], "with what it holds");
     assert_eq!(message.configs, [pb::Config::from(fixtures::config(1))]);
-    assert_eq!((set.complete().secrets, set.complete().configs), (message.secrets, message.configs));
-    let other = world.set(1).complete();
+    assert_eq!((set.complete(None).secrets, set.complete(None).configs), (message.secrets, message.configs));
+    let other = world.set(1).complete(None);
     assert!(other.secrets.is_empty() && other.configs.is_empty(), "no task there uses them");
 
     let mut labelled = fixtures::secret(1);
@@ -299,7 +301,7 @@ fn the_roster_tells_of_other_nodes_tasks_from_assignment_to_end() {
     let set = |world: &World| world.set(0).with_roster(&View::of(Arc::new(world.state.clone())));
     let own = world.task(&web, &app, 0, TaskState::Running);
     let mut before = set(&world);
-    assert_eq!(before.complete().roster.unwrap().networks[0].holders[0].task_id, own.id.as_str());
+    assert_eq!(before.complete(None).roster.unwrap().networks[0].holders[0].task_id, own.id.as_str());
     let mut task = world.task(&web, &app, 1, TaskState::Pending);
     let mut told = Vec::new();
     for state in
@@ -315,4 +317,52 @@ fn the_roster_tells_of_other_nodes_tasks_from_assignment_to_end() {
         before = now;
     }
     assert_eq!(told, [None, Some((vec![false], 0)), None, Some((vec![true], 0)), Some((vec![], 1))]);
+}
+
+#[test]
+fn members_are_left_out_for_a_node_that_knows_them() {
+    let mut world = World::new();
+    let mut node = (**world.state.nodes.get(&world.nodes[1]).unwrap()).clone();
+    let addr: std::net::SocketAddr = "192.0.2.1:7946".parse().unwrap();
+    node.description =
+        Some(proto::model::NodeDescription { advertise_addr: Some(addr.ip()), ..Default::default() });
+    world.state.put(node);
+    let set = world.set(0).with_roster(&View::of(Arc::new(world.state.clone())));
+    let told = |addr| {
+        let digest = proto::model::members_digest([(&world.nodes[1], &addr)]);
+        set.complete(Some(digest)).roster.map(|roster| (roster.same_members, roster.members.len()))
+    };
+    assert_eq!(told(addr), Some((true, 0)));
+    assert_eq!(told("192.0.2.1:7947".parse().unwrap()), Some((false, 1)));
+}
+
+#[test]
+fn a_change_concerns_its_node_at_once_its_network_soon_and_nobody_else() {
+    let mut world = World::new();
+    let (web, app, db, other) = (world.web.clone(), world.app.clone(), world.db.clone(), world.other.clone());
+    world.task(&web, &app, 0, TaskState::Running);
+    let mut view = View::of(Arc::new(world.state.clone()));
+    let mut woken = |world: &World| {
+        let mut concerned = Concerned::default();
+        view = view.following(Arc::new(world.state.clone()), &mut concerned);
+        let fresh = View::of(view.state.clone());
+        let [set, expected] = [&view, &fresh].map(|view| {
+            AssignmentSet::of(view, &world.nodes[0], None).unwrap().with_roster(view).complete(None)
+        });
+        assert_eq!(set, expected);
+        let numbers =
+            |nodes: BTreeSet<NodeId>| (0..2).filter(|n| nodes.contains(&world.nodes[*n])).collect::<Vec<_>>();
+        [concerned.urgently, concerned.soon].map(|audience| audience.resolve(&view).map(numbers).unwrap())
+    };
+    world.task(&db, &other, 1, TaskState::Running);
+    assert_eq!(woken(&world), [vec![1], vec![1]]);
+    let mut task = world.task(&web, &app, 1, TaskState::Assigned);
+    assert_eq!(woken(&world), [vec![1], vec![0, 1]]);
+    for (state, soon) in
+        [(TaskState::Starting, vec![]), (TaskState::Running, vec![0, 1]), (TaskState::Failed, vec![0])]
+    {
+        task.status.state = state;
+        world.state.put(task.clone());
+        assert_eq!(woken(&world), [vec![1], soon], "{state}");
+    }
 }

@@ -17,9 +17,9 @@ use proto::{
 };
 
 use crate::{
-    allocator::{LastAllocated, WorkingSet},
+    allocator::{LastAllocated, WorkingSet, grow},
     api::validate::node::label,
-    store::{index::Owner, state::State},
+    store::{command::Command, index::Owner, state::State},
 };
 
 /// Most bytes of a container's aliases on one network, as JSON. They are part of its endpoint's record, which has to fit into one
@@ -45,6 +45,13 @@ pub struct Request {
 pub fn lacks_subnet(state: &State, request: &Request) -> bool {
     let mut networks = request.networks.iter().filter_map(|wanted| state.find_network(&wanted.network).ok());
     networks.any(|network| network.allocation.is_none() && !network.spec.swarm_scoped)
+}
+
+/// The commands that add subnets to those of the networks that are full and may grow.
+pub fn room(state: &State, request: &Request) -> Vec<Command> {
+    let networks = request.networks.iter().filter_map(|wanted| state.find_network(&wanted.network).ok());
+    let demand = networks.map(|network| (network.id.clone(), 1)).collect();
+    grow(state, &demand, &mut WorkingSet::of(state, &LastAllocated::default()))
 }
 
 /// The task that holds the container's addresses.

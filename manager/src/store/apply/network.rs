@@ -86,7 +86,8 @@ impl Applying<'_> {
     pub(super) fn add_subnets(&mut self, id: &NetworkId, ipam: &[IpamConfig], subnets: &[Subnet]) -> Outcome {
         let network = self.found::<Network>(id)?;
         let name = &network.spec.name;
-        let spans = matches!(network.spec.driver, NetworkDriver::Overlay(_)) && !network.spec.ingress;
+        let spans = matches!(network.spec.driver, NetworkDriver::Overlay(_))
+            && (!network.spec.ingress || self.rules >= 6);
         let Some(current) = network.allocation.clone().filter(|_| spans) else {
             return refuse(format!("network {name} is not an overlay with subnets"));
         };

@@ -18,6 +18,7 @@ use proto::model::{NetworkId, NodeId, TaskId};
 
 use super::{
     GOSSIP_PORT, ListedEndpoint,
+    notice::Coverage,
     record::{EndpointRecord, Generation, NodeFact, Seq, first_seq},
     roster::{Fence, Roster},
     view::PeerView,
@@ -68,6 +69,8 @@ pub(super) struct PeerTable {
     roster: Option<Roster>,
     revision: u64,
     changed_at: BTreeMap<NetworkId, u64>,
+    /// Withdrawals since the last sweep, and those of the time before.
+    tombstones: [Vec<(NodeId, NetworkId, TaskId, Seq)>; 2],
 }
 
 /// An endpoint in the managers' list, with its node's data-path address.
@@ -80,7 +83,7 @@ pub(super) struct FactChanges {
     pub(super) newer: bool,
     /// The node, or this start of it, was unknown before.
     pub(super) new_start: bool,
-    /// Networks that it has joined.
+    /// Networks that it has joined, or may have joined again.
     pub(super) joined: Vec<NetworkId>,
 }
 
@@ -94,6 +97,7 @@ impl PeerTable {
             roster: None,
             revision: 0,
             changed_at: BTreeMap::new(),
+            tombstones: Default::default(),
         }
     }
 
@@ -124,8 +128,9 @@ impl PeerTable {
             return FactChanges::default();
         }
         let new_start = known.is_none_or(|(generation, _)| generation < fact.generation);
-        let before =
-            peer.fact.as_ref().filter(|_| !new_start).map(|f| f.networks.clone()).unwrap_or_default();
+        // In a version that was missed, it may have left any network, and forgotten the records there.
+        let previous = peer.fact.as_ref().filter(|f| !new_start && f.version + 1 == fact.version);
+        let before = previous.map(|f| f.networks.clone()).unwrap_or_default();
         let joined = fact.networks.difference(&before).cloned().collect();
         if known.is_none() {
             // A node that is heard of counts as alive until it is silent for too long.
@@ -187,6 +192,9 @@ impl PeerTable {
         let records = peer.networks.entry(network.clone()).or_default();
         let news = seq > records.synced && records.slots.get(task).is_none_or(|slot| slot.seq < seq);
         if news {
+            if record.is_none() {
+                self.tombstones[0].push((owner.clone(), network.clone(), task.clone(), seq));
+            }
             let record = record.map(|r| Arc::new(EndpointRecord { seq, ..r }));
             records.slots.insert(task.clone(), VersionedRecord { seq, record });
         }
@@ -243,6 +251,45 @@ impl PeerTable {
         }
     }
 
+    /// Processes the owner's word that it has no other records in a range than those that are `present`.
+    pub(super) fn covered(
+        &mut self,
+        (owner, generation): (&NodeId, Generation),
+        network: &NetworkId,
+        coverage: &Coverage,
+        present: &BTreeSet<&TaskId>,
+    ) {
+        let Some(peer) = self.peers.get(owner) else { return };
+        let is_absent = |task: &TaskId| coverage.has(task) && !present.contains(task);
+        let covered = first_seq(generation) + 1..coverage.upto;
+        let slots = peer.networks.get(network).into_iter().flat_map(|records| &records.slots);
+        let gone = slots
+            .filter(|(task, slot)| slot.record.is_some() && covered.contains(&slot.seq) && is_absent(task));
+        let gone: Vec<TaskId> = gone.map(|(task, _)| task.clone()).collect();
+        // A node that has not settled may still publish endpoints from the managers' list.
+        let is_whole = peer.fact.as_ref().is_some_and(|f| f.settled && f.generation == generation);
+        for task in &gone {
+            self.change(owner, network, task, coverage.upto, None);
+        }
+        if is_whole && self.unlist(owner, network, is_absent) {
+            self.touch(network);
+        }
+    }
+
+    /// Forgets the withdrawals from before the last call. Where a network's state `is_relayed`, older records may still arrive,
+    /// and [`Self::synced`] does this.
+    pub(super) fn sweep_tombstones(&mut self, is_relayed: impl Fn(&NetworkId) -> bool) {
+        self.tombstones.swap(0, 1);
+        for (owner, network, task, seq) in std::mem::take(&mut self.tombstones[0]) {
+            let records = self.peers.get_mut(&owner).and_then(|peer| peer.networks.get_mut(&network));
+            let records = records.filter(|_| owner == self.me || !is_relayed(&network));
+            if let Some(records) = records.filter(|r| r.slots.get(&task).is_some_and(|slot| slot.seq == seq))
+            {
+                records.slots.remove(&task);
+            }
+        }
+    }
+
     /// Processes the managers' list of a network's running endpoints.
     pub(super) fn listed(&mut self, network: &NetworkId, endpoints: Vec<ListedEndpoint>) {
         if !self.joined.contains(network) {
@@ -261,7 +308,9 @@ impl PeerTable {
     /// Replaces the roster. Returns the nodes that it has removed.
     pub(super) fn set_roster(&mut self, roster: Option<Roster>) -> Vec<NodeId> {
         let before = std::mem::replace(&mut self.roster, roster);
-        let removed: Vec<_> = self.peers.keys().filter(|node| self.is_removed(node)).cloned().collect();
+        let lists = [&before, &self.roster].map(|roster| roster.as_ref().map(|r| Arc::as_ptr(&r.removed)));
+        let peers = self.peers.keys().take_while(|_| lists[0] != lists[1]);
+        let removed: Vec<_> = peers.filter(|node| self.is_removed(node)).cloned().collect();
         removed.iter().for_each(|node| self.forget(node));
         // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
         let changed = self.joined.iter().filter(|network| match (&before, &self.roster) {
@@ -286,6 +335,15 @@ impl PeerTable {
             self.peers.values().filter_map(|peer| peer.networks.get(network)).flat_map(|r| r.slots.values());
         let listed = self.listed.get(network).into_iter().flatten().map(|(_, (record, _))| record);
         slots.filter_map(|slot| slot.record.as_ref()).chain(listed)
+    }
+
+    pub(super) fn roster(&self) -> Option<&Roster> {
+        self.roster.as_ref()
+    }
+
+    /// How many nodes the managers list.
+    pub(super) fn members_listed(&self) -> usize {
+        self.roster.as_ref().map_or(0, |roster| roster.members.len())
     }
 
     /// Whether the managers have removed another node.
@@ -353,6 +411,12 @@ impl PeerTable {
         }
     }
 
+    /// Whether a node has endpoints on one of this node's networks.
+    pub(super) fn has_records(&self, node: &NodeId) -> bool {
+        let networks = self.peers.get(node).into_iter().flat_map(|peer| peer.networks.values());
+        networks.flat_map(|records| records.slots.values()).any(|slot| slot.record.is_some())
+    }
+
     /// Facts about a node.
     pub(super) fn fact_of(&self, node: &NodeId) -> Option<&Arc<NodeFact>> {
         self.peers.get(node)?.fact.as_ref()
@@ -381,26 +445,41 @@ impl PeerTable {
 
     /// The current state as one value.
     pub(super) fn view(&self) -> PeerView {
-        let mut view = PeerView { revision: self.revision, ..PeerView::default() };
-        view.down = self.roster.as_ref().map(|roster| roster.down.clone()).unwrap_or_default();
+        let down = self.roster.as_ref().map(|roster| roster.down.clone()).unwrap_or_default();
         let admits =
             |record: &EndpointRecord| self.roster.as_ref().is_none_or(|roster| roster.admits(record));
-        for (node, peer) in &self.peers {
-            let Some(mut fact) = peer.fact.clone().filter(|f| !f.left) else { continue };
+        let fact = |(node, peer): (&NodeId, &Peer)| {
+            let mut fact = peer.fact.clone().filter(|f| !f.left)?;
             // Others keep speaking of a dead node, which makes it look alive to a newcomer.
-            if fact.alive && !peer.met && *node != self.me && view.down.contains(node) {
+            if fact.alive && !peer.met && *node != self.me && down.contains(node) {
                 Arc::make_mut(&mut fact).alive = false;
             }
-            view.nodes.insert(node.clone(), fact);
-        }
+            Some((node.clone(), fact))
+        };
+        let slots =
+            self.peers.values().flat_map(Peer::current).flat_map(|(_, records)| records.slots.values());
+        let records: Vec<_> =
+            slots.filter_map(|slot| slot.record.as_ref()).filter(|record| admits(record)).collect();
+        let entry =
+            |record: &Arc<EndpointRecord>| ((record.network.clone(), record.task.clone()), record.clone());
+        // Collecting is several times as fast as inserting one by one.
+        let (nodes, endpoints) =
+            (self.peers.iter().filter_map(fact).collect(), records.iter().copied().map(entry).collect());
+        let mut view = PeerView { revision: self.revision, nodes, endpoints, down };
         for (network, tasks) in &self.listed {
             for (task, (record, vtep)) in tasks {
-                if !admits(record) || view.down.contains(&record.node) {
+                let owner = self.peers.get(&record.node);
+                let slot =
+                    owner.and_then(|peer| peer.current().find(|(id, _)| *id == network)?.1.slots.get(task));
+                if !admits(record)
+                    || view.down.contains(&record.node)
+                    || slot.is_some_and(|slot| slot.record.is_none())
+                {
                     continue;
                 }
-                view.endpoints.insert((network.clone(), task.clone()), record.clone());
+                view.endpoints.entry((network.clone(), task.clone())).or_insert_with(|| record.clone());
                 // Gossip has never met this node, but its endpoints have to be reachable nevertheless.
-                if let Some(vtep) = vtep.filter(|_| !self.peers.contains_key(&record.node)) {
+                if let Some(vtep) = vtep.filter(|_| owner.is_none()) {
                     let fact = view
                         .nodes
                         .entry(record.node.clone())
@@ -409,20 +488,8 @@ impl PeerTable {
                 }
             }
         }
-        let mut ahead = Vec::new();
-        for (network, records) in self.peers.values().flat_map(Peer::current) {
-            for (task, slot) in &records.slots {
-                let key = (network.clone(), task.clone());
-                match &slot.record {
-                    Some(record) if admits(record) => {
-                        ahead.extend(self.roster.as_ref().filter(|r| record.as_of > r.as_of).map(|_| record));
-                        view.endpoints.insert(key, record.clone());
-                    }
-                    Some(_) => {}
-                    None => drop(view.endpoints.remove(&key)),
-                }
-            }
-        }
+        let mut ahead = records;
+        ahead.retain(|record| self.roster.as_ref().is_some_and(|roster| record.as_of > roster.as_of));
         supersede(&mut view, &ahead);
         view
     }
@@ -462,6 +529,7 @@ fn fact_from_managers(node: &NodeId, vtep: IpAddr) -> Arc<NodeFact> {
         version: 0,
         settled: true,
         probes: false,
+        pings: false,
         left: false,
         alive: true,
     })

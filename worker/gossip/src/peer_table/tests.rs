@@ -22,6 +22,7 @@ fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
         version,
         settled,
         probes: false,
+        pings: false,
         left: false,
         alive: true,
     }

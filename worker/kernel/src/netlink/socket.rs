@@ -24,6 +24,8 @@ pub(crate) struct Socket {
     raw: Raw,
     seq: u32,
     room: Vec<u8>,
+    /// Its address, by which notifications name it.
+    pub(crate) port: u32,
     /// How many nftables transactions were committed by this socket, or on its behalf. Wraps around.
     pub(crate) commits: u32,
 }
@@ -32,7 +34,7 @@ impl Socket {
     /// Opens a socket in the calling thread's namespace. `protocol` is `NETLINK_ROUTE`, `NETLINK_NETFILTER` or the like.
     pub(crate) fn open(protocol: i32) -> io::Result<Self> {
         let mut raw = Raw::new(protocol as isize)?;
-        raw.bind_auto()?;
+        let port = raw.bind_auto()?.port_number();
         raw.connect(&SocketAddr::new(0, 0))?;
         raw.set_ext_ack(true)?;
         raw.set_cap_ack(true)?;
@@ -41,7 +43,7 @@ impl Socket {
         }
         // `SO_SNDBUFFORCE` needs CAP_NET_ADMIN, as does all else here.
         let _ = nix::sys::socket::setsockopt(&raw, nix::sys::socket::sockopt::SndBufForce, &SEND_BUFFER);
-        Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM), commits: 0 })
+        Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM), port, commits: 0 })
     }
 
     /// Sends a request and waits for the acknowledgement.

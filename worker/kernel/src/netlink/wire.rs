@@ -126,6 +126,8 @@ pub(crate) struct Received<'a> {
     pub(crate) flags: u16,
     /// The sequence number of the request that it answers.
     pub(crate) seq: u32,
+    /// In a notification, the port of the socket that has asked for the change; 0 if the kernel does not say, or none has.
+    pub(crate) port: u32,
     /// What follows the header.
     pub(crate) payload: &'a [u8],
 }
@@ -161,6 +163,7 @@ pub(crate) fn messages(mut data: &[u8]) -> impl Iterator<Item = Received<'_>> {
             kind: u16::from_ne_bytes([header[4], header[5]]),
             flags: u16::from_ne_bytes([header[6], header[7]]),
             seq: u32_at(header, 8),
+            port: u32_at(header, 12),
             payload: data.get(HEADER..len)?,
         };
         data = data.get(len.next_multiple_of(4)..).unwrap_or_default();

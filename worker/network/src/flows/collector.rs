@@ -70,6 +70,17 @@ impl Collector {
         if knows_peers {
             result = result.and(self.collect(&counter, &earlier, desired));
         }
+        self.note(result);
+    }
+
+    /// The same while nothing has changed since the last pass.
+    pub fn between_passes(&mut self, desired: &NodeDesired) {
+        let Some(counter) = self.counter.clone() else { return };
+        let result = self.collect(&counter, &Directory::default(), desired);
+        self.note(result);
+    }
+
+    fn note(&mut self, result: Result<(), Box<dyn Error>>) {
         if let (Err(error), false) = (&result, self.is_failing) {
             tracing::warn!(%error, "cannot count all connections; trying again");
         }

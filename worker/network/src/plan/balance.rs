@@ -2,6 +2,8 @@
 //!
 //! For each new flow the kernel picks a slot, at random or by the client's address, and looks up the slot's backend.
 
+use std::net::IpAddr;
+
 use super::rulesets::{CLIENT_SLOTS, slots_for};
 use crate::desired::{MeshBackend, MeshTargets};
 
@@ -22,7 +24,7 @@ pub(super) fn slots(to: &MeshTargets, v4: bool) -> Vec<&MeshBackend> {
     let slots = match (to.client_affinity, shares.len()) {
         // At least eight per backend.
         (true, _) => CLIENT_SLOTS.into_iter().find(|n| *n as usize >= 8 * count).unwrap_or(least),
-        (false, 1) => least,
+        (false, 1) => return evenly(&shares[0].1, least, |backend| backend.addr),
         (false, _) => least.max(SHARED_SLOTS),
     };
     let owners = deal(&shares.iter().map(|(weight, _)| *weight).collect::<Vec<_>>(), slots);
@@ -39,6 +41,34 @@ pub(super) fn slots(to: &MeshTargets, v4: bool) -> Vec<&MeshBackend> {
         table.extend(backend);
     }
     table
+}
+
+/// Gives each backend as many slots, give or take one.
+///
+/// Where each has several, they take turns to choose a free one, each in an order of its own (as in Google's Maglev). So most slots
+/// stay as they are when a backend comes or goes, and the kernel need not be told of them.
+pub(super) fn evenly<T: Copy>(backends: &[T], slots: u32, addr: impl Fn(&T) -> IpAddr) -> Vec<T> {
+    let count = slots as usize;
+    if backends.len() >= count || !slots.is_power_of_two() {
+        return backends.iter().copied().cycle().take(count).collect();
+    }
+    let order = |backend: &T| {
+        let bits = match addr(backend) {
+            IpAddr::V4(addr) => u64::from(addr.to_bits()),
+            IpAddr::V6(addr) => (addr.to_bits() ^ (addr.to_bits() >> 64)) as u64,
+        };
+        // An odd step visits every slot.
+        let (first, step) = (score(bits, 0) as usize, score(bits, 1) as usize | 1);
+        (0..count).map(move |n| first.wrapping_add(n.wrapping_mul(step)) % count)
+    };
+    let mut orders: Vec<_> = backends.iter().map(order).collect();
+    let mut table = vec![None; count];
+    for turn in (0..backends.len()).cycle().take(count) {
+        if let Some(free) = orders[turn].find(|slot| table[*slot].is_none()) {
+            table[free] = Some(backends[turn]);
+        }
+    }
+    table.into_iter().flatten().collect()
 }
 
 /// Distributes slots by weight, evenly mixed (nginx' smooth weighted round robin): the next slot goes to the share that is
@@ -95,6 +125,16 @@ mod tests {
         assert_eq!(slots(&to, false).len(), 0);
         let nobody = MeshTargets { shares: vec![(3, vec![])], client_affinity: true };
         assert_eq!(slots(&nobody, true).len(), 0);
+    }
+
+    #[test]
+    fn many_tasks_share_evenly_and_one_more_moves_few_slots() {
+        let to = |places| MeshTargets { shares: vec![(0, backends(places))], client_affinity: false };
+        let (before, after) = (to(1..151), to(0..151));
+        let shares = counts(&after);
+        assert!(shares.len() == 151 && shares.values().all(|n| (13..=14).contains(n)), "{shares:?}");
+        let moved = slots(&before, true).into_iter().zip(slots(&after, true)).filter(|(a, b)| a != b).count();
+        assert!(moved < 2048 / 10, "{moved} of 2048");
     }
 
     #[test]

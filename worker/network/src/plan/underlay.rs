@@ -23,15 +23,16 @@ use crate::desired::NodeDesired;
 /// How long a former member's address is still accepted, for packets that it sent before it left or moved.
 pub const LINGER: Duration = Duration::from_secs(60);
 
-/// Addresses that members have had recently, and when each was last seen.
+/// Addresses that members have had recently, and since when each is gone.
 #[derive(Debug, Default)]
-pub struct RecentMembers(BTreeMap<IpAddr, Instant>);
+pub struct RecentMembers(BTreeMap<IpAddr, Option<Instant>>);
 
 impl RecentMembers {
     /// Processes a new view, and returns the addresses of members and of those that were members less than [`LINGER`] ago.
     pub fn after(&mut self, view: &PeerView, now: Instant) -> BTreeSet<IpAddr> {
-        self.0.extend(view.nodes.values().map(|node| (node.vtep, now)));
-        self.0.retain(|_, seen| now.duration_since(*seen) < LINGER);
+        self.0.values_mut().for_each(|left| _ = left.get_or_insert(now));
+        self.0.extend(view.nodes.values().map(|node| (node.vtep, None)));
+        self.0.retain(|_, left| left.is_none_or(|left| now.duration_since(left) < LINGER));
         self.0.keys().copied().collect()
     }
 }
@@ -87,6 +88,6 @@ mod tests {
         let at = |secs| start + Duration::from_secs(secs);
         let soon = recent.after(&world.view, at(59));
         assert!(soon.contains(&addr("fd77::2")) && soon.contains(&addr("10.77.0.2")), "{soon:?}");
-        assert_eq!(recent.after(&world.view, at(60)), [addr("10.77.0.1"), addr("fd77::2")].into());
+        assert_eq!(recent.after(&world.view, at(119)), [addr("10.77.0.1"), addr("fd77::2")].into());
     }
 }

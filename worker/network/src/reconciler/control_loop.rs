@@ -19,12 +19,12 @@ use super::{
 };
 use crate::services::ServiceTable;
 
-/// Interval of checks. Most are [`Depth::Light`];
+/// Interval of checks. Most are [`Depth::Light`], and only made if there is a reason;
 const LIGHT: Duration = Duration::from_secs(1);
 /// one in so many is [`Depth::AllUnits`],
-const ALL_UNITS_EVERY: u64 = 10;
+const ALL_UNITS_EVERY: u64 = 30;
 /// and one in so many [`Depth::Elements`].
-const ELEMENTS_EVERY: u64 = 60;
+const ELEMENTS_EVERY: u64 = 120;
 
 /// After a pass, further changes wait as long as it has taken, and at most this long. So that many changes of a large cluster
 /// share a pass, and leave the machine time for its tasks.
@@ -91,6 +91,10 @@ impl ControlLoop {
                         t if t.is_multiple_of(ALL_UNITS_EVERY) => Depth::AllUnits,
                         _ => Depth::Light,
                     };
+                    let is_decided = !matches!(self.inputs, Inputs::Undecided);
+                    if depth == Depth::Light && is_decided && waiting.is_empty() && !self.needs_check().await {
+                        continue;
+                    }
                 }
             }
             if depth != Depth::Changes && matches!(self.inputs, Inputs::Undecided) && !self.hold().await {
@@ -135,6 +139,15 @@ impl ControlLoop {
             }
             rest = tokio::time::Instant::now() + began.elapsed().min(LONGEST_REST);
         }
+    }
+
+    async fn needs_check(&mut self) -> bool {
+        let Some(mut state) = self.state.take() else { return true };
+        let Some((is_needed, state)) = blocking(move || (state.needs_check(), state)).await else {
+            return true;
+        };
+        self.state = Some(state);
+        is_needed
     }
 
     /// The check while it is unknown whether there is a swarm; false like [`Self::pass`].

@@ -2,9 +2,9 @@
 //!
 //! The loop is level-triggered. A wake-up (new assignments, a change in the gossip view, a request from a supervisor, a
 //! timer) only says that something has changed. Each pass computes the whole desired state and looks at the kernel where it
-//! differs from the last one. The host's tables and all networks' devices are checked every second, and whenever somebody
-//! changes the machine's firewall. So are sandboxes, and the rules and elements of tables, wherever the kernel reports a change
-//! (`state/pass.rs`). Without such a report, sandboxes are checked every ten seconds, rules and elements every minute.
+//! differs from the last one. Whenever somebody changes the machine's firewall, and within a second of any other change that the
+//! kernel reports, the host's tables, all networks' devices and the sandboxes concerned are checked (`state/pass.rs`). Without
+//! such a report, all units are checked twice a minute, rules and elements every two minutes.
 //!
 //! A pass itself cannot fail, but its units can. Failures appear in [`Status`] and are retried in the next pass.
 //!

@@ -34,6 +34,8 @@ use crate::{
 /// The kernel does not tell when somebody changes a map, so the maps are read again and again: this many elements per check, on
 /// average, which takes about a millisecond.
 const READ_PER_CHECK: usize = 500;
+/// Empty maps take as long as so many elements, since the kernel looks into each of their buckets.
+const LEAST_READ: usize = 10 * READ_PER_CHECK;
 
 /// How virtual IPs are translated for new containers.
 #[derive(Debug, Clone)]
@@ -93,7 +95,7 @@ impl AtSockets {
     /// Counts a periodic check, and returns whether it should read the maps.
     pub(super) fn is_due(&mut self) -> bool {
         self.unread += 1;
-        self.known.as_ref().is_some_and(|known| known.size() <= self.unread * READ_PER_CHECK)
+        self.known.as_ref().is_some_and(|known| known.size().max(LEAST_READ) <= self.unread * READ_PER_CHECK)
     }
 
     /// Updates the maps, and returns the number of changed elements. `deep`: read their content first. `warm`: entries that

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, DriverError, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, NO_NETWORK, Network,
+        BRIDGE_NETWORK, DriverError, GATEWAY_NETWORK, HOST_NETWORK, IpamConfig, Level, NO_NETWORK, Network,
         NetworkDriver, NetworkScope, NetworkSpec,
     },
     rules::{self, network::V6_LEAST_MTU},
@@ -65,9 +65,11 @@ pub fn extend(state: &State, network: &Network, wanted: &[IpamConfig]) -> Result
     let (spec, name) = (&network.spec, &network.spec.name);
     let object = format!("network {name}");
     let is_overlay = matches!(spec.driver, NetworkDriver::Overlay(_));
-    if spec.ingress || !is_overlay {
+    if !is_overlay || spec.ingress && state.level() < Level::GROWING_INGRESS {
         let why = match spec.ingress {
-            true => "the network of the routing mesh has exactly one subnet".to_owned(),
+            true => {
+                format!("below cluster level {}, the routing mesh has one subnet", Level::GROWING_INGRESS)
+            }
             false => format!("the subnets of {:?} networks cannot be changed", spec.driver.name()),
         };
         return Err(ApiError::unsupported(format!("{object}: no subnet can be added: {why}")).help(format!(

@@ -108,7 +108,7 @@ fn an_overlay_has_any_number_of_subnets_and_gets_more() {
     assert!(
         more("db", &[subnet("10.0.9.0/25")]).unwrap_err().contains("overlaps with 10.0.9.0/24 of network db")
     );
-    assert!(more("ingress", &several).unwrap_err().contains("exactly one subnet"));
+    assert_eq!(more("ingress", &several), Ok(()));
 }
 
 #[test]

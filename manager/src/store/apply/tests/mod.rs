@@ -185,7 +185,9 @@ fn an_overlay_gets_further_subnets_that_are_nobodys() {
         ipam: vec![IpamConfig { subnet: Some(subnets(subnet).subnets[0].subnet), ..IpamConfig::default() }],
         subnets: subnets(subnet).subnets,
     };
-    assert!(refused(&mut state, add(0, 9)).contains("not an overlay with subnets"), "the mesh has one");
+    let of_level_2 = Proposal { commands: vec![add(0, 8)], at: Timestamp(1), rules: 5 };
+    assert!(apply(&mut state.clone(), Revision(99), &of_level_2).outcomes[0].is_err(), "the mesh had one");
+    accepted(&mut state, add(0, 8));
     assert!(refused(&mut state, add(1, 0)).contains("already in use by network ingress"));
     assert!(refused(&mut state, add(1, 1)).contains("two subnets of network net1 overlap"));
     accepted(&mut state, add(1, 9));

@@ -8,7 +8,10 @@ use std::{
 use kernel::{Element, ElementChange, Part, Verdict};
 use proto::model::{Mac, Port, Protocol, ServiceId, Vni};
 
-use super::rulesets::{chain, slots_for};
+use super::{
+    balance,
+    rulesets::{chain, slots_for},
+};
 use crate::{
     desired::{DnsPorts, KnownCallers, Mesh, MeshPeer, NodeDesired},
     services::{NetworkTable, ServiceEntry},
@@ -108,8 +111,8 @@ fn put_service(out: &mut Elements, network: &NetworkTable, id: &ServiceId, servi
         // A jump, so that packets without a backend return and are refused.
         let to = Verdict::Jump(chain(v4, slots));
         put(out, of_family(v4, "service4", "service6"), Element::verdict([Part::from(*vip)], to));
-        for (slot, addr) in (0..slots).zip(backends.iter().cycle()) {
-            let element = Element::map([Part::from(*vip), Part::U32(slot)], [Part::from(*addr)]);
+        for (slot, addr) in (0..slots).zip(balance::evenly(&backends, slots, |addr| *addr)) {
+            let element = Element::map([Part::from(*vip), Part::U32(slot)], [Part::from(addr)]);
             put(out, of_family(v4, "backend4", "backend6"), element);
         }
     }

@@ -11,7 +11,7 @@ use std::{
 use ebpf::sockets::MAX_NETWORKS;
 use gossip::PeerView;
 use kernel::{
-    Family, IpFamily, Kernel, Ns, Observed, Scope,
+    Changes, Family, IpFamily, Kernel, Ns, Observed, Scope,
     copies::TableCopies,
     facts::{bridge_netfilter, ipv6},
     features,
@@ -85,6 +85,8 @@ pub(super) struct State {
     flowtable: MeshFlowtable,
     collector: Collector,
     known: Known,
+    /// What the kernel has reported, and the next check is to look at.
+    noticed: Option<BTreeMap<Ns, Changes>>,
     /// The last desired state, and the gossip view from which it was computed.
     last: Option<(NodeDesired, Arc<PeerView>)>,
     table: TableCache,
@@ -154,6 +156,7 @@ impl State {
             unopened: BTreeMap::new(),
             reserved: Arc::default(),
             known: Known::new(),
+            noticed: None,
             last: None,
             table: TableCache::default(),
             failed: BTreeMap::new(),

@@ -12,7 +12,7 @@ use gossip::PeerView;
 use kernel::{
     Changes, Family, Ns, Observed, Scope, Step,
     copies::TableCopies,
-    facts::{bridge_netfilter, ipv6},
+    facts::{bridge_netfilter, has_legacy_iptables, ipv6},
     guard::TranslationGuard,
 };
 use proto::model::{NetworkId, Timestamp, WireguardEnd};
@@ -39,6 +39,38 @@ impl State {
             self.set_host_ports(&workload, ports);
         }
         self.converge(assigned, view, Depth::Changes)
+    }
+
+    /// Whether a [`Depth::Light`] pass has anything to do: something is unfinished, the kernel has reported a change, or there are
+    /// objects of whose changes it says nothing. If not, this only looks after the eBPF programs and their counts.
+    pub fn needs_check(&mut self) -> bool {
+        let Some((desired, _)) = &self.last else { return true };
+        let is_unfinished = self.removals_deferred
+            || !self.failed.is_empty()
+            || !self.local.port_conflicts.is_empty()
+            || !self.networks_to_recheck.is_empty();
+        if is_unfinished
+            || desired.others().next().is_some()
+            || desired.tunnel.is_some()
+            || has_legacy_iptables()
+        {
+            return true;
+        }
+        self.noticed = Some(self.kernel.changes()).filter(|changes| !changes.is_empty());
+        if self.noticed.is_some() {
+            return true;
+        }
+        self.collector.between_passes(desired);
+        if desired.sandboxes.is_empty() {
+            return false;
+        }
+        let deep = self.at_sockets.is_due();
+        let changed = self.at_sockets.follow(desired, deep, desired.settled, |_| true);
+        if let Ok(elements @ 1..) = changed {
+            self.repairs += elements as u64;
+            self.recent_repairs.note(Instant::now(), map_update());
+        }
+        !matches!(changed, Ok(0))
     }
 
     fn converge(&mut self, assigned: &Arc<Assigned>, view: &Arc<PeerView>, depth: Depth) -> Outcome {
@@ -237,7 +269,7 @@ impl State {
         if let Ok(elements) = changed {
             self.count_repairs(depth, elements as u64);
             if elements > 0 && !self.failed.contains_key(&UnitKey::Sockets) {
-                self.first_step.get_or_insert_with(|| format!("{}: bpftool map update", UnitKey::Sockets));
+                self.first_step.get_or_insert_with(map_update);
             }
         }
         self.note(UnitKey::Sockets, changed.map(drop).map_err(UnitError::from));
@@ -382,7 +414,7 @@ impl State {
     /// Asks the kernel where something has changed. Forgets what was known about the tables there, so that they are read again,
     /// and returns the units to look at beside those that every check includes.
     fn suspects(&mut self, desired: &NodeDesired) -> BTreeSet<UnitKey> {
-        let changes = self.kernel.changes();
+        let changes = self.noticed.take().unwrap_or_else(|| self.kernel.changes());
         for (ns, changes) in &changes {
             if changes.tables {
                 self.known.forget_tables(ns);
@@ -429,6 +461,11 @@ impl State {
         let inet = inet.map(|table| (Family::Inet, table.clone()));
         inet.into_iter().chain([(Family::Netdev, names.mesh_table.clone())]).collect()
     }
+}
+
+/// A repair of the eBPF maps, as a step.
+fn map_update() -> String {
+    format!("{}: bpftool map update", UnitKey::Sockets)
 }
 
 /// Units that exist on every node.

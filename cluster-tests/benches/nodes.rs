@@ -1,0 +1,261 @@
+//! Real daemons in a small cluster and in a large one: what a worker costs at rest, and how the cluster bears a dead node, loss, a
+//! restart of all daemons and the end of its leader.
+//!
+//! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out.
+
+#![allow(clippy::disallowed_methods)]
+
+use std::{
+    fs,
+    process::ExitCode,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{
+    Cluster, Host,
+    bench::{
+        self, cores,
+        table::{Aim, Samples, Table, Unit},
+    },
+    doctor::shell,
+    host::timed,
+    wait,
+};
+use nix::sys::signal::Signal;
+
+const MANAGERS: usize = 3;
+/// After the last change, until nodes are at rest.
+const SETTLING: Duration = Duration::from_secs(20);
+const REST: Duration = Duration::from_secs(60);
+const LOSS: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(600);
+/// What a daemon logs when it takes another node's tasks out of its balancers.
+const DEATH: &str = "node does not answer: no new connections";
+
+/// A setting of the kernel that all namespaces share, raised until this is dropped.
+struct Raised(String, String);
+
+impl Raised {
+    fn to(name: &str, value: usize) -> Result<Self> {
+        let path = format!("/proc/sys/net/{name}");
+        let before = fs::read_to_string(&path)?;
+        fs::write(&path, value.max(before.trim().parse()?).to_string())?;
+        Ok(Self(path, before))
+    }
+}
+
+impl Drop for Raised {
+    fn drop(&mut self) {
+        let _ = fs::write(&self.0, &self.1);
+    }
+}
+
+fn main() -> ExitCode {
+    bench::run("Nodes", run)
+}
+
+fn run() -> Result<()> {
+    let most = bench::size("NODES", 150);
+    // One neighbour table and one queue of packets serve all hosts here.
+    let tables =
+        ["ipv4", "ipv6"].map(|family| [1, 2, 3].map(|n| format!("{family}/neigh/default/gc_thresh{n}")));
+    let names = tables.as_flattened().iter().map(String::as_str).chain(["core/netdev_max_backlog"]);
+    let _raised = names.map(|name| Raised::to(name, 4 * most * most)).collect::<Result<Vec<_>>>()?;
+    let mut table = Table::new();
+    for nodes in [bench::size("FEW", 5), most].into_iter().filter(|nodes| *nodes > 0) {
+        let mut trial = Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table };
+        trial.form()?;
+        trial.rest(Duration::from_secs(if nodes == most { bench::size("CALM", 600) as u64 } else { 0 }))?;
+        trial.change()?;
+        trial.lose_packets()?;
+        trial.restart_all()?;
+        trial.lose_leader()?;
+        trial.lose_worker()?;
+    }
+    table.end();
+    Ok(())
+}
+
+struct Trial<'a> {
+    cluster: Cluster,
+    table: &'a mut Table,
+}
+
+fn deaths(host: &Host) -> Result<usize> {
+    Ok(fs::read_to_string(host.log())?.matches(DEATH).count())
+}
+
+/// Seconds of CPU time, and packets and bytes sent.
+fn spent(host: &Host) -> Result<[f64; 3]> {
+    let pid = host.pid().context("a daemon")?;
+    let devices = fs::read_to_string(format!("/proc/{pid}/net/dev"))?;
+    let line = devices.lines().find_map(|line| line.trim().strip_prefix("eth0:")).context("eth0")?;
+    let counter = |n| anyhow::Ok(line.split_whitespace().nth(n).context("a counter")?.parse::<f64>()?);
+    Ok([cores::exact_cpu_time(pid)?.as_secs_f64(), counter(9)?, counter(8)?])
+}
+
+impl Trial<'_> {
+    fn show(&mut self, what: &str, samples: &Samples, aim: Aim) {
+        self.table.figure(&format!("{} nodes: {what}", self.cluster.hosts.len()), samples, aim);
+    }
+
+    fn time(&mut self, what: &str, time: Duration, aim: Aim) {
+        self.show(what, &Samples::one(Unit::Time, time.as_secs_f64()), aim);
+    }
+
+    fn converge(&self) -> Result<()> {
+        let timeout = format!("{}s", PATIENCE.as_secs());
+        self.cluster.manager().rnctl(&["wait", "--converged", "--quiet", "--timeout", &timeout]).map(drop)
+    }
+
+    /// Does something, and shows how many nodes were taken for dead and how many tasks were replaced meanwhile.
+    fn unharmed(&mut self, what: &str, aim: Aim, act: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let look = |cluster: &Cluster| {
+            anyhow::Ok((cluster.hosts.iter().map(deaths).sum::<Result<usize>>()?, cluster.running("web")?.0))
+        };
+        cluster_tests::interrupt::check()?;
+        let (deaths_before, tasks_before) = look(&self.cluster)?;
+        act(self)?;
+        let (deaths, tasks) = look(&self.cluster)?;
+        let replaced = tasks_before.iter().filter(|task| !tasks.contains(task)).count();
+        self.show(
+            &format!("{what}: deaths"),
+            &Samples::one(Unit::Count, (deaths - deaths_before) as f64),
+            aim,
+        );
+        self.show(
+            &format!("{what}: tasks replaced"),
+            &Samples::one(Unit::Count, replaced as f64),
+            Aim::Below(1.0),
+        );
+        Ok(())
+    }
+
+    fn form(&mut self) -> Result<()> {
+        let (first, mut joins) = (self.cluster.manager(), Samples::new(Unit::Time));
+        first.rnctl(&["swarm", "init", "--advertise-addr", &first.v4().to_string()])?;
+        for (n, host) in self.cluster.hosts.iter().enumerate().skip(1) {
+            joins.push_time(
+                timed(|| self.cluster.join(host, if n < MANAGERS { "manager" } else { "worker" }))?.0,
+            );
+        }
+        self.show("a join", &joins, Aim::None);
+        let (took, ()) = timed(|| {
+            self.cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
+            self.converge()
+        })?;
+        self.time("a global service with a port -> converged", took, Aim::None);
+        self.cluster.wait_answers(8080)?;
+        let deaths = self.cluster.hosts.iter().map(deaths).sum::<Result<usize>>()?;
+        self.show("deaths so far", &Samples::one(Unit::Count, deaths as f64), Aim::Below(1.0));
+        Ok(())
+    }
+
+    fn rest(&mut self, calm: Duration) -> Result<()> {
+        self.unharmed(
+            &format!("{} s at rest", calm.max(SETTLING + REST).as_secs()),
+            Aim::Below(1.0),
+            |trial| {
+                thread::sleep(SETTLING);
+                let look = || trial.cluster.hosts[MANAGERS..].iter().map(spent).collect::<Result<Vec<_>>>();
+                let (before, began) = (look()?, Instant::now());
+                thread::sleep(REST);
+                let (took, after) = (began.elapsed(), look()?);
+                let figures = [
+                    ("CPU time", Unit::Time, 0.002),
+                    ("packets", Unit::Count, 15.0),
+                    ("bytes", Unit::Bytes, 5e3),
+                ];
+                for (n, (what, unit, aim)) in figures.into_iter().enumerate() {
+                    let mut samples = Samples::new(unit);
+                    after
+                        .iter()
+                        .zip(&before)
+                        .for_each(|(a, b)| samples.push((a[n] - b[n]) / took.as_secs_f64()));
+                    trial.show(&format!("a worker at rest, per second: {what}"), &samples, Aim::Below(aim));
+                }
+                thread::sleep(calm.saturating_sub(SETTLING + REST));
+                trial.cluster.wait_answers(8080)
+            },
+        )
+    }
+
+    fn change(&mut self) -> Result<()> {
+        let mut times = Samples::new(Unit::Time);
+        for _ in 0..3 {
+            let create =
+                || self.cluster.service(&["--name", "few", "--replicas", "3"]).and_then(|_| self.converge());
+            times.push_time(timed(create)?.0);
+            self.cluster.manager().rnctl(&["service", "rm", "few"])?;
+            self.converge()?;
+        }
+        self.show("3 replicas created -> converged", &times, Aim::None);
+        self.unharmed("a rolling update", Aim::Below(1.0), |trial| {
+            trial.cluster.service(&["--name", "few", "--replicas", "10", "--publish", "8081:80"])?;
+            trial.converge()?;
+            let update = ["service", "update", "-d", "--force", "few"];
+            let (took, ()) = timed(|| trial.cluster.manager().rnctl(&update).and_then(|_| trial.converge()))?;
+            trial.time("10 tasks with a port updated in turn", took, Aim::None);
+            Ok(())
+        })
+    }
+
+    fn lose_packets(&mut self) -> Result<()> {
+        self.unharmed("a minute with 1 % loss", Aim::Below(1.0), |trial| {
+            let chain = "chain loss { type filter hook forward priority 0; numgen random mod 100 0 drop; }";
+            shell(trial.cluster.lan.ns(), &format!("nft 'table bridge lossy {{ {chain}; }}'"))?;
+            thread::sleep(LOSS);
+            shell(trial.cluster.lan.ns(), "nft delete table bridge lossy").map(drop)
+        })
+    }
+
+    fn restart_all(&mut self) -> Result<()> {
+        self.unharmed("all daemons restart", Aim::None, |trial| {
+            trial.cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGKILL))?;
+            let (took, ()) = timed(|| {
+                trial.cluster.hosts.iter_mut().try_for_each(Host::launch)?;
+                wait::until("the swarm has converged", PATIENCE, || trial.converge())
+            })?;
+            trial.time("all daemons restart -> converged", took, Aim::None);
+            trial.cluster.wait_answers(8080)
+        })
+    }
+
+    fn lose_leader(&mut self) -> Result<()> {
+        self.unharmed("the leader is lost", Aim::None, |trial| {
+            let leader = trial.cluster.leader()?;
+            trial.cluster.ask((leader + 1) % MANAGERS);
+            trial.cluster.hosts[leader].stop(Signal::SIGKILL)?;
+            let write = || trial.cluster.manager().rnctl(&["node", "update", "--label-add", "a=b", "host1"]);
+            let (took, _) = timed(|| wait::until("a write is accepted", PATIENCE, write))?;
+            trial.time("leader killed -> next write", took, Aim::Below(2.0));
+            trial.cluster.hosts[leader].start()?;
+            trial.converge()
+        })
+    }
+
+    fn lose_worker(&mut self) -> Result<()> {
+        let (victim, others) = self.cluster.hosts.split_last().context("hosts")?;
+        let mut times = Samples::new(Unit::Time);
+        for _ in 0..3 {
+            thread::sleep(SETTLING / 2);
+            let mut unaware =
+                others.iter().map(|host| Ok((host, deaths(host)?))).collect::<Result<Vec<_>>>()?;
+            self.cluster.lan.cut(&victim.port)?;
+            let all_know = || {
+                while unaware.last().is_some_and(|(host, before)| deaths(host).is_ok_and(|now| now > *before))
+                {
+                    unaware.pop();
+                }
+                ensure!(unaware.is_empty(), "{} nodes do not", unaware.len());
+                Ok(())
+            };
+            times.push_time(timed(|| wait::until("all know", wait::LONG, all_know))?.0);
+            self.cluster.lan.heal(&victim.port)?;
+        }
+        self.show("a node is cut off -> dead to all others", &times, Aim::Below(3.0));
+        Ok(())
+    }
+}

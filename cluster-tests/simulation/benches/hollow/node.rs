@@ -1,0 +1,239 @@
+//! A hollow node: a real agent and, if wanted, real gossip, with neither kernel nor containers.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use async_trait::async_trait;
+use certs::{Identity, SharedIdentity};
+use futures::stream::BoxStream;
+use gossip::{
+    EndpointState, Gossip, GossipConfig, PeerView, Timing,
+    wire::{Serialiser, Udp, Wire},
+};
+use network::assigned::Assigned;
+use node::{
+    managers::{Reports, TaskLogOptions, TaskLogs},
+    tasks::records,
+};
+use proto::{
+    model::{NetworkId, NodeDescription, NodeId, TaskId, TaskState, TaskStatus, Timestamp, Workload},
+    pb,
+};
+use rand::Rng;
+use tokio::{sync::watch, task::JoinSet};
+use worker::agent::{Agent, AgentConfig, Progress, WorkerDir};
+
+/// The headers of Ethernet, IPv4 and UDP.
+const HEADERS: u64 = 42;
+
+/// What all hollow nodes count together.
+#[derive(Default)]
+pub struct Tally {
+    /// Every hundredth datagram is lost.
+    pub is_lossy: AtomicBool,
+    pub datagrams: AtomicU64,
+    pub bytes: AtomicU64,
+    /// How often a node has taken another for dead.
+    pub deaths: AtomicU64,
+    pub started: AtomicU64,
+    pub stopped: AtomicU64,
+    /// The endpoints in the order in which they became ready.
+    ready: Mutex<Vec<((NetworkId, TaskId), Instant)>>,
+    /// For each of them and each node, the time until it was in that node's view.
+    delays: Mutex<Vec<Duration>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tally {
+    /// The delays so far, the shortest first.
+    pub fn delays(&self) -> Vec<Duration> {
+        let mut delays = lock(&self.delays).clone();
+        delays.sort();
+        delays
+    }
+
+    pub fn forget_delays(&self) {
+        lock(&self.delays).clear();
+    }
+
+    pub fn delays_counted(&self) -> usize {
+        lock(&self.delays).len()
+    }
+}
+
+struct CountedUdp(Udp, Arc<Tally>);
+
+#[async_trait]
+impl Wire for CountedUdp {
+    fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr()
+    }
+
+    async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
+        self.1.datagrams.fetch_add(1, Relaxed);
+        self.1.bytes.fetch_add(datagram.len() as u64 + HEADERS, Relaxed);
+        let is_lost = self.1.is_lossy.load(Relaxed) && rand::rng().random_ratio(1, 100);
+        if is_lost { Ok(datagram.len()) } else { self.0.send_to(datagram, to).await }
+    }
+
+    async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.0.recv_from(buffer).await
+    }
+
+    fn serialiser(&self) -> Box<dyn Serialiser> {
+        self.0.serialiser()
+    }
+}
+
+struct NoLogs;
+
+#[async_trait]
+impl TaskLogs for NoLogs {
+    async fn logs(
+        &self,
+        _: &TaskId,
+        _: TaskLogOptions,
+    ) -> Result<BoxStream<'static, Result<pb::LogLine, String>>, String> {
+        Err("a hollow node has no logs".into())
+    }
+}
+
+/// What a node keeps across restarts.
+#[derive(Clone)]
+pub struct Machine {
+    pub name: String,
+    pub identity: Identity,
+    pub dir: PathBuf,
+    pub manager: SocketAddr,
+    pub addr: SocketAddr,
+    pub has_gossip: bool,
+}
+
+/// A running node.
+pub struct Hollow {
+    pub gossip: Gossip,
+    pub tasks: JoinSet<()>,
+}
+
+impl Machine {
+    pub fn start(&self, tally: &Arc<Tally>) -> Result<Hollow> {
+        let description = NodeDescription {
+            hostname: self.name.clone(),
+            os: "linux".into(),
+            arch: "x86_64".into(),
+            advertise_addr: Some(self.addr.ip()),
+            gossip_port: Some(self.addr.port()),
+            underlay_mtu: 1500,
+            engine_version: proto::model::engine_version(),
+            ..NodeDescription::default()
+        };
+        let (node, dir) = (self.identity.node_id().clone(), WorkerDir::open(&self.dir)?);
+        let (generation, identity) = (dir.next_generation()?, SharedIdentity::new(self.identity.clone()));
+        let given_managers = vec![self.manager];
+        let agent =
+            Agent::open(AgentConfig { dir, identity, description, own_manager: None, given_managers })?;
+        let (assigned, reports) = (agent.assigned(), agent.reports());
+        let config = GossipConfig {
+            cluster: self.identity.cluster_id().clone(),
+            node: node.clone(),
+            hostname: self.name.clone(),
+            ingress_addrs: assigned.borrow().ingress_addrs(),
+            bind: self.addr,
+            advertise: self.addr,
+            vtep: self.addr.ip(),
+            host_addrs: Vec::new(),
+            seeds: Vec::new(),
+            generation,
+            timing: Timing::default(),
+        };
+        let gossip = match self.has_gossip {
+            true => Gossip::start_on(
+                Arc::new(CountedUdp(Udp::bind(self.addr)?, tally.clone())),
+                config,
+                agent.keys(),
+            ),
+            false => Gossip::silent(),
+        };
+        gossip.set_roster(assigned.borrow().roster.clone());
+        let (reached, progress) = watch::channel(Progress::default());
+        let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress);
+        tasks.spawn(supervise(node, assigned, gossip.clone(), reports, reached, tally.clone()));
+        if self.has_gossip {
+            tasks.spawn(observe(gossip.clone(), tally.clone()));
+        }
+        Ok(Hollow { gossip, tasks })
+    }
+}
+
+/// Lets each task run, or end, at once.
+async fn supervise(
+    node: NodeId,
+    mut assigned: watch::Receiver<Arc<Assigned>>,
+    gossip: Gossip,
+    reports: Reports,
+    reached: watch::Sender<Progress>,
+    tally: Arc<Tally>,
+) {
+    let (mut said, mut joined) = (BTreeMap::new(), BTreeSet::new());
+    loop {
+        let now = assigned.borrow_and_update().clone();
+        now.networks.keys().filter(|id| joined.insert((*id).clone())).for_each(|id| gossip.join(id.clone()));
+        for task in now.tasks.values().filter(|task| task.desired >= TaskState::Running) {
+            let state =
+                if task.desired > TaskState::Running { TaskState::Shutdown } else { TaskState::Running };
+            if said.insert(task.id.clone(), state) == Some(state) {
+                continue;
+            }
+            for record in records(&Workload::of_task(task), &node, &now, &[], EndpointState::Ready) {
+                if state == TaskState::Running {
+                    lock(&tally.ready).push(((record.network.clone(), task.id.clone()), Instant::now()));
+                    gossip.publish(record).await;
+                } else {
+                    gossip.withdraw(record.network, record.task).await;
+                }
+            }
+            (if state == TaskState::Running { &tally.started } else { &tally.stopped }).fetch_add(1, Relaxed);
+            reports
+                .report(task.id.clone(), TaskStatus { state, at: Timestamp::now(), ..TaskStatus::default() });
+        }
+        if !joined.is_empty() {
+            gossip.settled();
+        }
+        reached.send_if_modified(|at| std::mem::replace(&mut at.applied, now.fence()) != at.applied);
+        drop(now);
+        if assigned.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Acknowledges each view at once, and counts what it has.
+async fn observe(gossip: Gossip, tally: Arc<Tally>) {
+    let (mut views, mut dead) = (gossip.view(), 0);
+    let (mut next, mut awaited) = (lock(&tally.ready).len(), Vec::new());
+    while views.changed().await.is_ok() {
+        let view: Arc<PeerView> = views.borrow_and_update().clone();
+        gossip.applied(view.revision, BTreeSet::new());
+        let known = awaited.len();
+        awaited.extend_from_slice(&lock(&tally.ready)[next..]);
+        next += awaited.len() - known;
+        let arrived = awaited.extract_if(.., |(key, _)| view.endpoints.contains_key(key));
+        let delays: Vec<Duration> = arrived.map(|(_, since)| since.elapsed()).collect();
+        lock(&tally.delays).extend(delays);
+        let before = std::mem::replace(&mut dead, view.nodes.values().filter(|fact| !fact.alive).count());
+        tally.deaths.fetch_add(dead.saturating_sub(before) as u64, Relaxed);
+    }
+}

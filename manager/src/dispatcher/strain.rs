@@ -1,0 +1,28 @@
+//! Tells overload from failure: nodes that have failed stay silent, overloaded ones are heard late. Pure.
+//!
+//! Replacing the tasks of slow nodes is more work for the leader and for the rest, which makes more of them slow.
+
+use std::collections::BTreeMap;
+
+use proto::model::NodeId;
+use tokio::time::Instant;
+
+/// Fewer late nodes say nothing about the others. Nor does less than a hundredth of all.
+const SEVERAL: usize = 8;
+
+/// The nodes that were heard late, and until when each of them counts.
+#[derive(Debug, Default)]
+pub struct Strain(BTreeMap<NodeId, Instant>);
+
+impl Strain {
+    /// A node has missed a heartbeat, but lives.
+    pub fn note(&mut self, node: &NodeId, until: Instant) {
+        self.0.insert(node.clone(), until);
+    }
+
+    /// Whether so many of all `nodes` were late that silence proves little.
+    pub fn is_high(&mut self, now: Instant, nodes: usize) -> bool {
+        self.0.retain(|_, until| now < *until);
+        self.0.len() >= SEVERAL.max(nodes / 100)
+    }
+}
