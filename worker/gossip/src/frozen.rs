@@ -54,3 +54,15 @@ async fn released_datagrams_are_read_whole() {
         );
     }
 }
+
+#[test]
+fn probes_and_suspicions_keep_their_form() {
+    for (message, frozen) in [
+        (Message::Ping { id: 7 }, r#"{"k":"ping","id":7}"#),
+        (Message::Seen { id: 7 }, r#"{"k":"seen","id":7}"#),
+        (Message::Suspects { nodes: vec!["a".parse().unwrap()] }, r#"{"k":"suspects","nodes":["a"]}"#),
+    ] {
+        assert_eq!(serde_json::to_string(&message).unwrap(), frozen);
+        assert_eq!(serde_json::from_str::<Message>(frozen).unwrap(), message);
+    }
+}

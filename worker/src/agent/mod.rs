@@ -13,6 +13,8 @@ mod addresses;
 pub mod assignments;
 mod attach;
 mod digest;
+#[cfg(test)]
+mod frozen;
 mod images;
 pub mod leave_notice;
 mod logs;
