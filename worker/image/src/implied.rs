@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{ImageError, Result, rootdir, unpack::Layer};
+use crate::{ImageError, Result, overlay, unpack::Layer};
 
 /// Stores the implied directories of a layer in `dir`: absolute paths, each followed by a NUL.
 pub fn save(dir: &Path, layer: &Layer) -> Result<()> {
@@ -70,7 +70,7 @@ fn look(layer: &Path, path: &Path) -> io::Result<PathKind> {
         if !there.is_dir() {
             return Ok(PathKind::End);
         }
-        merged &= !rootdir::is_opaque(&here);
+        merged &= !overlay::is_opaque(&here);
     }
     Ok(PathKind::Directory { merged })
 }

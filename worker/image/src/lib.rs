@@ -20,6 +20,7 @@ mod kind;
 mod layers;
 mod manifest;
 mod origin;
+mod overlay;
 mod peers;
 mod registry;
 mod remove;

@@ -1,16 +1,12 @@
 //! Reads files in the root directory of a container or an image. Links are resolved inside it and cannot lead out.
 
 use std::{
-    ffi::CString,
     io::{self, Read},
-    os::unix::{
-        ffi::OsStrExt,
-        fs::{FileTypeExt, MetadataExt},
-    },
+    os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
-use crate::tree::Tree;
+use crate::{overlay::is_opaque, tree::Tree};
 
 /// Maximum size of a file that is read this way.
 const MAX_FILE: u64 = 4 << 20;
@@ -56,21 +52,6 @@ fn hides_below(root: &Path, path: &str) -> bool {
         }
     }
     false
-}
-
-pub(crate) fn is_opaque(dir: &Path) -> bool {
-    let Ok(path) = CString::new(dir.as_os_str().as_bytes()) else { return false };
-    let mut value = [0_u8; 1];
-    // SAFETY: both names are NUL-terminated and the length is the buffer's.
-    let got = unsafe {
-        libc::lgetxattr(
-            path.as_ptr(),
-            c"trusted.overlay.opaque".as_ptr(),
-            value.as_mut_ptr().cast(),
-            value.len(),
-        )
-    };
-    got == 1 && value == *b"y"
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::{
     io::{self, BufReader, Read},
     os::unix::{
         ffi::{OsStrExt, OsStringExt},
-        fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, lchown, symlink},
+        fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, symlink},
     },
     path::{Component, Path, PathBuf},
 };
@@ -25,9 +25,10 @@ use tar_reader::{Entry, Kind, Limits, Reader, Time};
 use crate::{
     ImageError, Result,
     digest::hex_of,
+    overlay::{self, make_opaque},
     space::Space,
     stream::{Digesting, decompressed_tar},
-    tar_entry::{make_node, owner, set_time},
+    tar_entry::{is_forbidden, make_node, owner, set_owner, set_time},
     tar_record::Recorder,
     xattr,
 };
@@ -63,6 +64,8 @@ impl Layer {
 
 /// Unpacks a tar, compressed or not, into an empty directory. `record` gets the data from which the tar can be rebuilt.
 pub fn unpack(input: impl Read + Send + 'static, record: File, dir: &Path, space: Space) -> Result<Layer> {
+    // The thread will not see `/proc`.
+    userns::current();
     let dir = dir.to_owned();
     let thread = std::thread::Builder::new().name("unpack".to_owned()).spawn(move || {
         fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(ImageError::io("chmod", &dir))?;
@@ -109,7 +112,7 @@ fn unpack_here(input: impl Read, record: File, space: &Space) -> io::Result<Laye
         set_time(path, *mtime)?;
     }
     if let Some(first) = done.left_out {
-        tracing::warn!(layer = %input.digest(), entries = done.left_out_count, %first, "skipped attributes that this machine does not support");
+        tracing::warn!(layer = %input.digest(), entries = done.left_out_count, %first, "skipped devices, owners or attributes that this machine does not support");
     }
     Ok(Layer { diff_id: input.finish(), size: done.size, implied: done.implied })
 }
@@ -127,7 +130,9 @@ struct Done {
     implied: BTreeSet<PathBuf>,
     /// Total length of all these names.
     names: usize,
-    /// The first owner or attribute that could not be set, and the number of such entries.
+    /// Devices that were not created.
+    devices: BTreeSet<PathBuf>,
+    /// The first device, owner or attribute that was left out, and the number of such entries.
     left_out: Option<String>,
     left_out_count: u64,
 }
@@ -188,6 +193,13 @@ fn unpack_entry(
         }
     };
     make_way(path, entry.kind == Kind::Directory)?;
+    let links_to_device = entry.kind == Kind::HardLink
+        && entry_path(&entry.link).is_ok_and(|target| done.devices.contains(&target) && !target.exists());
+    if is_forbidden(entry.kind) || links_to_device {
+        done.leave_out(|| format!("{}: a device", path.display()));
+        done.devices.insert(path.to_owned());
+        return done.remember(path);
+    }
     match entry.kind {
         Kind::Directory => {
             if path.symlink_metadata().is_err() {
@@ -231,10 +243,9 @@ fn unpack_whiteout(path: &Path, name: &[u8], hidden: &[u8], done: &mut Done) -> 
 /// Sets owner, mode and extended attributes.
 fn set_attributes(path: &Path, entry: &Entry, done: &mut Done) -> io::Result<()> {
     let (uid, gid) = (owner(entry.uid), owner(entry.gid));
-    if uid.is_none() || gid.is_none() {
+    if !set_owner(path, uid, gid)? || uid.is_none() || gid.is_none() {
         done.leave_out(|| format!("{}: owner {}:{}", path.display(), entry.uid, entry.gid));
     }
-    lchown(path, uid, gid)?;
     if entry.kind != Kind::Symlink {
         let mode = match entry.mode.unwrap_or(0o755) & 0o7777 {
             // The tar was made from a temporary directory (`mktemp -d`). With its mode, only root could run anything.
@@ -247,7 +258,7 @@ fn set_attributes(path: &Path, entry: &Entry, done: &mut Done) -> io::Result<()>
     }
     for (name, value) in &entry.xattrs {
         // With overlayfs's own attributes, an image could hide or redirect files of the layers below.
-        if name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.") {
+        if overlay::is_attribute(name) {
             continue;
         }
         // Some file systems and security modules do not support such attributes; that is no reason to refuse an image.
@@ -297,10 +308,6 @@ fn hide(path: PathBuf, done: &mut Done) -> io::Result<()> {
     done.remember(&path)?;
     done.hidden.insert(path);
     Ok(())
-}
-
-fn make_opaque(dir: &Path) -> io::Result<()> {
-    xattr::set(dir, b"trusted.overlay.opaque", b"y")
 }
 
 /// Creates parent directories that the archive does not list, or not yet. If such a directory was deleted by a whiteout, the

@@ -4,6 +4,8 @@ use std::{ffi::CString, io, os::unix::ffi::OsStrExt, path::Path};
 
 use nix::errno::Errno;
 
+use crate::overlay;
+
 /// Maximum size of an attribute (Linux's `XATTR_SIZE_MAX`).
 const MAX: usize = 64 << 10;
 
@@ -17,8 +19,12 @@ pub fn set(path: &Path, name: &[u8], value: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Attributes that must be copied with a file: capabilities, and those that users set. `follow` means that the path is a
-/// link in `/proc`.
+/// Whether an attribute must be copied with its file: capabilities, and those that users set.
+pub fn is_kept(name: &[u8]) -> bool {
+    name == b"security.capability" || (name.starts_with(b"user.") && !overlay::is_attribute(name))
+}
+
+/// Those of a file. `follow` means that the path is a link in `/proc`.
 pub fn kept(path: &Path, follow: bool) -> Vec<(Vec<u8>, Vec<u8>)> {
     let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return Vec::new() };
     let mut names = vec![0_u8; MAX];
@@ -27,7 +33,6 @@ pub fn kept(path: &Path, follow: bool) -> Vec<(Vec<u8>, Vec<u8>)> {
     let len = unsafe { list(path.as_ptr(), names.as_mut_ptr().cast(), names.len()) };
     names.truncate(usize::try_from(len).unwrap_or_default());
     let get = if follow { libc::getxattr } else { libc::lgetxattr };
-    let wanted = |name: &&[u8]| *name == b"security.capability" || name.starts_with(b"user.");
     let read = |name: &[u8]| {
         let key = CString::new(name).ok()?;
         let mut value = vec![0_u8; MAX];
@@ -36,5 +41,5 @@ pub fn kept(path: &Path, follow: bool) -> Vec<(Vec<u8>, Vec<u8>)> {
         value.truncate(usize::try_from(len).ok()?);
         Some((name.to_vec(), value))
     };
-    names.split(|byte| *byte == 0).filter(wanted).filter_map(read).collect()
+    names.split(|byte| *byte == 0).filter(|name| is_kept(name)).filter_map(read).collect()
 }

@@ -78,6 +78,7 @@ fn node(path: &Path, inside: &str, access: &str) -> Option<DeviceNode> {
     };
     let number = |n: u64| u32::try_from(n).ok();
     Some(DeviceNode {
+        source: path.to_owned(),
         path: inside.to_owned(),
         kind,
         major: number(libc::major(meta.rdev()).into())?,

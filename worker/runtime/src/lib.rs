@@ -28,9 +28,10 @@ mod runtime;
 mod shim;
 mod table;
 mod terminal;
+mod unprivileged;
 mod volumes;
 
-pub use cgroup::support::discard_unsupported;
+pub use cgroup::support::{discard_unsupported, missing_controllers};
 pub use config::ShimConfig;
 pub use container::{
     Container, ContainerDetail, ContainerFile, ContainerRecord, ContainerState, NewContainer, TaskRef,
@@ -40,7 +41,7 @@ pub use events::Events;
 pub use files::Files;
 pub use health::{HealthCheck, Tracker};
 pub use images::{Freshness, Images};
-pub use logging::Logging;
+pub use logging::{Logging, hostname};
 pub use logs::{LogLine, LogOptions};
 pub use prepare::unified_cgroups;
 pub use resolution::{NameServers, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains};
@@ -51,4 +52,5 @@ pub use shim::{
 };
 pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
 pub use terminal::{Resizer, Terminal};
+pub use unprivileged::limit_to_own_privileges;
 pub use volumes::{Volumes, name_anonymous};

@@ -104,8 +104,8 @@ fn selector<'a>(
     })
 }
 
-/// This machine's name, for log servers.
-pub(crate) fn hostname() -> String {
+/// The machine's host name, as it is now.
+pub fn hostname() -> String {
     nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_else(|| "-".into())
 }
 

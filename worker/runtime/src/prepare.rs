@@ -188,6 +188,7 @@ fn compose(
         devices: &devices,
         joined,
         capabilities: bounding_set(),
+        user_namespace: userns::current(),
         kernel: kernel_version(),
         apparmor: apparmor::profile_for(&config.spec.machine)?.as_deref(),
         throttle_counters: &throttle_counters(),

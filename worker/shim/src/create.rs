@@ -161,6 +161,9 @@ fn mount_rootfs(rootfs: &Rootfs) -> Result<()> {
     if rootfs.volatile {
         options.extend(b",volatile");
     }
+    if userns::current().is_some() {
+        options.extend(b",userxattr");
+    }
     if options.len() >= 4096 {
         bail!(
             "the image has too many layers ({}): their names do not fit into one mount",

@@ -27,9 +27,10 @@ const ALLOWED: [(u32, Option<u32>); 9] = [
     (136, None),  // pts/*
 ];
 
-/// Attaches the filter to a container's group. Does nothing if the devices are controlled by cgroup v1.
+/// Attaches the filter to a container's group. Does nothing if the devices are controlled by cgroup v1, nor in a user
+/// namespace: no program can be loaded there, and no device be created, so a container has only those that are mounted in it.
 pub fn attach(cgroup: &str, access: &DeviceAccess) -> Result<()> {
-    if access.all {
+    if access.all || userns::current().is_some() {
         return Ok(());
     }
     let hierarchies = shim_wire::cgroup::hierarchies();

@@ -9,7 +9,7 @@ use std::{
 
 use proto::model::{Change, ChangeKind};
 
-use crate::rootdir::is_opaque;
+use crate::overlay::is_opaque;
 
 /// Files and directories that are created in every container as mount points.
 pub(super) const MADE_FOR_ALL: [&str; 6] =

@@ -8,7 +8,7 @@ use std::{
         fd::AsRawFd,
         unix::{
             ffi::OsStringExt,
-            fs::{FileExt, OpenOptionsExt, PermissionsExt, lchown, symlink},
+            fs::{FileExt, OpenOptionsExt, PermissionsExt, symlink},
         },
     },
     path::{Component, Path, PathBuf},
@@ -20,7 +20,7 @@ use tar_reader::{Entry, Kind, Limits, Reader};
 use super::{DIR_PATH_FLAGS, Tree};
 use crate::{
     stream::decompressed_tar,
-    tar_entry::{make_node, owner, set_time},
+    tar_entry::{is_forbidden, make_node, owner, set_owner, set_time},
     xattr,
 };
 
@@ -137,6 +137,7 @@ impl Tree {
             }
         }
         match entry.kind {
+            kind if is_forbidden(kind) => return Ok(()),
             Kind::Directory if there.is_some_and(|there| there.is_dir()) => {}
             Kind::Directory => fs::create_dir(&own)?,
             Kind::Symlink => symlink(PathBuf::from(OsString::from_vec(entry.link.clone())), &own)?,
@@ -154,13 +155,13 @@ impl Tree {
             Some((uid, gid)) => (Some(uid), Some(gid)),
             None => (owner(entry.uid), owner(entry.gid)),
         };
-        lchown(&own, uid, gid)?;
+        set_owner(&own, uid, gid)?;
         if entry.kind != Kind::Symlink {
             // After the owner, since changing the owner clears the set-user-id bit.
             set_mode(&own, entry.mode.unwrap_or(0o755) & 0o7777)?;
         }
         for (name, value) in &entry.xattrs {
-            if name == b"security.capability" || name.starts_with(b"user.") {
+            if xattr::is_kept(name) {
                 // If the file system does not support attributes, unpack the file without them.
                 let _ = xattr::set(&own, name, value);
             }

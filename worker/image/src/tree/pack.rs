@@ -17,7 +17,7 @@ use std::{
 use tar::{EntryType, Header};
 
 use super::{LIST, Place, Tree, TreePath, changes::MADE_FOR_ALL, joined};
-use crate::{rootdir::is_opaque, xattr};
+use crate::{overlay::is_opaque, xattr};
 
 /// The longest name that fits into a tar header.
 const NAME: usize = 100;

@@ -33,6 +33,7 @@ impl Containers {
     pub fn create(&self, mut definition: Definition, options: CreateOptions) -> Result<Created, ApiError> {
         complete(self, &mut definition, &options)?;
         let mut warnings = discarded_limits(definition.limits, definition.spec.machine.shares.clone());
+        warnings.extend(runtime::limit_to_own_privileges(&mut definition.spec.clone()));
         warnings.extend(discarded_ports(&definition, &self.0.networks));
         let mut naming = locked(&self.0.naming);
         if definition.name.is_empty() {

@@ -34,10 +34,10 @@ fn parser() -> Option<&'static Path> {
         .find(|path| path.exists())
 }
 
-/// Whether containers get a profile. A daemon that is in a container itself cannot load one.
+/// Whether containers get a profile. A daemon that is in a container itself may be unable to see or load any.
 pub fn is_enabled() -> bool {
     fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text.starts_with(b"Y"))
-        && Path::new(LOADED).exists()
+        && fs::File::open(LOADED).is_ok()
         && parser().is_some()
         && env::var_os("container").is_none()
 }
@@ -49,7 +49,14 @@ pub(crate) fn profile_for(access: &MachineAccess) -> Result<Option<String>> {
     }
     let usual = if access.privileged { UNCONFINED } else { DEFAULT };
     let name = match access.confinement.apparmor.as_deref().unwrap_or(usual) {
-        DEFAULT | DOCKER_DEFAULT => ensure_default().map(|()| DEFAULT)?,
+        DEFAULT | DOCKER_DEFAULT => match ensure_default() {
+            // Only a namespace of AppArmor's own lets it load profiles.
+            Err(error) if userns::current().is_some() => {
+                tracing::warn!(%error, "a container keeps the daemon's own AppArmor profile");
+                return Ok(None);
+            }
+            loaded => loaded.map(|()| DEFAULT)?,
+        },
         name if name == UNCONFINED || is_loaded(name)? => name,
         name => {
             return Err(RuntimeError::Invalid(format!(

@@ -1,5 +1,7 @@
 //! The devices that a container has and may use. Pure.
 
+use std::path::{Path, PathBuf};
+
 use oci_spec::runtime::{LinuxDevice, LinuxDeviceCgroup, LinuxDeviceType};
 use proto::model::{DeviceRule, MachineAccess};
 use shim_wire::DeviceAccess;
@@ -7,6 +9,8 @@ use shim_wire::DeviceAccess;
 /// A device node to create in the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeviceNode {
+    /// Its path on the host.
+    pub source: PathBuf,
     /// Its path in the container.
     pub path: String,
     /// `c` (character device) or `b` (block device).
@@ -21,6 +25,13 @@ pub struct DeviceNode {
     pub gid: u32,
     /// Allowed access, of `r`, `w` and `m`.
     pub access: String,
+}
+
+impl DeviceNode {
+    /// Whether it has another path in the container.
+    pub fn is_renamed(&self) -> bool {
+        self.source != Path::new(&self.path)
+    }
 }
 
 fn rules(access: &MachineAccess, devices: &[DeviceNode]) -> Vec<DeviceRule> {

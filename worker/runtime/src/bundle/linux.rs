@@ -11,12 +11,16 @@ use proto::model::{MASKED_PATHS, MachineNamespace, READ_ONLY_PATHS, SeccompProfi
 use super::{Inputs, custom_seccomp, devices, seccomp};
 use crate::Result;
 
+/// The sysctl of the NIS domain name.
+pub const DOMAINNAME: &str = "kernel.domainname";
+/// The greatest group that `ping_group_range` takes.
+const LAST_GROUP: u32 = 2_147_483_647;
+
 pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
     let access = &inputs.config.spec.machine;
     let mut linux = LinuxBuilder::default()
         .cgroups_path(inputs.cgroup)
         .namespaces(namespaces(inputs))
-        .resources(resources(inputs)?)
         .sysctl(sysctls(inputs))
         .build()?;
     let own = &access.confinement;
@@ -30,11 +34,16 @@ pub fn linux(inputs: &Inputs<'_>, caps: &Capabilities) -> Result<Linux> {
         Some(SeccompProfile::Custom(json)) => custom_seccomp::profile(json, caps, inputs.kernel)?,
         Some(SeccompProfile::Unconfined) => None,
     };
+    // With any resources, libcontainer writes the device rules of cgroup v1, which a user namespace may not.
+    let resources = inputs.user_namespace.is_none().then(|| resources(inputs)).transpose()?;
+    let nodes: Vec<_> =
+        inputs.devices.iter().filter(|device| !inputs.is_mounted(device)).map(Into::into).collect();
     linux
+        .set_resources(resources)
         .set_masked_paths(own.masked_paths.clone().or_else(|| usual(&MASKED_PATHS, inputs.throttle_counters)))
         .set_readonly_paths(own.read_only_paths.clone().or_else(|| usual(&READ_ONLY_PATHS, &[])))
         .set_seccomp(filter)
-        .set_devices((!inputs.devices.is_empty()).then(|| inputs.devices.iter().map(Into::into).collect()));
+        .set_devices((!nodes.is_empty()).then_some(nodes));
     Ok(linux)
 }
 
@@ -86,11 +95,14 @@ fn sysctls(inputs: &Inputs<'_>) -> HashMap<String, String> {
     let mut all = HashMap::new();
     let domain = &inputs.config.spec.domainname;
     if !domain.is_empty() {
-        all.insert("kernel.domainname".to_owned(), domain.clone());
+        all.insert(DOMAINNAME.to_owned(), domain.clone());
     }
     if inputs.config.netns.is_some() && inputs.config.shared.is_none() {
         all.insert("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned());
-        all.insert("net.ipv4.ping_group_range".to_owned(), "0 2147483647".to_owned());
+        // The kernel takes only groups that exist.
+        let mapped = inputs.user_namespace.and_then(|namespace| namespace.gids.range_of_root());
+        let last = mapped.map_or(LAST_GROUP, |gids| LAST_GROUP.min(*gids.end()));
+        all.insert("net.ipv4.ping_group_range".to_owned(), format!("0 {last}"));
     }
     all.extend(inputs.config.spec.sysctls.clone());
     all

@@ -19,6 +19,7 @@ use proto::{
     rules,
 };
 use shim_wire::{DeviceAccess, Directory};
+use userns::UserNamespace;
 
 use super::{
     NewContainer, Result, RuntimeError,
@@ -64,11 +65,21 @@ pub struct Inputs<'a> {
     pub joined: &'a BTreeMap<MachineNamespace, i32>,
     /// The capabilities that the daemon itself has, as a bit mask.
     pub capabilities: u64,
+    /// The daemon's, unless it is the machine's first.
+    pub user_namespace: Option<&'a UserNamespace>,
     pub kernel: KernelVersion,
     /// The container's AppArmor profile.
     pub apparmor: Option<&'a str>,
     /// Paths that tell how hot the processors are, and so something about what others compute.
     pub throttle_counters: &'a [String],
+}
+
+impl Inputs<'_> {
+    /// Whether a device needs a mount of its own. In a user namespace none can be created, and libcontainer mounts the host's from
+    /// the path that it has in the container.
+    fn is_mounted(&self, device: &DeviceNode) -> bool {
+        self.user_namespace.is_some() && device.is_renamed()
+    }
 }
 
 /// A container, ready to be created.
@@ -105,6 +116,7 @@ pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
         ("", None, None) => inputs.machine.hostname.clone(),
         (name, None, _) => name.to_owned(),
     };
+    inputs.user_namespace.map_or(Ok(()), |namespace| exists_in(namespace, user))?;
     let command = command(inputs)?;
     let cwd = working_dir(inputs)?;
     let caps = match spec.machine.privileged {
@@ -124,6 +136,11 @@ pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
         .build()?;
     // In the host's namespace the runtime would rename the host.
     oci.set_hostname((!shares_name).then(|| hostname.clone()));
+    // In a user namespace, only the system call may set it.
+    if let (Some(_), Some(linux)) = (inputs.user_namespace, oci.linux_mut()) {
+        let domain = linux.sysctl_mut().as_mut().and_then(|all| all.remove(linux::DOMAINNAME));
+        oci.set_domainname(domain);
+    }
     let files = resolution(inputs, &hostname);
     let directories = vec![Directory { path: PathBuf::from(cwd), uid: user.uid, gid: user.gid }];
     Ok(Bundle {
@@ -138,6 +155,20 @@ pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
         directories,
         devices: devices::access(&spec.machine, inputs.devices),
     })
+}
+
+fn exists_in(namespace: &UserNamespace, user: &User) -> Result<()> {
+    let groups = std::iter::once(&user.gid).chain(&user.groups).map(|gid| ("group", *gid, &namespace.gids));
+    match [("user", user.uid, &namespace.uids)]
+        .into_iter()
+        .chain(groups)
+        .find(|(_, id, map)| !map.contains(*id))
+    {
+        None => Ok(()),
+        Some((kind, id, _)) => Err(RuntimeError::Invalid(format!(
+            "{kind} {id} does not exist in the daemon's user namespace: choose another with --user, or map more ids (in LXC, lxc.idmap)"
+        ))),
+    }
 }
 
 fn process(

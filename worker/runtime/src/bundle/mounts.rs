@@ -99,6 +99,8 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     for name in resolution::FILES {
         list.push(bind(&inputs.etc.join(name), &format!("/etc/{name}"), &["rbind", "rw"]));
     }
+    let devices = inputs.devices.iter().filter(|device| inputs.is_mounted(device));
+    list.extend(devices.map(|device| bind(&device.source, &device.path, &["bind", "rw"])));
     if spec.init == Some(true) {
         let init = inputs.init.ok_or_else(|| {
             RuntimeError::Invalid(

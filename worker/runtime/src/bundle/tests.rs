@@ -56,6 +56,7 @@ fn compose_beside(
         cgroup: "/rn/d/c",
         unified_cgroups: true,
         init: None,
+        user_namespace: None,
         devices,
         joined,
         capabilities: u64::MAX,
@@ -333,6 +334,7 @@ fn variables_keep_their_place_until_they_are_removed() {
 #[test]
 fn machine_access_grants_only_what_was_asked() {
     let fuse = DeviceNode {
+        source: "/dev/fuse".into(),
         path: "/dev/fuse".into(),
         kind: 'c',
         major: 10,

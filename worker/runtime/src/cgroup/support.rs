@@ -23,6 +23,12 @@ pub fn discard_unsupported(limits: &mut Resources, shares: &mut Shares) -> Vec<S
     Support::probe().discard(limits, shares)
 }
 
+/// Which of the controllers for the usual limits this machine lacks.
+pub fn missing_controllers() -> Vec<&'static str> {
+    let has = Support::probe().controllers;
+    ["memory", "cpu", "cpuset", "pids"].into_iter().filter(|name| !has.contains(*name)).collect()
+}
+
 impl Support {
     fn probe() -> Self {
         let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();

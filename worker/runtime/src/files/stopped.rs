@@ -85,7 +85,8 @@ impl Stopped {
             .collect();
         layers.sort_unstable();
         let lower: Vec<String> = layers.iter().map(|n| format!("lower/{n}")).collect();
-        let options = format!("index=off,lowerdir={},upperdir=upper,workdir=work", lower.join(":"));
+        let mut options = format!("index=off,lowerdir={},upperdir=upper,workdir=work", lower.join(":"));
+        options.extend(userns::current().map(|_| ",userxattr"));
         mount(Some("overlay"), "rootfs", Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
         let tree = Tree::new(Path::new("rootfs"))?;
         if volumes {
@@ -96,8 +97,7 @@ impl Stopped {
             }
         }
         if self.read_only {
-            let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-            mount(none, "rootfs", none, flags, none)?;
+            volume::restrict(Path::new("rootfs"), MsFlags::MS_RDONLY)?;
         }
         std::env::set_current_dir("/")?;
         Ok(tree)
@@ -122,8 +122,7 @@ impl Stopped {
         if bind.read_only {
             let mounted = tree.open(&bind.target, libc::O_PATH)?;
             let path = format!("/proc/self/fd/{}", mounted.as_raw_fd());
-            let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-            mount(none, path.as_str(), none, flags, none)?;
+            volume::restrict(Path::new(&path), MsFlags::MS_RDONLY)?;
         }
         Ok(())
     }

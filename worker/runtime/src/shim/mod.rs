@@ -38,6 +38,7 @@ use crate::{
     LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
     cgroup::{self, Group, support::discard_unsupported},
     forward::Forwarding,
+    limit_to_own_privileges,
     logs::{self, LogFiles},
     prepare::{self, RECORD_FILE},
     resolution,
@@ -270,7 +271,8 @@ impl ShimRuntime {
     /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
     async fn launch(&self, mut config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
         let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
-        for warning in discard_unsupported(&mut config.limits, &mut config.spec.machine.shares) {
+        let discarded = discard_unsupported(&mut config.limits, &mut config.spec.machine.shares);
+        for warning in discarded.into_iter().chain(limit_to_own_privileges(&mut config.spec)) {
             tracing::warn!(container = %config.name, "{warning}");
         }
         let joined = self.table.joined(&config.spec.machine)?;
@@ -285,8 +287,9 @@ impl ShimRuntime {
             let mut record = spawn_blocking(prepare).await??;
             record.created_at = created_at.unwrap_or(record.created_at);
             self.shim.run(&dir, &files).await?;
-            // With a memory limit, there is one for swap too.
-            if shares != Shares::default() || limits.memory_bytes > 0 {
+            // With a memory limit, there is one for swap too. In a user namespace the runtime has set none.
+            let is_unset = userns::current().is_some() && limits != Resources::default();
+            if shares != Shares::default() || limits.memory_bytes > 0 || is_unset {
                 // Now its cgroup exists, and its program has not started yet.
                 self.with_group("limit", &record, move |group| group.limit(&limits, &shares)).await?;
             }

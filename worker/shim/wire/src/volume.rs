@@ -13,6 +13,7 @@ use nix::{
     errno::Errno,
     fcntl::{OFlag, OpenHow, ResolveFlag, openat2},
     mount::{MsFlags, mount},
+    sys::statvfs::statvfs,
 };
 
 use crate::{StagedVolume, VolumeMount};
@@ -33,10 +34,26 @@ pub fn mount_file_system(volume: &VolumeMount) -> io::Result<()> {
     // For a bind mount, the kernel ignores all other flags until it is remounted.
     let rest = flags - (MsFlags::MS_BIND | MsFlags::MS_REC);
     if flags.contains(MsFlags::MS_BIND) && !rest.is_empty() {
-        let none = None::<&str>;
-        mount(none, target, none, flags | MsFlags::MS_REMOUNT, none).map_err(failed)?;
+        restrict(target, flags).map_err(failed)?;
     }
     Ok(())
+}
+
+/// Sets the flags of a mount. In a user namespace, those that it has got outside cannot be cleared, so they stay.
+///
+/// # Errors
+/// The kernel's.
+pub fn restrict(target: &Path, flags: MsFlags) -> nix::Result<()> {
+    let none = None::<&str>;
+    let remount = |flags| mount(none, target, none, flags | MsFlags::MS_REMOUNT | MsFlags::MS_BIND, none);
+    match remount(flags) {
+        Err(Errno::EPERM) => {
+            // These four have the same values in both sets.
+            let lockable = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+            remount(flags | (MsFlags::from_bits_truncate(statvfs(target)?.flags().bits()) & lockable))
+        }
+        done => done,
+    }
 }
 
 /// Mounts a volume, or a part of it, where the container's bind mount expects it. Only for a private mount namespace.
