@@ -4,6 +4,7 @@ use std::{fmt, path::Path, sync::Arc};
 
 use anyhow::{Result, anyhow};
 use ebpf::sockets::{BpfPaths, Sockets};
+use kernel::features::{self, HeaderWrites};
 use network::reconciler::Translator;
 use runtime::ShimConfig;
 
@@ -35,6 +36,10 @@ impl TranslatorChoice {
             return tables(paths, None);
         }
         let opened = match &paths {
+            // The programs rely on the resolver's table and the overlays' load balancers, which write headers.
+            _ if features::header_writes() == HeaderWrites::Refused => {
+                Err("in a user namespace, the kernel refuses eBPF and rules that write headers".to_owned())
+            }
             Some(paths) => Sockets::open(paths.clone()).map_err(|error| error.to_string()),
             None => Err("no cgroup v2 hierarchy is mounted".to_owned()),
         };

@@ -4,6 +4,7 @@
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
     path::Path,
+    sync::OnceLock,
 };
 
 use proto::model::Protocol;
@@ -83,12 +84,61 @@ const TABLES: &[(&str, &str, &str)] = &[
         "published ports do not work",
         "table inet t { chain c { type filter hook input priority 0; socket transparent <= 1 accept; } }",
     ),
-    (
-        "netdev egress hook",
-        "the routing mesh cannot return replies (CONFIG_NETFILTER_EGRESS)",
-        "table netdev t { chain c { type filter hook egress device lo priority 0; ether daddr set 02:42:00:00:00:01; } }",
-    ),
 ];
+
+/// What the routing mesh needs to address its replies. Managers know both by how their names begin.
+const fn mesh_replies(headers: HeaderWrites) -> (&'static str, &'static str, &'static str) {
+    match headers {
+        HeaderWrites::Allowed => (
+            "netdev egress hook",
+            "the routing mesh cannot return replies (CONFIG_NETFILTER_EGRESS)",
+            "table netdev t { chain c { type filter hook egress device lo priority 0; ether daddr set 02:42:00:00:00:01; } }",
+        ),
+        HeaderWrites::Refused => (
+            "netdev egress hook with fwd",
+            "the routing mesh cannot return replies, since rules may not write headers in a user namespace \
+             (modprobe nft_fwd_netdev, outside of it)",
+            "table netdev t { chain c { type filter hook egress device lo priority 0; fwd ip to 10.0.0.1 device meta oif; } }",
+        ),
+    }
+}
+
+/// Whether nftables rules may write to a packet's headers, as `udp dport set 53` does. NAT does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeaderWrites {
+    /// As on any ordinary host.
+    Allowed,
+    /// Newer kernels refuse that in a user namespace.
+    Refused,
+}
+
+/// Tries such a rule, until the kernel has answered: that depends on it and on the process's user namespace, which both stay.
+pub fn header_writes() -> HeaderWrites {
+    static ANSWER: OnceLock<HeaderWrites> = OnceLock::new();
+    let answer = ANSWER.get().copied().or_else(|| Scratch::new().ok()?.run(try_header_write).ok()?);
+    answer.map_or(HeaderWrites::Allowed, |answer| *ANSWER.get_or_init(|| answer))
+}
+
+fn try_header_write() -> Option<HeaderWrites> {
+    let kernel = LinuxKernel::new();
+    let add = |rule: &str| {
+        let table = format!("table inet t {{ chain c {{ type filter hook output priority 0; {rule}; }} }}");
+        kernel.execute(&Step::RunNft { ns: Ns::Host, script: script(&table) }).map_err(|error| error.cause)
+    };
+    match add("udp dport set 53") {
+        Ok(()) => Some(HeaderWrites::Allowed),
+        // A kernel that takes no rule at all has not answered.
+        Err(Cause::Nft(said)) if said.contains("not permitted") => {
+            add("udp dport 53 accept").ok().map(|()| HeaderWrites::Refused)
+        }
+        Err(_) => None,
+    }
+}
+
+/// A table that is written on one line, as `nft` reads it.
+fn script(table: &str) -> String {
+    format!("{}\n", table.replace("{ ", "{\n").replace("; ", ";\n").replace("} ", "}\n"))
+}
 
 /// Tries all features; empty if none is missing. Takes about 50 ms.
 pub fn probe() -> Vec<Missing> {
@@ -98,6 +148,7 @@ pub fn probe() -> Vec<Missing> {
             missing.push(Missing { feature, consequence, error });
         }
     };
+    check("cgroup file system", "no container can start", cgroups());
     let namespaces = ("network namespaces", "no container can have a network");
     let (host, inner) = match (Scratch::new(), Scratch::new()) {
         (Ok(host), Ok(inner)) => (host, inner),
@@ -116,6 +167,14 @@ pub fn probe() -> Vec<Missing> {
         }
     }
     missing
+}
+
+/// In a container it is left to the init system, and there may be none.
+fn cgroups() -> Result<(), String> {
+    let is_mounted = ["cgroup.procs", "freezer/cgroup.procs", "memory/cgroup.procs", "devices/cgroup.procs"]
+        .iter()
+        .any(|file| Path::new("/sys/fs/cgroup").join(file).exists());
+    is_mounted.then_some(()).ok_or_else(|| "mount -t cgroup2 cgroup2 /sys/fs/cgroup".to_owned())
 }
 
 /// Checks that this kernel can make such sub-interfaces. This loads the kernel module if there is one. Takes some
@@ -223,9 +282,8 @@ fn in_scratch(inner: &Ns) -> Vec<Tried> {
         "overlay networks and the routing mesh do not work",
         kernel.execute(&vxlan),
     ));
-    for (feature, consequence, table) in TABLES {
-        let script = format!("{}\n", table.replace("{ ", "{\n").replace("; ", ";\n").replace("} ", "}\n"));
-        let step = Step::RunNft { ns: Ns::Host, script };
+    for (feature, consequence, table) in TABLES.iter().copied().chain([mesh_replies(header_writes())]) {
+        let step = Step::RunNft { ns: Ns::Host, script: script(table) };
         tried.push((feature, consequence, kernel.execute(&step)));
         for family in [super::Family::Inet, super::Family::Netdev] {
             let _ = kernel.execute(&Step::DeleteTable { ns: Ns::Host, family, table: "t".into() });

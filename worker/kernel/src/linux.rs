@@ -219,7 +219,13 @@ impl LinuxKernel {
     }
 
     fn apply_ruleset(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
-        self.replace_table(ns, ruleset)?;
+        match self.replace_table(ns, ruleset) {
+            Err(cause) if nft::oversized::is_oversized(&cause) => {
+                self.replace_table(ns, &Ruleset { elements: Vec::new(), ..ruleset.clone() })?;
+                nft::update_elements(ns, ruleset.family, &ruleset.table, &nft::additions(ruleset))?;
+            }
+            replaced => replaced?,
+        }
         nft::seal::seal(ns, ruleset.family, &ruleset.table)
     }
 

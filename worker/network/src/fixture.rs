@@ -92,6 +92,7 @@ impl World {
                 interfaces: Default::default(),
                 bridge_netfilter: BridgeNetfilter::Off,
                 ipv6: Default::default(),
+                header_writes: kernel::features::HeaderWrites::Allowed,
                 settled: true,
                 firewall_compat: true,
                 bridge_settings: Default::default(),

@@ -4,6 +4,7 @@
 use std::{io, os::fd::AsRawFd};
 
 use netlink_sys::{Socket as Raw, SocketAddr};
+use nix::sys::socket::{setsockopt, sockopt};
 
 use super::{
     abi::*,
@@ -41,8 +42,9 @@ impl Socket {
         if protocol == libc::NETLINK_ROUTE {
             raw.set_netlink_get_strict_chk(true)?;
         }
-        // `SO_SNDBUFFORCE` needs CAP_NET_ADMIN, as does all else here.
-        let _ = nix::sys::socket::setsockopt(&raw, nix::sys::socket::sockopt::SndBufForce, &SEND_BUFFER);
+        // In a user namespace, the machine's `wmem_max` is the limit.
+        let _ = setsockopt(&raw, sockopt::SndBufForce, &SEND_BUFFER)
+            .or_else(|_| setsockopt(&raw, sockopt::SndBuf, &SEND_BUFFER));
         Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM), port, commits: 0 })
     }
 

@@ -6,6 +6,7 @@
 mod encode;
 pub(super) mod forward;
 mod observe;
+pub(super) mod oversized;
 pub(super) mod seal;
 mod template;
 
@@ -18,7 +19,7 @@ use std::{
 #[cfg(any(test, fuzzing))]
 pub(super) use observe::read_any;
 pub(super) use observe::{elements, tables};
-pub(super) use template::Template;
+pub(super) use template::{Template, additions};
 
 use super::{
     error::{Cause, unless},
@@ -87,17 +88,18 @@ pub(super) fn delete_table(ns: &Namespace, family: Family, table: &str) -> Resul
     unless(ns.netfilter().transaction(vec![m]), &[libc::ENOENT])
 }
 
-/// Changes elements as asked for, in one transaction.
+/// Changes elements as asked for, in one transaction if they fit.
 pub(super) fn update_elements(
     ns: &Namespace,
     family: Family,
     table: &str,
     changes: &[ElementChange],
 ) -> Result<(), Cause> {
-    let send = |changes: &[ElementChange]| {
+    let at_once = |changes: &[ElementChange]| {
         let messages = messages(family, table, changes)?;
         if messages.is_empty() { Ok(()) } else { ns.netfilter().transaction(messages) }
     };
+    let send = |changes: &[ElementChange]| oversized::in_parts(changes, at_once);
     match send(changes) {
         // The kernel refuses to delete an absent element, and to add one that exists with another value. Then the sets do
         // not hold what the caller expected: read them and send only the difference.

@@ -159,14 +159,15 @@ impl Template {
             table(NFT_MSG_NEWTABLE, NLM_F_CREATE),
         ];
         all.extend(self.contents());
-        let start: Vec<ElementChange> = ruleset
-            .elements
-            .iter()
-            .map(|(set, add)| ElementChange { set: set.clone(), del: Vec::new(), add: add.clone() })
-            .collect();
-        all.extend(messages(ruleset.family, &ruleset.table, &start)?);
+        all.extend(messages(ruleset.family, &ruleset.table, &additions(ruleset))?);
         ns.netfilter().transaction(all)
     }
+}
+
+/// A table's initial elements, as changes.
+pub(in super::super) fn additions(ruleset: &Ruleset) -> Vec<ElementChange> {
+    let sets = ruleset.elements.iter();
+    sets.map(|(set, add)| ElementChange { set: set.clone(), del: Vec::new(), add: add.clone() }).collect()
 }
 
 fn elements_of(socket: &mut Socket, family: u8, table: &str, set: &str) -> Result<Vec<Message>, Cause> {

@@ -26,6 +26,7 @@ use ipnet::IpNet;
 use kernel::{
     Ns, Parent, SubInterface,
     facts::{BridgeNetfilter, Ipv6},
+    features::HeaderWrites,
 };
 use proto::model::{
     Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, SubnetAddr, Vni, Workload,
@@ -142,6 +143,8 @@ pub struct LocalFacts {
     pub bridge_netfilter: BridgeNetfilter,
     /// Where the administrator has switched IPv6 off, the gateway bridge and the mesh do without it. Networks keep theirs.
     pub ipv6: Ipv6,
+    /// Where they are refused, tables use NAT and `fwd` instead.
+    pub header_writes: HeaderWrites,
     /// The supervisor has reported which sandboxes to keep. Until then, nothing is removed after a start.
     pub settled: bool,
     /// Add rules to other firewalls' forward chains that would drop our traffic.
@@ -364,6 +367,8 @@ pub struct NodeDesired {
     pub bridge_netfilter: bool,
     /// See [`LocalFacts::ipv6`].
     pub ipv6: Ipv6,
+    /// See [`LocalFacts::header_writes`].
+    pub header_writes: HeaderWrites,
     /// Address and device for VXLAN.
     pub underlay: Underlay,
     /// Subnets of the gateway bridge; the default if nobody here needs it.
@@ -449,6 +454,7 @@ impl NodeDesired {
             bridge_settings: local.bridge_settings.clone(),
             bridge_netfilter: local.bridge_netfilter != BridgeNetfilter::Absent,
             ipv6: local.ipv6,
+            header_writes: local.header_writes,
             mesh,
             networks,
             sandboxes,

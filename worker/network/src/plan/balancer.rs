@@ -8,13 +8,15 @@
 //!
 //! The tables exist once per overlay and node, however many sandboxes there are. Other frames meet neither routing nor conntrack,
 //! only one look-up. Those of a noted pair take the detour too, unchanged.
+//!
+//! The detour rewrites MACs. Where the kernel refuses that there is no load balancer, and sandboxes' tables translate everything.
 
 use std::{
     net::IpAddr,
     sync::{Arc, LazyLock},
 };
 
-use kernel::{Element, Family, Part, Ruleset};
+use kernel::{Element, Family, Part, Ruleset, features::HeaderWrites};
 use proto::model::Mac;
 
 use super::{
@@ -102,6 +104,9 @@ fn services(p: &Planner<'_>, network: &DesiredNetwork) -> Arc<NetworkTable> {
 
 pub(super) fn plan(p: &mut Planner<'_>, network: &DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Balancer(network.id.clone()));
+    if p.desired.header_writes == HeaderWrites::Refused {
+        return unit;
+    }
     unit.after = Some(UnitKey::Network(network.id.clone()));
     let table = services(p, network);
     let layers = layers(p, network, &table, itself(p, network));
@@ -124,9 +129,11 @@ pub(super) fn plan(p: &mut Planner<'_>, network: &DesiredNetwork) -> Unit {
 
 /// Updates only the elements; none if they are unknown, or have not changed.
 pub(super) fn update(p: &mut Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
-    let (key, table, itself) = (table_key(network), services(p, network), itself(p, network));
+    let key = table_key(network);
+    let known = p.known.first_layer(&key)?;
+    let (table, itself) = (services(p, network), itself(p, network));
     let is_same = p.known.balanced.get(&network.ns).is_some_and(|old| Arc::ptr_eq(old, &table));
-    if **p.known.first_layer(&key)? == itself && is_same {
+    if **known == itself && is_same {
         return None;
     }
     let mut unit = Unit::new(UnitKey::Balancer(network.id.clone()));

@@ -31,7 +31,7 @@ use proto::model::{Mac, SubnetAddr};
 use super::{
     DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Plan, Planner, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
-    elements, known, mesh_rules, rulesets,
+    elements, known, mesh_replies, mesh_rules, rulesets,
 };
 use crate::{
     cursor::Cursor,
@@ -112,7 +112,7 @@ fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
     let table = (Ns::Host, Family::Inet, p.desired.names.mesh_table.clone());
     let before = p.known.mesh_ports.as_ref().zip(p.known.tables.get(&table));
     let fixed = Arc::new(elements::mesh(mesh));
-    let egress = known::layers([Arc::new(elements::mesh_egress(mesh))]);
+    let egress = known::layers([Arc::new(mesh_replies::elements(p.desired, mesh))]);
     // Free if they are the same object.
     if let Some((_, layers)) = before.filter(|(ports, _)| **ports == mesh.ports) {
         let mut inet = layers.clone();
@@ -219,7 +219,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
 
     let [inet, netdev] = layers(p, mesh);
     // Deleting the device removes its hook, but not the rest of the table.
-    let ruleset = rulesets::mesh_egress(names, desired.marks);
+    let ruleset = mesh_replies::ruleset(desired);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
     let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
     let ruleset = rulesets::mesh(

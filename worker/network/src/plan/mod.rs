@@ -42,6 +42,7 @@ pub(crate) mod gateway;
 mod known;
 mod lan;
 mod mesh;
+mod mesh_replies;
 pub(crate) mod mesh_rules;
 pub mod names;
 mod neighbours;

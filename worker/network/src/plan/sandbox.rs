@@ -11,7 +11,7 @@ use std::{
 
 use kernel::{
     Family, IpFamily, Link, LinkKind, Ns, Observed, Parent, PortFlags, Route, Rule, Ruleset, Step,
-    SubInterface, VethEnd, alias, facts::Ipv6,
+    SubInterface, VethEnd, alias, facts::Ipv6, features::HeaderWrites,
 };
 use proto::model::SubnetAddr;
 
@@ -27,6 +27,14 @@ use crate::desired::{BORROWED_NETNS, BridgePort, Interface, InterfaceLink, Sandb
 const ANSWERS: u32 = 100;
 
 static RULESET: LazyLock<Ruleset> = LazyLock::new(rulesets::sandbox);
+static BY_NAT: LazyLock<Ruleset> = LazyLock::new(rulesets::sandbox_by_nat);
+
+fn ruleset(header_writes: HeaderWrites) -> &'static Ruleset {
+    match header_writes {
+        HeaderWrites::Allowed => &RULESET,
+        HeaderWrites::Refused => &BY_NAT,
+    }
+}
 
 pub(super) fn table_key(sandbox: &Sandbox) -> TableKey {
     (Ns::Path(sandbox.netns.clone()), Family::Inet, rulesets::SANDBOX_TABLE.to_owned())
@@ -380,7 +388,13 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         // It leads DNS queries to the sockets that the shim has kept; ours would refuse them.
         Translation::Table if sandbox.is_inherited && has_table == Some(true) => {}
         Translation::Table => {
-            let table = d.table(&RULESET, layers(sandbox, vips), p.known, |_| true, &mut p.cache);
+            let table = d.table(
+                ruleset(desired.header_writes),
+                layers(sandbox, vips),
+                p.known,
+                |_| true,
+                &mut p.cache,
+            );
             unit.known.tables.extend([table]);
         }
         Translation::Sockets => {
@@ -402,7 +416,8 @@ impl Plan {
             let Step::ApplyRuleset { ns, ruleset } = step else { return false };
             let key = (ruleset.family, ruleset.table.clone());
             let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&key)?.digest.as_ref());
-            ruleset.body == RULESET.body && seen.is_some_and(|digest| *digest != ruleset.digest())
+            [&RULESET.body, &BY_NAT.body].contains(&&ruleset.body)
+                && seen.is_some_and(|digest| *digest != ruleset.digest())
         };
         self.units.iter_mut().for_each(|unit| unit.steps.retain(|step| !replaces(step)));
         self

@@ -32,7 +32,7 @@ mod sandbox;
 pub use balancer::{balancer, replies};
 pub use encryption::{OVERLAY_TABLE, clear_text, marking};
 pub use ranges::{CLIENT_SLOTS, client_chain, range_chain};
-pub use sandbox::{callers, moved, resolver, sandbox};
+pub use sandbox::{callers, moved, resolver, sandbox, sandbox_by_nat};
 
 /// Address of the resolver in a sandbox, as in Docker.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);

@@ -43,15 +43,11 @@ pub(super) fn virtual_addresses() -> String {
 }
 
 /// The table in a sandbox: virtual IPs, and the redirection to the resolver. Identical for every task.
+///
+/// `resolver` changes ports packet by packet, without conntrack: each DNS query comes from a new port, and tracking them would cost
+/// more than answering.
 pub fn sandbox() -> Ruleset {
-    let mut body = DNS_PORTS.to_owned() + &virtual_addresses();
-    // Established connections match after two short rules; the rest only applies to first packets.
-    //
-    // `resolver` changes ports packet by packet, without conntrack: each DNS query comes from a new port, and tracking them
-    // would cost more than answering. `unknown_connections` resets TCP connections that conntrack does not know, instead of
-    // balancing their packets to a task that does not know them either. `refuse` handles virtual IPs without a backend.
-    let _ = write!(
-        body,
+    sandbox_with(&format!(
         " chain resolver_replies {{
   udp sport set 53
   tcp sport set 53
@@ -63,7 +59,37 @@ pub fn sandbox() -> Ruleset {
   ip daddr {RESOLVER} tcp dport 53 notrack tcp dport set meta l4proto map @dns accept
   ip saddr {RESOLVER} meta l4proto . th sport @dns_answers notrack goto resolver_replies
  }}
- chain unknown_connections {{
+"
+    ))
+}
+
+/// The same where rules may not write headers. Queries are tracked and translated like any other flow. Overlays have no load
+/// balancer there, so `forwarded` translates for a container that is a router.
+pub fn sandbox_by_nat() -> Ruleset {
+    sandbox_with(&format!(
+        " chain resolver {{
+  type nat hook output priority -101
+  ip daddr {RESOLVER} udp dport 53 dnat ip to {RESOLVER} : meta l4proto map @dns
+  ip daddr {RESOLVER} tcp dport 53 dnat ip to {RESOLVER} : meta l4proto map @dns
+ }}
+ chain forwarded {{
+  type nat hook prerouting priority dstnat
+  ip daddr vmap @service4
+  ip6 daddr vmap @service6
+ }}
+"
+    ))
+}
+
+/// Established connections match after two short rules; the rest only applies to first packets.
+///
+/// `unknown_connections` resets TCP connections that conntrack does not know, instead of balancing their packets to a task that does
+/// not know them either. `refuse` handles virtual IPs without a backend.
+fn sandbox_with(chains: &str) -> Ruleset {
+    let mut body = DNS_PORTS.to_owned() + &virtual_addresses() + chains;
+    let _ = write!(
+        body,
+        " chain unknown_connections {{
   type filter hook output priority -150
   ct state established,related,untracked accept
   ip daddr @vip4 tcp flags & (fin | syn | rst | ack) != syn ct state new,invalid reject with tcp reset # {InvalidState}

@@ -134,6 +134,7 @@ impl State {
             interfaces: BTreeMap::new(),
             bridge_netfilter: bridge_netfilter(),
             ipv6: ipv6(),
+            header_writes: features::header_writes(),
             settled: false,
             firewall_compat: config.firewall_compat,
             bridge_settings: config.bridge_settings.clone(),

@@ -135,6 +135,10 @@ impl State {
             self.reserved = Arc::clone(&table.published);
         }
         (self.local.bridge_netfilter, self.local.ipv6) = (bridge_netfilter(), ipv6());
+        // Without `nft`, the kernel could not be asked at the start.
+        if !self.failed.is_empty() {
+            self.local.header_writes = kernel::features::header_writes();
+        }
         self.local.recent_members = self.members.after(view, Instant::now());
         table
     }
