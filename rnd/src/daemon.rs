@@ -24,7 +24,7 @@ use crate::{
     fast_path::FastPathChoice,
     flows::Counting,
     format, host,
-    machine::Machine,
+    machine::{self, Machine},
     metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
@@ -46,7 +46,7 @@ async fn start(
     tunnels: mpsc::Sender<InboundTunnel>,
 ) -> Result<(Swarm, Arc<ShimRuntime>)> {
     let machine = tokio::task::spawn_blocking(Machine::detect).await?;
-    for warning in machine.missing.iter().chain(&config.warnings) {
+    for warning in config.warnings.iter().map(String::as_str).chain(machine::user_namespace_warning()) {
         tracing::warn!("{warning}");
     }
     let (wanted, id, exec_root) = (config.virtual_addresses, daemon_id.clone(), paths.exec_root.clone());
@@ -80,7 +80,6 @@ async fn start(
         data_root: paths.data_root.clone(),
         exec_root: paths.exec_root.clone(),
         daemon_id: daemon_id.clone(),
-        hostname: machine.hostname.clone(),
         defaults,
         default_bridge: config.default_bridge.clone(),
         bridge_settings: config.bridge_settings.clone(),

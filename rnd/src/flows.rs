@@ -51,7 +51,7 @@ impl Counting {
 
 /// Everything that this node has counted.
 pub async fn of_node(context: &NodeContext) -> json::Flows {
-    let (engine, node) = (&context.engine, &context.machine.hostname);
+    let (engine, node) = (&context.engine, context.machine.hostname());
     let drops = drops(engine).await.into_iter().filter(|(_, packets)| *packets > 0);
     let drops = drops.map(|(reason, packets)| json::Dropped {
         node: node.clone(),

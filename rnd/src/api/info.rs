@@ -49,7 +49,8 @@ async fn facts(swarm: &Swarm) -> Facts {
     let context = &*swarm.context;
     let live = context.live.borrow().clone();
     let counts = context.engine.counts();
-    let mut warnings = context.machine.missing.clone();
+    let mut warnings = context.machine.missing();
+    warnings.extend(machine::user_namespace_warning().map(|warning| format!("WARNING: {warning}")));
     let disk = disk::warning(&context.paths.data_root).await;
     warnings.extend(disk.map(|warning| format!("WARNING: {warning}")));
     warnings.extend(context.config.warnings.iter().map(|warning| format!("WARNING: {warning}")));
@@ -75,17 +76,25 @@ async fn facts(swarm: &Swarm) -> Facts {
     warnings.extend(
         swarm.with_member(swarm_warnings).await.iter().flatten().map(|warning| format!("WARNING: {warning}")),
     );
+    let missing_controllers = runtime::missing_controllers();
+    warnings.extend(missing_controllers.iter().map(|name| {
+        format!(
+            "WARNING: No {name} limit support: the cgroup controller is missing, so such limits are discarded"
+        )
+    }));
+    let ((os, os_version), cgroup_version) = (machine::os(), machine::cgroup_version());
     let proxy = |url: &Option<String>| url.as_deref().map(Proxies::shown).unwrap_or_default();
     Facts {
         build: build(context),
         id: context.daemon_id.clone(),
-        name: context.machine.hostname.clone(),
-        os: context.machine.os.clone(),
-        os_version: context.machine.os_version.clone(),
-        cpus: context.machine.cpus,
-        memory_bytes: context.machine.memory_bytes,
+        name: context.machine.hostname(),
+        os,
+        os_version,
+        cpus: machine::cpus(),
+        memory_bytes: machine::memory(),
         data_root: context.paths.data_root.display().to_string(),
-        cgroup_version: context.machine.cgroup_version.into(),
+        cgroup_version: cgroup_version.into(),
+        missing_controllers,
         containers: count(counts.created + counts.running + counts.exited),
         running: count(counts.running - counts.paused),
         paused: count(counts.paused),
@@ -101,7 +110,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         logging_driver: context.config.log_driver.name.clone(),
         generic_resources: context.config.generic_resources.clone(),
         debug: live.log_level == "debug",
-        security_options: security_options(&live.defaults, context.machine.cgroup_version == "2"),
+        security_options: security_options(&live.defaults, cgroup_version == "2"),
         ipv4_forwarding: machine::forwards(true),
         virtual_addresses: context.translation.to_string(),
         mesh_fast_path: context.fast_path.to_string(),

@@ -43,10 +43,10 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness) -> NodeFacts {
     );
     let (paths, containers): (Paths, _) = (paths.unwrap_or_default(), engine.containers().list(false).await);
     let mut host = concurrency::blocking(|| engine.facts(paths.underlay.as_ref(), &containers));
-    host.missing_features.clone_from(&context.machine.missing);
+    host.missing_features = context.machine.missing();
     let disk = disk::warning(&context.paths.data_root).await;
     host.conditions.extend(disk.map(|warning| (ConditionCode::DiskPressure.into(), warning)));
-    let mut facts = NodeFacts { name: context.machine.hostname.clone(), paths, host, ..NodeFacts::default() };
+    let mut facts = NodeFacts { name: context.machine.hostname(), paths, host, ..NodeFacts::default() };
     match &*swarm.state.read().await {
         SwarmState::Inactive => {}
         SwarmState::Changing(change) => facts.host.unchecked.push(("the swarm".into(), change.to_string())),
@@ -93,7 +93,7 @@ pub async fn watch(swarm: Swarm) {
 }
 
 async fn report(swarm: &Swarm, status: probe::Status) {
-    let (engine, name) = (&swarm.context.engine, swarm.context.machine.hostname.clone());
+    let (engine, name) = (&swarm.context.engine, swarm.context.machine.hostname());
     let host = concurrency::blocking(|| engine.vital_facts(status.faults.underlay.as_ref()));
     let mut facts = NodeFacts { name, paths: status.faults, host, ..NodeFacts::default() };
     let report = |member: &Member| {

@@ -39,7 +39,7 @@ pub struct Survey {
 pub async fn survey(swarm: &Swarm, node: Option<&str>, probe: bool) -> Result<Survey, ApiError> {
     let nodes = Nodes::from_ref(swarm);
     let Some(store) = swarm.with_member(|member| member.local_manager.store()).await.flatten() else {
-        if let Some(key) = node.filter(|key| *key != swarm.context.machine.hostname) {
+        if let Some(key) = node.filter(|key| *key != swarm.context.machine.hostname()) {
             nodes.find(key).await?;
         }
         let own = facts::collect(swarm, if probe { Freshness::Probed } else { Freshness::Known }).await;

@@ -277,7 +277,7 @@ impl NodeContext {
             first,
             &token,
             request.availability.into(),
-            &self.machine.hostname,
+            &self.machine.hostname(),
             DialOptions::default(),
         )
         .await?;

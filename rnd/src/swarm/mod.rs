@@ -54,7 +54,7 @@ const UNANSWERED_AFTER: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval at which the daemon checks whether the machine still has its advertised addresses.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which the disk's space and the plugins are checked for the managers.
+/// Interval at which the disk's space, the plugins and the machine's other facts are checked for the managers.
 const WATCH_INTERVAL: Duration = Duration::from_secs(4);
 
 /// This node, in a swarm or not. Cheap to clone.
@@ -333,14 +333,31 @@ impl Swarm {
         }
     }
 
-    /// Keeps the node's condition `disk` and its list of drivers up to date. Never returns.
+    /// Keeps the node's condition `disk` and its description up to date. Never returns.
     pub async fn watch_machine(self) {
         loop {
             let warning = disk::warning(&self.context.paths.data_root).await;
             let drivers = self.context.drivers();
+            let context = self.context.clone();
+            // An error means that the daemon is ending.
+            let Ok(reading) = tokio::task::spawn_blocking(move || context.machine.read()).await else {
+                return;
+            };
             self.with_member(|member| {
                 member.worker.set_disk_warning(warning);
-                member.worker.redescribe(|description| description.drivers = drivers);
+                member.worker.redescribe(|description| {
+                    let hostname = description.hostname.clone();
+                    description.drivers = drivers;
+                    reading.update(description);
+                    if description.hostname != hostname {
+                        tracing::info!(
+                            from = hostname,
+                            to = description.hostname,
+                            "the host name has changed"
+                        );
+                        member.worker.gossip().set_hostname(description.hostname.clone());
+                    }
+                });
             })
             .await;
             tokio::time::sleep(WATCH_INTERVAL).await;

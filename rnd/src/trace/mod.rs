@@ -96,7 +96,7 @@ impl Tracer {
     ) -> Result<Evidence, ApiError> {
         let Directory { me, nodes, .. } = &self.directory;
         let node = match node.filter(|name| {
-            ![&self.swarm.context.machine.hostname, "self", "localhost"].contains(&name.as_str())
+            ![self.swarm.context.machine.hostname().as_str(), "self", "localhost"].contains(&name.as_str())
         }) {
             Some(name) => Some(self.nodes.find(&name).await?.id.clone()),
             None => me.clone(),

@@ -227,6 +227,11 @@ impl Gossip {
         self.send(Command::Wireguard(end));
     }
 
+    /// Sets this node's host name.
+    pub fn set_hostname(&self, hostname: String) {
+        self.send(Command::Hostname(hostname));
+    }
+
     /// Joins a network, whose endpoints then appear in the view.
     pub fn join(&self, network: NetworkId) {
         self.send(Command::Join(network));

@@ -54,6 +54,7 @@ pub mod packet_trace;
 mod probe;
 pub mod probe_device;
 mod program;
+pub mod route_events;
 mod routing;
 
 pub mod ruleset;

@@ -156,11 +156,12 @@ impl Plugins {
         self.0.directories.names()
     }
 
-    /// The plugins of a kind that have been activated, sorted by name.
+    /// The plugins of a kind that have been activated and are still there, sorted by name.
     pub fn activated(&self, kind: Kind) -> Vec<String> {
-        let known = self.known();
-        let of_kind = known.iter().filter(|(_, plugin)| plugin.kinds.iter().any(|k| k == kind.as_str()));
-        of_kind.map(|(name, _)| name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+        let is_of_kind = |plugin: &&Plugin| plugin.kinds.iter().any(|k| k == kind.as_str());
+        let names: BTreeSet<_> =
+            self.known().values().filter(is_of_kind).map(|p| p.name.to_string()).collect();
+        names.into_iter().filter(|name| self.exists(name)).collect()
     }
 
     /// Finds a plugin and checks its kind. Activates it on first use, and again if its address has changed.

@@ -341,6 +341,8 @@ pub struct Facts {
     pub debug: bool,
     /// What confines containers by default: `name=seccomp,profile=builtin`.
     pub security_options: Vec<String>,
+    /// The cgroup controllers that it lacks, of `memory`, `cpu`, `cpuset` and `pids`.
+    pub missing_controllers: Vec<&'static str>,
     /// Whether IPv4 forwarding is on.
     pub ipv4_forwarding: bool,
     /// Where virtual IPs are translated: `sockets`, or `nftables` and possibly why.
@@ -358,6 +360,7 @@ pub struct Facts {
 /// `GET /info`; `now` is the current time.
 pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
     let words = |words: &[&str]| words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>();
+    let has = |controller| !facts.missing_controllers.contains(&controller);
     let index = |name: &str, mirrors: &[String], secure: bool| {
         (
             name.to_owned(),
@@ -379,13 +382,13 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
             authorization: Vec::new(),
             log: words(&LOG_DRIVERS),
         },
-        memory_limit: true,
-        swap_limit: true,
-        cpu_cfs_period: true,
-        cpu_cfs_quota: true,
-        cpu_shares: true,
-        cpu_set: true,
-        pids_limit: true,
+        memory_limit: has("memory"),
+        swap_limit: has("memory"),
+        cpu_cfs_period: has("cpu"),
+        cpu_cfs_quota: has("cpu"),
+        cpu_shares: has("cpu"),
+        cpu_set: has("cpuset"),
+        pids_limit: has("pids"),
         ipv4_forwarding: facts.ipv4_forwarding,
         debug: facts.debug,
         system_time: time::rfc3339(now),

@@ -47,7 +47,8 @@ async fn forward(
     let nodes = Nodes::from_ref(&swarm);
     let node = nodes.find(&key).await?;
     let Tunnel { stream, closed } = nodes.open(&node.id).await?;
-    let access = Access { node: &node.id, name: node.hostname(), manager: &swarm.context.machine.hostname };
+    let manager = swarm.context.machine.hostname();
+    let access = Access { node: &node.id, name: node.hostname(), manager: &manager };
     if let Some(event) = audit.event(&access, &request) {
         swarm.context.engine.events().publish(event);
     }

@@ -63,7 +63,7 @@ async fn admit(State((swarm, audit)): State<(Swarm, Arc<Audit>)>, request: Reque
     let Some(Sender { manager, has_slot }) = request.extensions().get().cloned() else {
         return Ok(next.run(request).await);
     };
-    let name = &swarm.context.machine.hostname;
+    let name = &swarm.context.machine.hostname();
     if !swarm.context.live.borrow().manager_access {
         let error = ApiError::denied(format!(
             "node {name} refuses requests from managers: its setting manager-access is false"

@@ -53,6 +53,7 @@ pub(super) enum Command {
     Publish(EndpointRecord, oneshot::Sender<ChangeHandle>),
     Withdraw(NetworkId, TaskId, oneshot::Sender<ChangeHandle>),
     Settled,
+    Hostname(String),
     Applied(u64, BTreeSet<NetworkId>),
     Seeds(Vec<SocketAddr>),
     Roster(Option<Roster>),
@@ -225,6 +226,7 @@ impl Actor {
             Command::IngressAddrs(addrs) => self.change_fact(|fact| fact.ingress_addrs = addrs).await,
             Command::Wireguard(end) => self.change_fact(|fact| fact.wireguard = end).await,
             Command::Settled => self.change_fact(|fact| fact.settled = true).await,
+            Command::Hostname(name) => self.change_fact(|fact| fact.hostname = name).await,
             Command::Join(network) => {
                 self.wanted.insert(network.clone());
                 self.join(network).await;

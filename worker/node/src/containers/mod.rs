@@ -93,7 +93,6 @@ struct Shared {
     runtime: Arc<ShimRuntime>,
     definitions: Definitions,
     defaults: CurrentDefaults,
-    hostname: String,
     access: watch::Sender<SwarmAccess>,
     /// Creates sandboxes.
     network: Arc<DataPlane>,
@@ -123,7 +122,6 @@ impl Containers {
         data_root: &Path,
         runtime: Arc<ShimRuntime>,
         defaults: CurrentDefaults,
-        hostname: String,
         networks: ContainerNetworks,
     ) -> io::Result<Self> {
         let ContainerNetworks { sandboxes: network, own: networks, none: no_network, cni } = networks;
@@ -134,7 +132,6 @@ impl Containers {
             runtime,
             definitions,
             defaults,
-            hostname,
             access: watch::Sender::default(),
             network,
             networks,

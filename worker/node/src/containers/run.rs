@@ -54,7 +54,7 @@ impl Run {
         let (gossip, assigned, node) = match &swarm {
             Some(swarm) => (swarm.gossip.clone(), swarm.assigned.clone(), swarm.node.clone()),
             None => {
-                let node = NodeName { id: NodeId::random(), hostname: shared.hostname.clone() };
+                let node = NodeName { id: NodeId::random(), hostname: runtime::hostname() };
                 (Gossip::silent(), watch::channel(Arc::default()).1, node)
             }
         };

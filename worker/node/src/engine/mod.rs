@@ -70,8 +70,6 @@ pub struct EngineConfig {
     pub exec_root: PathBuf,
     /// The daemon's id, stored in its data root. It marks everything that we create in the kernel.
     pub daemon_id: String,
-    /// Name of this machine.
-    pub hostname: String,
     /// Defaults for containers and networks.
     pub defaults: CurrentDefaults,
     /// The default network; none = containers have to name one.
@@ -257,14 +255,9 @@ impl Engine {
             none: NoNetwork::new(kernel, runtime.clone(), config.exec_root.join("isolated")),
             cni,
         };
-        let containers = Containers::open(
-            &config.data_root,
-            runtime.clone(),
-            defaults.clone(),
-            config.hostname,
-            networks_of_containers,
-        )
-        .map_err(|e| internal(format!("cannot read the containers' definitions: {e}")))?;
+        let containers =
+            Containers::open(&config.data_root, runtime.clone(), defaults.clone(), networks_of_containers)
+                .map_err(|e| internal(format!("cannot read the containers' definitions: {e}")))?;
         let images = Images { runtime: runtime.clone(), containers: containers.clone() };
         Ok(Self(Arc::new(Inner {
             execs: Execs::new(runtime.clone()),

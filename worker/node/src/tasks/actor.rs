@@ -360,8 +360,7 @@ impl Actor {
         let mut spec = expanded_spec(&self.workload, &self.deps.assigned.borrow())?;
         spec.env.extend(self.workload.task().iter().flat_map(|task| task.generic_resources.environment()));
         if self.workload.task().is_some() {
-            self.access_note =
-                access::restrict(&mut spec.machine, &defaults.grants, &self.deps.node.hostname)?;
+            self.access_note = access::restrict(&mut spec.machine, &defaults.grants, &self.node_name())?;
         }
         defaults.complete(&mut spec);
         host_gateway::fill_in(&mut spec, &*self.deps.network).await?;
@@ -543,15 +542,22 @@ impl Actor {
         }
     }
 
+    /// As the managers know it, since it may have changed.
+    fn node_name(&self) -> String {
+        let assigned = self.deps.assigned.borrow();
+        let described = assigned.node.as_ref().and_then(|node| node.description.as_ref());
+        described.map_or(&self.deps.node.hostname, |node| &node.hostname).clone()
+    }
+
     fn no_image(&self, error: RuntimeError) -> Failure {
-        let help = format!("or load the image on {}: rnctl load or rnctl import", self.deps.node.hostname);
+        let help = format!("or load the image on {}: rnctl load or rnctl import", self.node_name());
         rejected(ApiError::from(error).help(help))
     }
 
     /// Waits until this task may be created or started; none if it is no longer wanted.
     async fn permit(&mut self, state: TaskState) -> Option<OwnedSemaphorePermit> {
         let starts = self.deps.starts.clone();
-        let taken = starts.free.clone().acquire_owned();
+        let taken = starts.permits().acquire_owned();
         tokio::pin!(taken);
         let mut reported = false;
         loop {
@@ -564,7 +570,7 @@ impl Actor {
                     reported = true;
                     let message = format!(
                         "waiting for other tasks to start: this node starts only {} at a time",
-                        starts.at_once
+                        starts.at_once()
                     );
                     self.report_with(state, &message);
                 }

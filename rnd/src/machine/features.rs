@@ -1,0 +1,68 @@
+//! Follows which features the kernel lacks. A probe starts a dozen processes, so it is only repeated for a reason.
+
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    time::{Duration, Instant, SystemTime},
+};
+
+use kernel::features::{self, Missing};
+
+/// While something is missing, the pause between two probes doubles within these bounds. The cause may have been a shortage, or
+/// a module that has been installed since, and that the probe loads.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(4);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
+
+/// What the features depend on, and is cheap to read.
+#[derive(Debug, PartialEq, Eq)]
+struct Installed {
+    modules: BTreeSet<String>,
+    /// When `nft` was modified, if there is one.
+    nft: Option<SystemTime>,
+}
+
+impl Installed {
+    fn read() -> Self {
+        let modules = fs::read_to_string("/proc/modules").unwrap_or_default();
+        let path = env::var_os("PATH").unwrap_or_default();
+        Self {
+            modules: modules.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect(),
+            nft: env::split_paths(&path).find_map(|dir| dir.join("nft").metadata().ok()?.modified().ok()),
+        }
+    }
+}
+
+/// Decides when to probe.
+#[derive(Debug, Default)]
+pub(super) struct FeatureWatch {
+    /// The last probe.
+    last: Option<(Instant, Installed)>,
+    pause: Duration,
+}
+
+impl FeatureWatch {
+    /// The missing features, if they are not those of `before`. Logs the difference. Blocks.
+    pub fn changed(&mut self, before: &[Missing]) -> Option<Vec<Missing>> {
+        let installed = Installed::read();
+        match &self.last {
+            Some((at, known)) if *known == installed => {
+                if before.is_empty() || at.elapsed() < self.pause {
+                    return None;
+                }
+                self.pause = LONGEST_PAUSE.min(2 * self.pause);
+            }
+            _ => self.pause = SHORTEST_PAUSE,
+        }
+        let now = features::probe();
+        self.last = Some((Instant::now(), installed));
+        let (lost, gained) = (only_in(&now, before), only_in(before, &now));
+        lost.iter().for_each(|missing| tracing::warn!("{missing}"));
+        gained.iter().for_each(|missing| tracing::info!(feature = missing.feature, "no longer missing"));
+        (!lost.is_empty() || !gained.is_empty()).then_some(now)
+    }
+}
+
+/// Compares by name, since the words of an error may vary.
+fn only_in<'a>(these: &'a [Missing], others: &[Missing]) -> Vec<&'a Missing> {
+    these.iter().filter(|this| !others.iter().any(|other| other.feature == this.feature)).collect()
+}

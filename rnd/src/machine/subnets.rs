@@ -1,0 +1,118 @@
+//! Follows the subnets that the machine reaches by itself, which the managers avoid for new networks.
+
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use ipnet::IpNet;
+use kernel::{facts::HostFacts, route_events::RouteEvents};
+
+/// Maximum number of subnets that a node reports, since a router may have hundreds of thousands.
+const OWN_SUBNETS: usize = 256;
+/// While routes keep changing, the pause between two reports doubles within these bounds, since each is a write to raft.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
+/// Subnets that the machine has routes to, largest first, without link-local ones.
+pub(super) fn own_subnets(mut routes: Vec<IpNet>) -> Vec<IpNet> {
+    routes.retain(|net| match net.addr() {
+        IpAddr::V4(addr) => !addr.is_link_local() && !addr.is_multicast(),
+        IpAddr::V6(addr) => !addr.is_unicast_link_local() && !addr.is_multicast(),
+    });
+    let mut own = IpNet::aggregate(&routes);
+    own.sort_by_key(|net| (net.addr().is_ipv6(), net.prefix_len(), *net));
+    own.truncate(OWN_SUBNETS);
+    own
+}
+
+/// Reads the routes after the kernel has reported a change.
+#[derive(Debug)]
+pub(super) struct SubnetWatch {
+    /// Without them, the routes are read each time.
+    events: Option<RouteEvents>,
+    is_outdated: bool,
+    known: Option<Vec<IpNet>>,
+    damping: Damping,
+}
+
+impl SubnetWatch {
+    pub fn new(now: Instant) -> Self {
+        let damping = Damping { changed_at: now, pause: Duration::ZERO };
+        Self { events: RouteEvents::open().ok(), is_outdated: true, known: None, damping }
+    }
+
+    /// The subnets, if they may have changed. Blocks.
+    pub fn changed(&mut self) -> Option<Vec<IpNet>> {
+        let now = Instant::now();
+        self.is_outdated |= self.events.as_mut().is_none_or(RouteEvents::take);
+        if !self.is_outdated || self.damping.holds(now) {
+            return None;
+        }
+        let subnets = own_subnets(HostFacts::read().ok()?.routes);
+        self.is_outdated = false;
+        if self.known.replace(subnets.clone()).is_some_and(|before| before != subnets) {
+            self.damping.note_change(now);
+        }
+        Some(subnets)
+    }
+}
+
+/// Spaces changes that follow each other closely.
+#[derive(Debug)]
+struct Damping {
+    changed_at: Instant,
+    pause: Duration,
+}
+
+impl Damping {
+    fn holds(&self, now: Instant) -> bool {
+        now < self.changed_at + self.pause
+    }
+
+    fn note_change(&mut self, now: Instant) {
+        let was_calm = now >= self.changed_at + 2 * LONGEST_PAUSE;
+        let doubled = (2 * self.pause).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        (self.changed_at, self.pause) = (now, if was_calm { SHORTEST_PAUSE } else { doubled });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_machine_names_what_it_reaches_by_itself() {
+        let nets = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<IpNet>>();
+        let routes = nets(&[
+            "192.168.7.0/25",
+            "192.168.7.128/25",
+            "169.254.0.0/16",
+            "10.0.0.0/8",
+            "fe80::/64",
+            "fd77::/64",
+        ]);
+        assert_eq!(own_subnets(routes), nets(&["10.0.0.0/8", "192.168.7.0/24", "fd77::/64"]));
+        let many = (0..5000u32).map(|n| IpNet::new(IpAddr::V4((n << 9).into()), 24).unwrap()).collect();
+        assert_eq!(own_subnets(many).len(), OWN_SUBNETS);
+    }
+
+    #[test]
+    fn a_flapping_route_is_reported_rarely_and_a_change_after_a_calm_soon() {
+        let start = Instant::now();
+        let mut damping = Damping { changed_at: start, pause: Duration::ZERO };
+        let mut reports = 0;
+        for now in (0..3600).map(|second| start + Duration::from_secs(second)) {
+            if !damping.holds(now) {
+                damping.note_change(now);
+                reports += 1;
+            }
+        }
+        assert!((6..20).contains(&reports), "{reports} in an hour");
+        let later = start + Duration::from_secs(7200);
+        damping.note_change(later);
+        assert!(!damping.holds(later + SHORTEST_PAUSE));
+    }
+}
