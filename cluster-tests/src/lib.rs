@@ -68,6 +68,7 @@ pub mod shutdown;
 pub mod stand_in;
 pub mod stray;
 pub mod translated;
+pub mod unprivileged;
 pub mod updates;
 pub mod vm;
 pub mod wait;

@@ -51,6 +51,8 @@ pub enum Need<'a> {
     },
     /// Network namespaces can be created. Even root may not be allowed to in a container.
     Namespaces,
+    /// User namespaces can be created, and be given a group of cgroup v2.
+    UserNamespaces,
     /// BPF programs can be loaded.
     Bpf,
     /// Programs that translate addresses at the sockets of a cgroup can be attached. This needs cgroup v2 and Linux 6.1.
@@ -77,6 +79,10 @@ impl Need<'_> {
             Self::Tool { program, .. } => search_path().iter().any(|dir| dir.join(program).is_file()),
             Self::Built(path) | Self::Made { path, .. } => path.is_file(),
             Self::Namespaces => Path::new("/proc/self/ns/net").exists() && may(CAP_SYS_ADMIN),
+            Self::UserNamespaces => {
+                let tried = Command::new("unshare").args(["--user", "--net", "true"]).output();
+                group::hierarchy().is_some() && tried.is_ok_and(|output| output.status.success())
+            }
             // This setting exists if the kernel has the system call.
             Self::Bpf => {
                 Path::new("/proc/sys/kernel/unprivileged_bpf_disabled").exists()
@@ -113,6 +119,7 @@ impl Display for Need<'_> {
             Self::Built(path) => write!(f, "{} is not built (make test builds it)", path.display()),
             Self::Made { path, target } => write!(f, "no {} (make {target} makes it)", path.display()),
             Self::Namespaces => f.write_str("no network namespaces can be made here (CAP_SYS_ADMIN)"),
+            Self::UserNamespaces => f.write_str("no user namespaces with a cgroup v2 can be made here"),
             Self::Bpf => f.write_str("no BPF programs can be loaded here (CAP_BPF)"),
             Self::SocketPrograms => f.write_str(
                 "no programs for sockets of a cgroup can be loaded here (Linux 6.1, a cgroup v2 hierarchy, CAP_BPF)",

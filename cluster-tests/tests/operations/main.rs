@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod changing_host;
 mod chaos;
 mod damage;
 mod docker_paths;
@@ -20,4 +21,5 @@ mod shutdown;
 mod start_up;
 mod systemd;
 mod ui;
+mod unprivileged;
 mod upgrade;
