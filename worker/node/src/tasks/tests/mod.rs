@@ -361,9 +361,10 @@ async fn after_a_reboot_without_a_manager_tasks_run_again() {
     runtime.put(&was_running, ContainerState::Exited(lost));
     let host = Host::start(with(&[was_running]), false, runtime).await;
     host.until("running", |h| h.endpoint("t1") == Some(EndpointState::Ready)).await;
+    // The report follows the announcement.
+    host.state("t1", TaskState::Running).await;
     assert_eq!(host.runtime.log(), ["delete", "create", "start"]);
     let status = host.reported("t1");
-    assert_eq!(status.state, TaskState::Running);
     assert_eq!(
         status.container_id,
         host.runtime.list()[0].record.id.as_str(),
