@@ -42,6 +42,10 @@ pub enum Reason {
     Membership,
     /// The swarm has to be unlocked first.
     Locked,
+    /// Another machine runs as this node, and did so first.
+    Cloned,
+    /// The node has last run on another machine, and no manager has said yet that it has stopped there.
+    Unconfirmed,
     /// There is nothing to unlock.
     NotLocked,
     /// Another object still uses this one.

@@ -107,6 +107,7 @@ async fn start(
         daemon_id,
         engine,
         tunnels,
+        tenure: Default::default(),
         translation,
         fast_path,
         counting,
@@ -153,6 +154,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let mut upkeep = JoinSet::new();
     upkeep.spawn(swarm.clone().follow_addresses());
     upkeep.spawn(swarm.clone().keep_joining());
+    upkeep.spawn(swarm.clone().keep_claim());
     upkeep.spawn(swarm.clone().watch_machine());
     upkeep.spawn(crate::doctor::facts::watch(swarm.clone()));
     upkeep.spawn(crate::image_gc::run(swarm.clone()));

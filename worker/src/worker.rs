@@ -103,6 +103,8 @@ pub struct WorkerConfig {
     pub engine: Engine,
     /// Takes the managers' connections to this node's API.
     pub tunnels: mpsc::Sender<InboundTunnel>,
+    /// For how long this daemon has run as the node.
+    pub tenure: crate::agent::Tenure,
 }
 
 /// A running worker.
@@ -142,6 +144,7 @@ impl Worker {
         })
         .map_err(|e| internal(&e))?
         .with_tunnels(config.tunnels)
+        .with_tenure(config.tenure)
         .with_images(config.engine.images().clone());
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {

@@ -61,7 +61,7 @@ const MANAGERS: [&str; 42] = [
 ];
 
 /// The RPCs that any node may call.
-const NODES: [&str; 16] = [
+const NODES: [&str; 17] = [
     "Dispatcher/Session",
     "Dispatcher/Heartbeat",
     "Dispatcher/Assignments",
@@ -69,6 +69,7 @@ const NODES: [&str; 16] = [
     "Dispatcher/ListEndpoints",
     "Dispatcher/Attach",
     "Dispatcher/Leave",
+    "Dispatcher/Claim",
     "LogBroker/Listen",
     "LogBroker/Publish",
     "Tunnels/Listen",

@@ -39,8 +39,9 @@ fn is_own(kind: &ConditionKind) -> bool {
 pub fn bounded(faults: Vec<pb::Fault>) -> Vec<Fault> {
     let cut = |text: &str| text[..text.floor_char_boundary(TEXT)].to_owned();
     let faults = faults.iter().map(|f| Fault { kind: cut(&f.kind).into(), message: cut(&f.message) });
-    // The leader adds this one, from what two nodes say.
-    let mut kinds = BTreeSet::from([ConditionKind::from(ConditionCode::GossipBlocked)]);
+    // The leader adds these, from what two machines say.
+    let mut kinds =
+        BTreeSet::from([ConditionCode::GossipBlocked, ConditionCode::NodeCloned].map(ConditionKind::from));
     let own = faults.filter(|f| is_own(&f.kind) && !f.message.is_empty());
     own.filter(|f| kinds.insert(f.kind.clone())).take(FAULTS).collect()
 }

@@ -119,7 +119,9 @@ impl Nodes {
         let mut commands = plan(&state, known);
         let blocked = silence::faults(&state, |id| sessions.progress_of(id).map(|p| &p.silent));
         let said = |id: &NodeId| {
-            Some(sessions.progress_of(id)?.faults.as_ref()?.iter().chain(blocked.get(id)).cloned().collect())
+            let own = sessions.progress_of(id)?.faults.as_ref()?.iter();
+            let cloned = state.nodes.get(id).and_then(|node| sessions.clones.fault(node));
+            Some(own.chain(blocked.get(id)).cloned().chain(cloned).collect())
         };
         commands.extend(faults::plan(&state, said, Timestamp::now()));
         let changed = |node: &Node| {

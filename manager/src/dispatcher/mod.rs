@@ -3,6 +3,7 @@
 //!
 //! * [`service`]: the RPCs.
 //! * [`sessions`]: which nodes have a session, and when each is declared down. Pure.
+//! * `claims`: whether a machine may run as a node. [`holder`]: which of two has its session. [`clones`]: the others. Both pure.
 //! * `strain`: whether nodes are slow rather than dead. Pure.
 //! * [`session`]: the content of a session's stream.
 //! * [`view`], [`assignments`]: the part of the state that one node needs, and changes to it. Pure.
@@ -23,11 +24,14 @@
 
 pub mod assignments;
 pub mod attach;
+mod claims;
 pub mod clock;
+pub mod clones;
 pub mod convergence;
 pub mod endpoints;
 pub mod faults;
 pub mod fragments;
+pub mod holder;
 pub mod leader_pause;
 pub mod liveness;
 pub mod reach;

@@ -19,8 +19,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{
-    BATCH, Dispatcher, GRACE_PERIODS, Nodes, assignments::AssignmentSet, attach, clock::ClockOffset,
-    endpoints, faults, fragments, grace, heartbeat, session, silence, view::View,
+    BATCH, Dispatcher, GRACE_PERIODS, Nodes,
+    assignments::AssignmentSet,
+    attach,
+    clock::ClockOffset,
+    endpoints, faults, fragments, grace, heartbeat,
+    holder::{Claimant, Holder},
+    session, silence,
+    view::View,
 };
 use crate::{
     api::auth::Caller,
@@ -54,19 +60,22 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let caller = Caller::of(&request)?;
         let node = caller.node()?.clone();
-        let description = request.into_inner().description;
+        let pb::SessionRequest { description, instance, tenure, .. } = request.into_inner();
+        let claimant = Claimant { instance, tenure: Duration::from_millis(tenure) };
         let description = description.map(NodeDescription::try_from).transpose()?;
         let term = self.terms.get().await?;
-        let (session, ended) =
-            term.register(&node, caller.remote.map(|r| r.ip().to_canonical()), description).await?;
+        let (session, ended) = term.register(&node, claimant, source(&caller), description).await?;
         let (tx, rx) = mpsc::channel(STREAM_BUFFER);
+        let nodes = term.clone();
         tokio::spawn(stream(
             term.clone(),
             node.clone(),
             tx,
             ended,
             move |view, sent: &mut Option<pb::SessionMessage>| {
-                let message = session::message(view, &node, &session)?;
+                let holder = nodes.sessions().listening_holder(&node, session.as_str());
+                let challenge = holder.map_or(0, |holder| holder.challenge);
+                let message = pb::SessionMessage { challenge, ..session::message(view, &node, &session)? };
                 let news = sent.as_ref() != Some(&message);
                 *sent = Some(message.clone());
                 Some(news.then_some(message))
@@ -88,6 +97,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             let mut sessions = term.sessions();
             sessions.hear(node, now, grace);
             sessions.beat(node, &request.session_id, now + grace)?;
+            sessions.answer(node, request.challenge);
             // Generations of an earlier epoch are not comparable.
             let epoch = state.cluster.as_ref().map_or(0, |c| c.epoch);
             let applied = if request.epoch == epoch { request.applied } else { 0 };
@@ -243,6 +253,13 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         }
     }
 
+    async fn claim(&self, request: Request<pb::ClaimRequest>) -> Result<Response<pb::ClaimReply>, Status> {
+        let caller = Caller::of(&request)?;
+        let term = self.terms.get().await?;
+        let granted = term.claim(caller.node()?, source(&caller), request.get_ref()).await?;
+        Ok(Response::new(pb::ClaimReply { granted }))
+    }
+
     async fn list_endpoints(
         &self,
         request: Request<pb::ListEndpointsRequest>,
@@ -255,6 +272,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let endpoints = endpoints::told(&term.views.at(term.store.read()), node, &network);
         Ok(Response::new(pb::ListEndpointsReply { endpoints }))
     }
+}
+
+fn source(caller: &Caller) -> Option<IpAddr> {
+    caller.remote.map(|remote| remote.ip().to_canonical())
 }
 
 fn parse<T: std::str::FromStr<Err = InvalidId>>(id: &str) -> Result<T, ApiError> {
@@ -304,12 +325,14 @@ impl Nodes {
     async fn register(
         &self,
         node: &NodeId,
+        claimant: Claimant,
         remote: Option<IpAddr>,
         description: Option<NodeDescription>,
     ) -> Result<(SessionId, CancellationToken), ApiError> {
         // Includes every acknowledged write, so that a node admitted by an earlier leader is known.
         let state = self.store.read_index().await?;
         let Some(known) = state.nodes.get(node) else { return Err(gone(node)) };
+        self.challenge(known, claimant, remote, description.as_ref().map_or("", |d| &d.hostname)).await?;
         // The address seen by the manager, for a node that does not report its own.
         let description =
             description.map(|d| NodeDescription { advertise_addr: d.advertise_addr.or(remote), ..d });
@@ -317,8 +340,13 @@ impl Nodes {
         let status = NodeStatus { state: NodeState::Ready, message: String::new(), addr };
         let news = known.status != status || (description.is_some() && known.description != description);
         let (now, grace) = (Instant::now(), grace(&state, GRACE_PERIODS));
-        self.sessions().hear(node, now, grace);
-        let begun = self.sessions().register(node, now + grace);
+        let begun = {
+            let mut sessions = self.sessions();
+            sessions.hear(node, now, grace);
+            let begun = sessions.register(node, now + grace);
+            sessions.hold(node, Holder::new(claimant, now));
+            begun
+        };
         self.deadlines.notify_one();
         if news {
             let description = description.map(Box::new);

@@ -45,6 +45,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         data_path_port: cluster.data_path_port.into(),
         gossip_seeds: seeds.map(|(_, addr)| addr.to_string()).collect(),
         level: state.level().0,
+        challenge: 0,
     })
 }
 

@@ -14,7 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     clock::ClockOffset,
+    clones::Clones,
     faults::Fault,
+    holder::{Claimant, Holder},
     leader_pause::{self, PauseCheck, PauseDetector, ResetReasons},
     strain::Strain,
 };
@@ -43,6 +45,8 @@ pub struct Sessions {
     spared_until: Option<Instant>,
     /// All whom the changes up to this one concern have been woken.
     pub swept: Revision,
+    /// The machines that were refused a session.
+    pub clones: Clones,
 }
 
 /// What the dispatcher knows about a node.
@@ -66,6 +70,7 @@ struct Session {
     ended: CancellationToken,
     progress: Progress,
     ahead: ClockOffset,
+    holder: Option<Holder>,
     /// The last change for which its streams were woken.
     due: watch::Sender<Revision>,
 }
@@ -116,8 +121,8 @@ impl Sessions {
     /// Starts a session of `node` and ends its previous one. The returned token is cancelled when the session ends.
     pub fn register(&mut self, node: &NodeId, deadline: Instant) -> (SessionId, CancellationToken) {
         let (id, ended) = (SessionId::random(), self.over.child_token());
-        let (progress, ahead, due) = Default::default();
-        let session = Session { id, ended, progress, ahead, due };
+        let (progress, ahead, holder, due) = Default::default();
+        let session = Session { id, ended, progress, ahead, holder, due };
         let begun = (session.id.clone(), session.ended.clone());
         if let Some(before) = self.sessions.insert(node.clone(), session) {
             before.ended.cancel();
@@ -127,6 +132,39 @@ impl Sessions {
         self.left.remove(node);
         self.doubted.remove(node);
         begun
+    }
+
+    /// Records which agent has just registered.
+    pub fn hold(&mut self, node: &NodeId, holder: Holder) {
+        if let Some(session) = self.sessions.get_mut(node) {
+            session.holder = Some(holder);
+        }
+    }
+
+    /// Has the node's streams send a challenge because of `rival`, and returns the session and the challenge's number. None if
+    /// no agent listens that could keep the session.
+    pub fn challenge(&mut self, node: &NodeId, rival: Claimant, now: Instant) -> Option<(SessionId, u64)> {
+        let session = self.sessions.get_mut(node).filter(|session| !session.due.is_closed())?;
+        let number = session.holder.as_mut()?.challenged_by(rival, now)?;
+        session.due.send_modify(|_| {});
+        Some((session.id.clone(), number))
+    }
+
+    /// The holder of this session, while one of its streams is open.
+    pub fn listening_holder(&self, node: &NodeId, session: &str) -> Option<Holder> {
+        self.sessions.get(node).filter(|s| s.id.as_str() == session && !s.due.is_closed())?.holder
+    }
+
+    /// Records the challenge that a heartbeat repeats. To be called after [`Self::beat`] has accepted it.
+    pub fn answer(&mut self, node: &NodeId, challenge: u64) {
+        if let Some(holder) = self.sessions.get_mut(node).and_then(|session| session.holder.as_mut()) {
+            holder.answered = challenge;
+        }
+    }
+
+    /// When `node` is declared down, unless it is heard.
+    pub fn deadline_of(&self, node: &NodeId) -> Option<Instant> {
+        self.deadlines.get(node).copied()
     }
 
     /// Gives `node` until `deadline` to register. For nodes that an earlier leader knew.
@@ -247,6 +285,7 @@ impl Sessions {
     /// extended by `grace` once instead, and they are returned as [`ExpiredSessions::doubted`].
     pub fn expire(&mut self, now: Instant, beat: Duration, grace: Duration) -> ExpiredSessions {
         self.remarks.retain(now, |node| self.deadlines.contains_key(node));
+        self.clones.expire(now);
         let mut silence = ExpiredSessions::default();
         let fresh =
             |(node, deadline): &(&NodeId, &Instant)| **deadline <= now && !self.doubted.contains(*node);
@@ -308,7 +347,7 @@ impl Sessions {
     /// When [`Self::expire`] has to run next.
     pub fn next_deadline(&self) -> Option<Instant> {
         let deadline = self.spared_until.or_else(|| self.deadlines.values().min().copied());
-        deadline.into_iter().chain(self.remarks.next()).min()
+        deadline.into_iter().chain(self.remarks.next()).chain(self.clones.next_expiry()).min()
     }
 
     /// What is known about `node`.
@@ -439,6 +478,20 @@ mod tests {
         assert!(sessions.check(&node, second.as_str()).is_ok());
         sessions.over.cancel();
         assert!(second_ended.is_cancelled(), "it ends with its term");
+    }
+
+    #[test]
+    fn challenge_goes_only_to_a_holder_that_listens() {
+        let (node, now, mut sessions) = (NodeId::random(), Instant::now(), Sessions::default());
+        let (id, _) = sessions.register(&node, now + GRACE);
+        sessions.hold(&node, Holder::new(Claimant { instance: 1, ..Claimant::default() }, now));
+        let stream = sessions.wakeups(&node);
+        assert_eq!(sessions.challenge(&node, Claimant::default(), now), Some((id.clone(), 1)));
+        assert!(stream.has_changed().unwrap());
+        sessions.answer(&node, 1);
+        assert_eq!(sessions.listening_holder(&node, id.as_str()).unwrap().answered, 1);
+        drop(stream);
+        assert_eq!(sessions.challenge(&node, Claimant::default(), now), None, "its daemon has stopped");
     }
 
     #[test]

@@ -29,6 +29,9 @@ pub fn faults<'a>(
     silent: impl Fn(&NodeId) -> Option<&'a BTreeSet<SocketAddr>>,
 ) -> BTreeMap<NodeId, Fault> {
     let ready = state.nodes.values().filter(|node| node.status.state == NodeState::Ready);
+    // No port is to blame for the silence of a node behind NAT.
+    let ready =
+        ready.filter(|node| node.conditions.iter().all(|c| c.kind.code() != ConditionCode::BehindNat));
     let ready: BTreeMap<SocketAddr, (&Node, _)> =
         ready.filter_map(|node| Some((gossip_addr(node)?, (&**node, silent(&node.id)?)))).collect();
     let mut faults = BTreeMap::new();

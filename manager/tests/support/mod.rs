@@ -195,7 +195,7 @@ impl Worker {
             underlay_mtu: 1500,
             ..Default::default()
         };
-        let request = pb::SessionRequest { description: Some(description), previous_session: String::new() };
+        let request = pb::SessionRequest { description: Some(description), ..Default::default() };
         let mut messages = dispatcher.session(request).await.unwrap().into_inner();
         let first = messages.message().await.unwrap().unwrap();
         Self { id, channel, dispatcher, session: first.session_id.clone(), messages, first }

@@ -119,6 +119,10 @@ codes! {
         "check the external CA if there is one; a node that is refused needs an upgrade, or to join again";
     StateDiverged: "state-diverged", "diverged state", Error,
         "give the manager a new copy: rnctl node demote NODE, then rnctl node promote NODE";
+    NodeCloned: "node-cloned", "node-cloned", Error,
+        "let the copy join as a node of its own: on that machine, rnctl swarm leave, then rnctl swarm join";
+    BehindNat: "behind-nat", "behind-nat", Error,
+        "connect the nodes by a VPN, or have the router pass all UDP for the nodes' ports on to this one; then let it join with that --advertise-addr";
     VxlanBlocked: "vxlan-blocked", "vxlan-blocked", Error,
         "open the VXLAN port for UDP between the nodes, in both directions";
     VxlanIntercepted: "vxlan-intercepted", "vxlan-intercepted", Error,
@@ -174,10 +178,11 @@ codes! {
 }
 
 impl ConditionCode {
-    /// Whether a node has it for as long as heartbeats say so.
+    /// Whether a node has it for as long as its own heartbeats say so, or what other machines tell the leader.
     pub const fn is_reported(self) -> bool {
         use ConditionCode::*;
         matches!(self, PortInUse | FirewallDrops | NetworkFailed | DiskPressure | KeyWorn | GossipBlocked)
+            || matches!(self, NodeCloned)
             || self.is_self_diagnosed()
     }
 
@@ -185,7 +190,7 @@ impl ConditionCode {
     pub const fn is_self_diagnosed(self) -> bool {
         use ConditionCode::*;
         matches!(self, VxlanBlocked | VxlanIntercepted | AddressTranslated | MtuTooSmall | TcpBlocked)
-            || matches!(self, PacketLoss | EncryptionBlocked)
+            || matches!(self, PacketLoss | EncryptionBlocked | BehindNat)
             || matches!(self, ForwardingOff | NameServerSilent | TableFull | RepairsRecur)
     }
 
@@ -197,8 +202,11 @@ impl ConditionCode {
             (Service, Self::NotAllocated) => &[(Network, Self::NotAllocated)],
             (Service, Self::PortInUse) => &[(Node, Self::PortInUse)],
             (Node, Self::NetworkFailed) => &[(Node, Self::FeatureMissing), (Node, Self::MtuTooSmall)],
-            (Node, Self::VxlanBlocked) => &[(Node, Self::NetworkFailed), (Node, Self::AddressUnreachable)],
-            (Node, Self::GossipBlocked) => &[(Node, Self::AddressUnreachable)],
+            (Node, Self::VxlanBlocked) => {
+                &[(Node, Self::NetworkFailed), (Node, Self::AddressUnreachable), (Node, Self::BehindNat)]
+            }
+            (Node, Self::AddressTranslated | Self::AddressUnreachable) => &[(Node, Self::BehindNat)],
+            (Node, Self::GossipBlocked) => &[(Node, Self::AddressUnreachable), (Node, Self::BehindNat)],
             (Node, Self::EncryptionBlocked) => &[(Node, Self::VxlanBlocked), (Node, Self::GossipBlocked)],
             (Node, Self::ManagerUnreachable) => &[(Node, Self::NoLeader), (Node, Self::AddressUnreachable)],
             (Service, Self::TasksFailing) => &[(Node, Self::FeatureMissing), (Node, Self::NetworkFailed)],

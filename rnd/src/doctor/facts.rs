@@ -2,18 +2,22 @@
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
-use diagnosis::facts::{ManagerLink, Membership, NodeFacts, Paths, Unheard};
+use diagnosis::facts::{ManagerLink, Mapping, Membership, NodeFacts, Paths, Unheard};
 use futures::future::join_all;
 use gossip::PeerView;
 use manager::store::Leadership;
 use node::engine::Engine;
 use probe::Freshness;
-use proto::model::{ConditionCode, NodeId, OverlayEncryption, Timestamp};
+use proto::{
+    error::Reason,
+    model::{ConditionCode, NodeId, OverlayEncryption, Timestamp},
+};
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+use super::nat;
 use crate::{
     disk,
     swarm::{Member, Swarm, SwarmState},
@@ -32,8 +36,9 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness) -> NodeFacts {
     let (context, engine) = (&swarm.context, &swarm.context.engine);
     let is_thorough = freshness == Freshness::Probed;
     let prober = swarm.with_member(|member| member.worker.prober().clone()).await;
-    let (paths, managers, ()) = tokio::join!(
+    let (paths, mappings, managers, ()) = tokio::join!(
         async { prober?.paths(freshness).await },
+        mappings(swarm),
         async { if is_thorough { try_managers(swarm).await } else { Vec::new() } },
         async {
             if is_thorough {
@@ -46,12 +51,16 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness) -> NodeFacts {
     host.missing_features = context.machine.missing();
     let disk = disk::warning(&context.paths.data_root).await;
     host.conditions.extend(disk.map(|warning| (ConditionCode::DiskPressure.into(), warning)));
-    let mut facts = NodeFacts { name: context.machine.hostname(), paths, host, ..NodeFacts::default() };
+    let mut facts =
+        NodeFacts { name: context.machine.hostname(), paths, host, mappings, ..NodeFacts::default() };
     match &*swarm.state.read().await {
         SwarmState::Inactive => {}
         SwarmState::Changing(change) => facts.host.unchecked.push(("the swarm".into(), change.to_string())),
         SwarmState::Pending(join) => facts.membership.disconnected = Some(join.to_string()),
-        SwarmState::Failed(error) => facts.membership.failure = Some(error.to_string()),
+        SwarmState::Failed(error) => {
+            (facts.membership.failure, facts.membership.is_clone) =
+                (Some(error.to_string()), error.is(Reason::Cloned));
+        }
         SwarmState::Active(member) => {
             (facts.id, facts.membership) = (Some(member.node_id()), membership(member, managers));
             facts.host.unheard = unheard(engine, member);
@@ -95,12 +104,19 @@ pub async fn watch(swarm: Swarm) {
 async fn report(swarm: &Swarm, status: probe::Status) {
     let (engine, name) = (&swarm.context.engine, swarm.context.machine.hostname());
     let host = concurrency::blocking(|| engine.vital_facts(status.faults.underlay.as_ref()));
-    let mut facts = NodeFacts { name, paths: status.faults, host, ..NodeFacts::default() };
+    let mappings = mappings(swarm).await;
+    let mut facts = NodeFacts { name, paths: status.faults, host, mappings, ..NodeFacts::default() };
     let report = |member: &Member| {
         facts.host.unheard = unheard(engine, member);
         member.worker.report(&facts, status.is_settled);
     };
     swarm.with_member(report).await;
+}
+
+async fn mappings(swarm: &Swarm) -> Vec<Mapping> {
+    let parts = swarm.with_member(|member| (member.worker.gossip().clone(), member.worker.prober().clone()));
+    let Some((gossip, prober)) = parts.await else { return Vec::new() };
+    nat::mappings(&gossip, &prober.paths(Freshness::Known).await.unwrap_or_default()).await
 }
 
 fn view(member: &Member) -> Arc<PeerView> {
@@ -166,6 +182,7 @@ fn membership(member: &Member, tried: Vec<(SocketAddr, Option<String>)>) -> Memb
         |node: &&NodeId| view.nodes.get(*node).is_some_and(|fact| fact.alive && fact.generation != 0);
     Membership {
         failure: member.local_manager.error().map(|error| error.to_string()),
+        is_clone: false,
         disconnected: status.lost_at.filter(|at| at.elapsed() >= DISCONNECTED).map(|_| status.error),
         is_leaderless: leadership == Some(Leadership::None),
         managers: tried.into_iter().filter_map(link).collect(),

@@ -1,6 +1,7 @@
 //! Gathers the input of a diagnosis: the facts of nodes, and on a manager its copy of the state, which needs no leader.
 
 pub mod facts;
+mod nat;
 
 use std::{sync::Arc, time::Duration};
 

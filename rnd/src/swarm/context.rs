@@ -83,6 +83,8 @@ pub struct NodeContext {
     pub engine: Engine,
     /// Takes connections to the API that come from no socket.
     pub tunnels: mpsc::Sender<InboundTunnel>,
+    /// For how long this daemon has run as its node.
+    pub tenure: worker::agent::Tenure,
     /// How virtual IPs are translated.
     pub translation: TranslatorChoice,
     /// Whether the routing mesh has its fast path.
@@ -131,6 +133,7 @@ impl NodeContext {
             return Err(ApiError::internal(format!("{} has no certificate", self.paths.swarm().display()))
                 .help("rnctl swarm leave --force, then join again"));
         };
+        let identity = self.claim(&membership, identity, &files).await?;
         let membership = match membership.moved() {
             Some(moved) => {
                 tracing::warn!(
@@ -397,6 +400,7 @@ impl NodeContext {
         files: CertificateDir,
         start: Start,
     ) -> Result<Member, ApiError> {
+        self.record_home(&membership);
         let manager_addresses = ManagerAddresses::new(membership.managers.clone());
         let local_manager = LocalManager::new(
             self.paths.raft(),
@@ -467,6 +471,7 @@ impl NodeContext {
             wireguard_port: self.config.wireguard_port,
             engine: self.engine.clone(),
             tunnels: self.tunnels.clone(),
+            tenure: self.tenure.clone(),
         })
         .await
     }

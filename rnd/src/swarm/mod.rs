@@ -4,12 +4,15 @@
 //! * [`local_manager`]: the member's manager. [`role`]: keeps certificate and role as the managers want them.
 //! * [`manager_addresses`]: where the managers may be. [`addresses`]: this node's own.
 //! * [`backup`]: taking and restoring one. [`follow`]: how the other nodes find a restored manager.
+//! * [`claim`]: keeps a clone from running as this node. [`home`]: the machine on which it has last run.
 
 mod addresses;
 mod backup;
+mod claim;
 mod context;
 mod events;
 mod follow;
+mod home;
 mod local_manager;
 mod manager_addresses;
 mod member;
@@ -231,13 +234,16 @@ impl Swarm {
         let context = self.context.clone();
         let member = |state: &SwarmState| match state {
             SwarmState::Inactive => Err(not_a_member()),
-            SwarmState::Failed(error) if !force => Err(error.clone()),
+            SwarmState::Failed(error) if !force && !claim::is_unclaimed(error) => Err(error.clone()),
             SwarmState::Active(_)
             | SwarmState::Pending(_)
             | SwarmState::Failed(_)
             | SwarmState::Changing(_) => Ok(()),
         };
         let leave = async move |state| {
+            if matches!(&state, SwarmState::Failed(error) if error.is(Reason::Unconfirmed)) {
+                context.engine.leave().await;
+            }
             if let SwarmState::Active(member) = state {
                 match member.leave(force).await {
                     Ok(()) => {}

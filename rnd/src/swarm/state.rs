@@ -78,6 +78,8 @@ pub enum Change {
     Moving,
     /// Another attempt to resume the stored membership.
     Resuming,
+    /// Another machine has turned out to run as this node.
+    GivingWay,
     /// The daemon is stopping.
     Stopping,
 }
@@ -94,6 +96,7 @@ impl fmt::Display for Change {
             Change::Following => "this node is changing to another manager",
             Change::Moving => "this node is changing to its new addresses",
             Change::Resuming => "this node is reconnecting to its swarm",
+            Change::GivingWay => "this machine is a clone of another node, and is stopping its tasks",
             Change::Stopping => "the daemon is stopping",
         })
     }

@@ -32,6 +32,8 @@ pub struct NodeFacts {
     pub membership: Membership,
     pub paths: Paths,
     pub host: Host,
+    /// How nodes whose packets do not arrive see this one.
+    pub mappings: Vec<Mapping>,
 }
 
 /// How a node stands with its swarm.
@@ -40,6 +42,8 @@ pub struct NodeFacts {
 pub struct Membership {
     /// Why it, or its manager, has not started.
     pub failure: Option<String>,
+    /// That is because another machine runs as its node.
+    pub is_clone: bool,
     /// Why it has not joined yet, or has had no session for longer than an election takes.
     pub disconnected: Option<String>,
     /// It is a manager, and knows no leader.
@@ -165,6 +169,19 @@ pub struct Silence {
     /// Datagrams to it and from it, if they were followed.
     pub leaving: Option<Passage>,
     pub arriving: Option<Passage>,
+}
+
+/// What becomes of this node's address on the way to a peer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Mapping {
+    pub peer: String,
+    /// The source of datagrams when they leave,
+    pub local: Option<IpAddr>,
+    /// and when they arrive.
+    pub source: IpAddr,
+    /// What the peer sends to the advertised address arrives, also if it is no reply.
+    pub is_reachable: bool,
 }
 
 /// The machine, and what runs on it.

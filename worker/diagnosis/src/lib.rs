@@ -4,14 +4,15 @@
 //! Both run the same checks.
 //!
 //! * [`facts`]: the input. `finding`: the output, and how effects are folded under their cause.
-//! * The checks: `paths` between nodes, with the `barrier` at which packets end; a `host` by itself; a node's `membership`;
-//!   `services`.
+//! * The checks: `paths` between nodes, with the `barrier` at which packets end; `nat`; a `host` by itself; a node's
+//!   `membership`; `services`.
 
 mod barrier;
 pub mod facts;
 mod finding;
 mod host;
 mod membership;
+mod nat;
 mod paths;
 mod services;
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub fn diagnose(nodes: &[NodeFacts], swarm: Option<&SwarmFacts>) -> Vec<Finding>
     for node in nodes {
         paths::check_inbound(node, &mut findings);
         paths::check_gossip(node, swarm.map(|_| nodes), &mut findings);
+        nat::check(node, &mut findings);
         host::check(node, &mut findings);
         membership::check_node(node, &mut findings);
     }

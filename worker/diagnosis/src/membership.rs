@@ -9,7 +9,8 @@ use super::{
 
 pub(crate) fn check_node(NodeFacts { name, membership, .. }: &NodeFacts, findings: &mut Findings) {
     if let Some(failure) = &membership.failure {
-        findings.saying(MembershipFailed, failure.clone()).on(name);
+        let code = if membership.is_clone { NodeCloned } else { MembershipFailed };
+        findings.saying(code, failure.clone()).on(name);
         return;
     }
     let links = &membership.managers;
@@ -69,10 +70,12 @@ fn check_down(node: &Node, answered: &[NodeFacts], findings: &mut Findings) {
 }
 
 fn check_up(node: &Node, has_answered: bool, findings: &mut Findings) {
-    // What a node has just said is newer than its last heartbeat.
-    for condition in node.conditions.iter().filter(|c| !(has_answered && c.kind.code().is_reported())) {
-        if condition.kind.code() != KeyWorn {
-            findings.saying(condition.kind.code(), condition.message.clone()).on(node.hostname());
+    for condition in &node.conditions {
+        let code = condition.kind.code();
+        // What a node has just said is newer than its last heartbeat. Of its clones it knows nothing.
+        let is_outdated = has_answered && code.is_reported() && code != NodeCloned;
+        if !is_outdated && code != KeyWorn {
+            findings.saying(code, condition.message.clone()).on(node.hostname());
         }
     }
     // The leader stores the offset only in these words.

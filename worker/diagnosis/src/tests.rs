@@ -105,6 +105,19 @@ fn silence_is_a_finding_only_if_both_nodes_run() {
 }
 
 #[test]
+fn nat_explains_a_node_that_is_translated_and_that_only_replies_reach() {
+    let found = |local: u8, is_reachable| {
+        let mut nodes = nodes(&[(1, 2), (2, 1)], &blocked(Passage::Unseen));
+        let (local, source) = (Some(gossip(local).ip()), gossip(2).ip());
+        nodes[1].mappings.push(Mapping { peer: "h1".into(), local, source, is_reachable });
+        only(&nodes).code
+    };
+    assert_eq!(found(99, false), BehindNat);
+    assert_eq!(found(99, true), VxlanBlocked, "1:1 NAT");
+    assert_eq!(found(2, false), VxlanBlocked, "a firewall");
+}
+
+#[test]
 fn conditions_do_not_change_with_the_figures() {
     let of = |lost: u8| {
         let mut node = nodes(&[(2, 1)], &Verdict::Lossy { lost: lost.into(), sent: 300 }).remove(0);

@@ -61,6 +61,12 @@ fn probes_and_suspicions_keep_their_form() {
         (Message::Ping { id: 7 }, r#"{"k":"ping","id":7}"#),
         (Message::Seen { id: 7 }, r#"{"k":"seen","id":7}"#),
         (Message::Suspects { nodes: vec!["a".parse().unwrap()] }, r#"{"k":"suspects","nodes":["a"]}"#),
+        (Message::Outranked { generation: 7 }, r#"{"k":"outranked","generation":7}"#),
+        (Message::Binding { id: 7 }, r#"{"k":"binding","id":7}"#),
+        (
+            Message::Mapped { id: 7, source: [192, 0, 2, 1].into(), reply: true },
+            r#"{"k":"mapped","id":7,"source":"192.0.2.1","reply":true}"#,
+        ),
     ] {
         assert_eq!(serde_json::to_string(&message).unwrap(), frozen);
         assert_eq!(serde_json::from_str::<Message>(frozen).unwrap(), message);

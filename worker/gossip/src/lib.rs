@@ -3,7 +3,7 @@
 //! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
 //!   received. `roster`: the managers' word, which outranks it.
 //! * `notice`: changes sent directly to each member, and acknowledged (`outbox`, `inbox`). [`liveness`]: detects dead nodes.
-//!   `strangers`: finds new ones. `actor`: the task that runs everything.
+//!   `strangers`: finds new ones. `reachability`: finds NAT. `actor`: the task that runs everything.
 //! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket.
 //! * `background`, `instance`, `codec`: chitchat, which relays facts and records in small clusters and networks.
 
@@ -24,6 +24,7 @@ pub mod liveness;
 mod notice;
 mod outbox;
 mod peer_table;
+mod reachability;
 pub mod record;
 mod replay;
 mod roster;
@@ -48,6 +49,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use keyring::KeyRing;
 pub use outbox::{AckReport, ChangeHandle};
+pub use reachability::Mapping;
 pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::PeerView;
@@ -152,6 +154,7 @@ pub struct Gossip {
     view: watch::Receiver<Arc<PeerView>>,
     local: SocketAddr,
     summons: LastSummons,
+    outranked_by: watch::Receiver<Option<Generation>>,
 }
 
 impl Gossip {
@@ -191,7 +194,8 @@ impl Gossip {
         let (commands, inbox) = mpsc::unbounded_channel();
         let actor = Actor::new(config, wire, keys, inbox);
         let (local, summons) = (actor.mux.local_addr(), actor.mux.summons.clone());
-        (Self { commands, view: actor.view.subscribe(), local, summons }, actor)
+        let (view, outranked_by) = (actor.view.subscribe(), actor.outranked_by.subscribe());
+        (Self { commands, view, local, summons, outranked_by }, actor)
     }
 
     /// Gossip without other nodes, for containers outside a swarm.
@@ -199,7 +203,7 @@ impl Gossip {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());
         let local = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { commands, view, local, summons: Arc::default() }
+        Self { commands, view, local, summons: Arc::default(), outranked_by: watch::channel(None).1 }
     }
 
     fn send(&self, command: Command) {
@@ -215,6 +219,12 @@ impl Gossip {
     /// The current view, and its changes.
     pub fn view(&self) -> watch::Receiver<Arc<PeerView>> {
         self.view.clone()
+    }
+
+    /// A higher generation of this node that others have heard, so that they drop all that this one sends. It is that of a
+    /// clone, or of a start by a clock that was ahead, whose number was lost.
+    pub fn outranked_by(&self) -> Option<Generation> {
+        *self.outranked_by.borrow()
     }
 
     /// Sets this node's addresses on `ingress`, once the managers have assigned them.

@@ -1,10 +1,12 @@
 //! Direct messages. In a notice, a node tells every live member of a network about changes of its endpoints, and each acknowledges
 //! when the change is in its kernel. `outbox` repeats notices, `inbox` knows which acknowledgements are due.
 
+use std::net::IpAddr;
+
 use proto::model::{NetworkId, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 
-use super::record::{EndpointRecord, NodeFact, Seq};
+use super::record::{EndpointRecord, Generation, NodeFact, Seq};
 
 /// Id of a notice, unique for one start of its sender.
 pub(super) type NoticeId = u64;
@@ -93,6 +95,20 @@ pub(super) enum Message {
     /// These nodes do not answer the sender.
     Suspects {
         nodes: Vec<NodeId>,
+    },
+    /// The sender drops the receiver's datagrams, because it has heard this later start of that node.
+    Outranked {
+        generation: Generation,
+    },
+    /// Asks for two [`Message::Mapped`]: a reply, and one from another port to the advertised address.
+    Binding {
+        id: u32,
+    },
+    /// Where a [`Message::Binding`] has come from.
+    Mapped {
+        id: u32,
+        source: IpAddr,
+        reply: bool,
     },
     /// From one node's prober to another's. Neither repeated nor acknowledged here.
     Probe {

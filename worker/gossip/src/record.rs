@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::roster::Fence;
 
-/// Number of a daemon's start: higher with each start of the same node (milliseconds since the epoch, or one more than the
-/// last if the clock was set back).
+/// Number of a daemon's start: higher with each start of the same node (milliseconds since the epoch, or a little more than
+/// the last if the clock was set back).
 pub type Generation = u64;
 
 /// Sequence number of a change that a node makes to its endpoints. Increases across all networks and, because each
@@ -24,6 +24,9 @@ pub type Seq = u64;
 
 /// Bits for the changes of one generation. 2^20 changes fit before the range of a generation that starts 1 ms later.
 const SEQ_BITS: u32 = 20;
+
+/// Generations from here on leave no room for sequence numbers: it is in the 23rd century.
+pub(super) const GENERATION_LIMIT: Generation = 1 << (Seq::BITS - SEQ_BITS - 1);
 
 /// The number before the first change of a generation.
 pub const fn first_seq(generation: Generation) -> Seq {

@@ -4,7 +4,8 @@
 //! (AES-128-GCM): channel, message number, fragment i of n, chunk. A datagram has at most [`MAX_DATAGRAM`] bytes.
 //!
 //! Datagrams are dropped, and counted by reason, if they are malformed, encrypted with an unknown key (another cluster),
-//! forged, replayed, or from an earlier start of their sender.
+//! forged, replayed, or from an earlier start of their sender. The last is passed on as [`OUTDATED`], since that start may be
+//! the one that runs.
 //!
 //! A release that brings a new version reads both, and sends the new one only from the cluster level that came with it
 //! (`SessionMessage.level`). By then every node reads it, and no older one can join.
@@ -32,6 +33,11 @@ const MAX_PARTIAL: usize = 32;
 const PARTIAL_LIFE: Duration = Duration::from_secs(2);
 /// Senders remembered: enough for a cluster of five thousand nodes, and others that have a valid key.
 const MAX_SENDERS: usize = 8192;
+
+/// The direct message that stands in for datagrams from an earlier start of their sender. It comes with the latest generation.
+pub(super) const OUTDATED: &[u8] = b"";
+/// The least interval between two of those for one sender.
+const OUTDATED_INTERVAL: Duration = Duration::from_secs(1);
 
 const VERSION: u8 = 1;
 const TAG: usize = 16;
@@ -162,6 +168,8 @@ struct SenderState {
     window: Window,
     partial: HashMap<(Channel, u32), Reassembly>,
     heard: Instant,
+    /// When [`OUTDATED`] was last passed on.
+    outdated: Option<Instant>,
 }
 
 struct Reassembly {
@@ -210,7 +218,11 @@ impl DatagramOpener {
         }
         let (aad, body) = datagram.split_at_mut(len);
         let known = match self.known.get_mut(&node) {
-            Some(k) if generation < k.generation => return Err(DropReason::Outdated),
+            Some(k)
+                if generation < k.generation && k.outdated.is_some_and(|at| now < at + OUTDATED_INTERVAL) =>
+            {
+                return Err(DropReason::Outdated);
+            }
             Some(k) if k.generation == generation && k.boot == boot => Some(k),
             _ => None,
         };
@@ -240,8 +252,14 @@ impl DatagramOpener {
             window: Window::default(),
             partial: HashMap::new(),
             heard: now,
+            outdated: None,
         };
         let known = self.known.entry(node.clone()).or_insert_with(new);
+        if generation < known.generation {
+            known.outdated = Some(now);
+            let (generation, message) = (known.generation, OUTDATED.to_vec());
+            return Ok(Some(Received { node, generation, channel: Channel::DirectMessage, message }));
+        }
         if known.generation != generation || known.boot != boot {
             *known = new();
         }
@@ -305,6 +323,7 @@ pub(super) fn assemble_all(pieces: &[&[u8]]) {
         window: Window::default(),
         partial: HashMap::new(),
         heard: now,
+        outdated: None,
     };
     for piece in pieces.iter().filter_map(|plain| Fragment::parse(plain)) {
         let _ = known.assemble(piece, now);
@@ -465,6 +484,8 @@ mod tests {
             1
         );
         let late = sealer.seal(&ours, &Channel::DirectMessage, b"from the grave");
+        let stand_in = opener.open(&ours, &mut late[0].clone(), Instant::now()).unwrap();
+        assert_eq!((stand_in.generation, stand_in.message.as_slice()), (101, OUTDATED));
         assert!(open_all(&mut opener, &ours, &late).is_empty());
         assert_eq!(opener.dropped[&DropReason::Outdated], 1);
 

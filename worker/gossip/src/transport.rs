@@ -117,12 +117,15 @@ impl Mux {
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The datagrams of a message.
+    pub(super) fn seal(&self, channel: &Channel, message: &[u8]) -> Vec<Vec<u8>> {
+        let keys = self.keys.borrow();
+        self.sealer.lock().unwrap_or_else(PoisonError::into_inner).seal(&keys, channel, message)
+    }
+
     /// Sends a message to another node. Errors are ignored: gossip tolerates loss, and notices are repeated.
     pub(super) async fn send(&self, to: SocketAddr, channel: &Channel, message: &[u8]) -> usize {
-        let datagrams = {
-            let keys = self.keys.borrow();
-            self.sealer.lock().unwrap_or_else(PoisonError::into_inner).seal(&keys, channel, message)
-        };
+        let datagrams = self.seal(channel, message);
         let mut sent = 0;
         for datagram in datagrams {
             match self.socket.send_to(&datagram, to).await {

@@ -1,4 +1,4 @@
-//! The list of members as it is sent and stored, byte by byte. These never change.
+//! The list of members, and claims to a node, as they are sent and stored, byte by byte. These never change.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::{collections::BTreeMap, fs, sync::Arc};
@@ -37,4 +37,16 @@ fn members_are_sent_and_stored_in_their_frozen_form() {
     assert_eq!(stored(), Arc::new(members));
     fs::write(root.path().join("worker/members.pb"), b"\xff\xff\xff").unwrap();
     assert!(stored().is_empty(), "a damaged list costs no assignments");
+}
+
+#[test]
+fn claims_and_challenges_keep_their_form() {
+    let session = pb::SessionRequest { instance: 7, tenure: 9, ..Default::default() };
+    assert_eq!(session.encode_to_vec(), b"\x19\x07\0\0\0\0\0\0\0\x20\x09");
+    let standing = pb::claim_request::Standing::Refused.into();
+    let claim = pb::ClaimRequest { standing, hostname: "h".into(), waited: 9 };
+    assert_eq!(claim.encode_to_vec(), b"\x08\x02\x12\x01h\x18\x09");
+    assert_eq!(pb::ClaimReply { granted: true }.encode_to_vec(), b"\x08\x01");
+    assert_eq!(pb::SessionMessage { challenge: 3, ..Default::default() }.encode_to_vec(), b"\x50\x03");
+    assert_eq!(pb::HeartbeatRequest { challenge: 3, ..Default::default() }.encode_to_vec(), b"\x50\x03");
 }

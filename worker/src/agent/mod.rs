@@ -1,7 +1,7 @@
 //! The agent: the worker's side of the dispatcher protocol.
 //!
 //! * `session`: connects to one manager after another and runs a session with it. `addresses`: at which addresses it tries.
-//!   `timeouts`: how long it waits for them.
+//!   `timeouts`: how long it waits for them. `tenure`: what gives it precedence over a clone.
 //!   [`assignments`]: folds the received messages into [`Assigned`], with their `roster`.
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
 //!   to the swarm's networks. [`leave_notice`]: tells the managers that this node leaves.
@@ -22,6 +22,7 @@ pub mod persist;
 mod progress;
 mod roster;
 mod session;
+mod tenure;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -48,6 +49,7 @@ pub use leave_notice::LeaveNotice;
 pub use persist::{PersistError, WorkerDir};
 pub use progress::Progress;
 pub use session::SessionError;
+pub use tenure::Tenure;
 pub use tunnels::InboundTunnel;
 
 use gossip::{Gossip, KeyRing};
@@ -83,6 +85,7 @@ pub struct Agent {
     tunnels: Option<mpsc::Sender<InboundTunnel>>,
     images: Option<Images>,
     image_link: Arc<ImageLink>,
+    tenure: Tenure,
 }
 
 impl Agent {
@@ -108,6 +111,7 @@ impl Agent {
             tunnels: None,
             images: None,
             image_link: Arc::default(),
+            tenure: Tenure::default(),
         })
     }
 
@@ -119,6 +123,11 @@ impl Agent {
     /// Shares these images with the other nodes.
     pub fn with_images(self, images: Images) -> Self {
         Self { images: Some(images), ..self }
+    }
+
+    /// Continues the tenure of this process's earlier agents.
+    pub fn with_tenure(self, tenure: Tenure) -> Self {
+        Self { tenure, ..self }
     }
 
     /// The images of the other nodes.
@@ -194,6 +203,7 @@ impl Agent {
             tunnels: self.tunnels,
             images: self.images,
             image_link: self.image_link,
+            tenure: self.tenure,
             progress,
             pace: Default::default(),
         };

@@ -30,6 +30,10 @@ const MEMBERS: &str = "members.pb";
 const SESSION: &str = "session.pb";
 const GENERATION: &str = "generation";
 
+/// The least difference between two generations. Each millisecond leaves room for a million changes of endpoints, and after a
+/// clock that was ahead, time adds none.
+const GENERATION_STEP: Generation = 100;
+
 /// Delay before new assignments are synced to disk, so that changes in quick succession are synced together.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Delay before a failed write is repeated.
@@ -91,12 +95,17 @@ impl WorkerDir {
             told(durable::load_or_set_aside(&self.dir.join(GENERATION), parse)?, "using the clock alone");
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = Generation::try_from(since.as_millis()).unwrap_or(Generation::MAX);
-        let next = clock.max(last.map_or(0, |l| l.saturating_add(1)));
+        let next = clock.max(last.map_or(0, |l| l.saturating_add(GENERATION_STEP)));
         // A full disk must not keep the node out of its swarm.
         if let Err(error) = self.save(GENERATION, next.to_string().as_bytes()) {
             tracing::warn!(%error, "the next start has to rely on the clock");
         }
         Ok(next)
+    }
+
+    /// Makes the next generation higher than `known`, which is higher than the last.
+    pub fn skip_generations(&self, known: Generation) -> Result<(), PersistError> {
+        self.save(GENERATION, known.to_string().as_bytes())
     }
 
     /// The last assignments, if readable. A damaged file counts as missing, since the managers send them again.
@@ -157,13 +166,26 @@ impl WorkerDir {
     /// Prepares the next start for managers whose state may be from a backup. The known managers are forgotten, so that only
     /// the given ones are tried. So are ended tasks: the backup may have them as running, and their end must be reported again.
     pub fn forget_managers(&self) -> Result<(), PersistError> {
-        if let Some(mut assigned) = self.assigned()? {
-            assigned.tasks.retain(|_, task| !task.status.state.is_terminal());
-            self.save_assigned(&assigned)?;
-            self.sync_assigned()?;
-        }
+        self.edit_assigned(|assigned| assigned.tasks.retain(|_, task| !task.status.state.is_terminal()))?;
         let Some(session) = self.session()? else { return Ok(()) };
         self.save_session(&pb::SessionMessage { managers: Vec::new(), ..session })
+    }
+
+    /// Makes the next start run no task before the managers have assigned it.
+    pub fn forget_tasks(&self) -> Result<(), PersistError> {
+        self.edit_assigned(|assigned| assigned.tasks.clear())
+    }
+
+    /// Makes the next start take assignments of any epoch.
+    pub fn forget_epoch(&self) -> Result<(), PersistError> {
+        self.edit_assigned(|assigned| (assigned.epoch, assigned.generation) = (0, 0))
+    }
+
+    fn edit_assigned(&self, edit: impl FnOnce(&mut Assigned)) -> Result<(), PersistError> {
+        let Some(mut assigned) = self.assigned()? else { return Ok(()) };
+        edit(&mut assigned);
+        self.save_assigned(&assigned)?;
+        self.sync_assigned()
     }
 
     fn save(&self, name: &str, bytes: &[u8]) -> Result<(), PersistError> {
@@ -312,7 +334,9 @@ mod tests {
         let first = dir.next_generation().unwrap();
         let future = first + 1_000_000_000;
         fs::write(root.path().join("worker/generation"), future.to_string()).unwrap();
-        assert_eq!(dir.next_generation().unwrap(), future + 1);
-        assert_eq!(dir.next_generation().unwrap(), future + 2);
+        assert_eq!(dir.next_generation().unwrap(), future + GENERATION_STEP);
+        assert_eq!(dir.next_generation().unwrap(), future + 2 * GENERATION_STEP);
+        dir.skip_generations(2 * future).unwrap();
+        assert!(dir.next_generation().unwrap() > 2 * future);
     }
 }

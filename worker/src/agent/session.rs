@@ -21,8 +21,10 @@ use node::{
 use prost::Message;
 use proto::{
     convert::Malformed,
-    error::{ApiError, Kind},
-    model::{ConditionCode, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, members_digest},
+    error::{ApiError, Kind, Reason},
+    model::{
+        ConditionCode, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, members_digest,
+    },
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use rand::{Rng, seq::IndexedRandom};
@@ -41,6 +43,7 @@ use super::{
     leave_notice, logs,
     persist::{self, WorkerDir},
     progress::{Lag, Progress},
+    tenure::Tenure,
     timeouts::{BACKOFF, CALL, PATIENT_CALL, RequestTimeouts, early_beat},
     tunnels::{self, InboundTunnel},
 };
@@ -115,6 +118,7 @@ pub(super) struct Sessions {
     pub(super) tunnels: Option<mpsc::Sender<InboundTunnel>>,
     pub(super) images: Option<Images>,
     pub(super) image_link: Arc<ImageLink>,
+    pub(super) tenure: Tenure,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -126,6 +130,8 @@ struct Attempts {
     last: Option<SocketAddr>,
     /// Since when there has been no session.
     since: Option<tokio::time::Instant>,
+    /// Tells this agent from one on another machine with the same certificate.
+    instance: u64,
 }
 
 /// Delays between attempts.
@@ -143,8 +149,13 @@ impl Backoff {
 impl Sessions {
     /// Runs sessions for ever.
     pub(super) async fn run(self) -> Infallible {
-        let mut attempts =
-            Attempts { backoff: Backoff(BACKOFF.0), failed: BTreeSet::new(), last: None, since: None };
+        let mut attempts = Attempts {
+            backoff: Backoff(BACKOFF.0),
+            failed: BTreeSet::new(),
+            last: None,
+            since: None,
+            instance: rand::random_range(1..=u64::MAX),
+        };
         loop {
             let manager = self.pick(&mut attempts);
             let Err(error) = match manager {
@@ -158,8 +169,19 @@ impl Sessions {
                 // No manager has failed: start the next session at once.
                 continue;
             }
-            if matches!(&error, SessionError::Call(refusal) if refusal.kind == Kind::Removed) {
-                self.end_tasks();
+            let refusal = match &error {
+                SessionError::Call(refusal) => Some(refusal),
+                _ => None,
+            };
+            if let Some(refusal) = refusal.filter(|refusal| refusal.kind == Kind::Removed) {
+                self.end_tasks(refusal);
+            }
+            if let Some(refusal) = refusal.filter(|refusal| refusal.is(Reason::Cloned)) {
+                self.end_tasks(refusal);
+                self.status
+                    .send_modify(|status| (status.manager, status.refusal) = (None, Some(refusal.clone())));
+                // Another attempt would succeed whenever the other machine restarts its daemon.
+                return pending().await;
             }
             if matches!(error, SessionError::Timeout(_)) {
                 self.pace.timed_out();
@@ -178,14 +200,11 @@ impl Sessions {
         }
     }
 
-    /// Ends this node's tasks, because the managers have removed the node and run them elsewhere, under the same addresses.
-    fn end_tasks(&self) {
+    /// Ends this node's tasks, because the managers refuse it and run them elsewhere, under the same addresses.
+    fn end_tasks(&self, refusal: &ApiError) {
         let assigned = self.assigned.borrow().clone();
         if !assigned.tasks.is_empty() {
-            tracing::warn!(
-                tasks = assigned.tasks.len(),
-                "this node was removed from the swarm: stopping its tasks"
-            );
+            tracing::warn!(tasks = assigned.tasks.len(), "{}: stopping the tasks here", refusal.message);
             let (tasks, secrets, configs) = Default::default();
             let without = Assigned { tasks, secrets, configs, ..Assigned::clone(&assigned) };
             self.store(&without);
@@ -234,7 +253,13 @@ impl Sessions {
         let previous = self.session.borrow().as_ref().map(|s| s.session_id.clone()).unwrap_or_default();
         let mut description = self.description.clone();
         let described = (&*description.borrow_and_update()).into();
-        let request = pb::SessionRequest { description: Some(described), previous_session: previous };
+        let node = self.identity.current().node_id().clone();
+        let request = pb::SessionRequest {
+            description: Some(described),
+            previous_session: previous,
+            instance: attempts.instance,
+            tenure: Millis::from(self.tenure.of(&node).unwrap_or_default()).0,
+        };
         let (limit, began) = (self.pace.registration(), tokio::time::Instant::now());
         let mut stream = within(limit, "the registration", client.session(request)).await?.into_inner();
         let first = within(limit, "the registration", stream.message()).await?;
@@ -249,6 +274,7 @@ impl Sessions {
         attempts.backoff.0 = BACKOFF.0;
         attempts.failed.clear();
         attempts.since = None;
+        self.tenure.extend(&node);
         let news = async {
             while let Some(message) = stream.message().await? {
                 self.learn(message)?;
@@ -396,8 +422,11 @@ impl Sessions {
         session: &str,
         mut progress: watch::Receiver<Progress>,
     ) -> Result<Infallible, SessionError> {
-        let mut told = None;
+        let (mut told, mut messages) = (None, self.session.subscribe());
+        let challenge_in =
+            |message: &Option<Arc<pb::SessionMessage>>| message.as_ref().map_or(0, |m| m.challenge);
         loop {
+            let challenge = challenge_in(&messages.borrow());
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
             let Progress { applied, lag, faults, disk, diagnosed, silent_peers, is_probing, volumes } =
                 progress.borrow_and_update().clone();
@@ -416,6 +445,7 @@ impl Sessions {
                 faults: faults.map(|(kind, message)| pb::Fault { kind: kind.into(), message }).collect(),
                 silent_peers: silent_peers.iter().map(ToString::to_string).collect(),
                 volumes: volumes.clone().filter(|_| volumes != told).map(Into::into),
+                challenge,
             };
             told = volumes;
             let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
@@ -431,7 +461,10 @@ impl Sessions {
                     pending().await
                 }
             };
-            let _ = timeout(period, news).await;
+            tokio::select! {
+                _ = timeout(period, news) => {}
+                _ = messages.wait_for(|message| challenge_in(message) != challenge).map(drop) => {}
+            }
         }
     }
 

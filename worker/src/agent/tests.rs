@@ -114,6 +114,10 @@ impl Dispatcher for FakeManager {
         Err(Status::unimplemented("nobody asks this one"))
     }
 
+    async fn claim(&self, _: Request<pb::ClaimRequest>) -> Result<Response<pb::ClaimReply>, Status> {
+        Err(Status::unimplemented("the daemon asks this one, before there is an agent"))
+    }
+
     async fn attach(&self, request: Request<pb::AttachRequest>) -> Result<Response<pb::AttachReply>, Status> {
         let asked = {
             let mut heard = self.0.lock().unwrap();

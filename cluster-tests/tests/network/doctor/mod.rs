@@ -2,6 +2,7 @@
 
 mod hosts;
 mod membership;
+mod nat;
 mod paths;
 mod services;
 

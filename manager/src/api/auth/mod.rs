@@ -81,6 +81,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Dispatcher/ListEndpoints", Node),
         ("Dispatcher/Attach", Node),
         ("Dispatcher/Leave", Node),
+        ("Dispatcher/Claim", Node),
         ("LogBroker/Listen", Node),
         ("LogBroker/Publish", Node),
         ("Tunnels/Open", Manager),

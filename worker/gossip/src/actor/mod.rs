@@ -1,7 +1,9 @@
 //! The task that owns the gossip state. Inputs are commands, datagrams and background gossip; outputs are views and messages.
 //!
 //! `own`: what this node publishes. `peers`: what it hears of others. `rounds`: what it does by the clock.
+//! `bindings`: how others see it.
 
+mod bindings;
 mod own;
 mod peers;
 mod rounds;
@@ -23,7 +25,7 @@ use tokio::{
 
 use self::rounds::Rounds;
 use super::{
-    GossipConfig, KeyRing, ListedEndpoint, RESTART, Roster,
+    GossipConfig, KeyRing, ListedEndpoint, Mapping, RESTART, Roster,
     background::Background,
     inbox::Inbox,
     liveness::{Limits, Liveness},
@@ -60,6 +62,7 @@ pub(super) enum Command {
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
     TellProber(NodeId, serde_json::Value),
     Prober(mpsc::Sender<(NodeId, serde_json::Value)>),
+    Binding(SocketAddr, mpsc::Sender<Mapping>),
     Summon(Vec<SocketAddr>, Vec<u8>),
     LeaveCluster(oneshot::Sender<()>),
     Shutdown,
@@ -88,6 +91,9 @@ pub(super) struct Actor {
     next_view: Instant,
     started: Instant,
     prober: Option<mpsc::Sender<(NodeId, serde_json::Value)>>,
+    /// Who waits for the answers to each [`Message::Binding`].
+    bindings: BTreeMap<u32, mpsc::Sender<Mapping>>,
+    pub(super) outranked_by: watch::Sender<Option<Generation>>,
 }
 
 impl Actor {
@@ -129,6 +135,8 @@ impl Actor {
             rounds: Rounds::default(),
             seq: first_seq(config.generation),
             prober: None,
+            bindings: BTreeMap::new(),
+            outranked_by: watch::Sender::new(None),
             settling: BTreeMap::new(),
             wanted: BTreeSet::new(),
             view: watch::Sender::new(Arc::new(peers.view())),
@@ -253,6 +261,7 @@ impl Actor {
             Command::ManagerListed(network, endpoints) => self.peers.listed(&network, endpoints),
             Command::TellProber(node, body) => self.tell(&node, &Message::Probe { body }).await,
             Command::Prober(inbox) => self.prober = Some(inbox),
+            Command::Binding(peer, answers) => self.request_binding(peer, answers).await,
             Command::Summon(nodes, summons) => {
                 for node in nodes {
                     self.mux.summon(node, &summons).await;

@@ -10,11 +10,12 @@ use proto::model::NodeId;
 
 use super::Actor;
 use crate::{
-    Roster,
+    Mapping, Roster,
     background::Rumour,
     inbox::Receipt,
     notice::{Message, Notice, NoticeId, PROBES, UNNUMBERED},
-    record::{Generation, NodeFact},
+    record::{GENERATION_LIMIT, Generation, NodeFact},
+    sealed::OUTDATED,
     transport::DirectMessage,
 };
 
@@ -23,6 +24,9 @@ impl Actor {
         let DirectMessage { from, node, generation, message } = direct;
         if self.peers.is_removed(&node) {
             return;
+        }
+        if message == OUTDATED {
+            return self.send(from, &Message::Outranked { generation }).await;
         }
         let Ok(message) = serde_json::from_slice::<Message>(&message) else {
             tracing::debug!(%node, "direct message of an unknown kind");
@@ -58,6 +62,17 @@ impl Actor {
                 if self.peers.fact_of(&node).is_none_or(|fact| fact.generation < generation) {
                     self.greet(from).await;
                 }
+            }
+            Message::Outranked { generation: later }
+                if later > self.config.generation && later < GENERATION_LIMIT =>
+            {
+                self.outranked_by.send_modify(|known| *known = Some(later).max(*known));
+            }
+            // It answers a datagram from before this start.
+            Message::Outranked { .. } => {}
+            Message::Binding { id } => self.answer_binding(&node, from, id).await,
+            Message::Mapped { id, source, reply } => {
+                self.note_mapping(id, Mapping { source, is_reachable: !reply })
             }
             Message::Suspects { nodes } => {
                 nodes.iter().for_each(|node| self.liveness.suspected(node, Instant::now()))

@@ -534,7 +534,9 @@ impl Engine {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        if tokio::time::timeout(limit, ended).await.is_err() {
+        if work.supervisor.is_empty() {
+            self.stop_unsupervised().await;
+        } else if tokio::time::timeout(limit, ended).await.is_err() {
             tracing::warn!("tasks did not end within {} s; killing them", limit.as_secs());
         }
         // First, or a task that was about to get its container would still get it.
@@ -593,7 +595,12 @@ impl Engine {
         if tokio::time::timeout(limit, work.supervisor.join_next()).await.is_err() {
             tracing::warn!("tasks did not end within {} s", limit.as_secs());
         }
-        // Those without a supervisor: the node is locked, or has not heard from the managers since it lost its assignments.
+        self.stop_unsupervised().await;
+    }
+
+    /// Stops the tasks that have no supervisor: the node is locked or refused, or has not heard from the managers since it lost
+    /// its assignments.
+    async fn stop_unsupervised(&self) {
         let runtime = &self.0.runtime;
         let stop = async |record: ContainerRecord| {
             let stopped =

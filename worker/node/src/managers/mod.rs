@@ -30,6 +30,8 @@ pub struct AgentStatus {
     pub error: String,
     /// Since when there is none.
     pub lost_at: Option<tokio::time::Instant>,
+    /// Another machine runs as this node, so the agent has given up.
+    pub refusal: Option<proto::error::ApiError>,
 }
 
 /// Selects log lines.
