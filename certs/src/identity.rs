@@ -76,6 +76,11 @@ impl Peer {
     pub fn is_expired(&self, now: SystemTime) -> bool {
         now > self.not_after
     }
+
+    /// Whether it has neither expired, nor is dated in the future.
+    pub fn is_valid_at(&self, now: SystemTime) -> bool {
+        (self.not_before..=self.not_after).contains(&now)
+    }
 }
 
 /// The value of a name's only attribute of a kind. If there are two, parsers could disagree about who this is.

@@ -14,7 +14,7 @@
 //! * [`tls`]: TLS 1.3 without resumption, so that every connection authenticates anew.
 //! * [`transport`]: gRPC (tonic) over those connections. [`join`]: the requests of joining and renewing nodes.
 //! * [`renewal`]: when to renew. [`possession`]: who may. [`rotation`]: replacing the root, with a cross-signed one in
-//!   between. [`Summons`]: a restored manager's word of where it is.
+//!   between. [`Summons`]: a restored manager's word of where it is. [`clock`]: dates that outlast a wrong clock.
 //! * [`disk`]: the files, replaced atomically. [`lock`]: autolock, which encrypts secrets on disk with a key that the user
 //!   keeps.
 //!
@@ -26,6 +26,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod base36;
+pub mod clock;
 pub mod disk;
 mod error;
 mod external;

@@ -10,8 +10,11 @@ pub const RETRY_MIN: Duration = Duration::from_secs(5);
 pub const RETRY_MAX: Duration = Duration::from_secs(3600);
 
 /// Time until the renewal: at a point between 50 % and 80 % of the certificate's life. `jitter` in 0..=1 chooses that point,
-/// so that nodes that joined together do not renew together. Zero if it has passed.
+/// so that nodes that joined together do not renew together. Zero if it has passed, or if the certificate is dated in the future.
 pub fn wait(certificate: &Peer, now: SystemTime, jitter: f64) -> Duration {
+    if !certificate.is_valid_at(now) {
+        return Duration::ZERO;
+    }
     // Counted from the issue, not from the backdated start: a certificate for one hour would otherwise be half expired when
     // new.
     let issued = certificate.not_before + BACKDATE;
@@ -57,6 +60,13 @@ mod tests {
             prop_assert!(later <= fresh);
             prop_assert!(passed < 0.81 || later.is_zero());
         }
+    }
+
+    #[test]
+    fn certificate_of_the_future_is_due_at_once() {
+        let (peer, issued) = certificate(RETRY_MAX * 24);
+        assert!(!wait(&peer, issued - BACKDATE, 0.0).is_zero());
+        assert!(wait(&peer, issued - BACKDATE * 2, 0.0).is_zero());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::CertError;
+use crate::{CertError, clock};
 
 /// Lifetime of a root certificate (swarmkit `ca.RootCAExpiration`: 20 years of 365 days).
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
@@ -142,11 +142,16 @@ pub struct RootCa {
 }
 
 impl RootCa {
-    /// A new ECDSA P-256 root, valid for [`ROOT_VALIDITY`] from `now`.
+    /// A new ECDSA P-256 root, valid for [`ROOT_VALIDITY`] from `now`, and also by the right time if `now` is wrong.
     pub fn create(now: SystemTime) -> Result<Self, CertError> {
+        Self::create_until(now, now + clock::validity(ROOT_VALIDITY, now))
+    }
+
+    /// The same with another end.
+    pub fn create_until(now: SystemTime, not_after: SystemTime) -> Result<Self, CertError> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
-        set_validity(&mut params, now, now + ROOT_VALIDITY);
+        set_validity(&mut params, now.min(clock::floor()), not_after);
         params.distinguished_name = rcgen::DistinguishedName::new();
         // PrintableString, as Go encodes it: a CFSSL server that cross-signs this root encodes the name anew, and issuers
         // are matched byte by byte.
@@ -239,6 +244,18 @@ mod tests {
         assert_eq!(read.digest(), root.digest());
         let years = read.not_after().duration_since(SystemTime::now()).unwrap().as_secs() / (365 * 24 * 3600);
         assert!((19..=20).contains(&years), "{years}");
+    }
+
+    #[test]
+    fn root_made_by_a_wrong_clock_is_valid_by_the_right_one() {
+        for wrong in [UNIX_EPOCH, SystemTime::now() + ROOT_VALIDITY] {
+            let root = RootCa::create(wrong).unwrap();
+            let cross = RootCa::create(wrong).unwrap().certify(root.certificate(), wrong).unwrap();
+            for pem in [root.cert_pem(), &cross] {
+                let der = certificates(pem, "certificate").unwrap().remove(0);
+                assert!(X509Certificate::from_der(&der).unwrap().1.validity().is_valid(), "{wrong:?}");
+            }
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use x509_parser::{
 };
 
 use crate::{
-    CertError, Identity, RootCa, RootCertificate, Subject,
+    CertError, Identity, RootCa, RootCertificate, Subject, clock,
     issue::{DEFAULT_VALIDITY, new_csr},
     root::set_validity,
 };
@@ -31,7 +31,8 @@ impl RootCa {
     pub fn certify(&self, next: &RootCertificate, now: SystemTime) -> Result<String, CertError> {
         let key = SubjectPublicKeyInfo::from_der(next.public_key())?;
         let mut params = authority(next)?;
-        set_validity(&mut params, now, next.not_after().min(self.not_after()));
+        // A node that was away has no other way to the new root, so this must not begin in the future.
+        set_validity(&mut params, now.min(clock::floor()), next.not_after().min(self.not_after()));
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(&key, &self.issuer)?.pem())
     }

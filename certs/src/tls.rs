@@ -42,7 +42,7 @@ pub(crate) fn root_store(root_pem: &str) -> Result<Arc<RootCertStore>, CertError
 }
 
 /// For accepting connections. A client may have no certificate (a joining node) or one of this cluster that expired less
-/// than [`RENEWAL_GRACE`] ago. What each may do is decided for each call, by [`crate::ConnInfo`].
+/// than [`RENEWAL_GRACE`] ago or is not valid yet. What each may do is decided for each call, by [`crate::ConnInfo`].
 pub(crate) fn server_config(
     roots: Arc<RootCertStore>,
     pair: Arc<CertifiedKey>,
@@ -133,7 +133,7 @@ fn finished(mut config: ClientConfig) -> ClientConfig {
     config
 }
 
-/// WebPKI, but accepts certificates that expired within [`RENEWAL_GRACE`].
+/// WebPKI, but accepts certificates that expired within [`RENEWAL_GRACE`], and those of a CA whose clock was ahead.
 #[derive(Debug)]
 struct MemberVerifier {
     inner: Arc<dyn ClientCertVerifier>,
@@ -164,6 +164,9 @@ impl ClientCertVerifier for MemberVerifier {
             {
                 // Everything else about it is checked as of its last valid second.
                 self.inner.verify_client_cert(end_entity, intermediates, not_after)
+            }
+            Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+                self.inner.verify_client_cert(end_entity, intermediates, not_before)
             }
             verdict => verdict,
         }

@@ -92,7 +92,8 @@ impl Bootstrap {
         let subject =
             Subject { node_id: node_id.clone(), role: Role::Manager, cluster_id: cluster_id.clone() };
         let (key_pem, csr_pem) = new_csr()?;
-        let cert_pem = root.issue(&csr_pem, &subject, Duration::from(options.spec.cert_expiry), now)?;
+        let life = certs::clock::validity(Duration::from(options.spec.cert_expiry), now);
+        let cert_pem = root.issue(&csr_pem, &subject, life, now)?;
         let identity = Identity::new(root.cert_pem(), &cert_pem, &key_pem)?;
         // Created at once, so that the first node can start gossip with its first session.
         let (network_keys, key_clock) =

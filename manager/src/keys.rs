@@ -81,7 +81,8 @@ impl KeyManager {
             return plan;
         }
         let since = match self.seen {
-            Some((clock, since)) if clock == cluster.key_clock => since,
+            // A clock that was ahead must not put the rotation off for as long.
+            Some((clock, since)) if clock == cluster.key_clock => since.min(now),
             _ => now,
         };
         self.seen = Some((cluster.key_clock, since));
@@ -162,6 +163,18 @@ mod tests {
         assert_eq!(rotation.len(), 1);
         assert!(fixture::apply(&mut state, rotation, at(11)).iter().all(Result::is_ok));
         assert_eq!(manager.plan(&state, at(12), &mut fill).next_at, Some(at(22)));
+    }
+
+    #[test]
+    fn rotation_is_due_a_period_after_the_clock_was_set_back() {
+        let mut state = fixture::state();
+        let (mut manager, mut fill) = (KeyManager::new(Millis::secs(10)), counter());
+        let at = |seconds: u64| Timestamp(0).after(Millis::secs(seconds));
+        let first = manager.plan(&state, at(9000), &mut fill);
+        fixture::apply(&mut state, first.commands, at(9000));
+        assert_eq!(manager.plan(&state, at(9000), &mut fill).next_at, Some(at(9010)));
+        assert_eq!(manager.plan(&state, at(1), &mut fill).next_at, Some(at(11)));
+        assert_eq!(manager.plan(&state, at(11), &mut fill).commands.len(), 1);
     }
 
     #[test]

@@ -88,7 +88,9 @@ impl LevelRaiser {
             self.possible_since = None;
             return plan;
         };
-        let due = self.possible_since.get_or_insert(now).after(WAIT);
+        // A clock that was ahead must not put it off for as long.
+        let since = self.possible_since.map_or(now, |since| since.min(now));
+        let due = self.possible_since.insert(since).after(WAIT);
         if now < due {
             plan.wake(due);
         } else {

@@ -76,7 +76,7 @@ pub enum Refusal {
     #[error("its certificate has expired")]
     Expired,
     /// Not valid yet.
-    #[error("its certificate is not valid yet: the clock of this machine is behind")]
+    #[error("its certificate is not valid yet: the clock of this machine is behind, or its clock is ahead")]
     NotYetValid,
     /// Of another role than expected.
     #[error("it is not a {wanted}")]
@@ -186,7 +186,7 @@ impl From<&ConnectError> for ApiError {
                 // These can resolve themselves: addresses change hands, clocks and certificates get corrected.
                 Refusal::OtherNode { .. } | Refusal::Expired => ApiError::unavailable(message),
                 Refusal::NotYetValid => ApiError::unavailable(message).help(
-                    "set this machine's clock: certificates are valid from one hour before they were issued",
+                    "compare the clocks of both machines: certificates are valid from one hour before they were issued",
                 ),
                 Refusal::OtherCluster | Refusal::NotAMember(_) => ApiError::denied(message),
             },

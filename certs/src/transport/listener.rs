@@ -54,7 +54,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct ConnInfo {
     /// The member, if it has a valid certificate of this cluster. None: a joining node, or see `expired_peer`.
     pub peer: Option<Peer>,
-    /// A member whose certificate expired less than [`crate::tls::RENEWAL_GRACE`] ago. It may only request a new one.
+    /// A member whose certificate expired less than [`crate::tls::RENEWAL_GRACE`] ago, or is not valid yet. It may only
+    /// request a new one.
     pub expired_peer: Option<Peer>,
     /// The peer's address.
     pub remote: SocketAddr,
@@ -87,7 +88,7 @@ impl Eq for CloseHandle {}
 impl ConnInfo {
     fn new(presented: Option<Peer>, remote: SocketAddr, now: SystemTime) -> Self {
         let (expired_peer, peer) = match presented {
-            Some(peer) if peer.is_expired(now) => (Some(peer), None),
+            Some(peer) if !peer.is_valid_at(now) => (Some(peer), None),
             presented => (None, presented),
         };
         // A dual-stack socket reports IPv4 clients as ::ffff:a.b.c.d; everywhere else they are plain IPv4 addresses.

@@ -121,6 +121,15 @@ async fn an_expired_certificate_only_asks_for_renewal() {
 }
 
 #[tokio::test]
+async fn certificate_of_the_future_only_asks_for_renewal() {
+    let cluster = Cluster::new();
+    let server = serve(&cluster).await;
+    let early =
+        cluster.member_at(&cluster.subject(Role::Worker), DEFAULT_VALIDITY, SystemTime::now() + YEAR * 5);
+    assert_eq!(dial(&server, early).await.unwrap(), "expired worker from 127.0.0.1");
+}
+
+#[tokio::test]
 async fn an_expired_server_is_not_trusted() {
     let cluster = Cluster::new();
     let manager = cluster.expired(Role::Manager, Duration::from_secs(60));

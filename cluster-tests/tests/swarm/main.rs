@@ -5,6 +5,7 @@
 mod any_node;
 mod backup;
 mod clocks;
+mod clones;
 mod external_ca;
 mod identity;
 mod interrupted;
@@ -15,3 +16,4 @@ mod membership;
 mod nodes;
 mod read_only;
 mod terms;
+mod wrong_clocks;

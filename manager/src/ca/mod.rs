@@ -11,7 +11,7 @@ use std::{
 };
 
 use certs::{
-    Identity, RootCa, RootCertificate, SharedIdentity, SigningRequest, Subject,
+    Identity, RootCa, RootCertificate, SharedIdentity, SigningRequest, Subject, clock,
     issue::{StateVersion, same_key_csr},
     possession,
     token::admitted_role,
@@ -218,7 +218,7 @@ pub fn has_key(state: &State) -> bool {
     state.cluster.as_ref().is_some_and(|cluster| !issuing(&cluster.root_ca).1.is_empty())
 }
 
-/// Renews a manager's own certificate with the cluster's key in its copy of the state, once the old one has expired. Other
+/// Renews a manager's own certificate with the cluster's key in its copy of the state, once the old one is not valid. Other
 /// managers would refuse the connection, and if all have expired nobody else could sign. Without the key, an external CA may
 /// do it.
 ///
@@ -289,7 +289,8 @@ pub(crate) fn issue(
     if key_pem.is_empty() {
         return Err(rotation::nobody_signs());
     }
-    let (life, now) = (Duration::from(cluster.spec.cert_expiry), SystemTime::now());
+    let now = SystemTime::now();
+    let life = clock::validity(Duration::from(cluster.spec.cert_expiry), now);
     let leaf = RootCa::from_pem(cert_pem, key_pem)?.issue_as_of(csr_pem, subject, version, life, now)?;
     Ok(chained(leaf, &cluster.root_ca))
 }

@@ -284,8 +284,7 @@ mod tests {
         assert!(refused(&current.cert_pem, "").contains("same key as the current one"));
         assert!(refused(&current.cert_pem, &current.key_pem).contains("same key as the current one"));
         assert!(refused("nonsense", &current.key_pem).contains("cannot be used"));
-        let other =
-            RootCa::create(SystemTime::now() - certs::root::ROOT_VALIDITY + MIN_ROOT_LIFE / 2).unwrap();
+        let other = RootCa::create_until(SystemTime::now(), SystemTime::now() + MIN_ROOT_LIFE / 2).unwrap();
         assert!(refused(other.cert_pem(), other.key_pem()).contains("a year"));
     }
 

@@ -156,7 +156,7 @@ fn may_restart(task: &Task, slot: &Slot<'_>, service: &Service) -> bool {
         slot.tasks.iter().filter(same_spec).copied().filter(|t| age(t) <= age(task)).collect();
     // Relative to the task's end, so that the answer does not change over time.
     let in_window =
-        |t: &Task| policy.window.0 == 0 || t.meta.created_at.after(policy.window) >= task.ended_at;
+        |t: &Task| policy.window.0 == 0 || t.meta.created_at.distance(task.ended_at) <= policy.window;
     // A task whose predecessor had lost its node was not restarted, but moved.
     let is_restart = |pair: &&[&Task]| has_ended(pair[1]) && in_window(pair[0]);
     let restarts = until_now.windows(2).filter(is_restart).count();

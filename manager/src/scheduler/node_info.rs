@@ -60,7 +60,7 @@ impl NodeInfo {
                 info.add(task, successions.fate(task));
             }
             let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-            if failed && task.ended_at.after(FAILURE_WINDOW) > now {
+            if failed && task.ended_at.distance(now) < FAILURE_WINDOW {
                 *info.failures.entry((task.service_id.clone(), task.spec_version)).or_default() += 1;
             }
         }

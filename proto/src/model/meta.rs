@@ -33,6 +33,11 @@ impl Timestamp {
     pub fn after(self, span: Millis) -> Self {
         Self(self.0.saturating_add(span.0))
     }
+
+    /// How far it is from `other`, in either direction: what a wrong clock has dated in the future is not recent.
+    pub fn distance(self, other: Self) -> Millis {
+        Millis(self.0.abs_diff(other.0))
+    }
 }
 
 /// A duration in milliseconds.

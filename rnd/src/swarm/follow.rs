@@ -9,7 +9,7 @@ use certs::{Summons, issue::StateVersion};
 use network::assigned::Assigned;
 use proto::{
     error::ApiError,
-    model::{Node, NodeState, Role},
+    model::{Node, NodeState, Role, Timestamp},
 };
 use worker::agent::WorkerDir;
 
@@ -25,6 +25,8 @@ use crate::config::GOSSIP_PORT;
 const ORPHANED: Duration = Duration::from_secs(8);
 /// How long `swarm follow` waits for the first assignments.
 const FIRST_SESSION: Duration = Duration::from_secs(20);
+/// Epochs are seconds by a manager's clock. One that is further ahead than this was begun by a wrong clock.
+const EPOCH_TOLERANCE: u64 = 60;
 
 impl Swarm {
     /// `swarm follow`: points this node to a manager of its swarm. Its tasks keep running.
@@ -49,7 +51,7 @@ impl Swarm {
     pub(super) async fn heed_summons(&self) {
         let known = self.context.engine.assigned().epoch;
         let summons = self.with_member(Member::summons).await.flatten();
-        let Some(Summons { epoch, manager }) = summons.filter(|summons| summons.epoch > known) else {
+        let Some(Summons { epoch, manager }) = summons.filter(|summons| follows(summons.epoch, known)) else {
             return;
         };
         if let Err(error) = self.turn_to(manager, epoch).await {
@@ -74,7 +76,8 @@ impl Swarm {
         // role there, and replaces a certificate that has expired meanwhile.
         let renewed = role::ask(manager, &identity).await?;
         let (offered, known) = (renewed.peer().version, self.context.engine.assigned().epoch);
-        if offered != StateVersion::default() && offered.epoch < known {
+        let is_lower = offered != StateVersion::default() && offered.epoch < known;
+        if is_lower && !follows(offered.epoch, known) {
             return Err(ApiError::precondition(format!(
                 "manager {manager} is in epoch {}, and this node has followed one in epoch {known}",
                 offered.epoch
@@ -99,9 +102,10 @@ impl Swarm {
                 context.certificates().with_unlock(lock.clone().filter(|_| renewed.role() == Role::Manager));
             let saved = concurrency::blocking(|| {
                 context.save_membership(&membership)?;
-                let forgotten =
-                    WorkerDir::open(&context.paths.data_root).and_then(|dir| dir.forget_managers());
-                forgotten.map_err(|e| ApiError::internal(e.to_string()))?;
+                context.change_worker_dir(WorkerDir::forget_managers)?;
+                if is_lower {
+                    context.change_worker_dir(WorkerDir::forget_epoch)?;
+                }
                 Ok(files.save(&renewed)?)
             });
             (stored_state(&context, lock).await, saved)
@@ -132,8 +136,15 @@ impl Member {
         let received = self.worker.gossip().take_summons()?;
         self.worker.status().lost_at.filter(|lost| lost.elapsed() >= ORPHANED)?;
         let summons = Summons::verified(&received, &self.identity.current(), SystemTime::now())?;
-        (summons.epoch > self.membership.followed_epoch).then_some(summons)
+        follows(summons.epoch, self.membership.followed_epoch).then_some(summons)
     }
+}
+
+/// Whether epoch `offered` has begun after `known`. A restore from an earlier backup knows nothing of an epoch in the future, and
+/// could not overtake it until that time has come.
+fn follows(offered: u64, known: u64) -> bool {
+    let limit = Timestamp::now().0 / 1000 + EPOCH_TOLERANCE;
+    offered > known || (1..=limit).contains(&offered) && known > limit
 }
 
 fn gossip_addr(node: &Node) -> Option<SocketAddr> {

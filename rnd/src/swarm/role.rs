@@ -30,8 +30,8 @@ const REMOVAL_GRACE: Duration = Duration::from_secs(8);
 
 /// During a root rotation, nodes spread their requests for new certificates over this time.
 const ROTATION_SPREAD: Duration = Duration::from_secs(3);
-/// Longest delay between attempts during a root rotation.
-const ROTATION_RETRY: Duration = Duration::from_secs(10);
+/// Longest delay between attempts while somebody waits: during a root rotation, or while the node has no session.
+const URGENT_RETRY: Duration = Duration::from_secs(10);
 
 /// Keeps certificate and local manager as the swarm's managers want them.
 pub struct RoleReconciler {
@@ -54,14 +54,12 @@ pub struct RoleReconciler {
 struct ReconcileState {
     /// The identity on disk.
     kept: Option<Arc<Identity>>,
-    /// The current certificate, and when it has to be renewed.
-    due: Option<(Arc<Identity>, SystemTime)>,
-    /// Whether the managers lacked this node's key when that time was chosen.
-    lacked_key: bool,
-    /// Number of consecutive failed renewals.
-    failures: u32,
-    /// No renewal before this time.
-    pause: Option<Instant>,
+    /// Chooses the point in a certificate's life at which it is renewed.
+    jitter: f64,
+    /// When to renew a certificate that is not old, but of the wrong root or key.
+    replace_at: Option<Instant>,
+    /// The last renewal that has failed or left a reason for another, and how many in a row have.
+    futile: Option<(Instant, u32)>,
     /// No attempt to start the manager before this time.
     manager_pause: Option<Instant>,
     /// Since when Raft does not know this manager.
@@ -71,7 +69,7 @@ struct ReconcileState {
 impl RoleReconciler {
     /// Runs until `stop`, which takes effect between two steps.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut memory = ReconcileState::default();
+        let mut memory = ReconcileState { jitter: rand::random(), ..ReconcileState::default() };
         let mut identity = self.identity.subscribe();
         let mut tick = tokio::time::interval(PERIOD);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -225,72 +223,71 @@ impl RoleReconciler {
         true
     }
 
+    /// Decides anew in each pass, and pauses by the monotonic clock, so that nothing is left of a wall clock that was wrong.
     async fn update_certificate(&self, memory: &mut ReconcileState) {
-        let me = self.identity.current();
-        let now = SystemTime::now();
-        let lacks_key = self.managers_lack_key();
-        let due = match &memory.due {
-            Some((of, due)) if Arc::ptr_eq(of, &me) && memory.lacked_key == lacks_key => *due,
-            _ => {
-                let mut due = now + renewal::wait(me.peer(), now, rand::random());
-                memory.lacked_key = lacks_key;
-                if moves_on(&me) || lacks_key {
-                    // Spreads the requests of a large cluster.
-                    due = due.min(now + ROTATION_SPREAD.mul_f64(rand::random()));
-                }
-                (memory.due, memory.failures, memory.pause) = (Some((me.clone(), due)), 0, None);
-                due
-            }
-        };
+        let (me, jitter) = (self.identity.current(), memory.jitter);
+        let is_old = |me: &Identity| renewal::wait(me.peer(), SystemTime::now(), jitter).is_zero();
+        let is_misfit = moves_on(&me) || self.managers_lack_key();
+        // Spreads the requests of a large cluster.
+        let spread = || Instant::now() + ROTATION_SPREAD.mul_f64(jitter);
+        memory.replace_at = is_misfit.then(|| memory.replace_at.unwrap_or_else(spread));
         let other_role = self.node_from_managers().is_some_and(|node| match (me.role(), node.spec.role) {
             (Role::Worker, Role::Manager) => true,
             // The managers would not talk to a worker, so it has to leave Raft first.
             (Role::Manager, Role::Worker) => node.raft_id == 0,
             (Role::Worker, Role::Worker) | (Role::Manager, Role::Manager) => false,
         });
-        // A manager that can sign its own certificate needs nobody else.
-        let can_renew_alone = self.can_renew_alone(&me);
-        let paused = memory.pause.is_some_and(|until| Instant::now() < until) && !can_renew_alone;
-        if paused || (now < due && !other_role) {
+        let is_due = is_old(&me) || memory.replace_at.is_some_and(|at| at <= Instant::now());
+        if !is_due && !other_role {
+            memory.futile = None;
             return;
         }
-        match self.renew(&me).await {
-            Ok(renewed) if renewed.role() == me.role() && other_role && now < due => {
-                // Raft still lists it for a moment.
-                memory.pause = Some(Instant::now() + PERIOD / 2);
+        let pause = |attempts| match other_role {
+            true => PERIOD / 2,
+            false if is_misfit || self.status.borrow().manager.is_none() => {
+                renewal::retry(attempts).min(URGENT_RETRY)
             }
+            false => renewal::retry(attempts),
+        };
+        // A manager that can sign its own certificate needs nobody else.
+        if memory.futile.is_some_and(|(at, attempts)| at.elapsed() < pause(attempts))
+            && !self.can_renew_alone(&me)
+        {
+            return;
+        }
+        let is_done = match self.renew(&me).await {
+            // Raft still lists it for a moment.
+            Ok(renewed) if renewed.role() == me.role() && !is_due => false,
             Ok(renewed) => {
-                let role = renewed.role();
+                // If this clock and the leader's disagree, a new certificate is as old as the last.
+                let (role, is_done) = (renewed.role(), !is_old(&renewed));
                 self.identity.replace(renewed);
+                (memory.jitter, memory.replace_at) = (rand::random(), None);
                 tracing::info!(%role, "certificate renewed");
+                is_done
             }
             Err(error) => {
-                memory.failures += 1;
-                let pause = match other_role {
-                    true => RETRY,
-                    // During a root rotation somebody is waiting, so an unavailable external CA is tried again soon.
-                    false if moves_on(&me) => renewal::retry(memory.failures).min(ROTATION_RETRY),
-                    false => renewal::retry(memory.failures),
-                };
-                memory.pause = Some(Instant::now() + pause);
                 tracing::warn!(%error, "cannot renew the node's certificate; trying again");
+                false
             }
-        }
+        };
+        let attempts = memory.futile.map_or(0, |(_, attempts)| attempts).saturating_add(1);
+        memory.futile = (!is_done).then(|| (Instant::now(), attempts));
     }
 
     fn can_renew_alone(&self, me: &Identity) -> bool {
         self.state_for_own_renewal(me).is_some_and(|state| ca::has_key(&state))
     }
 
-    /// The state by which a manager with an expired certificate can renew it.
+    /// The state by which a manager can renew a certificate that has expired, or is dated in the future.
     fn state_for_own_renewal(&self, me: &Identity) -> Option<Arc<State>> {
-        let is_alone = me.role() == Role::Manager && me.peer().is_expired(SystemTime::now());
+        let is_alone = me.role() == Role::Manager && !me.peer().is_valid_at(SystemTime::now());
         is_alone.then(|| self.local_manager.store())?.map(|store| store.read())
     }
 
     async fn renew(&self, me: &Identity) -> Result<Identity, ApiError> {
         let mut last = ApiError::unavailable("no manager is known");
-        // Other managers refuse one with an expired certificate, and if all have expired there is nobody to ask. A manager
+        // Other managers refuse one with an invalid certificate, and if all have one there is nobody to ask. A manager
         // with the cluster's key signs its own; otherwise an external CA may help.
         if let Some(state) = self.state_for_own_renewal(me) {
             match ca::renew_own(&state, me).await {

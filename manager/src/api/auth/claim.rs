@@ -79,10 +79,10 @@ impl CertificateClaim {
     }
 }
 
-/// The certificate has expired.
+/// The certificate has expired, or is dated in the future.
 pub(super) fn outdated(peer: &Peer) -> ApiError {
     ApiError::denied(format!(
-        "the certificate of node {} has expired: it can only be used to renew it",
+        "the certificate of node {} has expired or is not valid yet: it can only be used to renew it",
         peer.node_id
     ))
     .help("the node renews it automatically; if it does not, compare the clocks of the machines")

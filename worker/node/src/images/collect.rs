@@ -41,7 +41,9 @@ impl Images {
         let used: BTreeSet<_> = keys.filter_map(|key| images.store.id_of(&key)).collect();
         let mut idle = blocking(|| images.store.idle());
         idle.retain(|image| {
-            !used.contains(&image.id) && image.used_at.elapsed().is_ok_and(|age| age > GRACE)
+            // What a wrong clock has dated far in the future was not just used.
+            let age = image.used_at.elapsed().unwrap_or_else(|ahead| ahead.duration());
+            !used.contains(&image.id) && age > GRACE
         });
         let names: Vec<_> = idle.iter().flat_map(|image| pairs(&image.id, &image.names)).collect();
         let demand = match scope {

@@ -11,7 +11,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt},
     sync::watch,
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 /// Maximum output kept of a check, in bytes (Docker's `maxOutputLen`).
@@ -56,10 +56,13 @@ impl Monitor {
         let (tx, finding) = watch::channel(HealthState::of(health));
         let mut report = HealthReport::new(health);
         runtime.note_health(&id, report.clone());
+        // The wall clock is read once. If it were set back later, the start period would last for as long.
+        let (before, watched) = (since(started_at), Instant::now());
+        let age = move || before + watched.elapsed();
         let task = tokio::spawn(async move {
             let mut tracker = Tracker::new(health);
             let mut pause = match known {
-                Some(_) => tracker.pause(&check, since(started_at)),
+                Some(_) => tracker.pause(&check, age()),
                 None => Duration::ZERO,
             };
             loop {
@@ -69,7 +72,7 @@ impl Monitor {
                     pause = check.interval;
                     continue;
                 }
-                let (began, start) = (since(started_at), nanos());
+                let (began, start) = (age(), nanos());
                 let outcome = probe(&*runtime, &id, &check).await;
                 let health = tracker.note(&check, outcome.exit_code == 0, began);
                 tracing::debug!(container = %id.short(), ?outcome, ?health, "health");
@@ -82,7 +85,7 @@ impl Monitor {
                     *old = HealthState { output, ..HealthState::of(health) };
                     news
                 });
-                pause = tracker.pause(&check, since(started_at));
+                pause = tracker.pause(&check, age());
             }
         });
         Self { finding, task }
