@@ -2,7 +2,7 @@
 
 use std::io;
 
-use certs::transport::{Conn, Incoming, Lane};
+use certs::transport::{Conn, Incoming, Lane, Progress};
 use futures::{Stream, StreamExt};
 use proto::model::Role;
 use tokio::sync::mpsc;
@@ -18,9 +18,10 @@ pub(crate) struct SplitConnections<O, L> {
 }
 
 /// Separates accepted connections. TLS handshakes run where `others` is polled, so neither strangers nor workers reach
-/// Raft's threads.
+/// Raft's threads. The lanes report to `progress`.
 pub(crate) fn sort(
     incoming: Incoming,
+    progress: Progress,
 ) -> SplitConnections<impl Stream<Item = io::Result<Conn>>, impl Stream<Item = io::Result<Conn>>> {
     let (to_pulse, pulse) = mpsc::channel(WAITING);
     let (to_entries, entries) = mpsc::channel(WAITING);
@@ -35,7 +36,10 @@ pub(crate) fn sort(
                             Lane::Entries => &to_entries,
                         };
                         // If it cannot be handed over it is closed, and the peer reconnects.
-                        let handed = conn.detach().map(|conn| to.try_send(conn).is_ok());
+                        let handed = conn
+                            .with_progress(progress.clone())
+                            .detach()
+                            .map(|conn| to.try_send(conn).is_ok());
                         if !matches!(handed, Ok(true)) {
                             tracing::debug!(?lane, "cannot move a connection to its raft thread");
                         }

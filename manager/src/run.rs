@@ -215,8 +215,8 @@ impl Manager {
         store_config.alone = matches!(start, Start::ForceNewCluster);
         let threads = Threads::start().map_err(ManagerError::Threads)?;
         store_config.threads = Some(threads.clone());
-        let peers =
-            environment.peers.unwrap_or_else(|| Arc::new(Peers::new(identity.clone(), threads.clone())));
+        let over_tls = || Peers::new(identity.clone(), threads.clone(), store_config.progress.clone());
+        let peers = environment.peers.unwrap_or_else(|| Arc::new(over_tls()));
         let store = Store::open_over(store_config, peers, hints).await?;
         let begun = match &start {
             Start::First(bootstrap) => store.initialise(bootstrap.commands()).await,
@@ -248,7 +248,7 @@ impl Manager {
         let gate = layer_fn(move |routes| {
             LeaderProxy::new(Exposure::Network, routes, gated.clone(), gate_identity.clone())
         });
-        let sorted = lanes::sort(listener.incoming_until(cut.clone()));
+        let sorted = lanes::sort(listener.incoming_until(cut.clone()), store.progress().clone());
         for (lane, connections) in sorted.lanes {
             let raft = Routes::new(RaftService::server(&store, &streams));
             let server = transport::server_builder()

@@ -13,7 +13,11 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::{ConnectError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Lane, Refusal, stack::Socket};
+use super::{
+    ConnectError, KEEPALIVE, Lane, PING_TIMEOUT, Progress, Refusal, TLS_BUFFER,
+    paced::{KeepAlive, Paced},
+    stack::Socket,
+};
 use crate::{CertError, Peer, SharedIdentity, issue::role_name, tls};
 
 /// A peer to connect to. The address is only a hint: the certificate found there must have the role, and name the node if
@@ -47,7 +51,7 @@ pub struct DialOptions {
     pub connect_timeout: Duration,
     /// Interval of HTTP/2 keep-alive pings, also when idle.
     pub keepalive_interval: Duration,
-    /// How long a ping may remain unanswered.
+    /// How long a ping may remain unanswered while no data moves either.
     pub keepalive_timeout: Duration,
     /// Timeout of each call; none by default, since streams are long.
     pub call_timeout: Option<Duration>,
@@ -57,8 +61,8 @@ impl Default for DialOptions {
     fn default() -> Self {
         Self {
             connect_timeout: Duration::from_secs(5),
-            keepalive_interval: KEEPALIVE_INTERVAL,
-            keepalive_timeout: KEEPALIVE_TIMEOUT,
+            keepalive_interval: KEEPALIVE.interval,
+            keepalive_timeout: KEEPALIVE.timeout,
             call_timeout: None,
         }
     }
@@ -81,24 +85,29 @@ pub struct Connector {
     credentials: Credentials,
     options: DialOptions,
     lane: Option<Lane>,
+    progress: Progress,
 }
 
 impl Connector {
+    fn new(credentials: Credentials) -> Self {
+        Self { credentials, options: DialOptions::default(), lane: None, progress: Progress::default() }
+    }
+
     /// Connects as a member, with the identity that is current at each (re)connection.
     pub fn member(identity: SharedIdentity) -> Self {
-        Self { credentials: Credentials::Member(identity), options: DialOptions::default(), lane: None }
+        Self::new(Credentials::Member(identity))
     }
 
     /// Connects without a certificate to servers whose certificate chains to this root.
     pub fn joiner(root_pem: &str) -> Result<Self, CertError> {
         let config = Arc::new(tls::joiner_client_config(root_pem)?);
-        Ok(Self { credentials: Credentials::Joiner(config), options: DialOptions::default(), lane: None })
+        Ok(Self::new(Credentials::Joiner(config)))
     }
 
     /// Connects to any server. Only for `GetRootCa`, whose answer is checked against the digest in the token.
     pub fn unverified() -> Result<Self, CertError> {
         let config = Arc::new(tls::unverified_client_config()?);
-        Ok(Self { credentials: Credentials::Unverified(config), options: DialOptions::default(), lane: None })
+        Ok(Self::new(Credentials::Unverified(config)))
     }
 
     /// This connector with other timeouts.
@@ -110,6 +119,12 @@ impl Connector {
     /// This connector for a [`Lane`].
     pub fn with_lane(mut self, lane: Lane) -> Self {
         self.lane = Some(lane);
+        self
+    }
+
+    /// This connector, with its connections reporting to `progress`.
+    pub fn with_progress(mut self, progress: Progress) -> Self {
+        self.progress = progress;
         self
     }
 
@@ -147,7 +162,7 @@ impl Connector {
         // `http`, since we do TLS ourselves. The host name only appears in the `:authority` header.
         let endpoint = Endpoint::from_static("http://swarm-manager")
             .http2_keep_alive_interval(options.keepalive_interval)
-            .keep_alive_timeout(options.keepalive_timeout)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
         match options.call_timeout {
             Some(limit) => endpoint.timeout(limit),
@@ -188,10 +203,13 @@ impl Connector {
         };
         let name = ServerName::try_from(role_name(target.role))
             .map_err(|e| ConnectError::Io { addr, source: io::Error::other(e) })?;
-        let tls = TlsConnector::from(config)
-            .connect(name, tcp)
+        let keep_alive =
+            KeepAlive { interval: self.options.keepalive_interval, timeout: self.options.keepalive_timeout };
+        let mut tls = TlsConnector::from(config)
+            .connect(name, Paced::new(tcp, keep_alive, self.progress.clone()))
             .await
             .map_err(|e| ConnectError::from_handshake(addr, target.role, e))?;
+        tls.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
         if !matches!(self.credentials, Credentials::Unverified(_)) {
             check_peer(target, cluster.as_ref(), &tls)?;
         }
@@ -213,12 +231,12 @@ const UNACKNOWLEDGED: Duration = Duration::from_secs(3);
 /// Small, so that later reads bypass the buffer.
 const FIRST_WORD: usize = 64;
 
-type Io = BufReader<TlsStream<Socket>>;
+type Io = BufReader<TlsStream<Paced>>;
 
 fn check_peer(
     target: &Target,
     cluster: Option<&ClusterId>,
-    tls: &TlsStream<Socket>,
+    tls: &TlsStream<Paced>,
 ) -> Result<(), ConnectError> {
     let addr = target.addr;
     let refused = |refusal| Err(ConnectError::Refused { addr, refusal });

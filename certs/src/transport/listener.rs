@@ -20,8 +20,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Server, server::Connected};
 
 use super::{
-    KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Lane,
+    KEEPALIVE, Lane, PING_TIMEOUT, Progress, TLS_BUFFER,
     admission::{ConnectionSlot, ConnectionSlots, Rate, Source, TrustedSources},
+    paced::Paced,
     stack::{Acceptor, Socket},
 };
 use crate::{Identity, Peer, SharedIdentity};
@@ -155,8 +156,8 @@ impl Listener {
 /// A tonic server with our keep-alive settings: a peer that has vanished is noticed within 10 s.
 pub fn server_builder() -> Server {
     Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_keepalive_interval(Some(KEEPALIVE.interval))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .max_concurrent_streams(Some(MAX_STREAMS))
 }
 
@@ -257,7 +258,9 @@ impl HandshakeContext {
         stream.set_nodelay()?;
         let mut identity = self.identity.subscribe();
         let own = identity.borrow_and_update().clone();
-        let io = TlsAcceptor::from(own.server_config()).accept(stream).await?;
+        let stream = Paced::new(stream, KEEPALIVE, Progress::default());
+        let mut io = TlsAcceptor::from(own.server_config()).accept(stream).await?;
+        io.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
         let leaf = io.get_ref().1.peer_certificates().and_then(<[_]>::first);
         // Signed by our root, but not like a certificate that we issue.
         let presented = leaf.map(|der| Peer::from_der(der)).transpose().map_err(io::Error::other)?;
@@ -294,7 +297,7 @@ impl HandshakeContext {
 /// every request on it comes from a valid member. One without a certificate ends after the time that joining may take.
 #[derive(Debug)]
 pub struct Conn {
-    io: TlsStream<Socket>,
+    io: TlsStream<Paced>,
     info: ConnInfo,
     end: Option<Pin<Box<Sleep>>>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -313,6 +316,12 @@ impl Conn {
     /// The lane that the client asked for.
     pub fn lane(&self) -> Option<Lane> {
         Lane::of(self.io.get_ref().1.alpn_protocol())
+    }
+
+    /// This connection, reporting to `progress`.
+    pub fn with_progress(mut self, progress: Progress) -> Self {
+        self.io.get_mut().0.progress = progress;
+        self
     }
 
     /// Detaches it from the tokio runtime that accepted it.

@@ -1,18 +1,26 @@
 //! gRPC (tonic) over our own TLS: [`Listener`] accepts and [`Connector`] opens connections. Both use the
 //! [`crate::SharedIdentity`] that is current at each handshake.
+//!
+//! Below TLS, every connection is `paced` by a `window`, so that no transfer delays others, and reports its [`Progress`].
 
 pub mod admission;
 mod connector;
 mod error;
 mod listener;
+mod paced;
+mod progress;
 pub mod stack;
 pub mod tunnel;
+mod window;
 
 pub use connector::{Connector, DialOptions, Target};
 pub use error::{ConnectError, Refusal, explain, never_sent};
 pub use listener::{CloseHandle, Conn, ConnInfo, HANDSHAKE_TIMEOUT, Incoming, Listener, server_builder};
+pub use progress::{Progress, idle_timeout};
 
 use std::time::Duration;
+
+use self::paced::KeepAlive;
 
 /// A connection reserved for one kind of Raft messages. Both sides agree on it by ALPN; an older version on either side
 /// treats it like any other connection.
@@ -40,7 +48,9 @@ impl Lane {
     }
 }
 
-/// Interval of HTTP/2 pings on idle connections, on both sides.
-pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a ping may remain unanswered before the connection is closed.
-pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default, on both sides.
+const KEEPALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(5), timeout: Duration::from_secs(5) };
+/// HTTP/2's own limit for the answer to a ping, which cannot be turned off. [`KeepAlive`] decides long before.
+const PING_TIMEOUT: Duration = Duration::from_secs(600);
+/// Bytes that TLS holds for a connection whose window is full: one record. Calls that come later wait behind them.
+const TLS_BUFFER: usize = 17 << 10;

@@ -7,6 +7,7 @@ use std::{
     cell::RefCell,
     fmt, io,
     net::SocketAddr,
+    os::fd::AsRawFd,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -19,8 +20,44 @@ use tokio::{
 };
 
 /// A connection of another network stack.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
+    /// What is on its way to the peer; `None` if that is not known.
+    fn send_queue(&self) -> Option<SendQueue>;
+}
+
+/// What a connection has on its way to the peer, and over which path.
+#[derive(Debug, Clone, Copy)]
+pub struct SendQueue {
+    /// Bytes that were written, sent or not, and that the peer has not acknowledged.
+    pub unacknowledged: usize,
+    /// Bytes of data in a packet.
+    pub segment: usize,
+    /// The shortest recent round trip.
+    pub round_trip: Duration,
+}
+
+impl SendQueue {
+    /// `None` once the connection is broken, so that the next write finds out why.
+    fn of(tcp: &TcpStream) -> Option<Self> {
+        const ESTABLISHED: u8 = 1;
+        let (fd, mut queued) = (tcp.as_raw_fd(), 0 as libc::c_int);
+        let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+        // SAFETY: `tcp_info` consists of integers, and the kernel writes at most `length` bytes to it, and one int to `queued`.
+        let info = unsafe {
+            let mut info: libc::tcp_info = std::mem::zeroed();
+            let to = (&raw mut info).cast();
+            let is_known = libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut length) == 0
+                && libc::ioctl(fd, libc::TIOCOUTQ, &raw mut queued) == 0;
+            is_known.then_some(info)?
+        };
+        (info.tcpi_state == ESTABLISHED && info.tcpi_snd_mss > 0).then_some(Self {
+            unacknowledged: usize::try_from(queued).ok()?,
+            segment: usize::try_from(info.tcpi_snd_mss).ok()?,
+            // Until there is a sample, the minimum is the largest number.
+            round_trip: Duration::from_micros(info.tcpi_min_rtt.min(info.tcpi_rtt).into()),
+        })
+    }
+}
 
 /// A listening socket of another network stack.
 pub trait Accept: Send {
@@ -95,6 +132,14 @@ impl Socket {
         match self {
             Socket::Tcp(tcp) => socket2::SockRef::from(tcp).set_tcp_user_timeout(Some(limit)),
             Socket::Detached(_) | Socket::Other(_) | Socket::Gone => Ok(()),
+        }
+    }
+
+    pub(super) fn send_queue(&self) -> Option<SendQueue> {
+        match self {
+            Socket::Tcp(tcp) => SendQueue::of(tcp),
+            Socket::Other(other) => other.send_queue(),
+            Socket::Detached(_) | Socket::Gone => None,
         }
     }
 

@@ -306,6 +306,9 @@ pub fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Bro
             None => lost("absent"),
         };
     }
+    if told.kind == "config" {
+        return state.configs.get(told.id.as_str()).map_or_else(|| lost("absent"), |_| Ok(()));
+    }
     if told.kind == "secret" {
         let is_there = state.secrets.get(told.id.as_str()).is_some();
         return if is_there || book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };

@@ -3,6 +3,7 @@
 //!
 //! Raft's messages and gossip's datagrams ([`super::udp`]) are sent individually, so they can be lost and overtake each other.
 //! Everything else uses connections ([`super::tcp`]), which can be slow or break, but keep the order of bytes.
+//! Where links have a bandwidth ([`super::link`]), raft uses connections too, since their queues are what matters there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +19,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
+    link::Queue,
     tcp::{Connections, Dialled, End},
     trace::Trace,
     udp::Datagram,
@@ -27,6 +29,8 @@ use crate::{
 const PORT: u16 = 2377;
 /// How long TCP waits before it retransmits.
 pub const RETRANSMISSION: u64 = 200_000;
+/// How long a lost message of raft is waited for: the time after which the kernel would give up its connection.
+const BREAKS_AFTER: u64 = 3_000_000;
 
 type Answer = Result<pb::RaftMessage, PeerError>;
 
@@ -58,7 +62,7 @@ pub enum Event {
     Pump { conn: u64, side: usize },
     /// A datagram of gossip.
     Datagram { from: usize, to: usize, bytes: Vec<u8> },
-    /// A message that was lost. The reply channel is kept open, so that the sender waits until its timeout.
+    /// A message that was lost. The reply channel is kept open, so that the sender does not notice at once.
     Nothing { reply: oneshot::Sender<Answer> },
 }
 
@@ -75,6 +79,10 @@ pub struct NetHost {
     pub udp: Option<mpsc::Sender<Datagram>>,
     /// Additional delay of its messages, up to this many microseconds.
     pub slow: u64,
+    /// What it sends.
+    uplink: Queue,
+    /// What it receives.
+    downlink: Queue,
 }
 
 /// The simulated network. Clones refer to the same network.
@@ -92,6 +100,8 @@ pub struct Inner {
     /// chitchat's messages by number, until they are read.
     pub envelopes: Vec<Option<ChitchatEnvelope>>,
     pub trace: Trace,
+    /// Bytes a second that each host's link carries in each direction; `None` = any number.
+    pub bandwidth: Option<u64>,
     /// Pairs of hosts (from, to) between which nothing is delivered.
     cut: BTreeSet<(usize, usize)>,
     /// The fraction of messages that is lost.
@@ -130,6 +140,14 @@ impl Inner {
         base + if slow == 0 || from == to { 0 } else { self.rng.random_range(slow / 4..=slow) }
     }
 
+    /// Puts data into the links of both hosts, and returns when it has passed them.
+    pub fn transmit(&mut self, from: usize, to: usize, bytes: usize) -> u64 {
+        let now = self.now;
+        let Some(bandwidth) = self.bandwidth.filter(|_| from != to) else { return now };
+        let sent = self.places.get_mut(from).map_or(now, |p| p.uplink.pass(now, bytes, bandwidth));
+        self.places.get_mut(to).map_or(now, |p| p.downlink.pass(now, bytes, bandwidth)).max(sent)
+    }
+
     /// Draws whether a message is lost.
     pub fn lost(&mut self) -> bool {
         self.loss > 0.0 && self.rng.random_bool(self.loss)
@@ -153,11 +171,15 @@ impl Inner {
 
     /// Sends a raft message, its answer, or a datagram.
     pub fn send(&mut self, from: usize, to: usize, event: Event) {
-        let due = self.now + self.message_delay(from, to);
+        let sent = match &event {
+            Event::Datagram { bytes, .. } => self.transmit(from, to, bytes.len()),
+            _ => self.now,
+        };
+        let due = sent + self.message_delay(from, to);
         if self.lost() {
             self.trace.count("messages lost", 1);
             if let Event::Request { reply, .. } | Event::Reply { reply, .. } = event {
-                self.schedule(due + 60_000_000, Event::Nothing { reply });
+                self.schedule(due + BREAKS_AFTER, Event::Nothing { reply });
             }
             return;
         }
@@ -167,7 +189,7 @@ impl Inner {
 
 impl Net {
     /// A network of `hosts` machines that are all off.
-    pub fn new(hosts: usize, seed: u64, trace: Trace) -> Self {
+    pub fn new(hosts: usize, bandwidth: Option<u64>, seed: u64, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             now: 0,
             current: 0,
@@ -176,6 +198,7 @@ impl Net {
             connections: Connections::default(),
             envelopes: Vec::new(),
             trace,
+            bandwidth,
             cut: BTreeSet::new(),
             loss: 0.0,
             stragglers: (0.0, 0),
@@ -187,6 +210,16 @@ impl Net {
     /// Locks the state. While it is locked, do not drop anything that locks it again.
     pub fn inner(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the links have a limited bandwidth.
+    pub fn is_thin(&self) -> bool {
+        self.inner().bandwidth.is_some()
+    }
+
+    /// The bytes that a host has sent over a link of limited bandwidth.
+    pub fn sent_by(&self, host: usize) -> u64 {
+        self.inner().places.get(host).map_or(0, |place| place.uplink.carried)
     }
 
     /// Blocks messages from one host to the other, or in both directions.
@@ -274,7 +307,7 @@ impl Net {
                 let now = inner.now;
                 if inner.is_cut(from, to) {
                     inner.trace.count("messages into the void", 1);
-                    inner.schedule(now + 60_000_000, Event::Nothing { reply });
+                    inner.schedule(now + BREAKS_AFTER, Event::Nothing { reply });
                     return;
                 }
                 inner.trace.numbers(&[1, from as u64, to as u64, call as u64, message.body.len() as u64]);
@@ -294,7 +327,7 @@ impl Net {
                 let mut inner = self.inner();
                 let now = inner.now;
                 if inner.is_cut(from, to) {
-                    inner.schedule(now + 60_000_000, Event::Nothing { reply });
+                    inner.schedule(now + BREAKS_AFTER, Event::Nothing { reply });
                     return;
                 }
                 inner.trace.numbers(&[2, from as u64, to as u64]);

@@ -145,7 +145,7 @@ async fn manage(
         hints: no_hints(),
         environment: Environment {
             database: database(disk),
-            peers: Some(Arc::new(Lines { net, host })),
+            peers: (!net.is_thin()).then(|| Arc::new(Lines { net, host }) as _),
             ..Environment::default()
         },
     };

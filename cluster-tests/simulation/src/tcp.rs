@@ -6,15 +6,19 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll, Waker},
+    time::Duration,
 };
 
-use certs::transport::stack::{Accept, ByteStream, Connecting, NetworkStack};
+use certs::transport::stack::{Accept, ByteStream, Connecting, NetworkStack, SendQueue};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::{mpsc, oneshot},
 };
 
-use crate::net::{Event, Net, RETRANSMISSION, addr, host};
+use crate::{
+    link::SEGMENT,
+    net::{Event, Net, RETRANSMISSION, addr, host},
+};
 
 /// Bytes in flight in one direction before a writer must wait.
 const WINDOW: usize = 256 << 10;
@@ -47,6 +51,10 @@ struct Side {
 }
 
 impl Side {
+    fn under_way(&self) -> usize {
+        self.coming.iter().map(|(_, part)| part.len()).sum()
+    }
+
     fn wake(&mut self) {
         for waker in [self.reader.take(), self.writer.take()].into_iter().flatten() {
             waker.wake();
@@ -131,6 +139,8 @@ impl Net {
 
     fn write(&self, conn: u64, side: usize, data: &[u8], waker: Option<&Waker>) -> Poll<io::Result<usize>> {
         let mut inner = self.inner();
+        // On a thin link, the beginning of a large write arrives long before its end.
+        let data = if inner.bandwidth.is_some() { &data[..data.len().min(2 * SEGMENT)] } else { data };
         let Some(sides) = inner.connections.all.get_mut(&conn) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -139,13 +149,12 @@ impl Net {
         }
         let (from, to) = (sides[side].host, sides[1 - side].host);
         let far = &mut sides[1 - side];
-        let under_way: usize = far.coming.iter().map(|(_, part)| part.len()).sum();
-        if under_way > WINDOW && !data.is_empty() {
+        if far.under_way() > WINDOW && !data.is_empty() {
             far.writer = waker.cloned();
             return Poll::Pending;
         }
         let last = far.coming.back().map_or(0, |(due, _)| *due);
-        let mut due = inner.now + inner.delay(from, to);
+        let mut due = inner.transmit(from, to, data.len()) + inner.delay(from, to);
         if inner.lost() {
             due += RETRANSMISSION;
             inner.trace.count("segments sent again", 1);
@@ -172,6 +181,15 @@ impl Drop for End {
         if on && open {
             let _ = self.net.write(self.conn, self.side, &[], None);
         }
+    }
+}
+
+impl ByteStream for End {
+    fn send_queue(&self) -> Option<SendQueue> {
+        let inner = self.net.inner();
+        let sides = inner.connections.all.get(&self.conn).filter(|sides| !sides[self.side].broken)?;
+        let unacknowledged = sides[1 - self.side].under_way();
+        Some(SendQueue { unacknowledged, segment: SEGMENT, round_trip: Duration::from_millis(1) })
     }
 }
 

@@ -31,6 +31,13 @@ pub enum Op {
     Network(String),
     /// Create a secret with this name.
     Secret(String),
+    /// Create a config.
+    Config {
+        /// Its name.
+        name: String,
+        /// Its size.
+        bytes: usize,
+    },
     /// Remove the secret with this name.
     RemoveSecret(String),
     /// Create a service.
@@ -81,7 +88,7 @@ pub enum Op {
 }
 
 /// Something that changes where and how a service's tasks are replaced.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub enum Quirk {
     /// A new task runs before the old one stops.
     StartsFirst,
@@ -89,10 +96,12 @@ pub enum Quirk {
     FollowsVolume,
     /// Its tasks are privileged.
     Privileged,
+    /// Its tasks use the config with this name.
+    HasConfig(String),
 }
 
 impl Quirk {
-    fn apply(self, spec: &mut pb::ServiceSpec) {
+    fn apply(&self, spec: &mut pb::ServiceSpec) {
         let container = spec.task.get_or_insert_default().container.get_or_insert_default();
         match self {
             Self::StartsFirst => {
@@ -105,6 +114,7 @@ impl Quirk {
                 spec.labels.insert(FOLLOW_VOLUMES.into(), "true".into());
             }
             Self::Privileged => container.machine.get_or_insert_default().privileged = true,
+            Self::HasConfig(name) => container.configs = references(&[name.clone()]),
         }
     }
 }
@@ -123,7 +133,7 @@ pub enum Change {
 /// A request that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// `network`, `secret` or `service`.
+    /// `network`, `secret`, `config` or `service`.
     pub kind: &'static str,
     /// Its name.
     pub name: String,
@@ -181,7 +191,9 @@ impl Ledger {
             return;
         }
         let refused = match op {
-            Op::Network(name) | Op::Secret(name) | Op::Service { name, .. } => (name.clone(), None),
+            Op::Network(name) | Op::Secret(name) | Op::Config { name, .. } | Op::Service { name, .. } => {
+                (name.clone(), None)
+            }
             Op::Update { name, number, .. } => (name.clone(), Some(*number)),
             Op::Remove(_)
             | Op::RemoveSecret(_)
@@ -208,14 +220,14 @@ fn mode(job: bool, tasks: u64) -> pb::ServiceMode {
     pb::ServiceMode { mode: Some(mode) }
 }
 
-fn references(secrets: &[String]) -> Vec<pb::FileReference> {
+fn references(files: &[String]) -> Vec<pb::FileReference> {
     let by_name = |name: &String| pb::FileReference {
         name: name.clone(),
         uid: "0".into(),
         gid: "0".into(),
         ..Default::default()
     };
-    secrets.iter().map(by_name).collect()
+    files.iter().map(by_name).collect()
 }
 
 fn service(
@@ -267,7 +279,8 @@ pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
     if let Op::Remove(name) | Op::RemoveSecret(name) = &op {
         ledger.book().removing.insert(name.clone());
     }
-    let asked = timeout(PATIENCE, carry_out(&op, ControlClient::new(gate), &ledger)).await;
+    let patience = if matches!(op, Op::Config { .. }) { PATIENCE * 4 } else { PATIENCE };
+    let asked = timeout(patience, carry_out(&op, ControlClient::new(gate), &ledger)).await;
     match asked {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
@@ -316,6 +329,12 @@ async fn carry_out(
             let made = control.create_secret(pb::CreateFileRequest { spec: Some(spec) }).await?.into_inner();
             let version = version(made.meta.as_ref());
             ledger.tell("secret", name, made.id, version, None);
+        }
+        Op::Config { name, bytes } => {
+            let spec = pb::FileSpec { name: name.clone(), data: vec![b'c'; *bytes], ..Default::default() };
+            let made = control.create_config(pb::CreateFileRequest { spec: Some(spec) }).await?.into_inner();
+            let version = version(made.meta.as_ref());
+            ledger.tell("config", name, made.id, version, None);
         }
         Op::RemoveSecret(name) => {
             control.remove_secret(pb::RemoveRequest { key: name.clone(), force: false }).await?;

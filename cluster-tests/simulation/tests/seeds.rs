@@ -20,6 +20,7 @@ fn ten_seeds_keep_the_rules() {
         ["kill -9", "power", "partition", "delay", "loss", "reorder", "disk full", "clock skew", "freeze"];
     let others = [
         "mild seeds",
+        "seeds with thin lines",
         "terms of a former leader",
         "managers demoted and back",
         "managers lost and replaced",

@@ -16,7 +16,7 @@ use proto::{
     model::{Cluster, Revision, Timestamp, engine_version},
     pb::{self, control_client::ControlClient},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::file::decode;
@@ -30,7 +30,7 @@ use crate::{
     store::{State, Store},
 };
 
-/// How long a manager may take to find the leader and to catch up with it.
+/// How long a manager may take to find the leader and to catch up with it, while no entries arrive.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// Interval between two looks at the state meanwhile.
 const LOOK: Duration = Duration::from_millis(20);
@@ -59,7 +59,7 @@ impl Backup {
     /// # Errors
     /// The manager has just joined, and has no state yet.
     pub async fn take(store: &Store, api: LeaderProxy, identity: &Identity) -> Result<Self, ApiError> {
-        let is_current = matches!(timeout(CATCH_UP, catch_up(store, api)).await, Ok(Ok(())));
+        let is_current = matches!(store.progress().timeout(CATCH_UP, catch_up(store, api)).await, Ok(Ok(())));
         let state = store.read();
         let cluster = state.cluster.clone().ok_or_else(ca::not_ready)?;
         let own = state.nodes.get(identity.node_id());

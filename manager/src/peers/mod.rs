@@ -9,7 +9,7 @@ use std::{
 use async_trait::async_trait;
 use certs::{
     Connector, SharedIdentity, Target,
-    transport::{DialOptions, Lane, explain},
+    transport::{DialOptions, Lane, Progress, explain},
 };
 use futures::FutureExt;
 use proto::{
@@ -64,11 +64,11 @@ fn lane(call: PeerCall) -> Lane {
 }
 
 impl Peers {
-    /// Connects as `identity`; the connections run on `threads`.
-    pub fn new(identity: SharedIdentity, threads: Threads) -> Self {
+    /// Connects as `identity`; the connections run on `threads`, and report to `progress`.
+    pub fn new(identity: SharedIdentity, threads: Threads, progress: Progress) -> Self {
         let options = DialOptions { connect_timeout: CONNECT, ..DialOptions::default() };
         Self {
-            connector: Connector::member(identity).with_options(options),
+            connector: Connector::member(identity).with_options(options).with_progress(progress),
             threads,
             channels: Mutex::default(),
             idle: Mutex::default(),

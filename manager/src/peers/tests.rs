@@ -76,7 +76,7 @@ async fn leader_of(follower: &Follower) -> impl AsyncFn(&str) -> String + use<> 
     let peer = Peer { raft_id: 2, node_id, addr: listener.local_addr().unwrap() };
     let server = transport::server_builder().add_service(RaftServer::new(follower.clone()));
     tokio::spawn(server.serve_with_incoming(listener.incoming_until(CancellationToken::new())));
-    let peers = Peers::new(identity, Threads::current());
+    let peers = Peers::new(identity, Threads::current(), Progress::default());
     async move |body| {
         let message = RaftMessage { body: body.into(), ..RaftMessage::default() };
         String::from_utf8(peers.call(&peer, PeerCall::AppendEntries, message).await.unwrap().body).unwrap()

@@ -18,7 +18,7 @@ pub(super) struct EntryCache {
 }
 
 /// Approximate size in memory.
-fn size(entry: &Entry) -> usize {
+pub(super) fn size(entry: &Entry) -> usize {
     let data = match &entry.payload {
         EntryPayload::Normal(Encoded(bytes)) => bytes.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

@@ -5,7 +5,7 @@
 //! between, the next one continues.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -20,8 +20,9 @@ use tokio_util::sync::CancellationToken;
 use super::{Member, Membership, Raft};
 use crate::store::{Leadership, publisher::StatePublisher, state::State};
 
-/// A learner can become a voter if it is at most this many entries behind.
-const CAUGHT_UP: u64 = 100;
+/// A learner can become a voter if it is at most this many periods behind. A number of entries would say nothing about their size,
+/// and commits may have to wait for a voter.
+const CAUGHT_UP: usize = 4;
 /// How often the leader compares membership and state.
 const PERIOD: Duration = Duration::from_millis(250);
 
@@ -38,12 +39,13 @@ pub(crate) enum Step {
     Move(u64, Member),
 }
 
-/// Plans the next change. `matched` is the index of the last entry that each member is known to have.
+/// Plans the next change. `matched` is the index of the last entry that each member is known to have, `required` that which a voter
+/// must have.
 pub(crate) fn plan(
     state: &State,
     membership: &Membership,
     own_id: u64,
-    last_log: u64,
+    required: u64,
     matched: &BTreeMap<u64, u64>,
 ) -> Option<Step> {
     // As long as there is no cluster object, the state does not say who is a member.
@@ -71,9 +73,8 @@ pub(crate) fn plan(
         {
             return Some(Step::Move(*id, Member { addr: Some(addr), ..member.clone() }));
         }
-        let behind = last_log.saturating_sub(matched.get(id).copied().unwrap_or(0));
-        if !left && !voters.contains(id) && node.is_some() && matched.contains_key(id) && behind <= CAUGHT_UP
-        {
+        let has_caught_up = matched.get(id).is_some_and(|matched| *matched >= required);
+        if !left && !voters.contains(id) && node.is_some() && has_caught_up {
             return Some(Step::Promote(*id));
         }
     }
@@ -89,7 +90,12 @@ pub(crate) async fn run(
 ) {
     let mut tick = interval(PERIOD);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Where the log ended in the last periods.
+    let mut ends = VecDeque::new();
     loop {
+        if !leadership.borrow().is_leader() {
+            ends.clear();
+        }
         let leads = async { leadership.wait_for(Leadership::is_leader).await.is_ok() };
         if stop.run_until_cancelled(leads).await != Some(true)
             || stop.run_until_cancelled(tick.tick()).await.is_none()
@@ -102,7 +108,11 @@ pub(crate) async fn run(
             let matched = metrics.replication.iter().flatten();
             let matched = matched.filter_map(|(id, log)| Some((*id, (*log)?.index))).collect();
             let membership = metrics.membership_config.membership();
-            plan(&published.read(), membership, metrics.id, metrics.last_log_index.unwrap_or(0), &matched)
+            ends.push_front(metrics.last_log_index.unwrap_or(0));
+            ends.truncate(CAUGHT_UP + 1);
+            let joined = metrics.membership_config.log_id().map_or(0, |id| id.index);
+            let required = ends.back().map_or(joined, |end| joined.max(*end));
+            plan(&published.read(), membership, metrics.id, required, &matched)
         };
         let Some(step) = step else { continue };
         tracing::info!(?step, "raft membership");

@@ -4,6 +4,7 @@
 //! * `wire`: encoding of log entries, votes and peer messages (prost; append-only, tested with frozen bytes).
 //! * `log_store`: the log on disk. `entry_cache`: its most recent entries in memory. `compaction`: snapshots and purging.
 //! * `peer`, [`PeerTransport`]: messages to peers. `server`, [`PeerServer`]: messages from peers.
+//! * `replication`: which entries and parts of snapshots a peer is sent, and how long they may take.
 //! * `heartbeat`: the leader's heartbeats, separate from replication. `contact`: when a leader was last heard.
 //! * `election`: pre-vote and elections. `timing`: election timeout and lease. `threads`: the threads for all this.
 //! * `membership`: adds and removes members. `peer_addresses`: where each member is reached.
@@ -19,6 +20,7 @@ pub(crate) mod membership;
 pub(crate) mod peer;
 pub(crate) mod peer_addresses;
 pub(crate) mod reachability;
+pub(crate) mod replication;
 mod runtime;
 pub(crate) mod server;
 pub(crate) mod threads;

@@ -1,6 +1,4 @@
 //! Messages to other managers. A [`PeerTransport`] carries them, so that tests need no network.
-// Openraft prescribes these error types.
-#![allow(clippy::result_large_err)]
 
 use std::{
     collections::HashMap,
@@ -13,34 +11,21 @@ use std::{
 };
 
 use async_trait::async_trait;
-use openraft::{
-    RaftNetwork, RaftNetworkFactory,
-    error::{
-        InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, Timeout,
-        Unreachable,
-    },
-    network::{Backoff, RPCOption, RPCTypes},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-        VoteRequest, VoteResponse,
-    },
-};
+use certs::transport::Progress;
 use prost::Message;
 use proto::{
     model::{ClusterId, NodeId},
     pb,
 };
-use tokio::{
-    sync::{oneshot, watch},
-    time::timeout,
-};
+use tokio::sync::watch;
 
 use super::{
-    LogId, Member, PeerServer, TypeConfig,
+    LogId, Member, PeerServer,
     peer_addresses::PeerAddresses,
     reachability::{Failure, PeerReachability},
+    replication::Transfers,
     timing::RaftTiming,
-    wire::{Ballot, SnapshotReply, Wire},
+    wire::Wire,
 };
 
 /// Largest message in bytes. If an append is larger, openraft sends fewer entries at once.
@@ -87,7 +72,8 @@ pub enum PeerError {
 /// Transports messages to peers.
 #[async_trait]
 pub trait PeerTransport: Send + Sync + 'static {
-    /// Sends a message and waits for the reply. There is no timeout: the caller drops the future instead.
+    /// Sends a message and waits for the reply. There is no timeout: the caller drops the future instead. A message that is lost
+    /// must fail within seconds, since a peer that answers others is given any time for entries and snapshots.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -125,10 +111,14 @@ impl LastReplies {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(raft_id, Instant::now());
     }
 
+    /// The time since the peer last replied.
+    pub(crate) fn age(&self, raft_id: u64) -> Option<Duration> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&raft_id).map(Instant::elapsed)
+    }
+
     /// Whether the peer replied within the last `window`.
     pub(crate) fn within(&self, raft_id: u64, window: Duration) -> bool {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.get(&raft_id).is_some_and(|at| at.elapsed() <= window)
+        self.age(raft_id).is_some_and(|age| age <= window)
     }
 }
 
@@ -140,6 +130,9 @@ pub(crate) struct Network {
     /// Where this manager listens. Sent along with each message.
     pub(crate) own_addr: SocketAddr,
     pub(crate) heard: LastReplies,
+    /// Of the entries and snapshots on their way to or from this manager.
+    pub(crate) progress: Progress,
+    pub(crate) transfers: Transfers,
     pub(crate) reach: PeerReachability,
     /// Timeouts for replies.
     pub(crate) pace: RaftTiming,
@@ -230,226 +223,5 @@ impl Drop for InFlight<'_> {
             self.network.peer_addresses.silent(self.peer.raft_id);
             self.network.reach.failed(self.peer, failure, "no answer in time");
         }
-    }
-}
-
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = PeerClient;
-
-    async fn new_client(&mut self, raft_id: u64, member: &Member) -> PeerClient {
-        PeerClient::new(self, raft_id, member)
-    }
-}
-
-/// How long a commit notification waits for new entries that it can be sent with.
-const COMMIT_WAITS: Duration = Duration::from_millis(10);
-
-/// Openraft's client for one peer.
-///
-/// Openraft tells each peer of each commit in a separate message, and sends nothing else until the peer has answered.
-/// Under load, the next entries would have to wait. Since entries also carry the commit index, a separate notification is
-/// only sent if no entries follow soon.
-pub(crate) struct PeerClient {
-    network: Network,
-    raft_id: u64,
-    member: Member,
-    /// When the peer accepted entries, if that was the last message.
-    took_entries: Option<Instant>,
-    /// Set while a commit notification is delayed. Sending a value cancels the notification; dropping this sends it at
-    /// once.
-    waiting: Option<oneshot::Sender<()>>,
-}
-
-type RpcError<E = openraft::error::Infallible> = RPCError<u64, Member, RaftError<u64, E>>;
-
-impl PeerClient {
-    fn new(network: &Network, raft_id: u64, member: &Member) -> Self {
-        Self { network: network.clone(), raft_id, member: member.clone(), took_entries: None, waiting: None }
-    }
-
-    async fn ask<Q: Wire, A: Wire, E: std::error::Error>(
-        &self,
-        call: PeerCall,
-        action: RPCTypes,
-        request: &Q,
-        limit: Duration,
-    ) -> Result<A, RpcError<E>> {
-        let asked = self.network.ask(self.raft_id, &self.member, call, request);
-        match timeout(limit, asked).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(e @ PeerError::Unreachable(_))) => Err(Unreachable::new(&e).into()),
-            Ok(Err(e @ (PeerError::Refused(_) | PeerError::Superseded))) => Err(NetworkError::new(&e).into()),
-            Err(_) => {
-                Err(Timeout { action, id: self.network.own_id, target: self.raft_id, timeout: limit }.into())
-            }
-        }
-    }
-
-    async fn append(
-        &mut self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        // Do not let followers apply entries that this leader's own disk could still lose.
-        let own = request.leader_commit.filter(|commit| commit.leader_id == request.vote.leader_id);
-        if own.is_some()
-            && let Err(closed) = self.network.settled.wait_for(|settled| *settled >= own).await
-        {
-            return Err(NetworkError::new(&closed).into());
-        }
-        // Openraft's own timeout is one heartbeat, which is too short on busy machines.
-        let limit = self.network.pace.limit();
-        self.ask(call_of(request), RPCTypes::AppendEntries, request, limit).await
-    }
-
-    /// Sends a commit notification, unless it is cancelled within [`COMMIT_WAITS`].
-    fn append_later(&mut self, request: AppendEntriesRequest<TypeConfig>) {
-        let (said, waiting) = oneshot::channel();
-        self.waiting = Some(said);
-        let mut client = Self::new(&self.network, self.raft_id, &self.member);
-        tokio::spawn(async move {
-            if !matches!(timeout(COMMIT_WAITS, waiting).await, Ok(Ok(()))) {
-                // Errors do not matter: the next heartbeat will notice.
-                drop(client.append(&request).await);
-            }
-        });
-    }
-}
-
-/// Appends without entries are sent like heartbeats, so that they do not wait behind appends with entries.
-fn call_of(request: &AppendEntriesRequest<TypeConfig>) -> PeerCall {
-    if request.entries.is_empty() { PeerCall::Heartbeat } else { PeerCall::AppendEntries }
-}
-
-impl RaftNetwork<TypeConfig> for PeerClient {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        let entries = u64::try_from(request.entries.len()).unwrap_or(u64::MAX);
-        if entries > 1 && request.to_message().encoded_len() > MAX_MESSAGE {
-            return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
-        }
-        if let Some(waiting) = self.waiting.take() {
-            // Fails if the notification was already sent.
-            let _ = waiting.send(());
-        }
-        // The delayed notification is reported to openraft as successful. That is justified: the peer has answered within
-        // the last heartbeat interval. Requests to confirm the leadership use a client of their own, and so get a real
-        // reply.
-        let answered =
-            self.took_entries.take().is_some_and(|at| at.elapsed() < self.network.pace.heartbeat());
-        if entries == 0 && answered {
-            self.append_later(request);
-            return Ok(AppendEntriesResponse::Success);
-        }
-        let reply = self.append(&request).await?;
-        self.took_entries = (entries > 0 && reply.is_success()).then(Instant::now);
-        Ok(reply)
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        request: InstallSnapshotRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RpcError<InstallSnapshotError>> {
-        let limit = option.hard_ttl();
-        let reply: SnapshotReply =
-            self.ask(PeerCall::InstallSnapshot, RPCTypes::InstallSnapshot, &request, limit).await?;
-        reply.map_err(|e| RemoteError::new(self.raft_id, RaftError::APIError(e)).into())
-    }
-
-    async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
-        let ballot = Ballot { request, pre_vote: false };
-        self.ask(PeerCall::Vote, RPCTypes::Vote, &ballot, self.network.pace.limit()).await
-    }
-
-    // Openraft's default of 500 ms delays a manager that has come back.
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(Duration::from_millis(200)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, clippy::expect_used)]
-
-    use openraft::{CommittedLeaderId, EntryPayload};
-    use tokio::time::sleep;
-
-    use super::*;
-    use crate::raft::{Entry, Vote, no_hints};
-
-    /// Accepts everything, and records for each message the number of entries and the commit index.
-    #[derive(Clone, Default)]
-    struct Follower(Arc<Mutex<Vec<(usize, u64)>>>);
-
-    #[async_trait]
-    impl PeerTransport for Follower {
-        async fn call(
-            &self,
-            _: &Peer,
-            _: PeerCall,
-            message: pb::RaftMessage,
-        ) -> Result<pb::RaftMessage, PeerError> {
-            let request = AppendEntriesRequest::<TypeConfig>::from_bytes(&message.body).unwrap();
-            let committed = request.leader_commit.map_or(0, |id| id.index);
-            self.0.lock().unwrap().push((request.entries.len(), committed));
-            Ok(pb::RaftMessage { body: AppendEntriesResponse::<u64>::Success.to_bytes(), ..message })
-        }
-    }
-
-    fn id(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(1, 1), index)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_commit_is_told_with_the_next_entries_or_soon() {
-        let (follower, own_addr) = (Follower::default(), SocketAddr::from(([192, 0, 2, 1], 2377)));
-        let (_settle, settled) = watch::channel(Some(id(9)));
-        let mut network = Network {
-            transport: Arc::new(follower.clone()),
-            own_id: 1,
-            own_addr,
-            heard: LastReplies::default(),
-            reach: PeerReachability::default(),
-            pace: RaftTiming::new(Duration::from_secs(60), Duration::from_secs(180)),
-            peer_addresses: PeerAddresses::new(no_hints()),
-            settled,
-            superseded: Arc::default(),
-            cluster: Arc::new(|| None),
-        };
-        let member = Member { node_id: Some(NodeId::random()), addr: Some(own_addr) };
-        let mut client = network.new_client(2, &member).await;
-        let message = |entry: Option<u64>, committed| AppendEntriesRequest {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: None,
-            entries: entry
-                .map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank })
-                .into_iter()
-                .collect(),
-            leader_commit: Some(id(committed)),
-        };
-        let option = || RPCOption::new(Duration::from_secs(60));
-        let told = || std::mem::take(&mut *follower.0.lock().unwrap());
-
-        for (entry, committed) in [(Some(1), 0), (None, 1), (Some(2), 1)] {
-            client.append_entries(message(entry, committed), option()).await.unwrap();
-        }
-        sleep(COMMIT_WAITS * 2).await;
-        assert_eq!(told(), [(1, 0), (1, 1)], "the second entry says that the first is committed");
-
-        client.append_entries(message(None, 2), option()).await.unwrap();
-        assert!(told().is_empty(), "there may be more entries");
-        sleep(COMMIT_WAITS * 2).await;
-        assert_eq!(told(), [(0, 2)], "there were none");
-        client.append_entries(message(None, 2), option()).await.unwrap();
-        assert_eq!(told(), [(0, 2)], "a heartbeat waits for nothing");
-
-        client.append_entries(message(Some(3), 2), option()).await.unwrap();
-        client.append_entries(message(None, 3), option()).await.unwrap();
-        drop(client);
-        sleep(COMMIT_WAITS / 2).await;
-        assert_eq!(told(), [(1, 2), (0, 3)], "nor does the last word of a leader that goes");
     }
 }

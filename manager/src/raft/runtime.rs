@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
-use super::timing::LIMIT;
+/// Enough for the largest message on a line that has little room beside the heartbeats.
+const LONGEST_CALL: Duration = Duration::from_secs(600);
 
-/// Tokio's runtime, except that timeouts are at least four times [`LIMIT`].
+/// Tokio's runtime, except that timeouts are at least [`LONGEST_CALL`].
 ///
 /// Openraft 0.9 derives its RPC timeouts from settings that are fixed at start: one heartbeat interval for an append, the
-/// shortest election timeout for a vote. On a busy machine these are too short. The real timeouts are set where messages
-/// are sent, and follow [`super::timing::RaftTiming`]; openraft's only must not fire before them.
+/// shortest election timeout for a vote. On a busy machine or a thin line these are too short. The real timeouts are set where
+/// messages are sent (`replication`); openraft's only must not fire before them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RaftRuntime;
 
@@ -46,7 +47,7 @@ impl AsyncRuntime for RaftRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(LIMIT * 4), future)
+        TokioRuntime::timeout(duration.max(LONGEST_CALL), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

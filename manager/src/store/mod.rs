@@ -48,6 +48,7 @@ use std::{
     time::Duration,
 };
 
+use certs::transport::Progress;
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use proto::{
     error::ApiError,
@@ -79,7 +80,7 @@ use crate::raft::{
     election::RelayPeers,
 };
 
-/// How long a proposal waits for a majority (swarmkit: 5 s plus two election timeouts).
+/// How long a proposal waits for a majority while no entries are on their way (swarmkit: 5 s plus two election timeouts).
 pub(crate) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Settings for opening a store.
@@ -102,6 +103,8 @@ pub struct StoreConfig {
     pub database: OpenDatabase,
     /// The threads that Raft runs on. `None`: the current runtime.
     pub threads: Option<Threads>,
+    /// Where the transport reports that entries or snapshots move, to or from this manager.
+    pub progress: Progress,
     /// Overrides the cluster's setting.
     pub heartbeat_tick: Option<Millis>,
     /// Overrides the cluster's setting.
@@ -120,6 +123,7 @@ impl StoreConfig {
             unlock: None,
             database: OpenDatabase::default(),
             threads: None,
+            progress: Progress::default(),
             heartbeat_tick: None,
             election_tick: None,
         }
@@ -210,7 +214,10 @@ impl Store {
                 .map_err(|_| stopping())?;
             outcomes.await.map_err(|_| stopping())?
         };
-        tokio::time::timeout(PROPOSE_TIMEOUT, asked).await.unwrap_or_else(|_| Err(ProposeError::no_quorum()))
+        self.progress()
+            .timeout(PROPOSE_TIMEOUT, asked)
+            .await
+            .unwrap_or_else(|_| Err(ProposeError::no_quorum()))
     }
 
     /// [`Self::propose`] for a single command.
@@ -255,6 +262,11 @@ impl Store {
     /// All changes of all entries, in order. A reader that gets `Lagged` has to start again from [`Self::read`].
     pub fn changes(&self) -> Changes {
         self.inner.published.changes()
+    }
+
+    /// That of entries and snapshots, to or from this manager. Whoever waits for an entry may have to wait for all earlier ones.
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.inner.network.progress
     }
 
     /// Who leads the managers.
@@ -353,7 +365,7 @@ impl Store {
                 () = lost, if leads => None,
             }
         };
-        let confirmed = tokio::time::timeout(PROPOSE_TIMEOUT, confirmed).await;
+        let confirmed = self.progress().timeout(PROPOSE_TIMEOUT, confirmed).await;
         let Ok(Some(confirmed)) = confirmed else { return Err(ProposeError::no_quorum()) };
         match confirmed {
             Ok(_) => {
@@ -535,13 +547,16 @@ impl Store {
         }
         self.propose_one(Command::SetNodeRaft { id: node_id.clone(), raft_id: 0, raft_addr: None }).await?;
         let raft_id = leaving.raft_id;
-        let wait = self.inner.raft.wait(Some(Duration::from_secs(25)));
-        let gone = wait
-            .metrics(|m| m.membership_config.membership().get_node(&raft_id).is_none(), "a manager leaves")
-            .await;
-        gone.map(|_| ()).map_err(|e| {
-            ApiError::timeout(format!("node {node_id} has not been removed from the managers yet: {e}"))
-        })
+        let mut metrics = self.inner.raft.metrics();
+        let gone = async {
+            metrics.wait_for(|m| m.membership_config.membership().get_node(&raft_id).is_none()).await.is_ok()
+        };
+        match self.progress().timeout(PROPOSE_TIMEOUT, gone).await {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(ApiError::timeout(format!(
+                "node {node_id} has not been removed from the managers yet: too few of them have confirmed it"
+            ))),
+        }
     }
 
     async fn change<T>(

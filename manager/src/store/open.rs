@@ -38,6 +38,7 @@ use crate::{
         peer::LastReplies,
         peer_addresses::PeerAddresses,
         reachability::PeerReachability,
+        replication::Transfers,
         timing::RaftTiming,
     },
 };
@@ -73,7 +74,6 @@ impl Timing {
             heartbeat_interval: heartbeat,
             election_timeout_min: heartbeat + 1,
             election_timeout_max: ms(self.election.mul_f32(0.6)).max(heartbeat + 2),
-            install_snapshot_timeout: 10_000,
             snapshot_max_chunk_size: 1 << 20,
             // `compaction` does both, according to the cluster's current settings.
             snapshot_policy: SnapshotPolicy::Never,
@@ -158,7 +158,8 @@ impl Inner {
             pace.clone(),
             stop.clone(),
         )));
-        let compaction = compaction::run(raft.clone(), published.clone(), stop.clone());
+        let compaction =
+            compaction::run(raft.clone(), published.clone(), network.heard.clone(), stop.clone());
         tasks.spawn_on(self.vital(compaction), threads.core());
         let membership = membership::run(raft.clone(), published.clone(), leadership.clone(), stop.clone());
         tasks.spawn_on(self.vital(membership), threads.core());
@@ -235,6 +236,8 @@ impl Store {
             own_id: raft_id,
             own_addr: config.addr,
             heard: LastReplies::default(),
+            progress: config.progress,
+            transfers: Transfers::default(),
             reach: PeerReachability::default(),
             pace: pace.clone(),
             peer_addresses: PeerAddresses::new(hints),

@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use futures::StreamExt;
 use node::managers::{TaskLogOptions, TaskLogs};
+use prost::Message;
 use proto::pb::{self, log_broker_client::LogBrokerClient};
 use tokio::{
     sync::mpsc,
@@ -15,8 +16,10 @@ use tonic::transport::Channel;
 
 use super::session::SessionError;
 
-/// Lines per message. A line has at most 16 KiB, a message 4 MiB.
+/// Lines per message.
 const LINES_PER_CHUNK: usize = 128;
+/// Bytes after which a message ends. The leader gives up a node from which no whole message arrives for some seconds.
+const BYTES_PER_CHUNK: usize = 16 << 10;
 /// Messages buffered for a slow reader. Beyond that we stop reading the log file.
 const CHUNKS_AHEAD: usize = 8;
 
@@ -108,7 +111,15 @@ async fn read_task(
     };
     while let Some(chunk) = chunks.next().await {
         let (mut lines, mut error) = (Vec::with_capacity(chunk.len()), String::new());
+        let mut bytes = 0;
         for line in chunk {
+            if bytes >= BYTES_PER_CHUNK {
+                if tx.send(message(std::mem::take(&mut lines), String::new())).await.is_err() {
+                    return;
+                }
+                bytes = 0;
+            }
+            bytes += line.as_ref().map_or(0, Message::encoded_len);
             match line {
                 Ok(line) => lines.push(line),
                 Err(e) => error = e,

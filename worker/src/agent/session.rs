@@ -245,7 +245,7 @@ impl Sessions {
     }
 
     async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<Infallible, SessionError> {
-        let connector = Connector::member(self.identity.clone());
+        let connector = Connector::member(self.identity.clone()).with_progress(self.pace.progress());
         let connecting = timeout(self.pace.entry(), connector.connect(Target::manager(addr))).await;
         let channel = connecting.map_err(|_| SessionError::Timeout("the connection"))??;
         // Without a limit: managers of earlier releases send all assignments in one message.
@@ -261,8 +261,9 @@ impl Sessions {
             tenure: Millis::from(self.tenure.of(&node).unwrap_or_default()).0,
         };
         let (limit, began) = (self.pace.registration(), tokio::time::Instant::now());
-        let mut stream = within(limit, "the registration", client.session(request)).await?.into_inner();
-        let first = within(limit, "the registration", stream.message()).await?;
+        let mut stream =
+            within(&self.pace, limit, "the registration", client.session(request)).await?.into_inner();
+        let first = within(&self.pace, limit, "the registration", stream.message()).await?;
         self.pace.answered(began.elapsed());
         let first = first.ok_or(SessionError::Ended("session"))?;
         let session = first.session_id.clone();
@@ -288,7 +289,7 @@ impl Sessions {
             self.heartbeats(client.clone(), &session, self.progress.clone()),
             self.assignments(client.clone(), &session),
             self.report(client.clone(), &session),
-            async { Ok(attach::serve(&self.attachments, client.clone(), &session, CALL).await?) },
+            async { Ok(attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL).await?) },
             async { Ok(self.leave_notice.serve(client.clone(), &session, CALL).await?) },
             self.settle_doubts(client.clone(), &session),
             tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
@@ -336,8 +337,9 @@ impl Sessions {
             fragments: true,
             members_digest,
         };
-        let mut stream =
-            within(PATIENT_CALL, "the assignments", client.assignments(request)).await?.into_inner();
+        let mut stream = within(&self.pace, PATIENT_CALL, "the assignments", client.assignments(request))
+            .await?
+            .into_inner();
         let mut stored: Option<Arc<Assigned>> = None;
         // When to store changes that can wait.
         let mut due = None;
@@ -411,7 +413,7 @@ impl Sessions {
                 updates,
                 now: Timestamp::now().0,
             };
-            within(PATIENT_CALL, "the status report", client.update_task_status(request)).await?;
+            within(&self.pace, PATIENT_CALL, "the status report", client.update_task_status(request)).await?;
             self.reports.taken(&batch);
         }
     }
@@ -449,7 +451,8 @@ impl Sessions {
             };
             told = volumes;
             let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
-            let reply = within(limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
+            let reply =
+                within(&self.pace, limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
             let period = Duration::from_millis(reply.period.max(10));
             self.pace.set(period);
             self.pace.answered(sent.elapsed());
@@ -492,9 +495,10 @@ impl Sessions {
                     session_id: session.to_owned(),
                     network_id: network.to_string(),
                 };
-                let reply = within(PATIENT_CALL, "the list of endpoints", client.list_endpoints(request))
-                    .await?
-                    .into_inner();
+                let reply =
+                    within(&self.pace, PATIENT_CALL, "the list of endpoints", client.list_endpoints(request))
+                        .await?
+                        .into_inner();
                 tracing::debug!(%network, endpoints = reply.endpoints.len(), "gossip differs from the managers' list of endpoints; using the list");
                 let records = digest::records(&network, reply, &assigned);
                 self.gossip.listed(network, records);
@@ -522,11 +526,12 @@ fn updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<pb::update_task_status_requ
 }
 
 async fn within<T>(
+    pace: &RequestTimeouts,
     limit: Duration,
     what: &'static str,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {
-    Ok(timeout(limit, call).await.map_err(|_| SessionError::Timeout(what))??)
+    Ok(pace.within(limit, call).await.map_err(|_| SessionError::Timeout(what))??)
 }
 
 #[cfg(test)]

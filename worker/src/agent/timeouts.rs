@@ -5,6 +5,9 @@ use std::{
     time::Duration,
 };
 
+use certs::transport::Progress;
+use tokio::time::error::Elapsed;
+
 /// Delay after the first failure; doubles up to the second value (swarmkit `agent/session.go`), or to two heartbeats if that
 /// is shorter.
 pub(super) const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(8));
@@ -38,11 +41,16 @@ pub(super) fn early_beat(nodes: usize) -> Duration {
 pub(super) struct RequestTimeouts {
     period_ms: AtomicU64,
     doublings: AtomicU32,
+    progress: Progress,
 }
 
 impl Default for RequestTimeouts {
     fn default() -> Self {
-        let pace = Self { period_ms: AtomicU64::default(), doublings: AtomicU32::default() };
+        let pace = Self {
+            period_ms: AtomicU64::default(),
+            doublings: AtomicU32::default(),
+            progress: Progress::default(),
+        };
         pace.set(PERIOD);
         pace
     }
@@ -51,6 +59,17 @@ impl Default for RequestTimeouts {
 impl RequestTimeouts {
     pub(super) fn set(&self, period: Duration) {
         self.period_ms.store(u64::try_from(period.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Where the session's connection has to report.
+    pub(super) fn progress(&self) -> Progress {
+        self.progress.clone()
+    }
+
+    /// Waits for a call. While assignments, images or logs move on the connection, the manager is there, and the call may be behind
+    /// them. A new session would begin them all again.
+    pub(super) async fn within<F: Future>(&self, limit: Duration, call: F) -> Result<F::Output, Elapsed> {
+        self.progress.timeout(limit, call).await
     }
 
     /// A manager did not answer in time, or only just.

@@ -4,6 +4,7 @@
 mod fault_injection;
 mod replacement;
 mod requests;
+mod thin_lines;
 mod turnover;
 
 use std::{
@@ -43,6 +44,8 @@ const STEP: u64 = 4_000;
 const PATIENCE: u64 = 90_000_000;
 /// Time that nodes get to agree with managers that are at rest, in microseconds.
 const CONVERGENCE: u64 = 20_000_000;
+/// Bytes a second of thin lines, which a fifth of the seeds have.
+const BANDWIDTHS: [u64; 3] = [250_000, 250_000, 1_000_000];
 
 /// The parameters of a simulation.
 pub struct Plan {
@@ -88,7 +91,12 @@ impl World {
         let mut rng = StdRng::seed_from_u64(plan.seed);
         let managers = *[3, 3, 5].get(rng.random_range(0..3)).context("a number")?;
         let count = managers + rng.random_range(2..=4);
-        let net = Net::new(count, rng.random(), trace.clone());
+        let bandwidth = BANDWIDTHS.get(rng.random_range(0..BANDWIDTHS.len() * 5)).copied();
+        if let Some(bandwidth) = bandwidth {
+            trace.line(format_args!("links carry {bandwidth} bytes a second"));
+            trace.count("seeds with thin lines", 1);
+        }
+        let net = Net::new(count, bandwidth, rng.random(), trace.clone());
         use_stack(Some(Arc::new(Hosts(net.clone()))));
         let mut hosts = Vec::new();
         for n in 0..count {
@@ -345,6 +353,9 @@ impl World {
             agreed(&stores) && stores.iter().all(|s| served(&s.read()))
         })?;
         self.converge()?;
+        if self.net.is_thin() {
+            self.write_large_configs()?;
+        }
         let stores = self.stores();
         ensure!(stores.len() == self.managers, "a manager has ended");
         for store in stores {

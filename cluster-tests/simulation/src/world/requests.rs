@@ -12,6 +12,9 @@ use crate::{
     users::{Change, Op, Quirk},
 };
 
+/// The most large configs that are asked for while there are faults.
+const CONFIGS: usize = 3;
+
 /// The objects that users have asked for, whether they were created or not.
 #[derive(Default)]
 pub(super) struct Named {
@@ -19,6 +22,7 @@ pub(super) struct Named {
     last: u64,
     networks: Vec<String>,
     secrets: Vec<String>,
+    configs: Vec<String>,
     services: Vec<String>,
 }
 
@@ -50,6 +54,10 @@ impl World {
         let n = self.rng.random_range(0..self.managers);
         self.trace.count("writes asked", 1);
         self.hosts[n].ask(op);
+        if self.net.is_thin() && self.named.configs.len() < CONFIGS && self.rng.random_bool(0.03) {
+            let op = self.large_config();
+            self.hosts[n].ask(op);
+        }
         if self.rng.random_bool(0.05) {
             self.hosts[n].ask(Op::Backup);
         }
@@ -59,6 +67,22 @@ impl World {
             let n = self.rng.random_range(self.managers..self.hosts.len());
             self.hosts[n].ask(Op::Run(network.clone()));
         }
+    }
+
+    /// A config that takes seconds on a thin line, and a service whose nodes need it.
+    fn large_config(&mut self) -> Op {
+        let name = add(&mut self.named.configs, "config", self.named.last);
+        let bytes = self.rng.random_range(100_000..700_000);
+        let service = Op::Service {
+            name: format!("with-{name}"),
+            job: false,
+            replicas: 3,
+            networks: Vec::new(),
+            ports: Vec::new(),
+            secrets: Vec::new(),
+            quirk: Some(Quirk::HasConfig(name.clone())),
+        };
+        Op::Sequence(vec![Op::Config { name, bytes }, service])
     }
 
     fn next_request(&mut self) -> Op {
@@ -80,7 +104,7 @@ impl World {
                 secrets: some(rng, &named.secrets),
                 quirk: [Quirk::StartsFirst, Quirk::FollowsVolume, Quirk::Privileged]
                     .get(rng.random_range(0..5))
-                    .copied(),
+                    .cloned(),
             },
             (40..80, Some(name), _) => {
                 let change = match rng.random_range(0..4) {

@@ -13,6 +13,9 @@ use crate::{
     store::{CommandError, Leadership, ProposeError, State, snapshot},
 };
 
+/// Bytes of a large config.
+const CONFIG: usize = 100_000;
+
 struct Three {
     mesh: Mesh,
     homes: Vec<Home>,
@@ -40,7 +43,40 @@ impl Three {
             sets.len() == 1 && sets[0].len() == 3
         })
         .await;
+        three.come_to_rest().await;
         three
+    }
+
+    /// Waits until nothing is on its way. That all have the same state does not show it: a membership counts before it is committed,
+    /// and a follower is sent nothing further before the leader has seen its reply.
+    async fn come_to_rest(&self) {
+        eventually("all have applied the whole log, and the leader knows that they have it", || async {
+            let all: Vec<_> = self.stores.iter().map(Store::metrics).collect();
+            let Some(leader) = all.iter().find(|status| status.leadership.is_leader()) else { return false };
+            all.iter().all(|status| status.applied == leader.last_log)
+                && leader.members.iter().all(|member| member.matched == Some(leader.last_log))
+        })
+        .await;
+    }
+
+    /// Stops these managers, and starts them again with a short election timeout. Until a test needs that, it only lets a busy
+    /// machine change the leader.
+    async fn restart_electing(&mut self, managers: &[usize]) {
+        for i in managers {
+            self.mesh.leave(self.stores[*i].raft_id());
+            self.stores.remove(*i).shutdown().await;
+            self.homes[*i].election = ELECTION;
+            self.stores.insert(*i, self.homes[*i].open(&self.mesh).await);
+        }
+    }
+
+    /// Creates configs of [`CONFIG`] bytes through the first manager.
+    async fn create_configs(&self, numbers: std::ops::Range<usize>) {
+        for n in numbers {
+            let mut config = config(n);
+            config.spec.data = Payload(vec![7; CONFIG]);
+            self.stores[0].propose_one(Command::CreateConfig(Box::new(config))).await.unwrap();
+        }
     }
 
     /// The leader among all managers but `except`.
@@ -121,7 +157,6 @@ async fn three_managers_replicate_and_survive_the_loss_of_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_follows_from_an_entry_that_its_leader_has_not_synced() {
     let three = Three::new(ClusterSpec::default(), &[]).await;
-    three.agree().await;
     let (leader, disk) = (three.stores[0].clone(), &three.homes[0].disk);
     let last = leader.metrics().last_log;
     disk.hold();
@@ -220,6 +255,47 @@ async fn a_manager_far_behind_is_sent_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_goes_on_where_it_was_interrupted() {
+    let three = Three::new(ClusterSpec::default(), &[]).await;
+    let (mesh, leader, behind) = (&three.mesh, &three.stores[0], &three.stores[2]);
+    mesh.cut(behind);
+    three.create_configs(0..45).await;
+    // By hand, so that there is only one.
+    let last = leader.read().revision.0;
+    leader.inner.raft.trigger().snapshot().await.unwrap();
+    eventually("there is a snapshot", || async { leader.metrics().snapshot == last }).await;
+    leader.inner.raft.trigger().purge_log(last).await.unwrap();
+    eventually("the log is purged", || async { leader.metrics().purged == last }).await;
+    mesh.0.lock().unwrap().cut_after = Some(20 * CONFIG);
+    mesh.heal(behind);
+    // Openraft tries five times, and then begins anew.
+    eventually("the snapshot is given up", || async { mesh.0.lock().unwrap().lost_parts >= 5 }).await;
+    mesh.heal(behind);
+    three.agree().await;
+    let received = mesh.take_received(behind);
+    assert!(received < 46 * CONFIG, "{received}");
+    three.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_returns_to_a_new_leader_is_sent_only_what_it_lacks() {
+    let mut three = Three::new(ClusterSpec::default(), &[]).await;
+    three.create_configs(0..33).await;
+    three.come_to_rest().await;
+    three.mesh.cut(&three.stores[2]);
+    three.create_configs(33..40).await;
+    three.mesh.cut(&three.stores[0]);
+    three.restart_electing(&[1, 2]).await;
+    let (mesh, behind) = (&three.mesh, &three.stores[2]);
+    mesh.take_received(behind);
+    mesh.heal(behind);
+    eventually("it has all", || async { behind.read().configs.len() == 40 }).await;
+    let received = mesh.take_received(behind);
+    assert!(received < 8 * CONFIG, "{received}");
+    three.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_leave_as_long_as_the_rest_can_decide() {
     let three = Three::new(ClusterSpec::default(), &[0]).await;
     let leader = &three.stores[0];
@@ -261,10 +337,7 @@ async fn a_change_of_the_voters_outlives_the_leader_that_began_it() {
     let three = Three::new(ClusterSpec::default(), &[1, 2]).await;
     three.stores[0].propose_one(create(1)).await.unwrap();
     // Or the slower follower's disk would be held with this entry, and never get to the next.
-    eventually("all have applied it", || async {
-        three.stores.iter().all(|store| !store.read().networks.is_empty())
-    })
-    .await;
+    three.come_to_rest().await;
     let raft = three.stores[0].inner.raft.clone();
     let others: BTreeSet<u64> = three.stores[1..].iter().map(Store::raft_id).collect();
     let log_end = |store: &Store| store.inner.server.log.last_log_id().unwrap();

@@ -45,6 +45,12 @@ pub(super) struct Mesh(Arc<Mutex<Links>>);
 struct Links {
     servers: HashMap<u64, PeerServer>,
     cut: HashSet<u64>,
+    /// Bytes of entries and snapshots that each manager has been sent.
+    received: HashMap<u64, usize>,
+    /// A manager is cut off once, when it has received so many.
+    cut_after: Option<usize>,
+    /// Parts of snapshots that could not be sent.
+    lost_parts: usize,
 }
 
 impl Mesh {
@@ -59,6 +65,11 @@ impl Mesh {
     /// Cuts all connections of a manager.
     fn cut(&self, store: &Store) {
         self.0.lock().unwrap().cut.insert(store.raft_id());
+    }
+
+    /// The bytes of entries and snapshots that a manager was sent since the last time.
+    fn take_received(&self, store: &Store) -> usize {
+        self.0.lock().unwrap().received.remove(&store.raft_id()).unwrap_or(0)
     }
 
     fn heal(&self, store: &Store) {
@@ -76,9 +87,18 @@ impl PeerTransport for Mesh {
     ) -> Result<pb::RaftMessage, PeerError> {
         let unreachable = || PeerError::Unreachable(format!("{} is cut off", to.raft_id));
         let server = {
-            let links = self.0.lock().unwrap();
+            let mut links = self.0.lock().unwrap();
             if links.cut.contains(&to.raft_id) || links.cut.contains(&message.from) {
+                links.lost_parts += usize::from(call == PeerCall::InstallSnapshot);
                 return Err(unreachable());
+            }
+            if matches!(call, PeerCall::AppendEntries | PeerCall::InstallSnapshot) {
+                let received = links.received.entry(to.raft_id).or_default();
+                *received += message.body.len();
+                let received = *received;
+                if links.cut_after.take_if(|bytes| received >= *bytes).is_some() {
+                    links.cut.insert(to.raft_id);
+                }
             }
             links.servers.get(&to.raft_id).cloned().ok_or_else(unreachable)?
         };
