@@ -2,7 +2,8 @@
 //!
 //! TCP sends until the queue of the slowest link overflows, and the kernel takes megabytes beyond that. On a thin line both hold
 //! seconds of data, behind which heartbeats, votes and gossip would wait. So a connection only has as much on its way as the path
-//! has lately delivered in one round trip and [`QUEUE_DELAY`]. On a path with room to spare, that doubles with each round trip.
+//! has lately delivered in one and a half round trips and [`QUEUE_DELAY`]. On a path with room to spare, that
+//! doubles with each round trip.
 
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ const MIN_SEGMENTS: usize = 4;
 /// The send window of one connection.
 #[derive(Debug)]
 pub(super) struct SendWindow {
-    /// What the path delivers in a period, in bytes.
+    /// Bytes that the path delivers in the time that they may take.
     capacity: usize,
-    /// When this period began, and the bytes that were acknowledged since.
-    period: (Instant, usize),
+    /// When this round began, and the bytes that were acknowledged since. It ends when those are a window, or all.
+    round: (Instant, usize),
     /// Unacknowledged bytes at the last measurement, and those that were written since.
     in_flight: usize,
     /// Bytes that may be written without another measurement, and until when.
@@ -31,7 +32,7 @@ pub(super) struct SendWindow {
 
 impl SendWindow {
     pub(super) fn new(now: Instant) -> Self {
-        Self { capacity: 0, period: (now, 0), in_flight: 0, credit: (0, now) }
+        Self { capacity: 0, round: (now, 0), in_flight: 0, credit: (0, now) }
     }
 
     /// Bytes that may be written now, by the last measurement.
@@ -48,19 +49,20 @@ impl SendWindow {
     /// held up since then.
     pub(super) fn measure(&mut self, queue: SendQueue, has_waited: bool, now: Instant) -> usize {
         let acknowledged = self.in_flight.saturating_sub(queue.unacknowledged);
-        let (least, length) = (MIN_SEGMENTS * queue.segment, queue.round_trip * 3 / 2 + QUEUE_DELAY);
-        let (elapsed, delivered) = (now - self.period.0, self.period.1 + acknowledged);
-        if elapsed < length {
-            (self.capacity, self.period.1) = (self.capacity.max(delivered), delivered);
-        } else {
-            // If the path has run empty meanwhile, this process was late, which says nothing against the path.
-            let was_late = has_waited && queue.unacknowledged <= queue.segment;
-            let share = if was_late { 1.0 } else { length.div_duration_f64(elapsed) };
-            (self.capacity, self.period) = ((delivered as f64 * share) as usize, (now, 0));
+        let (least, target) = (MIN_SEGMENTS * queue.segment, queue.round_trip * 3 / 2 + QUEUE_DELAY);
+        let is_drained = queue.unacknowledged <= queue.segment;
+        self.round.1 += acknowledged;
+        // Only a whole window tells the rate: connections that share a link get their acknowledgements in turns.
+        if is_drained || self.round.1 >= least + self.capacity {
+            let (began, delivered) = std::mem::replace(&mut self.round, (now, 0));
+            // If the path has run empty while the writer waited, this process was late, which says nothing against the path.
+            let lowest = if is_drained && has_waited { 1.0 } else { 0.0 };
+            let gain = target.div_duration_f64(now - began).clamp(lowest, 2.0);
+            self.capacity = (delivered as f64 * gain) as usize;
         }
         self.in_flight = queue.unacknowledged;
         let room = (least + self.capacity).saturating_sub(self.in_flight);
-        self.credit = (if room < queue.segment { 0 } else { room }, now + length);
+        self.credit = (if room < queue.segment { 0 } else { room }, now + target);
         acknowledged
     }
 }
