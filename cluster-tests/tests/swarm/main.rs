@@ -16,4 +16,5 @@ mod membership;
 mod nodes;
 mod read_only;
 mod terms;
+mod thin_lines;
 mod wrong_clocks;

@@ -44,8 +44,8 @@ const STEP: u64 = 4_000;
 const PATIENCE: u64 = 90_000_000;
 /// Time that nodes get to agree with managers that are at rest, in microseconds.
 const CONVERGENCE: u64 = 20_000_000;
-/// Bytes a second of thin lines, which a fifth of the seeds have.
-const BANDWIDTHS: [u64; 3] = [250_000, 250_000, 1_000_000];
+/// Bytes a second of thin lines, which every fifth seed has in turn.
+const BANDWIDTHS: [u64; 3] = [250_000, 1_000_000, 250_000];
 
 /// The parameters of a simulation.
 pub struct Plan {
@@ -91,7 +91,7 @@ impl World {
         let mut rng = StdRng::seed_from_u64(plan.seed);
         let managers = *[3, 3, 5].get(rng.random_range(0..3)).context("a number")?;
         let count = managers + rng.random_range(2..=4);
-        let bandwidth = BANDWIDTHS.get(rng.random_range(0..BANDWIDTHS.len() * 5)).copied();
+        let bandwidth = (plan.seed % 5 == 4).then(|| BANDWIDTHS[(plan.seed / 5 % 3) as usize]);
         if let Some(bandwidth) = bandwidth {
             trace.line(format_args!("links carry {bandwidth} bytes a second"));
             trace.count("seeds with thin lines", 1);
