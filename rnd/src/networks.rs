@@ -262,7 +262,9 @@ impl Networks {
                 });
                 let id = made?.into_inner().id;
                 // The network exists, so problems are only warnings.
-                warnings.extend(network::warnings(&spec, &self.managers.nodes().await.unwrap_or_default()));
+                let nodes = self.managers.nodes().await.unwrap_or_default();
+                warnings.extend(network::warnings(&spec, &nodes));
+                warnings.extend(manager::without_ipv6(&spec, &nodes));
                 id
             }
         };

@@ -69,7 +69,7 @@ impl Reloader {
         };
         swarm.with_member(|member| member.worker.redescribe(describe)).await;
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
-            .with("name", &swarm.context.machine.hostname())
+            .with("name", swarm.context.machine.hostname())
             .with("changed", now.join(","));
         self.live.send_replace(Arc::new(live));
         swarm.context.engine.events().publish(event);

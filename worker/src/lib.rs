@@ -8,4 +8,5 @@
 
 pub mod agent;
 mod probing;
+mod underlay;
 pub mod worker;

@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 use diagnosis::facts;
 use gossip::PeerView;
 use network::{assigned::Assigned, desired::Underlay};
-use probe::Targets;
+use probe::{End, Targets};
 use proto::{
-    model::{NetworkDriver, NodeId, Port},
+    model::{NetworkDriver, NodeId},
     pb,
 };
 use tokio::sync::watch;
@@ -15,28 +15,31 @@ use tokio::sync::watch;
 /// What the targets follow from.
 pub(crate) struct Sources {
     pub me: NodeId,
-    pub underlay: Underlay,
+    pub underlay: watch::Receiver<Underlay>,
     pub session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     pub assigned: watch::Receiver<Arc<Assigned>>,
     pub view: watch::Receiver<Arc<PeerView>>,
 }
 
 impl Sources {
-    fn targets(&mut self) -> Targets {
+    pub fn targets(&mut self) -> Targets {
         let session = self.session.borrow_and_update().clone().unwrap_or_default();
         let (assigned, view) =
             (self.assigned.borrow_and_update().clone(), self.view.borrow_and_update().clone());
         let overlays =
             assigned.networks.values().filter(|n| matches!(n.spec.driver, NetworkDriver::Overlay(_)));
         let mtu = overlays.filter_map(|network| Some(network.allocation.as_ref()?.mtu)).max();
-        let port = Port::try_from(session.data_path_port).ok().filter(|port| *port != 0);
-        let overhead = self.underlay.overhead();
-        let underlay = mtu.map(|mtu| facts::Underlay {
-            addr: self.underlay.addr,
-            port: port.unwrap_or(self.underlay.port),
-            device: self.underlay.dev.clone(),
-            overlay_mtu: mtu.min(self.underlay.mtu.saturating_sub(overhead)),
-            overhead,
+        let own = self.underlay.borrow_and_update().clone();
+        let end = mtu.map(|mtu| End {
+            source: own.source(),
+            routed_mtu: own.mtu,
+            underlay: facts::Underlay {
+                addr: own.addr,
+                port: own.port,
+                device: own.dev.clone(),
+                overlay_mtu: mtu.min(own.inner_mtu()),
+                overhead: own.overhead(),
+            },
         });
         // Without a generation, a node is known from the managers' lists only.
         let met = view.nodes.iter().filter(|(_, fact)| fact.generation != 0);
@@ -44,7 +47,7 @@ impl Sources {
             session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect();
         met.clone().for_each(|(_, fact)| _ = unmet.remove(&fact.gossip_addr));
         let peers = met.filter(|(node, _)| **node != self.me && !view.down.contains(*node));
-        Targets { underlay, peers: peers.map(|(node, fact)| (node.clone(), fact.clone())).collect(), unmet }
+        Targets { end, peers: peers.map(|(node, fact)| (node.clone(), fact.clone())).collect(), unmet }
     }
 
     /// Keeps `targets` up to date.
@@ -56,6 +59,7 @@ impl Sources {
                 Ok(()) = self.session.changed() => {}
                 Ok(()) = self.assigned.changed() => {}
                 Ok(()) = self.view.changed() => {}
+                Ok(()) = self.underlay.changed() => {}
                 else => return,
             }
         }

@@ -2,6 +2,7 @@
 //! machine's engine.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -30,9 +31,16 @@ use tokio::{
     task::JoinSet,
 };
 
+pub use crate::underlay::Ownership;
 use crate::{
-    agent::Agent, agent::AgentConfig, agent::InboundTunnel, agent::LeaveNotice, agent::Progress,
-    agent::WorkerDir, probing,
+    agent::Agent,
+    agent::AgentConfig,
+    agent::InboundTunnel,
+    agent::LeaveNotice,
+    agent::Progress,
+    agent::WorkerDir,
+    probing,
+    underlay::{self, Follower},
 };
 
 /// How long a leaving node tries to deliver its last task statuses.
@@ -44,12 +52,11 @@ fn data_keys(session: Option<&pb::SessionMessage>) -> DataKeys {
     DataKeys::new(&keys.filter_map(|key| NetworkKey::try_from(key).ok()).collect::<Vec<_>>())
 }
 
-/// Passes changed keys and a changed VXLAN port from session messages to the engine.
-async fn follow_session(
+/// Passes changed keys from session messages to the engine.
+async fn follow_keys(
     mut messages: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     engine: Engine,
     mut keys: DataKeys,
-    mut port: Port,
 ) {
     loop {
         let session = messages.borrow_and_update().clone();
@@ -57,11 +64,6 @@ async fn follow_session(
         if new_keys != keys {
             keys = new_keys;
             engine.set_data_keys(keys.clone());
-        }
-        let new_port = session.and_then(|s| Port::try_from(s.data_path_port).ok());
-        if let Some(new_port) = new_port.filter(|new| *new != 0 && *new != port) {
-            port = new_port;
-            engine.set_vxlan_port(port);
         }
         if messages.changed().await.is_err() {
             return;
@@ -85,8 +87,10 @@ pub struct WorkerConfig {
     pub identity: SharedIdentity,
     /// This node's description, including its data-path address.
     pub description: NodeDescription,
-    /// The address of this node's own manager, if it has one.
-    pub own_manager: Option<SocketAddr>,
+    /// Where this node reaches its own manager, now or after a promotion.
+    pub own_listener: SocketAddr,
+    /// Whether it has one now.
+    pub is_manager: bool,
     /// The managers given when the node joined.
     pub given_managers: Vec<SocketAddr>,
     /// Listen address of gossip.
@@ -95,6 +99,8 @@ pub struct WorkerConfig {
     pub gossip_advertise: SocketAddr,
     /// Address at which other nodes send VXLAN.
     pub data_path_addr: IpAddr,
+    /// Whether an interface should have that address.
+    pub data_path_ownership: Ownership,
     /// UDP port of VXLAN if already known; otherwise the managers send it.
     pub data_path_port: Port,
     /// UDP port of WireGuard.
@@ -139,12 +145,13 @@ impl Worker {
             dir: dir.clone(),
             identity: config.identity.clone(),
             description: config.description,
-            own_manager: config.own_manager,
+            own_manager: config.is_manager.then_some(config.own_listener),
             given_managers: config.given_managers,
         })
         .map_err(|e| internal(&e))?
         .with_tunnels(config.tunnels)
         .with_tenure(config.tenure)
+        .with_own_listener(config.own_listener)
         .with_images(config.engine.images().clone());
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {
@@ -171,26 +178,37 @@ impl Worker {
 
         gossip.set_roster(agent.assigned().borrow().roster.clone());
 
-        let device = facts.device_of(config.data_path_addr);
-        let port = agent.session().borrow().as_ref().and_then(|s| Port::try_from(s.data_path_port).ok());
-        let underlay = Underlay {
-            addr: config.data_path_addr,
-            dev: device.map(|d| d.name.clone()),
-            port: port.filter(|p| *p != 0).unwrap_or(config.data_path_port),
-            mtu: device.map_or(1500, |d| d.mtu),
-            wireguard_port: config.wireguard_port,
-        };
-        let (targets, followed) = watch::channel(Default::default());
-        let prober = Prober::start(node.clone(), config.gossip_advertise, gossip.clone(), followed)
-            .map_err(|e| internal(&e))?;
-        let sources = probing::Sources {
+        let stored = agent.session().borrow().clone();
+        let (port, reported) =
+            (underlay::port(&stored).unwrap_or(config.data_path_port), underlay::reported_mtu(&stored));
+        let assumed = Underlay::at(config.data_path_addr, port, config.wireguard_port);
+        let assumed = Underlay { mtu: reported.unwrap_or(assumed.mtu), ..assumed };
+        let underlay = underlay::observe(&assumed, config.data_path_ownership, &BTreeSet::new());
+        // A restart must not widen the networks beyond what routes and probes have shown before.
+        let path_mtu = reported.filter(|mtu| *mtu < underlay.mtu);
+        agent
+            .description()
+            .send_modify(|d| d.underlay_mtu = underlay::mtu_to_report(&underlay, path_mtu, &stored));
+        let underlays = watch::Sender::new(underlay.clone());
+        let mut sources = probing::Sources {
             me: node.clone(),
-            underlay: underlay.clone(),
+            underlay: underlays.subscribe(),
             session: agent.session(),
             assigned: agent.assigned(),
             view: gossip.view(),
         };
-        let underlay_port = underlay.port;
+        let (targets, followed) = watch::channel(sources.targets());
+        let prober = Prober::start(node.clone(), config.gossip_advertise, gossip.clone(), followed, path_mtu)
+            .map_err(|e| internal(&e))?;
+        let follower = Follower {
+            ownership: config.data_path_ownership,
+            session: agent.session(),
+            view: gossip.view(),
+            probes: prober.status(),
+            underlay: underlays,
+            description: agent.description(),
+            engine: config.engine.clone(),
+        };
         let keys = data_keys(agent.session().borrow().as_deref());
         let applied = gossip.clone();
         let (reached, progress) = watch::channel(Progress { is_probing: true, ..Progress::default() });
@@ -227,7 +245,8 @@ impl Worker {
         let mut work = JoinSet::new();
         work.spawn(sources.follow(targets));
         work.spawn(follow_volumes(config.engine.clone(), own_progress.clone()));
-        work.spawn(follow_session(agent.session(), config.engine.clone(), keys, underlay_port));
+        work.spawn(follow_keys(agent.session(), config.engine.clone(), keys));
+        work.spawn(follower.run());
         let (status, session, reports) = (agent.status(), agent.session(), agent.reports());
         let (leave_notice, description) = (agent.leave_notice(), agent.description());
         let logs = config.engine.task_logs(agent.assigned());

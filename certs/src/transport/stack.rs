@@ -16,8 +16,12 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
+
+/// The most data in a segment, in both directions: what fits into IPv6's least MTU. A path that drops larger packets in silence
+/// would otherwise stall the very connections over which a node reports that.
+const SEGMENT_SIZE: u32 = 1220;
 
 /// A connection of another network stack.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
@@ -116,8 +120,16 @@ impl Socket {
         let other = stack().map(|stack| stack.dial(addr));
         match other {
             Some(dialling) => dialling.await.map(Socket::Other),
-            None => TcpStream::connect(addr).await.map(Socket::Tcp),
+            None => Self::connect(addr).await.map(Socket::Tcp),
         }
+    }
+
+    async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
+        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if !addr.ip().is_loopback() {
+            socket2::SockRef::from(&socket).set_tcp_mss(SEGMENT_SIZE)?;
+        }
+        socket.connect(addr).await
     }
 
     pub(super) fn set_nodelay(&self) -> io::Result<()> {

@@ -22,7 +22,7 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
     cluster.join(second, "manager")?;
     cluster.wait_ready(2)?;
     let versions = first.rnctl(&["node", "ls", "--format", "{{.EngineVersion}}"])?;
-    ensure!(versions.lines().all(|version| version.ends_with("+level.3")), "{versions}");
+    ensure!(versions.lines().all(|version| version.ends_with("+level.4")), "{versions}");
     let held = level(first)?;
     ensure!(held.starts_with("1 ") && held.contains("level 1 is held"), "{held}");
     first.rnctl(&["swarm", "update", "--hold-level=false"])?;
@@ -30,10 +30,10 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
 
     let before = certificate(second)?;
     for _ in 0..2 {
-        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 3.");
+        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 4.");
     }
     let risen = level(first)?;
-    ensure!(risen.starts_with("3 ") && !risen.contains("level"), "{risen}");
+    ensure!(risen.starts_with("4 ") && !risen.contains("level"), "{risen}");
     wait::until("the node has renewed its certificate", wait::LONG, || {
         ensure!(certificate(second)? != before);
         Ok(())
@@ -103,7 +103,7 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     cluster.update(&["-d", "--env-add", "A=b", "web"])?;
     manager.rnctl(&["node", "update", "--label-add", "rack=1", "host2"])?;
     match cluster.service(&["--name", "job", "--mode", "replicated-job", "--replicas", "0"]) {
-        Ok(_) => ensure!(its_level == "1"),
+        Ok(_) => ensure!(its_level != "0"),
         Err(error) => ensure!(its_level == "0" && format!("{error:#}").contains("jobs need"), "{error:#}"),
     }
 
@@ -118,21 +118,21 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     // This entry comes after the leader's verdict.
     cluster.manager().rnctl(&["swarm", "raise-level"])?;
     let said = level(&cluster.hosts[cluster.leader()?])?;
-    ensure!(said.starts_with("3 ") && !said.contains("differs"), "{said}");
+    ensure!(said.starts_with("4 ") && !said.contains("differs"), "{said}");
 
     let refusal = cluster.join(&latecomer, "worker").err().context("an old node has joined")?;
     ensure!(format!("{refusal:#}").contains("too old for the swarm"), "{refusal:#}");
-    if its_level == "1" {
+    if its_level != "0" {
         let host = &mut cluster.hosts[2];
         wait::until("it has the level", wait::LONG, || {
-            ensure!(level(host)?.starts_with("3 "));
+            ensure!(level(host)?.starts_with("4 "));
             Ok(())
         })?;
         host.stop(Signal::SIGTERM)?;
         host.release = Some(release);
         host.start()?;
         wait::until("it refuses the database", wait::LONG, || {
-            host.says(&["node", "ls"], &["newer version of rn"])
+            host.says(&["node", "ls"], &["newer version"])
         })?;
         replace(&mut cluster, 2, None)?;
     }
@@ -149,4 +149,10 @@ fn a_follower_of_level_0_stays_in_step() -> Result<()> {
 #[ignore = "needs the released programs: make test-upgrade"]
 fn a_follower_of_level_1_stays_in_step() -> Result<()> {
     an_old_follower_stays_in_step("340869f3", "1")
+}
+
+#[test]
+#[ignore = "needs the released programs: make test-upgrade"]
+fn a_follower_of_level_3_stays_in_step() -> Result<()> {
+    an_old_follower_stays_in_step("4982374a", "3")
 }

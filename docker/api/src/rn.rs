@@ -88,13 +88,18 @@ pub struct NetworkExtra {
     /// For encrypted networks, if requested with `verbose`: the nodes with which this one exchanges encrypted packets.
     #[serde(skip_serializing_if = "empty")]
     pub encryption: Vec<EncryptedPair>,
+    /// For overlays: the MTU of their containers now. The option is only an upper limit.
+    #[serde(rename = "MTU", skip_serializing_if = "empty")]
+    pub mtu: u32,
 }
 
 impl NetworkExtra {
     /// For a network of the swarm; `None` if all fields are empty.
     pub fn of(network: &model::Network) -> Option<Self> {
         let conditions = Condition::all(ObjectKind::Network, &network.conditions);
-        let extra = Self { conditions, ..Self::default() };
+        let is_overlay = matches!(network.spec.driver, model::NetworkDriver::Overlay(_));
+        let mtu = network.allocation.as_ref().filter(|_| is_overlay).map_or(0, |allocation| allocation.mtu);
+        let extra = Self { conditions, mtu, ..Self::default() };
         Some(extra).filter(|extra| !empty(extra))
     }
 }

@@ -19,7 +19,7 @@ mod working_set;
 
 pub use error::AllocateError;
 pub use growth::{Demand, grow};
-pub use mtu::overlay_mtu;
+pub use mtu::{overlay_mtu, without_ipv6};
 pub use network::further_subnets;
 pub use plan::Allocator;
 pub use published_ports::PublishedPorts;

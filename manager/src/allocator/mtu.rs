@@ -1,11 +1,21 @@
-//! The MTU of an overlay. Chosen once, since all endpoints need the same.
+//! The MTU of an overlay. All of its endpoints need the same, so it is that of the narrowest node.
+//!
+//! It falls as soon as a narrower node takes part in the network, which all do in `ingress`. It only rises to what every node
+//! of the swarm carries, or it would go up and down as tasks move.
 
-use proto::model::{Network, NetworkDriver, Node, OverlayEncryption, OverlayOptions};
+use std::collections::BTreeMap;
 
-use crate::store::state::State;
+use proto::{
+    model::{Level, Network, NetworkAllocation, NetworkDriver, NetworkSpec, Node, OverlayEncryption},
+    rules::network::V6_LEAST_MTU,
+};
+
+use crate::store::{command::Command, index::holds_resources, state::State};
 
 /// Assumed MTU of a node's underlay until the node reports it.
 const ETHERNET: u32 = 1500;
+/// What every IPv4 host has to accept (RFC 791). No node can push a network below that.
+const V4_LEAST_MTU: u32 = 576;
 /// IPv4 header 20, UDP 8, VXLAN 8, inner Ethernet header 14 (RFC 7348).
 const VXLAN_OVER_V4: u32 = 50;
 /// The same with an IPv6 header of 40.
@@ -31,24 +41,95 @@ fn carried(underlay: u32, over_v6: bool, encryption: Option<OverlayEncryption>) 
     sealed.saturating_sub((sealed + beside) % align)
 }
 
-/// The MTU of a new overlay: its option, else the largest that every node's underlay carries.
-pub(super) fn choose(options: &OverlayOptions, state: &State) -> u32 {
-    if let Some(mtu) = options.mtu {
-        return mtu;
+fn encryption(spec: &NetworkSpec) -> Option<OverlayEncryption> {
+    match &spec.driver {
+        NetworkDriver::Overlay(options) => options.encryption,
+        _ => None,
     }
-    let described = || state.nodes.values().filter_map(|n| n.description.as_ref());
-    let underlay = described().map(|d| d.underlay_mtu).filter(|mtu| *mtu != 0).min().unwrap_or(ETHERNET);
-    let over_v6 = described().any(|d| d.data_path_addr.is_some_and(|a| a.is_ipv6()));
-    carried(underlay, over_v6, options.encryption)
 }
 
-/// The largest MTU of `network` that `node` can carry; none if the node has not reported its underlay, or the network has
-/// none.
-pub fn overlay_mtu(node: &Node, network: &Network) -> Option<u32> {
+/// The largest MTU of such a network that `node` can carry; none if the node has not reported its underlay.
+pub fn overlay_mtu(node: &Node, spec: &NetworkSpec) -> Option<u32> {
     let description = node.description.as_ref().filter(|d| d.underlay_mtu != 0)?;
     let over_v6 = description.data_path_addr.is_some_and(|a| a.is_ipv6());
-    let NetworkDriver::Overlay(options) = &network.spec.driver else { return None };
-    Some(carried(description.underlay_mtu, over_v6, options.encryption))
+    Some(carried(description.underlay_mtu, over_v6, encryption(spec)))
+}
+
+/// The MTU of a network whose nodes carry so much. The user's option is an upper limit. A network that was asked to have
+/// IPv6 keeps it, at the price of fragments.
+fn fitted(spec: &NetworkSpec, carried: u32) -> u32 {
+    let least = if spec.ipv4 && !spec.names_ipv6_subnet() { V4_LEAST_MTU } else { V6_LEAST_MTU };
+    let chosen = match &spec.driver {
+        NetworkDriver::Overlay(options) => options.mtu,
+        _ => None,
+    };
+    carried.max(least).min(chosen.unwrap_or(u32::MAX))
+}
+
+fn carried_by<'a>(nodes: impl Iterator<Item = &'a Node>, spec: &NetworkSpec) -> Option<u32> {
+    nodes.filter_map(|node| overlay_mtu(node, spec)).min()
+}
+
+/// The MTU of a new overlay: the largest that every node's underlay carries.
+pub(super) fn choose(spec: &NetworkSpec, state: &State) -> u32 {
+    let known = carried_by(state.nodes.values().map(|node| &**node), spec);
+    fitted(spec, known.unwrap_or_else(|| carried(ETHERNET, false, encryption(spec))))
+}
+
+/// Why such an overlay does without IPv6 among these nodes, if it does.
+pub fn without_ipv6<'a>(spec: &NetworkSpec, nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
+    let carried = nodes.into_iter().filter_map(|node| Some((overlay_mtu(node, spec)?, node)));
+    let (mtu, node) = carried.min_by_key(|(mtu, _)| *mtu)?;
+    let underlay = node.description.as_ref()?.underlay_mtu;
+    let is_lost =
+        spec.ipv6 && matches!(spec.driver, NetworkDriver::Overlay(_)) && fitted(spec, mtu) < V6_LEAST_MTU;
+    is_lost.then(|| {
+        format!(
+            "network {} has only IPv4: the path to node {} carries {underlay} bytes, which leaves {mtu} of the {V6_LEAST_MTU} \
+             that IPv6 needs",
+            spec.name,
+            node.hostname()
+        )
+    })
+}
+
+/// The commands that make the overlays' MTUs follow the nodes'. Nodes of earlier releases fail if one is too small for IPv6.
+pub(super) fn follow(state: &State) -> Vec<Command> {
+    if state.level() < Level::PATH_MTU {
+        return Vec::new();
+    }
+    // Thousands of nodes have only a few kinds of underlay.
+    let mut kinds = BTreeMap::new();
+    for node in state.nodes.values() {
+        let kind = node
+            .description
+            .as_ref()
+            .map(|d| (d.underlay_mtu, d.data_path_addr.is_some_and(|a| a.is_ipv6())));
+        kinds.entry(kind).or_insert(&**node);
+    }
+    let follow = |network: &Network| {
+        let (spec, allocation) = (&network.spec, network.allocation.as_ref()?);
+        let mut mtu = fitted(spec, carried_by(kinds.values().copied(), spec)?);
+        if mtu < allocation.mtu && !spec.ingress {
+            mtu = fitted(spec, carried_by(narrower_members(network, allocation.mtu, state), spec)?);
+        }
+        let wanted = || NetworkAllocation { mtu, ..allocation.clone() };
+        (mtu != allocation.mtu)
+            .then(|| Command::AllocateNetwork { id: network.id.clone(), allocation: wanted() })
+    };
+    let overlays = state.networks.values().filter(|n| matches!(n.spec.driver, NetworkDriver::Overlay(_)));
+    overlays.filter_map(|network| follow(network)).collect()
+}
+
+/// The nodes that have tasks on a network, and carry less than `mtu`.
+fn narrower_members<'a>(network: &'a Network, mtu: u32, state: &'a State) -> impl Iterator<Item = &'a Node> {
+    let is_member = |node: &&Node| {
+        let tasks = state.tasks_by_node(&node.id).filter(|task| holds_resources(task));
+        tasks.flat_map(|task| &task.allocation).flat_map(|a| &a.attachments).any(|a| a.network == network.id)
+    };
+    let is_narrower =
+        move |node: &&Node| overlay_mtu(node, &network.spec).is_some_and(|carried| carried < mtu);
+    state.nodes.values().map(|node| &**node).filter(is_narrower).filter(is_member)
 }
 
 #[cfg(test)]

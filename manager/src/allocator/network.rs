@@ -32,7 +32,7 @@ pub(super) fn allocate(
     let subnets =
         beside_nodes(state, |avoided| ipam::network::subnets(&network.spec, &pools, &set.subnets, avoided))?;
     let vni = vni::choose(options, &set.vnis)?;
-    let mtu = mtu::choose(options, state);
+    let mtu = mtu::choose(&network.spec, state);
     set.add_network(network, vni, &subnets);
     Ok(NetworkAllocation { vni, mtu, subnets, driver_options: BTreeMap::new() })
 }

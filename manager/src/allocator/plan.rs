@@ -9,8 +9,8 @@ use proto::model::{
 };
 
 use super::{
-    AllocateError, Demand, LastAllocated, WorkingSet, grow, network, node, places::Predecessors, service,
-    task,
+    AllocateError, Demand, LastAllocated, WorkingSet, grow, mtu, network, node, places::Predecessors,
+    service, task,
 };
 use crate::{
     control_loop::Plan,
@@ -31,12 +31,13 @@ impl Allocator {
     /// whenever the state changes.
     pub fn plan(&mut self, state: &State, now: Timestamp) -> Plan {
         let Some(cluster) = &state.cluster else { return Plan::default() };
+        // Before further subnets, which these commands would contradict.
+        let mut plan = Plan { commands: mtu::follow(state), ..Plan::default() };
         let waiting = Waiting::of(state);
         if waiting.is_empty() {
-            return Plan::default();
+            return plan;
         }
         self.hints.forget_all_but(state);
-        let mut plan = Plan::default();
         let mut set = WorkingSet::of(state, &self.hints);
         for network in &waiting.networks {
             let result = network::allocate(network, cluster, state, &mut set);

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use proto::model::{Availability, NetworkId, Node, NodeState, Port, Protocol, Task, Withheld};
+use proto::model::{
+    Availability, Level, NetworkDriver, NetworkId, Node, NodeState, Port, Protocol, Task, Withheld,
+};
 
 use super::{NodeInfo, constraint, node_info::host_ports};
 use crate::{allocator::overlay_mtu, store::state::State};
@@ -20,7 +22,7 @@ pub enum Refusal {
     HostPort(Protocol, Port),
     /// The service has reached its maximum number of replicas per node.
     MaxReplicas,
-    /// The node's underlay is too small for the network's MTU.
+    /// The node's underlay is too small for the network's MTU, which cannot follow it at the cluster's level.
     Mtu(String),
     /// The node's kernel lacks a feature that the task's networks need.
     Feature(String),
@@ -36,7 +38,9 @@ impl fmt::Display for Refusal {
             Refusal::Constraint(text) => write!(f, "scheduling constraint {text} not satisfied"),
             Refusal::HostPort(protocol, port) => write!(f, "host-mode port {port}/{protocol} already in use"),
             Refusal::MaxReplicas => f.write_str("max replicas per node limit exceed"),
-            Refusal::Mtu(network) => write!(f, "underlay MTU too small for network {network}"),
+            Refusal::Mtu(network) => {
+                write!(f, "underlay MTU too small for network {network} (until 'rnctl swarm raise-level')")
+            }
             Refusal::Feature(feature) => write!(f, "missing kernel feature: {feature}"),
             Refusal::Access(withheld) => withheld.fmt(f),
         }
@@ -106,10 +110,14 @@ fn below_max_replicas(task: &Task, node: &NodeInfo) -> Result<(), Refusal> {
 }
 
 fn carries_mtu(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
+    if state.level() >= Level::PATH_MTU {
+        return Ok(());
+    }
     for attachment in task.allocation.iter().flat_map(|a| &a.attachments) {
         let Some(network) = state.networks.get(&attachment.network) else { continue };
         let wanted = network.allocation.as_ref().map_or(0, |a| a.mtu);
-        if overlay_mtu(&node.node, network).is_some_and(|carried| carried < wanted) {
+        let is_overlay = matches!(network.spec.driver, NetworkDriver::Overlay(_));
+        if is_overlay && overlay_mtu(&node.node, &network.spec).is_some_and(|carried| carried < wanted) {
             return Err(Refusal::Mtu(network.spec.name.clone()));
         }
     }

@@ -10,6 +10,7 @@ mod eviction;
 mod handover;
 mod job;
 mod live;
+mod mtu;
 mod orchestration;
 mod placement;
 mod secrets;

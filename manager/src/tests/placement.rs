@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use proto::model::{
-    Availability, Millis, NodeDescription, PortConfig, PublishMode, RestartPolicy, ServiceId, ServiceMode,
+    Availability, Cluster, Level, Millis, PortConfig, PublishMode, RestartPolicy, ServiceId, ServiceMode,
     ServiceSpec, TaskState,
 };
 
@@ -16,13 +16,6 @@ fn serve_as(world: &mut World, name: &str, replicas: u64, edit: impl FnOnce(&mut
     let mut service = service(&world.state, name, replicas, &["app"], &[]);
     edit(&mut service.spec);
     add_service(&mut world.state, service, world.now)
-}
-
-fn redescribe(world: &mut World, name: &str, edit: impl FnOnce(&mut NodeDescription)) {
-    let mut description = Box::new(world.state.nodes.get(name).unwrap().description.clone().unwrap());
-    edit(&mut description);
-    let report = Command::ReportNode { id: node_id(name), status: None, description: Some(description) };
-    fixture::must(&mut world.state, vec![report], world.now);
 }
 
 fn reasons(world: &World, id: &ServiceId) -> Vec<String> {
@@ -45,7 +38,7 @@ fn a_service_spreads_and_the_next_one_fills_the_emptiest() {
 fn nodes_with_the_platform_come_first_and_the_others_remain() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     for (name, arch) in [("n1", "x86_64"), ("n2", "aarch64"), ("n3", "armv7l")] {
-        redescribe(&mut world, name, |d| (d.os, d.arch) = ("linux".into(), arch.into()));
+        world.redescribe(name, |d| (d.os, d.arch) = ("linux".into(), arch.into()));
     }
     for (name, platforms, most, expected) in [
         ("a", &["linux/amd64", "unknown/unknown"][..], 0, &["n1"][..]),
@@ -66,8 +59,8 @@ fn nodes_with_the_platform_come_first_and_the_others_remain() {
 #[test]
 fn nodes_known_to_lack_a_volume_plugin_are_avoided() {
     let mut world = World::new(&["n1", "n2", "n3"]);
-    redescribe(&mut world, "n1", |d| d.drivers = vec!["local".into()]);
-    redescribe(&mut world, "n2", |d| d.drivers = vec!["local".into(), "ebs".into()]);
+    world.redescribe("n1", |d| d.drivers = vec!["local".into()]);
+    world.redescribe("n2", |d| d.drivers = vec!["local".into(), "ebs".into()]);
     let mount =
         proto::model::Mount { driver: "rexray/ebs:latest".into(), target: "/d".into(), ..Default::default() };
     let id = serve_as(&mut world, "db", 4, |s| s.task.container.mounts = vec![mount]);
@@ -79,8 +72,8 @@ fn nodes_known_to_lack_a_volume_plugin_are_avoided() {
 fn what_administrators_name_is_given_to_one_task_each() {
     let mut world = World::new(&["n1", "n2"]);
     let has = |terms: &[&str]| proto::parse::generic::resources(terms).unwrap();
-    redescribe(&mut world, "n1", |d| d.generic_resources = has(&["gpu=a", "gpu=b"]));
-    redescribe(&mut world, "n2", |d| d.generic_resources = has(&["gpu=1", "ssd=4"]));
+    world.redescribe("n1", |d| d.generic_resources = has(&["gpu=a", "gpu=b"]));
+    world.redescribe("n2", |d| d.generic_resources = has(&["gpu=1", "ssd=4"]));
     let id = serve_as(&mut world, "web", 4, |s| {
         s.task.generic_resources = [("gpu".to_owned(), 1)].into();
     });
@@ -129,7 +122,7 @@ fn reasons_are_counted_and_go_when_there_is_a_place() {
         ]
     );
     assert!(world.schedule().commands.is_empty(), "a reason that stands is not written again");
-    redescribe(&mut world, "n3", |d| d.memory_bytes = 16 << 30);
+    world.redescribe("n3", |d| d.memory_bytes = 16 << 30);
     world.run();
     assert_eq!(world.spread(&id), [("n3".to_owned(), 1)].into());
     assert_eq!(reasons(&world, &id), Vec::<String>::new());
@@ -248,7 +241,7 @@ fn nodes_where_it_keeps_failing_come_last_for_a_while() {
 #[test]
 fn a_missing_feature_keeps_off_only_what_needs_it() {
     let mut world = World::new(&["n1"]);
-    redescribe(&mut world, "n1", |d| {
+    world.redescribe("n1", |d| {
         d.missing_features =
             vec!["netdev egress hook is missing: the routing mesh cannot return replies (x)".into()];
     });
@@ -265,8 +258,9 @@ fn a_missing_feature_keeps_off_only_what_needs_it() {
 #[test]
 fn a_node_that_cannot_carry_the_network_gets_none_of_its_tasks() {
     let mut world = World::new(&["n1", "n2", "n3"]);
-    redescribe(&mut world, "n1", |d| d.underlay_mtu = 1400);
-    redescribe(&mut world, "n2", |d| {
+    world.state.put(Cluster { level: Level::HANDOVER, ..fixture::cluster() });
+    world.redescribe("n1", |d| d.underlay_mtu = 1400);
+    world.redescribe("n2", |d| {
         d.missing_features = vec![
             "nftables jhash expression is missing: services cannot have session affinity (no such file)"
                 .into(),
@@ -279,7 +273,7 @@ fn a_node_that_cannot_carry_the_network_gets_none_of_its_tasks() {
     assert_eq!(world.spread(&id), [("n3".to_owned(), 1)].into());
     assert_eq!(
         reasons(&world, &id)[0],
-        "no suitable node (max replicas per node limit exceed on 1 node; underlay MTU too small for network app on 1 \
-         node; missing kernel feature: VXLAN devices on 1 node)"
+        "no suitable node (max replicas per node limit exceed on 1 node; underlay MTU too small for network app \
+         (until 'rnctl swarm raise-level') on 1 node; missing kernel feature: VXLAN devices on 1 node)"
     );
 }

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use proto::model::{
-    Availability, Millis, NodeSpec, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
-    Timestamp,
+    Availability, Millis, NodeDescription, NodeSpec, NodeState, Service, ServiceId, ServiceSpec, Task,
+    TaskId, TaskState, Timestamp,
 };
 
 use super::fixture;
@@ -210,6 +210,14 @@ impl World {
     }
 
     /// Sets a node's availability now.
+    pub fn redescribe(&mut self, name: &str, edit: impl FnOnce(&mut NodeDescription)) {
+        let mut description = Box::new(self.state.nodes.get(name).unwrap().description.clone().unwrap());
+        edit(&mut description);
+        let report =
+            Command::ReportNode { id: fixture::node_id(name), status: None, description: Some(description) };
+        fixture::must(&mut self.state, vec![report], self.now);
+    }
+
     pub fn set_availability(&mut self, name: &str, availability: Availability) {
         let node = self.state.nodes.get(name).unwrap();
         let spec = NodeSpec { availability, ..node.spec.clone() };

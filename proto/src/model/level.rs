@@ -27,8 +27,10 @@ impl Level {
     pub const HANDOVER: Self = Self(3);
     /// The network of the routing mesh may have several subnets.
     pub const GROWING_INGRESS: Self = Self::HANDOVER;
+    /// The MTU of overlays follows the paths between the nodes, also below what IPv6 needs.
+    pub const PATH_MTU: Self = Self(4);
     /// The highest level that this version can do.
-    pub const NEWEST: Self = Self::HANDOVER;
+    pub const NEWEST: Self = Self::PATH_MTU;
 
     /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
     pub fn of_engine(version: &str) -> Option<Self> {
@@ -45,7 +47,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version that this node reports: `0.1.0+level.3`. The level is part of it because managers of all releases store and
+/// The version that this node reports: `0.1.0+level.4`. The level is part of it because managers of all releases store and
 /// show this text, while they would drop a new field.
 pub fn engine_version() -> String {
     format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use super::{
     Condition, DriverError, Mac, Meta, NetworkDriver, NetworkId, NetworkScope, Routing, SubnetAddr, Vni,
 };
+use crate::rules::network::V6_LEAST_MTU;
 
 /// A requested subnet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -111,6 +112,11 @@ impl NetworkSpec {
         Ok(self)
     }
 
+    /// Whether the user has asked for an IPv6 subnet.
+    pub fn names_ipv6_subnet(&self) -> bool {
+        self.ipam.iter().filter_map(|config| config.subnet).any(|subnet| subnet.addr().is_ipv6())
+    }
+
     /// Whether the subnet's address family is enabled.
     pub fn has_family_of(&self, subnet: &IpNet) -> bool {
         if subnet.addr().is_ipv4() { self.ipv4 } else { self.ipv6 }
@@ -165,6 +171,17 @@ pub struct Network {
 pub const ROUTERS: [&str; 2] = ["DefaultGatewayIPv4", "DefaultGatewayIPv6"];
 
 impl Network {
+    /// Whether its MTU is too small for IPv6, which the kernel then removes from its devices. The addresses stay allocated,
+    /// and return with a larger MTU.
+    pub fn is_too_narrow_for_ipv6(&self) -> bool {
+        self.allocation.as_ref().is_some_and(|allocation| (1..V6_LEAST_MTU).contains(&allocation.mtu))
+    }
+
+    /// Whether an address of this family can be used on it.
+    pub fn carries(&self, addr: IpAddr) -> bool {
+        addr.is_ipv4() || !self.is_too_narrow_for_ipv6()
+    }
+
     /// The subnet that contains an address.
     pub fn subnet_of(&self, addr: IpAddr) -> Option<&Subnet> {
         self.allocation.iter().flat_map(|a| &a.subnets).find(|s| s.subnet.contains(&addr))

@@ -18,6 +18,9 @@ use crate::{
     swarm::{Member, NodeContext, Swarm, SwarmState},
 };
 
+/// How many networks without IPv6 are named. Usually all have the same cause.
+const NAMED_NETWORKS: usize = 3;
+
 fn count(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
@@ -138,7 +141,11 @@ fn security_options(defaults: &Defaults, has_cgroup_v2: bool) -> Vec<String> {
 /// What a manager knows to be wrong with the swarm as a whole.
 fn swarm_warnings(member: &Member) -> Vec<String> {
     let Some(state) = member.local_manager.store().map(|store| store.read()) else { return Vec::new() };
-    manager::level::warning(&state).into_iter().chain(manager::divergence::warnings(&state)).collect()
+    let narrow = state.networks.values().filter(|network| network.is_too_narrow_for_ipv6());
+    let nodes = || state.nodes.values().map(|node| &**node);
+    let without_ipv6 = narrow.filter_map(|network| manager::without_ipv6(&network.spec, nodes()));
+    let level = manager::level::warning(&state).into_iter();
+    level.chain(manager::divergence::warnings(&state)).chain(without_ipv6.take(NAMED_NETWORKS)).collect()
 }
 
 /// As in Docker, a plugin is listed while there is a network that uses it.

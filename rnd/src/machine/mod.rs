@@ -14,13 +14,12 @@ use std::{
 };
 
 use concurrency::blocking;
-use ipnet::IpNet;
 use kernel::{facts::HostFacts, features::Missing};
 use proto::model::{GenericResources, NodeDescription};
 
 use self::{
     features::FeatureWatch,
-    subnets::{SubnetWatch, own_subnets},
+    subnets::{OwnNetworks, SubnetWatch},
 };
 
 /// The managers hear of a change of the memory once it is more than this part of it. A hypervisor's balloon changes it all the time.
@@ -49,7 +48,7 @@ pub struct Reading {
     memory_bytes: u64,
     missing: Vec<String>,
     /// None unless they may have changed.
-    own_subnets: Option<Vec<IpNet>>,
+    networks: Option<OwnNetworks>,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -94,13 +93,13 @@ impl Machine {
     /// Looks for changes. Blocks.
     pub fn read(&self) -> Reading {
         self.follow_features();
-        let own_subnets = locked(&self.watches).1.changed();
-        self.reading(own_subnets)
+        let networks = locked(&self.watches).1.changed();
+        self.reading(networks)
     }
 
-    fn reading(&self, own_subnets: Option<Vec<IpNet>>) -> Reading {
+    fn reading(&self, networks: Option<OwnNetworks>) -> Reading {
         let (hostname, missing) = (self.hostname(), self.missing());
-        Reading { hostname, cpus: cpus(), memory_bytes: memory(), missing, own_subnets }
+        Reading { hostname, cpus: cpus(), memory_bytes: memory(), missing, networks }
     }
 
     /// The description of this node for the managers.
@@ -126,12 +125,17 @@ impl Machine {
             generic_resources,
             ..NodeDescription::default()
         };
-        self.reading(Some(own_subnets(facts.routes))).update(&mut description);
+        self.reading(Some(OwnNetworks::of(facts))).update(&mut description);
         description
     }
 }
 
 impl Reading {
+    /// The machine's addresses; none unless they may have changed.
+    pub fn addresses(&self) -> Option<Vec<IpAddr>> {
+        Some(self.networks.as_ref()?.addrs.clone())
+    }
+
     /// Writes it into a description. Each change of that costs the managers a write.
     pub fn update(self, description: &mut NodeDescription) {
         description.hostname = self.hostname;
@@ -142,8 +146,8 @@ impl Reading {
             description.memory_bytes = self.memory_bytes;
         }
         description.missing_features = self.missing;
-        if let Some(subnets) = self.own_subnets {
-            description.own_subnets = subnets;
+        if let Some(networks) = self.networks {
+            description.own_subnets = networks.subnets;
         }
     }
 }
@@ -212,7 +216,7 @@ mod tests {
     fn a_description_ignores_small_changes_of_memory_until_they_add_up() {
         let mut description = NodeDescription { underlay_mtu: 1280, ..NodeDescription::default() };
         let told = [3200, 3150, 3250, 3100, 3050, 0, 6400].map(|memory_bytes| {
-            Reading { hostname: "a".into(), cpus: 1, memory_bytes, missing: Vec::new(), own_subnets: None }
+            Reading { hostname: "a".into(), cpus: 1, memory_bytes, missing: Vec::new(), networks: None }
                 .update(&mut description);
             description.memory_bytes
         });

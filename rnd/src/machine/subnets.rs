@@ -1,4 +1,4 @@
-//! Follows the subnets that the machine reaches by itself, which the managers avoid for new networks.
+//! Follows the machine's addresses, and the subnets that it reaches by itself, which the managers avoid for new networks.
 
 use std::{
     net::IpAddr,
@@ -6,7 +6,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{facts::HostFacts, route_events::RouteEvents};
+use kernel::{Ns, events::Events, facts::HostFacts};
 
 /// Maximum number of subnets that a node reports, since a router may have hundreds of thousands.
 const OWN_SUBNETS: usize = 256;
@@ -15,7 +15,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// Subnets that the machine has routes to, largest first, without link-local ones.
-pub(super) fn own_subnets(mut routes: Vec<IpNet>) -> Vec<IpNet> {
+fn own_subnets(mut routes: Vec<IpNet>) -> Vec<IpNet> {
     routes.retain(|net| match net.addr() {
         IpAddr::V4(addr) => !addr.is_link_local() && !addr.is_multicast(),
         IpAddr::V6(addr) => !addr.is_unicast_link_local() && !addr.is_multicast(),
@@ -26,35 +26,49 @@ pub(super) fn own_subnets(mut routes: Vec<IpNet>) -> Vec<IpNet> {
     own
 }
 
+/// The machine's own networks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct OwnNetworks {
+    pub subnets: Vec<IpNet>,
+    /// Its connections to other nodes may come from any of these.
+    pub addrs: Vec<IpAddr>,
+}
+
+impl OwnNetworks {
+    pub fn of(facts: HostFacts) -> Self {
+        Self { addrs: facts.global().map(|(_, addr)| addr).collect(), subnets: own_subnets(facts.routes) }
+    }
+}
+
 /// Reads the routes after the kernel has reported a change.
 #[derive(Debug)]
 pub(super) struct SubnetWatch {
     /// Without them, the routes are read each time.
-    events: Option<RouteEvents>,
+    events: Option<Events>,
     is_outdated: bool,
-    known: Option<Vec<IpNet>>,
+    known: Option<OwnNetworks>,
     damping: Damping,
 }
 
 impl SubnetWatch {
     pub fn new(now: Instant) -> Self {
         let damping = Damping { changed_at: now, pause: Duration::ZERO };
-        Self { events: RouteEvents::open().ok(), is_outdated: true, known: None, damping }
+        Self { events: Events::of_routing(&Ns::Host).ok(), is_outdated: true, known: None, damping }
     }
 
-    /// The subnets, if they may have changed. Blocks.
-    pub fn changed(&mut self) -> Option<Vec<IpNet>> {
+    /// The networks, if they may have changed. Blocks.
+    pub fn changed(&mut self) -> Option<OwnNetworks> {
         let now = Instant::now();
-        self.is_outdated |= self.events.as_mut().is_none_or(RouteEvents::take);
+        self.is_outdated |= self.events.as_mut().is_none_or(Events::has_changed);
         if !self.is_outdated || self.damping.holds(now) {
             return None;
         }
-        let subnets = own_subnets(HostFacts::read().ok()?.routes);
+        let networks = OwnNetworks::of(HostFacts::read().ok()?);
         self.is_outdated = false;
-        if self.known.replace(subnets.clone()).is_some_and(|before| before != subnets) {
+        if self.known.replace(networks.clone()).is_some_and(|before| before != networks) {
             self.damping.note_change(now);
         }
-        Some(subnets)
+        Some(networks)
     }
 }
 

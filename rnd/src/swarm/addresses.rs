@@ -1,6 +1,9 @@
 //! Chooses this node's listen and advertise addresses, at first and when the machine's addresses have changed.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+};
 
 use kernel::facts::{self, HostFacts, Ipv6};
 use proto::error::ApiError;
@@ -29,6 +32,10 @@ pub struct Membership {
     /// The device with the data-path address.
     #[serde(default)]
     pub data_path_device: Option<String>,
+    /// The other devices that had addresses when these were chosen. The node does not move to one of them while its own is
+    /// away: a VPN or a private network may come up after the daemon, or restart.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_devices: BTreeSet<String>,
     /// Whether this node has restored the swarm from a backup, so that other nodes may not know it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_restored: bool,
@@ -38,7 +45,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Docker's rules: the flag, else the daemon's default, else the machine's only address.
+    /// Docker's rules: the flag, else the daemon's default, else the machine's only address. Where Docker gives up, the one
+    /// address at which the node listens.
     pub(super) fn choose(
         default_advertise: Option<&str>,
         advertise: &str,
@@ -63,27 +71,70 @@ impl Membership {
                 ApiError::invalid(format!("there is no route to manager {manager}"))
                     .help("specify --advertise-addr")
             })?,
+            (Err(_), None) if host.is_none() && facts.global().any(|(_, own)| own == listen_addr.ip()) => {
+                listen_addr.ip()
+            }
             (Err(error), _) => return Err(ApiError::invalid(error.to_string())),
         };
-        let ours = facts.addresses().any(|a| a == ip) || ip.is_loopback();
-        if !ours && host.is_some() {
-            tracing::warn!(%ip, "the advertise address is not on any interface of this machine");
+        if facts.device_of(ip).is_none() && !ip.is_loopback() {
+            tracing::info!(%ip, "no interface has the advertise address, so NAT is expected to lead it here");
         }
         let data_path_addr = match data_path {
             "" => ip,
             text => data_path_addr(&facts, text)?,
         };
-        Ok(Membership {
+        let chosen = Membership {
             listen_addr,
             advertise_addr: SocketAddr::new(ip, port),
             data_path_addr,
             data_path_port: 4789,
             managers: manager.into_iter().collect(),
-            advertise_device: facts.device_of(ip).map(|d| d.name.clone()),
-            data_path_device: facts.device_of(data_path_addr).map(|d| d.name.clone()),
+            advertise_device: None,
+            data_path_device: None,
+            other_devices: BTreeSet::new(),
             has_restored: false,
             followed_epoch: 0,
-        })
+        };
+        Ok(chosen.located(&facts))
+    }
+
+    /// The same with the devices that have its addresses now. An address that none has keeps the device that it had.
+    fn located(self, facts: &HostFacts) -> Self {
+        let device =
+            |addr: IpAddr, old: Option<String>| facts.device_of(addr).map(|d| d.name.clone()).or(old);
+        let advertise_device = device(self.advertise_addr.ip(), self.advertise_device);
+        let data_path_device = device(self.data_path_addr, self.data_path_device);
+        let is_other = |name: &String| {
+            [&advertise_device, &data_path_device].iter().any(|own| own.as_ref() != Some(name))
+        };
+        let other_devices = facts.global().map(|(device, _)| device.name.clone()).filter(is_other).collect();
+        Self { advertise_device, data_path_device, other_devices, ..self }
+    }
+
+    /// The same with what an earlier version has not stored; none if nothing is missing, or the machine lacks the addresses.
+    pub(super) fn completed(&self) -> Option<Self> {
+        let is_here = is_own(self.advertise_addr.ip()) && is_own(self.data_path_addr);
+        let located = self.clone().located(&HostFacts::read().ok().filter(|_| is_here)?);
+        (!located.other_devices.is_subset(&self.other_devices)).then_some(located)
+    }
+
+    /// Where this node reaches its own manager. Few routers lead a machine's public address back to it.
+    pub(super) fn own_manager(&self) -> SocketAddr {
+        let ip = match self.listen_addr.ip() {
+            ip if !ip.is_unspecified() => ip,
+            _ if self.advertise_device.is_some() => self.advertise_addr.ip(),
+            _ => Ipv4Addr::LOCALHOST.into(),
+        };
+        SocketAddr::new(ip, self.listen_addr.port())
+    }
+
+    /// The same, advertised at the address from which a manager has seen this node. So is the data path, unless it was chosen.
+    pub(super) fn seen_at(self, seen: IpAddr, is_data_path_chosen: bool) -> Self {
+        let (data_path_addr, data_path_device) =
+            if is_data_path_chosen { (self.data_path_addr, self.data_path_device) } else { (seen, None) };
+        let advertise_addr = SocketAddr::new(seen, self.advertise_addr.port());
+        Self { advertise_addr, advertise_device: None, data_path_addr, data_path_device, ..self }
+            .located(&HostFacts::read().unwrap_or_default())
     }
 
     /// The new addresses if the machine's have changed; none if they have not, or if no replacement is known.
@@ -97,7 +148,7 @@ impl Membership {
         }
         let facts = HostFacts::read().ok()?;
         let new = |stays: bool, addr: IpAddr, device: &Option<String>| {
-            if stays { Some(addr) } else { successor(&facts, addr, device.as_deref()?) }
+            if stays { Some(addr) } else { successor(&facts, addr, device.as_deref()?, &self.other_devices) }
         };
         let ip = new(here, advertise, &self.advertise_device)?;
         let data_path_addr = if self.data_path_addr == advertise {
@@ -106,17 +157,13 @@ impl Membership {
             new(data, self.data_path_addr, &self.data_path_device)?
         };
         let listen = if self.listen_addr.ip() == advertise { ip } else { self.listen_addr.ip() };
-        let device = |addr: IpAddr, old: &Option<String>| {
-            facts.device_of(addr).map(|d| d.name.clone()).or_else(|| old.clone())
-        };
-        Some(Self {
+        let moved = Self {
             listen_addr: SocketAddr::new(listen, self.listen_addr.port()),
             advertise_addr: SocketAddr::new(ip, self.advertise_addr.port()),
-            advertise_device: device(ip, &self.advertise_device),
-            data_path_device: device(data_path_addr, &self.data_path_device),
             data_path_addr,
             ..self.clone()
-        })
+        };
+        Some(moved.located(&facts))
     }
 }
 
@@ -148,23 +195,28 @@ fn data_path_addr(facts: &HostFacts, text: &str) -> Result<IpAddr, ApiError> {
     facts.advertise(Some(text)).map_err(|e| ApiError::invalid(format!("--data-path-addr: {e}")))
 }
 
-/// Whether the machine has this address, tested by binding a socket to it.
+/// Whether the machine has this address; in doubt it has. Binding a socket to it would prove nothing on a machine with
+/// `ip_nonlocal_bind`, as those with keepalived are.
 fn is_own(addr: IpAddr) -> bool {
-    match std::net::UdpSocket::bind((addr, 0)) {
-        Ok(_) => true,
-        Err(error) => error.kind() != std::io::ErrorKind::AddrNotAvailable,
-    }
+    facts::addresses().map_or(true, |all| all.iter().any(|(_, own)| own.addr == addr))
 }
 
-/// The replacement for an address that is gone: the only one of the same family on its device, else on the machine.
-fn successor(facts: &HostFacts, gone: IpAddr, device: &str) -> Option<IpAddr> {
+/// The replacement for an address that is gone: the only one of the same family on its device, else on the machine,
+/// unless that is on one of the devices that were `passed_over`.
+fn successor(
+    facts: &HostFacts,
+    gone: IpAddr,
+    device: &str,
+    passed_over: &BTreeSet<String>,
+) -> Option<IpAddr> {
     let same = |addr: &IpAddr| addr.is_ipv4() == gone.is_ipv4();
     let only = |found: Vec<IpAddr>| match found.as_slice() {
         [only] => Some(*only),
         _ => None,
     };
     let on_device = facts.global().filter(|(d, _)| d.name == device).map(|(_, a)| a).filter(same).collect();
-    only(on_device).or_else(|| only(facts.global().map(|(_, a)| a).filter(same).collect()))
+    let is_new = |addr: &IpAddr| facts.device_of(*addr).is_some_and(|d| !passed_over.contains(&d.name));
+    only(on_device).or_else(|| only(facts.global().map(|(_, a)| a).filter(same).collect()).filter(is_new))
 }
 
 fn host_port(text: &str, default: u16, flag: &str) -> Result<(String, u16), ApiError> {

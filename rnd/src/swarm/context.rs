@@ -32,7 +32,7 @@ use proto::{
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use worker::agent::{InboundTunnel, WorkerDir};
-use worker::worker::{Worker, WorkerConfig};
+use worker::worker::{Ownership, Worker, WorkerConfig};
 
 use super::{
     addresses::{Membership, manager_addr},
@@ -134,21 +134,15 @@ impl NodeContext {
                 .help("rnctl swarm leave --force, then join again"));
         };
         let identity = self.claim(&membership, identity, &files).await?;
-        let membership = match membership.moved() {
-            Some(moved) => {
-                tracing::warn!(
-                    from = %membership.advertise_addr,
-                    to = %moved.advertise_addr,
-                    "this machine has a new address"
-                );
-                // The next start finds the new address in the same way.
-                if let Err(error) = self.save_membership(&moved) {
-                    tracing::warn!(%error, "cannot store the new address");
-                }
-                moved
-            }
-            None => membership,
-        };
+        let moved = membership.moved().inspect(|moved| {
+            tracing::warn!(from = %membership.advertise_addr, to = %moved.advertise_addr, "this machine has a new address");
+        });
+        let newer = moved.or_else(|| membership.completed());
+        // The next start finds the addresses in the same way.
+        if let Some(Err(error)) = newer.as_ref().map(|newer| self.save_membership(newer)) {
+            tracing::warn!(%error, "cannot store this node's addresses");
+        }
+        let membership = newer.unwrap_or(membership);
         self.start(membership, SharedIdentity::new(identity), files, Start::Again).await.map(Some)
     }
 
@@ -284,12 +278,12 @@ impl NodeContext {
             DialOptions::default(),
         )
         .await?;
+        let is_advertise_chosen =
+            !request.advertise_addr.is_empty() || self.config.default_advertise_addr.is_some();
         let membership = match joined.observed_addr {
-            Some(seen) if request.advertise_addr.is_empty() && !seen.is_loopback() => Membership {
-                advertise_addr: SocketAddr::new(seen, early.advertise_addr.port()),
-                data_path_addr: if request.data_path_addr.is_empty() { seen } else { early.data_path_addr },
-                ..early
-            },
+            Some(seen) if !is_advertise_chosen && !seen.is_loopback() => {
+                early.seen_at(seen, !request.data_path_addr.is_empty())
+            }
             _ => early,
         };
         Ok(Admitted { membership, identity: SharedIdentity::new(joined.identity), managers })
@@ -401,7 +395,7 @@ impl NodeContext {
         start: Start,
     ) -> Result<Member, ApiError> {
         self.record_home(&membership);
-        let manager_addresses = ManagerAddresses::new(membership.managers.clone());
+        let manager_addresses = ManagerAddresses::new(&membership);
         let local_manager = LocalManager::new(
             self.paths.raft(),
             identity.clone(),
@@ -456,17 +450,20 @@ impl NodeContext {
         is_manager: bool,
     ) -> Result<Worker, ApiError> {
         let advertise = membership.advertise_addr.ip();
-        let listen = membership.listen_addr;
-        let own_ip = if listen.ip().is_unspecified() { advertise } else { listen.ip() };
         Worker::start(WorkerConfig {
             data_root: self.paths.data_root.clone(),
             identity: identity.clone(),
             description: self.describe(membership),
-            own_manager: is_manager.then(|| SocketAddr::new(own_ip, listen.port())),
+            own_listener: membership.own_manager(),
+            is_manager,
             given_managers: membership.managers.clone(),
             gossip_bind: self.gossip_bind(advertise),
             gossip_advertise: SocketAddr::new(advertise, self.gossip_port()),
             data_path_addr: membership.data_path_addr,
+            data_path_ownership: match membership.data_path_device {
+                Some(_) => Ownership::Assigned,
+                None => Ownership::Advertised,
+            },
             data_path_port: membership.data_path_port,
             wireguard_port: self.config.wireguard_port,
             engine: self.engine.clone(),

@@ -10,6 +10,8 @@ use manager::raft::AddressLookup;
 use proto::{model::NodeId, pb};
 use tokio::sync::watch;
 
+use super::addresses::Membership;
+
 type Session = watch::Receiver<Option<Arc<pb::SessionMessage>>>;
 type View = watch::Receiver<Arc<PeerView>>;
 
@@ -18,14 +20,17 @@ type View = watch::Receiver<Arc<PeerView>>;
 pub struct ManagerAddresses {
     /// The managers that were given when the node joined.
     named: Vec<SocketAddr>,
+    /// Where others reach this node's own manager, and where this node does.
+    own: (SocketAddr, SocketAddr),
     /// Set once the worker runs.
     heard: Arc<OnceLock<(Session, View)>>,
 }
 
 impl ManagerAddresses {
     /// Starts with the given managers.
-    pub fn new(named: Vec<SocketAddr>) -> Self {
-        Self { named, heard: Arc::default() }
+    pub fn new(membership: &Membership) -> Self {
+        let own = (membership.advertise_addr, membership.own_manager());
+        Self { named: membership.managers.clone(), own, heard: Arc::default() }
     }
 
     /// Adds session messages and gossip as sources.
@@ -59,6 +64,7 @@ impl ManagerAddresses {
             peers.iter().filter_map(|(id, addr)| Some(SocketAddr::new(self.of(id.as_ref()?)?, addr.port())));
         let mut all: Vec<SocketAddr> = Vec::new();
         for addr in told.chain(heard).chain(self.named.iter().copied()) {
+            let addr = if addr == self.own.0 { self.own.1 } else { addr };
             if !all.contains(&addr) {
                 all.push(addr);
             }

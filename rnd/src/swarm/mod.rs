@@ -351,6 +351,9 @@ impl Swarm {
             };
             self.with_member(|member| {
                 member.worker.set_disk_warning(warning);
+                if let Some(addrs) = reading.addresses() {
+                    member.worker.gossip().set_host_addrs(addrs);
+                }
                 member.worker.redescribe(|description| {
                     let hostname = description.hostname.clone();
                     description.drivers = drivers;

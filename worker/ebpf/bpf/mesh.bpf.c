@@ -57,6 +57,28 @@ struct {
     __type(value, struct task);
 } rn_by_port SEC(".maps");
 
+#define BPF_MAP_TYPE_LPM_TRIE 11
+
+struct client {
+    __u32 prefix_bits, port;
+    struct address address;
+};
+
+// The subnets to which a task has routes of its own. Its replies to clients there would not come back here.
+struct {
+    __uint(type, BPF_MAP_TYPE_LPM_TRIE);
+    __uint(map_flags, BPF_F_NO_PREALLOC);
+    __uint(max_entries, 64 * TASKS);
+    __type(key, struct client);
+    __type(value, __u8);
+} rn_shadowed SEC(".maps");
+
+static __always_inline int is_shadowed(const struct task *task, struct address address)
+{
+    struct client client = {8 * (sizeof client.port + sizeof address), task->port, address};
+    return bpf_map_lookup_elem(&rn_shadowed, &client) != 0;
+}
+
 enum reason { INVALID_REPLY, FAILED_REWRITE, REASONS };
 
 #define BPF_MAP_TYPE_ARRAY 2
@@ -156,6 +178,8 @@ static __always_inline int segment_to_task(struct __sk_buff *skb, const struct t
                                            struct address entry)
 {
     // All fragments have to go the same way, and only the first has ports.
+    if (ip->is_fragment && is_shadowed(task, ip->src))
+        return TC_ACT_UNSPEC;
     if (!ip->is_fragment) {
         struct tcp tcp;
         if (bpf_skb_load_bytes(skb, ip->payload, &tcp, sizeof tcp))
@@ -163,6 +187,9 @@ static __always_inline int segment_to_task(struct __sk_buff *skb, const struct t
         enum receiver found = receiver(skb, task, ip->v4, ip->src, entry, tcp.ports);
         // The server may listen on its interfaces' addresses only, as BIND does.
         if (found == NOBODY)
+            return TC_ACT_UNSPEC;
+        // Conntrack gives such a client another address.
+        if (found == LISTENER && is_shadowed(task, ip->src))
             return TC_ACT_UNSPEC;
         // A connection that conntrack has led there stays with conntrack. Others may be answers to SYN cookies.
         if (found == LISTENER && !(tcp.flags & SYN) &&

@@ -1,4 +1,4 @@
-//! Writes elements of hash maps.
+//! Writes elements of maps.
 
 use std::{thread, time::Duration};
 
@@ -16,13 +16,18 @@ pub(crate) fn insert<K: Pod, V: Pod>(
     key: &K,
     value: V,
 ) -> Result<(), MapError> {
+    persistently(|| map.insert(key, value, 0))
+}
+
+/// Makes a write to any kind of map, which is repeated as [`insert`] explains.
+pub(crate) fn persistently(mut write: impl FnMut() -> Result<(), MapError>) -> Result<(), MapError> {
     for pause in [1, 4, 16, 32] {
-        match map.insert(key, value, 0) {
+        match write() {
             Err(error) if errno(&error) == Some(libc::ENOMEM) => thread::sleep(Duration::from_millis(pause)),
             done => return done,
         }
     }
-    map.insert(key, value, 0)
+    write()
 }
 
 /// The kernel's error number.

@@ -12,7 +12,7 @@ use std::{
 
 use aya::{
     Ebpf, EbpfLoader, Pod, VerifierLogLevel, include_bytes_aligned,
-    maps::{Array, HashMap, Map, MapData},
+    maps::{Array, HashMap, LpmTrie, Map, MapData, lpm_trie::Key},
     programs::SchedClassifier,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -21,7 +21,7 @@ pub use crate::error::MeshError;
 use crate::{
     address::{RawAddr, raw},
     error::reason,
-    map::insert,
+    map::{insert, persistently},
 };
 
 static PROGRAMS: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/mesh.o"));
@@ -54,7 +54,7 @@ pub struct Device {
 }
 
 /// One address family of a task on this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
     /// Its address on `ingress`.
     pub ingress: IpAddr,
@@ -68,7 +68,19 @@ pub struct Task {
     pub netns: u32,
     /// The devices to which its packets go.
     pub devices: Devices,
+    /// Clients in these subnets are left to conntrack.
+    pub shadowed: Vec<IpNet>,
 }
+
+#[repr(C)]
+#[derive(Debug, Clone, Copy)]
+struct RawClient {
+    port: u32,
+    address: RawAddr,
+}
+
+// SAFETY: only integers, in C's layout and without padding.
+unsafe impl Pod for RawClient {}
 
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
@@ -112,6 +124,14 @@ impl Task {
     fn port_key(&self) -> [u32; 2] {
         [self.port, self.ingress.is_ipv4().into()]
     }
+
+    fn shadowed_keys(&self) -> impl Iterator<Item = Key<RawClient>> {
+        self.shadowed.iter().map(|subnet| {
+            let host_bits = u32::from(subnet.max_prefix_len() - subnet.prefix_len());
+            let client = RawClient { port: self.port, address: raw(subnet.network()) };
+            Key::new(u32::BITS + u128::BITS - host_bits, client)
+        })
+    }
 }
 
 /// A loaded program for a device's ingress hook.
@@ -154,6 +174,7 @@ pub struct MeshPrograms {
 struct Maps {
     by_address: HashMap<MapData, RawAddr, RawTask>,
     by_port: HashMap<MapData, [u32; 2], RawTask>,
+    shadowed: LpmTrie<MapData, RawClient, u8>,
     dropped: Map,
 }
 
@@ -172,6 +193,7 @@ impl MeshPrograms {
             let maps = Maps {
                 by_address: map("rn_by_address")?.try_into()?,
                 by_port: map("rn_by_port")?.try_into()?,
+                shadowed: map("rn_shadowed")?.try_into()?,
                 dropped: map("rn_dropped")?,
             };
             Ok(Self { to_task, from_task, maps: Mutex::new(maps) })
@@ -197,7 +219,9 @@ impl MeshPrograms {
     /// # Errors
     /// The kernel has no memory for the element.
     pub fn pass_requests(&self, task: &Task) -> Result<(), MeshError> {
-        let done = insert(&mut self.maps().by_address, &raw(task.ingress), task.raw());
+        let mut maps = self.maps();
+        let done = task.shadowed_keys().try_for_each(|key| persistently(|| maps.shadowed.insert(&key, 0, 0)));
+        let done = done.and_then(|()| insert(&mut maps.by_address, &raw(task.ingress), task.raw()));
         done.map_err(|error| MeshError::Map(reason(&error)))
     }
 
@@ -209,11 +233,20 @@ impl MeshPrograms {
         Dropped { invalid_replies, failed_rewrites }
     }
 
-    /// Removes the task from both maps.
+    /// Removes the task from the maps.
     pub fn forget(&self, task: &Task) {
         let mut maps = self.maps();
         // These only fail if the element is not there.
         let _ = maps.by_address.remove(&raw(task.ingress));
         let _ = maps.by_port.remove(&task.port_key());
+        task.shadowed_keys().for_each(|key| _ = maps.shadowed.remove(&key));
+    }
+
+    /// Removes the shadowed subnets of `old` that `new`, the same task, does not have.
+    pub fn forget_subnets(&self, old: &Task, new: &Task) {
+        let shadowed = old.shadowed.iter().copied().filter(|subnet| !new.shadowed.contains(subnet)).collect();
+        Task { shadowed, ..old.clone() }
+            .shadowed_keys()
+            .for_each(|key| _ = self.maps().shadowed.remove(&key));
     }
 }

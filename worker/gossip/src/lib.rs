@@ -237,6 +237,11 @@ impl Gossip {
         self.send(Command::Wireguard(end));
     }
 
+    /// Sets the machine's addresses.
+    pub fn set_host_addrs(&self, addrs: Vec<IpAddr>) {
+        self.send(Command::HostAddrs(addrs));
+    }
+
     /// Sets this node's host name.
     pub fn set_hostname(&self, hostname: String) {
         self.send(Command::Hostname(hostname));

@@ -22,9 +22,8 @@ use super::{
     replay::Window,
 };
 
-/// Largest datagram. Fits unfragmented into common underlays (1500 - 40 - 8, also with tunnels), but not into IPv6's minimum
-/// MTU of 1280.
-pub(super) const MAX_DATAGRAM: usize = 1300;
+/// Largest datagram. Fits unfragmented into IPv6's least MTU, which is also that of many VPNs.
+pub(super) const MAX_DATAGRAM: usize = 1232;
 /// Fragments per message. Enough for chitchat's largest messages of 65,507 bytes, the maximum of UDP.
 const MAX_FRAGMENTS: usize = 64;
 /// Incomplete messages kept per sender.

@@ -107,7 +107,8 @@ fn bench() {
     });
     println!("{:<66} {:.2} us\n", "  each", bulk.as_secs_f64() * 1e6 / 1e4);
 
-    let vxlan = Vxlan { vni: Vni(4096), port: 4789, local: [127, 0, 0, 1].into(), dev: None, proxy: true };
+    let vxlan =
+        Vxlan { vni: Vni(4096), port: 4789, local: [127, 0, 0, 1].into(), proxy: true, checksums: true };
     let vxlan = Step::CreateVxlan {
         ns: net.clone(),
         name: "vx0".into(),

@@ -79,7 +79,8 @@ impl Display for Step {
                 write!(f, "{} link add {name}{} mtu {mtu}", Ip(socket), Opt("address", mac))?;
                 write!(f, " netns {ns} type vxlan")?;
                 write!(f, " id {} dstport {} local {}", vxlan.vni, vxlan.port, vxlan.local)?;
-                write!(f, "{} nolearning{}", Opt("dev", &vxlan.dev), if vxlan.proxy { " proxy" } else { "" })
+                write!(f, " nolearning{}", if vxlan.proxy { " proxy" } else { "" })?;
+                f.write_str(if vxlan.checksums { "" } else { " noudpcsum" })
             }
             Step::CreateSubInterface { ns, name, parent, kind, mac, mtu, .. } => {
                 write!(f, "{} link add link {} name {name}", Ip(&parent.ns), parent.link)?;
@@ -117,6 +118,9 @@ impl Display for Step {
             Step::DelRoute { ns, route } => write!(f, "{} route del {route}", Ip(ns)),
             Step::AddRule { ns, rule } => write!(f, "{}{} rule add {rule}", Ip(ns), six(rule.family)),
             Step::DelRule { ns, rule } => write!(f, "{}{} rule del {rule}", Ip(ns), six(rule.family)),
+            Step::AssignMac { ns, port, mac } => {
+                write!(f, "{} fdb replace {mac} dev {port} master static", In(ns, "bridge"))
+            }
             Step::ReplaceFdb { ns, link, entry } => {
                 let verb = if entry.mac.0 == [0; 6] { "append" } else { "replace" };
                 write!(f, "{} fdb {verb} {} dev {link} dst {}", In(ns, "bridge"), entry.mac, entry.dst)

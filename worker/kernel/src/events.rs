@@ -1,4 +1,4 @@
-//! Reports changes of the firewall, so that the daemon can check its rules at once instead of at the next tick.
+//! Reports changes of the firewall and of the routes, so that the daemon can act at once instead of at the next tick.
 
 use std::{
     io,
@@ -6,6 +6,7 @@ use std::{
 };
 
 use netlink_sys::{Socket, SocketAddr};
+use rtnetlink::MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv4Rule, Ipv6Ifaddr, Ipv6Route, Ipv6Rule, Link};
 use tokio::io::{Interest, unix::AsyncFd};
 
 use super::{
@@ -29,10 +30,12 @@ const TOLD: [u16; 6] = [
     NFT_MSG_DELRULE,
 ];
 
-/// Reports changes of nftables rules in a namespace. Our own changes are reported too, which costs the reconciler one
-/// needless look.
+/// Reports changes in a namespace. Our own changes are reported too, which costs one needless look.
 #[derive(Debug)]
-pub struct FirewallEvents(AsyncFd<Fd>);
+pub struct Events {
+    socket: AsyncFd<Fd>,
+    counts: fn(u16) -> bool,
+}
 
 #[derive(Debug)]
 struct Fd(Socket);
@@ -43,22 +46,35 @@ impl AsRawFd for Fd {
     }
 }
 
-impl FirewallEvents {
-    /// Starts to listen. Must be called within a tokio runtime.
+impl Events {
+    /// Starts to listen for changes of nftables rules. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// The namespace does not exist, or the kernel has no nftables.
-    pub fn open(ns: &Ns) -> io::Result<Self> {
+    pub fn of_firewall(ns: &Ns) -> io::Result<Self> {
+        Self::open(ns, libc::NETLINK_NETFILTER, &[NFTABLES_GROUP], |kind| TOLD.contains(&kind))
+    }
+
+    /// The same for links, addresses, routes and routing rules.
+    ///
+    /// # Errors
+    /// The namespace does not exist.
+    pub fn of_routing(ns: &Ns) -> io::Result<Self> {
+        let groups = [Link, Ipv4Ifaddr, Ipv4Route, Ipv4Rule, Ipv6Ifaddr, Ipv6Route, Ipv6Rule];
+        Self::open(ns, libc::NETLINK_ROUTE, &groups.map(|group| group as u32), |_| true)
+    }
+
+    fn open(ns: &Ns, protocol: i32, groups: &[u32], counts: fn(u16) -> bool) -> io::Result<Self> {
         let socket = netns::in_ns(ns, || {
-            let mut socket = Socket::new(libc::NETLINK_NETFILTER as isize)?;
+            let mut socket = Socket::new(protocol as isize)?;
             socket.bind(&SocketAddr::new(0, 0))?;
-            socket.add_membership(NFTABLES_GROUP)?;
+            groups.iter().try_for_each(|group| socket.add_membership(*group))?;
             socket.set_non_blocking(true)?;
             io::Result::Ok(socket)
         })??;
         // SAFETY: `Fd` owns one socket, which stays the same and open until it is dropped.
         let watched = unsafe { AsyncFd::register_with_interest(Fd(socket), Interest::READABLE) };
-        Ok(Self(watched?))
+        Ok(Self { socket: watched?, counts })
     }
 
     /// Waits for a change. Changes between two calls are not lost; they are reported once. Cancel safe.
@@ -67,23 +83,28 @@ impl FirewallEvents {
     /// The socket is broken; open a new one.
     pub async fn changed(&mut self) -> io::Result<()> {
         loop {
-            let mut ready = self.0.readable().await?;
-            let told = drain(&ready.get_inner().0)?;
+            let mut ready = self.socket.readable().await?;
+            let told = drain(&ready.get_inner().0, self.counts)?;
             ready.clear_ready();
             if told {
                 return Ok(());
             }
         }
     }
+
+    /// Whether there was a change since the last call, without waiting. In doubt there was.
+    pub fn has_changed(&mut self) -> bool {
+        drain(&self.socket.get_ref().0, self.counts).unwrap_or(true)
+    }
 }
 
 /// Reads all queued messages; returns whether one of them counts.
-fn drain(socket: &Socket) -> io::Result<bool> {
+fn drain(socket: &Socket, counts: fn(u16) -> bool) -> io::Result<bool> {
     let (mut told, mut room) = (false, Vec::with_capacity(ROOM));
     loop {
         room.clear();
         match socket.recv(&mut room, libc::MSG_DONTWAIT) {
-            Ok(_) => told |= messages(&room).any(|message| TOLD.contains(&message.kind)),
+            Ok(_) => told |= messages(&room).any(|message| counts(message.kind)),
             // The queue overflowed, so some changes were lost: assume that one of them counted.
             Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => told = true,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

@@ -12,14 +12,8 @@ use ipnet::IpNet;
 use proto::model::{Port, Protocol, SubnetAddr};
 
 use super::{
-    IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Route, Scope,
-    error::Cause,
-    linux::Namespace,
-    netlink::{
-        socket::Socket,
-        wire::{self, Received, value_of},
-    },
-    routing,
+    IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Route, Scope, error::Cause, linux::Namespace,
+    netlink::socket::Socket, route_lookup, routing,
 };
 
 /// The largest IP packet (`IP_MAX_MTU`). The loopback device has a larger MTU, but bridges and VXLAN devices refuse one.
@@ -89,7 +83,7 @@ impl HostFacts {
                     link.alias.as_deref().is_some_and(|a| a.starts_with("rn:")) || is_docker(&name)
                 }
                 LinkKind::Veth => link.master.is_some(),
-                LinkKind::Vxlan(_) => true,
+                LinkKind::Vxlan(vxlan) => !vxlan.local.is_unspecified(),
                 LinkKind::SubInterface(..) | LinkKind::Other(_) => false,
             };
             let ours = link.alias.as_deref().is_some_and(|a| a.starts_with("rn:"));
@@ -186,14 +180,24 @@ pub fn addresses() -> Result<Vec<(u32, SubnetAddr)>, KernelError> {
     ask().map_err(|cause: Cause| cause.of("ip address show"))
 }
 
-/// Route destinations, each with the index of the outgoing device.
+/// The name of the device that has this address. Much cheaper than [`HostFacts::read`].
+pub fn device_with(addr: IpAddr) -> Option<String> {
+    let (index, _) = addresses().ok()?.into_iter().find(|(_, own)| own.addr == addr)?;
+    name_of(index)
+}
+
+fn name_of(index: u32) -> Option<String> {
+    Some(nix::net::if_::if_indextoname(index).ok()?.to_string_lossy().into_owned())
+}
+
+/// The destinations of others' routes, each with the index of the outgoing device.
 fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
     let mut socket = Socket::open(libc::NETLINK_ROUTE).map_err(Cause::system("open a netlink socket"))?;
     let mut found: Vec<(IpNet, u32)> = Vec::new();
     for family in [IpFamily::V4, IpFamily::V6] {
         let name = |index: u32| Some(index.to_string());
         found.extend(socket.dump(routing::all_routes(family), |m| {
-            Ok(routing::read_any_route(m, name).and_then(|r| Some((r.dst, r.dev.parse().ok()?))))
+            Ok(routing::read_foreign_route(m, name).and_then(|r| Some((r.dst, r.dev.parse().ok()?))))
         })?);
     }
     found.retain(|(dst, _)| dst.prefix_len() > 0 && !dst.addr().is_loopback());
@@ -202,17 +206,17 @@ fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
 
 /// The route that a packet to `dst` would take, as `ip route get` shows it; none if it would be refused.
 pub fn route_to(dst: IpAddr) -> Option<Route> {
-    let mut found = None;
-    let read = |m: Received<'_>| {
-        // The attributes follow `struct rtmsg`.
-        let value = |kind| value_of(m.payload.get(12..).unwrap_or_default(), kind);
-        let (via, src) = (wire::addr(value(libc::RTA_GATEWAY)), wire::addr(value(libc::RTA_PREFSRC)));
-        let dev = nix::net::if_::if_indextoname(wire::u32_at(value(libc::RTA_OIF), 0)).ok();
-        found = dev.map(|dev| Route { via, src, ..Route::on_link(dst.into(), dev.to_string_lossy()) });
-        Ok(())
-    };
-    Socket::open(libc::NETLINK_ROUTE).ok()?.get(routing::route_to(dst), read).ok()?;
-    found
+    let way = route_lookup::way(&mut Socket::open(libc::NETLINK_ROUTE).ok()?, None, dst)?;
+    Some(Route { via: way.via, src: way.source, ..Route::on_link(dst.into(), name_of(way.device)?) })
+}
+
+/// The smallest MTU among the routes to these addresses and their devices; none if there are no such routes.
+pub fn smallest_mtu(from: Option<IpAddr>, to: impl IntoIterator<Item = IpAddr>) -> Option<u32> {
+    let mut socket = Socket::open(libc::NETLINK_ROUTE).ok()?;
+    let ways: Vec<_> = to.into_iter().filter_map(|to| route_lookup::way(&mut socket, from, to)).collect();
+    let devices: BTreeSet<u32> = ways.iter().map(|way| way.device).collect();
+    let of_device = |index| mtu(&name_of(index)?);
+    ways.iter().filter_map(|way| way.mtu).chain(devices.into_iter().filter_map(of_device)).min()
 }
 
 /// The MTU that a device has now.

@@ -261,8 +261,8 @@ fn in_scratch(inner: &Ns) -> Vec<Tried> {
         vni: proto::model::Vni::FIRST,
         port: 4789,
         local: [127, 0, 0, 1].into(),
-        dev: None,
         proxy: true,
+        checksums: true,
     };
     let bridge = Step::CreateBridge { ns: Ns::Host, name: "br".into(), mac: None, mtu: 1500, alias: None };
     let vxlan = Step::CreateVxlan {

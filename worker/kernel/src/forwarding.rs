@@ -1,4 +1,4 @@
-//! Forwarding entries (FDB) of VXLAN devices, and permanent neighbour entries.
+//! Forwarding entries (FDB) of VXLAN devices and bridges, and permanent neighbour entries.
 
 use std::net::IpAddr;
 
@@ -42,6 +42,12 @@ fn fdb(index: u32, FdbEntry { mac, dst }: FdbEntry) -> NeighbourMessage {
 pub(super) fn replace_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result<(), Cause> {
     let how = if entry.mac.0 == [0; 6] { NLM_F_APPEND } else { NLM_F_REPLACE };
     ns.request(NewNeighbour(fdb(link::index(ns, name)?, entry)), NLM_F_CREATE | how)
+}
+
+pub(super) fn assign_mac(ns: &Namespace, port: &str, mac: Mac) -> Result<(), Cause> {
+    let mut m = message(AddressFamily::Bridge, link::index(ns, port)?, vec![LinkLayerAddress(mac.0.into())]);
+    (m.header.state, m.header.flags) = (NeighbourState::Noarp, NeighbourFlags::Controller);
+    ns.request(NewNeighbour(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
 pub(super) fn del_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result<(), Cause> {

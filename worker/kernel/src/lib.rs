@@ -54,9 +54,8 @@ pub mod packet_trace;
 mod probe;
 pub mod probe_device;
 mod program;
-pub mod route_events;
+mod route_lookup;
 mod routing;
-
 pub mod ruleset;
 mod sock_diag;
 pub mod step;

@@ -49,8 +49,6 @@ pub(super) struct Seen {
     pub(super) index: u32,
     pub(super) name: String,
     pub(super) kind: LinkKind,
-    /// Index of a VXLAN device's underlay device, in the namespace of its socket.
-    pub(super) underlay: u32,
     /// Index of a sub-interface's parent, in the parent's namespace.
     pub(super) parent: u32,
     /// The id of the namespace of its socket or its peer, if that is another one.
@@ -71,7 +69,6 @@ pub(super) fn read(m: Received<'_>) -> Option<Seen> {
         index: header.index,
         name: String::new(),
         kind: LinkKind::Other(String::new()),
-        underlay: 0,
         parent: 0,
         other_netns: None,
         group: 0,
@@ -113,7 +110,7 @@ fn read_info(info: &[u8], seen: &mut Seen) {
     let known = match InfoKind::from(name.as_str()) {
         InfoKind::Bridge => Some(LinkKind::Bridge),
         InfoKind::Veth => Some(LinkKind::Veth),
-        InfoKind::Vxlan => read_vxlan(data, seen).map(LinkKind::Vxlan),
+        InfoKind::Vxlan => read_vxlan(data).map(LinkKind::Vxlan),
         other => sub_interface::read(&other, data).map(|kind| LinkKind::SubInterface(kind, 0)),
     };
     seen.kind = known.unwrap_or(LinkKind::Other(name));
@@ -133,22 +130,22 @@ fn read_info(info: &[u8], seen: &mut Seen) {
     }
 }
 
-/// `None` if the VXLAN device has no source address or learns addresses: it cannot be one of ours.
-fn read_vxlan(data: &[u8], seen: &mut Seen) -> Option<Vxlan> {
-    let (mut vni, mut port, mut local, mut proxy) = (None, 0, None, false);
+/// `None` if the VXLAN device learns addresses: it cannot be one of ours.
+fn read_vxlan(data: &[u8]) -> Option<Vxlan> {
+    let (mut vni, mut port, mut local, mut proxy, mut checksums) = (None, 0, [0; 4].into(), false, true);
     for setting in parsed(data) {
         match setting {
             InfoVxlan::Id(id) => vni = Some(Vni(id)),
-            InfoVxlan::Link(index) => seen.underlay = index,
-            InfoVxlan::Local(addr) => local = Some(addr.into()),
-            InfoVxlan::Local6(addr) => local = Some(addr.into()),
+            InfoVxlan::Local(addr) => local = addr.into(),
+            InfoVxlan::Local6(addr) => local = addr.into(),
+            InfoVxlan::UDPCsum(on) => checksums = on,
             InfoVxlan::Port(number) => port = number,
             InfoVxlan::Proxy(on) => proxy = on,
             InfoVxlan::Learning(true) => return None,
             _ => {}
         }
     }
-    Some(Vxlan { vni: vni?, port, local: local?, dev: None, proxy })
+    Some(Vxlan { vni: vni?, port, local, proxy, checksums })
 }
 
 fn query(link: LinkMessageBuilder<LinkUnspec>) -> Message {
@@ -310,7 +307,7 @@ pub(super) fn create_vxlan(
     alias: Option<&str>,
 ) -> Result<(), Cause> {
     let wanted = (mac, Some(mtu), alias);
-    let same = |kind: &LinkKind| matches!(kind, LinkKind::Vxlan(v) if Vxlan { dev: vxlan.dev.clone(), ..v.clone() } == *vxlan);
+    let same = |kind: &LinkKind| *kind == LinkKind::Vxlan(vxlan.as_observed());
     if find(ns, name)?.is_some() {
         return settle(ns, name, wanted, same);
     }
@@ -326,8 +323,8 @@ pub(super) fn create_vxlan(
     if let Some(file) = &ns.file {
         link = link.setns_by_fd(file.as_raw_fd());
     }
-    if let Some(dev) = &vxlan.dev {
-        link = link.dev(index(socket, dev)?);
+    if !vxlan.checksums {
+        link = link.append_info_data(InfoVxlan::UDPCsum(false));
     }
     create(socket, describe(link, mac, Some(mtu)))?;
     arrive(ns, &passing, name, alias)?;

@@ -288,6 +288,7 @@ impl LinuxKernel {
             Step::AddRule { ns, rule } => routing::add_rule(&*at(ns)?, rule),
             Step::DelRule { ns, rule } => routing::del_rule(&*at(ns)?, rule),
             Step::ReplaceFdb { ns, link, entry } => forwarding::replace_fdb(&*at(ns)?, link, *entry),
+            Step::AssignMac { ns, port, mac } => forwarding::assign_mac(&*at(ns)?, port, *mac),
             Step::DelFdb { ns, link, entry } => forwarding::del_fdb(&*at(ns)?, link, *entry),
             Step::ReplaceNeigh { ns, link, neigh } => forwarding::replace_neigh(&*at(ns)?, link, *neigh),
             Step::DelNeigh { ns, link, addr } => forwarding::del_neigh(&*at(ns)?, link, *addr),

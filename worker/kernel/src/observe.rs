@@ -15,6 +15,7 @@ use super::{
     linux::{LinuxKernel, Namespace},
     netns, nft,
     observed::{FORWARD, Link, LinkKind, Links, NamespaceScope, NsObserved, Observed, Scope},
+    route_lookup,
     routing::{self, AnyRule},
     ruleset::Family,
     step::{FdbEntry, IpFamily, Ns},
@@ -32,7 +33,7 @@ pub(super) fn observe(kernel: &LinuxKernel, scope: &Scope) -> Result<Observed, K
     let mut wanted: BTreeMap<Ns, NamespaceScope> = listed.map(|ns| (ns, NamespaceScope::default())).collect();
     wanted.extend(scope.namespaces.clone());
     for (ns, wanted) in wanted {
-        match kernel.namespace(&ns).and_then(|open| namespace(&open, &ns, &wanted)) {
+        match kernel.namespace(&ns).and_then(|open| namespace(&open, &wanted)) {
             Ok(found) => {
                 seen.namespaces.insert(ns, found);
             }
@@ -54,7 +55,7 @@ fn files(dir: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
     Ok(files.map(fs::DirEntry::path).partition(|path| netns::exists(path)))
 }
 
-fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObserved, Cause> {
+fn namespace(open: &Namespace, wanted: &NamespaceScope) -> Result<NsObserved, Cause> {
     let mut tables = if wanted.without_tables { BTreeMap::new() } else { nft::tables(open)? };
     for (family, name) in &wanted.elements {
         if let Some(table) = tables.get_mut(&(*family, name.clone())) {
@@ -66,7 +67,7 @@ fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObs
     let esp = wanted.esp.map(|reqid| esp::observe(open, reqid)).transpose()?;
     let device = wanted.wireguard.as_ref().map(|name| wireguard::observe(open, name)).transpose()?;
     let seen = match &wanted.links {
-        Links::All => all_links(open, ns)?,
+        Links::All => all_links(open, wanted)?,
         Links::Named(names) => NsObserved { links: named_links(open, names)?, ..NsObserved::default() },
     };
     let legacy = if wanted.firewalls { iptables::observe(open)? } else { BTreeMap::new() };
@@ -78,7 +79,7 @@ fn namespace(open: &Namespace, ns: &Ns, wanted: &NamespaceScope) -> Result<NsObs
 }
 
 /// All links with their addresses, routes and so on: one dump per kind.
-fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
+fn all_links(open: &Namespace, wanted: &NamespaceScope) -> Result<NsObserved, Cause> {
     let seen = link::all(open)?;
     let mut socket = open.route();
     let names: HashMap<u32, String> = seen.iter().map(|l| (l.index, l.name.clone())).collect();
@@ -89,11 +90,7 @@ fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
         .into_iter()
         .map(|l| {
             let (index, master) = (l.index, name(l.master));
-            let underlay = name(l.underlay).filter(|_| *ns == Ns::Host && l.other_netns.is_none());
-            let (name, mut link) = bare(l);
-            if let LinkKind::Vxlan(vxlan) = &mut link.kind {
-                vxlan.dev = underlay;
-            }
+            let (name, link) = bare(l);
             (index, (name, Link { master, ..link }))
         })
         .collect();
@@ -138,8 +135,12 @@ fn all_links(open: &Namespace, ns: &Ns) -> Result<NsObserved, Cause> {
             }
         }
     }
+    let hidden = wanted.hidden_routes.iter();
+    let hidden_routes =
+        hidden.filter_map(|subnet| route_lookup::hidden_by(&mut socket, *subnet, name)).collect();
     Ok(NsObserved {
         links: links.into_values().collect(),
+        hidden_routes,
         routes,
         rules,
         foreign_rules,

@@ -9,6 +9,7 @@ use std::{
     path::PathBuf,
 };
 
+use ipnet::IpNet;
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
@@ -69,6 +70,8 @@ pub struct NamespaceScope {
     pub esp: Option<u32>,
     /// The peers of the WireGuard device of this name.
     pub wireguard: Option<String>,
+    /// With [`Links::All`], the routes that packets to these subnets would take if the subnets had none of their own.
+    pub hidden_routes: BTreeSet<IpNet>,
 }
 
 /// Which links to read. A machine may have hundreds, and reading all takes milliseconds.
@@ -77,7 +80,7 @@ pub enum Links {
     /// All, with addresses, neighbours, forwarding entries, routes and rules.
     #[default]
     All,
-    /// Only links with these names, and only their addresses and masters. Their underlay devices are not reported.
+    /// Only links with these names, and only their addresses and masters.
     Named(BTreeSet<String>),
 }
 
@@ -135,6 +138,8 @@ pub struct NsObserved {
     pub links: BTreeMap<String, Link>,
     /// Our routes.
     pub routes: BTreeSet<Route>,
+    /// The requested hidden routes, as far as there are any, each with its subnet as destination.
+    pub hidden_routes: Vec<Route>,
     /// Our routing rules.
     pub rules: BTreeSet<Rule>,
     /// Other programs' routing rules, without those that lead to the namespace itself.
@@ -228,7 +233,7 @@ pub enum LinkKind {
     Bridge,
     /// One end of a veth pair.
     Veth,
-    /// A VXLAN device. `dev` is not reported if its socket is in another namespace.
+    /// A VXLAN device.
     Vxlan(Vxlan),
     /// A sub-interface, and its parent's index in the parent's namespace.
     SubInterface(SubInterface, u32),

@@ -29,6 +29,10 @@ use super::{
 const NAME: &str = "probe0";
 /// A whole burst has to fit, and some drivers charge a page for each frame.
 const BUFFER: usize = 2 << 20;
+/// IPv4 and TCP.
+const TCP_HEADER_BYTES: u32 = 40;
+/// The most that `TCP_MAXSEG` takes.
+const LARGEST_SEGMENT_BYTES: u32 = 32_767;
 /// Switches checksum offload, and with it segmentation offload (`linux/ethtool.h`).
 const ETHTOOL_STXCSUM: u32 = 0x17;
 
@@ -36,14 +40,16 @@ const ETHTOOL_STXCSUM: u32 = 0x17;
 pub struct ProbeDevice {
     ns: Namespace,
     scratch: Scratch,
+    segment_bytes: u32,
 }
 
 impl ProbeDevice {
-    /// Creates it, with its UDP socket in the calling thread's namespace.
-    pub fn create(vxlan: &Vxlan, addr: SubnetAddr, mtu: u32) -> Result<Self, KernelError> {
+    /// Creates it, with its UDP socket in the calling thread's namespace. TCP keeps to `tcp_mtu`, which may be less than `mtu`.
+    pub fn create(vxlan: &Vxlan, addr: SubnetAddr, mtu: u32, tcp_mtu: u32) -> Result<Self, KernelError> {
         let create = || -> Result<Self, Cause> {
             let scratch = Scratch::new().map_err(Cause::system("make a namespace"))?;
-            let device = Self { ns: Namespace::open(&scratch.ns())?, scratch };
+            let segment_bytes = tcp_mtu.saturating_sub(TCP_HEADER_BYTES).min(LARGEST_SEGMENT_BYTES);
+            let device = Self { ns: Namespace::open(&scratch.ns())?, scratch, segment_bytes };
             let (host, mac) = (Namespace::open(&Ns::Host)?, Some(Mac::of(addr.addr)));
             link::create_vxlan(&host, &device.ns, NAME, vxlan, mac, mtu, None)?;
             routing::add_addr(&device.ns, NAME, addr)?;
@@ -68,6 +74,9 @@ impl ProbeDevice {
         let socket = self.ns.run("enter the namespace", open).map_err(io::Error::other)??;
         // A connection that lingers would keep the namespace, and the next daemon could not have the VNI.
         socket.set_linger(Some(Duration::ZERO))?;
+        if kind == Type::STREAM {
+            socket.set_tcp_mss(self.segment_bytes)?;
+        }
         socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
         Ok(socket)
     }

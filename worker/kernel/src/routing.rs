@@ -28,7 +28,7 @@ use super::{
         wire::{Message, Received, nlas, parsed},
     },
     observed::ForeignRule,
-    step::{HOST_TABLE, IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
+    step::{HOST_TABLES, IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
 };
 
 const OURS: RouteProtocol = RouteProtocol::Other(ROUTE_PROTOCOL);
@@ -74,7 +74,8 @@ pub(super) fn deprecate_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Re
 
 pub(super) fn del_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
     let Some(link) = link::find(ns, link)? else { return Ok(()) };
-    unless(ns.request(DelAddress(addr_message(link.index, addr)), 0), &[libc::EADDRNOTAVAIL])
+    // A link whose MTU was lowered may have lost IPv6 altogether.
+    unless(ns.request(DelAddress(addr_message(link.index, addr)), 0), &[libc::EADDRNOTAVAIL, libc::ENXIO])
 }
 
 /// The request for all addresses of a link; 0 means all links.
@@ -148,15 +149,6 @@ pub(super) fn all_routes(family: IpFamily) -> Message {
     routes(family, RouteProtocol::Unspec, RouteType::Unspec)
 }
 
-/// The request for the route that a packet to `dst` would take.
-pub(super) fn route_to(dst: IpAddr) -> Message {
-    let mut m = RouteMessage::default();
-    m.header.address_family = IpFamily::of(dst).number().into();
-    m.header.destination_prefix_length = IpNet::from(dst).prefix_len();
-    m.attributes.push(RouteAttribute::Destination(dst.into()));
-    Message::route(GetRoute(m), 0)
-}
-
 pub(super) fn our_routes(family: IpFamily) -> Message {
     routes(family, OURS, RouteType::Unspec)
 }
@@ -169,6 +161,11 @@ pub(super) fn subnet_routes(family: IpFamily) -> Message {
 /// Reads a route if it is ours; `name` returns a link's name for its index.
 pub(super) fn read_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
     (RouteHeader::parse(m.payload).ok()?.protocol == OURS).then(|| read_any_route(m, name))?
+}
+
+/// Reads a route unless it is ours.
+pub(super) fn read_foreign_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
+    (RouteHeader::parse(m.payload).ok()?.protocol != OURS).then(|| read_any_route(m, name))?
 }
 
 /// Reads a unicast route with a single next hop, or a local one of ours.
@@ -264,8 +261,8 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
         }
     }
     rule.fwmark = mark.map(|mark| (mark, mask));
-    rule.protected =
-        protocol == RouteProtocol::Kernel && [rule.table, rule.table >> 16].contains(&HOST_TABLE);
+    rule.protected = protocol == RouteProtocol::Kernel
+        && [rule.table, rule.table >> 16].iter().any(|t| HOST_TABLES.contains(t));
     if header.action == RuleAction::ToTable && (protocol == OURS || rule.protected) {
         return Some(AnyRule::Ours(rule));
     }

@@ -26,8 +26,8 @@ use super::{
 /// (`/etc/iproute2/rt_protos`).
 pub const ROUTE_PROTOCOL: u8 = 0x72;
 
-/// "rn": the number of our routing table on the host, or its upper half.
-pub const HOST_TABLE: u32 = 0x726e;
+/// The numbers of our routing tables on the host, or their upper halves. The first spells "rn".
+pub const HOST_TABLES: [u32; 3] = [0x726e, 0x726f, 0x7270];
 
 /// A network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -83,12 +83,21 @@ pub struct Vxlan {
     pub vni: Vni,
     /// UDP port, here and on the peers.
     pub port: u16,
-    /// Source address of the outer packets; the underlay has the same family.
+    /// Source address of the outer packets; the underlay has the same family. If it is unspecified, the routes choose one, as
+    /// they always choose the device.
     pub local: IpAddr,
-    /// The underlay device, in the namespace of its socket; `None` to choose it by route.
-    pub dev: Option<String>,
     /// Answer neighbour requests (ARP, ND) for known peers locally instead of flooding them.
     pub proxy: bool,
+    /// The outer packets have UDP checksums. Over IPv6 they always do.
+    pub checksums: bool,
+}
+
+impl Vxlan {
+    /// The settings as the kernel reports them: an unspecified address has no family there.
+    pub fn as_observed(&self) -> Self {
+        let local = if self.local.is_unspecified() { [0; 4].into() } else { self.local };
+        Self { local, ..self.clone() }
+    }
 }
 
 /// A device on top of another one, its parent, in the same segment.
@@ -238,7 +247,7 @@ pub struct Rule {
     /// The table's default route does not count: for such packets the next rule follows.
     pub skips_default: bool,
     /// It has the kernel's protocol number instead of ours, because systemd-networkd deletes all other rules when it starts.
-    /// Only its table then tells that it is ours ([`HOST_TABLE`]).
+    /// Only its table then tells that it is ours ([`HOST_TABLES`]).
     pub protected: bool,
 }
 
@@ -392,6 +401,8 @@ pub enum Step {
     DelRule { ns: Ns, rule: Rule },
     /// Sets the VTEP of a MAC; for the all-zero MAC, adds a VTEP.
     ReplaceFdb { ns: Ns, link: String, entry: FdbEntry },
+    /// Tells a bridge that a MAC is behind one of its ports, whatever it has learnt. The entry goes with the port.
+    AssignMac { ns: Ns, port: String, mac: Mac },
     /// Deletes a forwarding entry.
     DelFdb { ns: Ns, link: String, entry: FdbEntry },
     /// Sets a neighbour's MAC.
@@ -487,6 +498,7 @@ impl Step {
             | Step::AddRule { ns, .. }
             | Step::DelRule { ns, .. }
             | Step::ReplaceFdb { ns, .. }
+            | Step::AssignMac { ns, .. }
             | Step::DelFdb { ns, .. }
             | Step::ReplaceNeigh { ns, .. }
             | Step::DelNeigh { ns, .. }

@@ -117,7 +117,8 @@ async fn measure(translator: Translator, size: Size, node: usize, together: &Bar
     let has_tables = matches!(translator, Translator::Tables(_));
     let dir = tempfile::tempdir().unwrap();
     let mut world = World::seen_by(NODES[node]);
-    world.member.underlay.addr = world.view.nodes[NODES[node]].vtep;
+    let vtep = world.view.nodes[NODES[node]].vtep;
+    (world.member.underlay.addr, world.member.underlay.local) = (vtep, vtep);
     world.node("d", "10.77.0.4", &["10.0.0.250", "fd00:1::fa"]);
     let vip = |n: u32| [format!("10.0.{}.{}", 100 + n / 250, 2 + n % 250), format!("fd00:2::1:{n:x}")];
     for n in 0..size.services {

@@ -67,13 +67,7 @@ impl World {
             view: PeerView::default(),
             member: Member {
                 me: id(me),
-                underlay: Underlay {
-                    addr: ip("10.77.0.1"),
-                    dev: None,
-                    port: 4789,
-                    mtu: 1500,
-                    wireguard_port: 51820,
-                },
+                underlay: Underlay::at(ip("10.77.0.1"), 4789, 51820),
                 marks: Marks::default(),
                 keys: data_keys(&[1, 2, 3]),
             },

@@ -30,6 +30,7 @@ use super::{
     ledger::Ledger,
     message::{Request, RequestId, Sent},
     passage::Trace,
+    path_mtu::PathMtu,
 };
 
 /// The time between two regular probes.
@@ -47,14 +48,23 @@ pub(crate) struct Actor {
     advertised: SocketAddr,
     exchange: Exchange,
     ledger: RefCell<Ledger>,
+    path_mtu: RefCell<PathMtu>,
     /// Opened on first use. A failure is remembered until the next tick.
     endpoint: RefCell<Option<Result<Rc<Endpoint>, String>>>,
 }
 
 impl Actor {
-    pub fn new(me: NodeId, advertised: SocketAddr, gossip: Gossip) -> Self {
-        let ledger = RefCell::new(Ledger::new(me.clone()));
-        Self { me, advertised, exchange: Exchange::new(gossip), ledger, endpoint: RefCell::default() }
+    pub fn new(me: NodeId, advertised: SocketAddr, gossip: Gossip, path_mtu: Option<u32>) -> Self {
+        let (ledger, path_mtu) =
+            (RefCell::new(Ledger::new(me.clone())), RefCell::new(PathMtu::new(path_mtu)));
+        Self {
+            me,
+            advertised,
+            exchange: Exchange::new(gossip),
+            ledger,
+            path_mtu,
+            endpoint: RefCell::default(),
+        }
     }
 
     pub async fn run(
@@ -94,13 +104,14 @@ impl Actor {
             let now = Status {
                 faults: self.known(Verdict::is_fault),
                 is_settled: self.ledger.borrow().is_settled(),
+                path_mtu: self.path_mtu.borrow().limit(),
             };
             status.send_if_modified(|status| std::mem::replace(status, now) != *status);
         }
     }
 
     fn follow(&self, targets: Targets) {
-        if targets.underlay != self.ledger.borrow().targets.underlay {
+        if targets.end != self.ledger.borrow().targets.end {
             self.endpoint.take();
         }
         self.ledger.borrow_mut().follow(targets);
@@ -109,6 +120,7 @@ impl Actor {
     fn tick(&self) {
         let mut ledger = self.ledger.borrow_mut();
         ledger.tick();
+        self.path_mtu.borrow_mut().review(&ledger.targets);
         self.exchange.expire();
         let peers = ledger.targets.peers.len();
         self.endpoint.borrow_mut().take_if(|endpoint| endpoint.as_ref().map_or(true, |e| e.is_spent(peers)));
@@ -116,8 +128,8 @@ impl Actor {
 
     fn endpoint(&self) -> Result<Rc<Endpoint>, String> {
         let open = || {
-            let underlay = self.ledger.borrow().targets.underlay.clone().ok_or("the node has no overlay")?;
-            Endpoint::open(&self.me, underlay).map(Rc::new)
+            let end = self.ledger.borrow().targets.end.clone().ok_or("the node has no overlay")?;
+            Endpoint::open(&self.me, end).map(Rc::new)
         };
         self.endpoint.borrow_mut().get_or_insert_with(open).clone()
     }
@@ -140,7 +152,18 @@ impl Actor {
         how: impl AsyncFnOnce(&Ladder<'_>) -> Result<Verdict, Undecided>,
     ) -> Result<Verdict, Undecided> {
         let endpoint = self.endpoint().map_err(Undecided::Receiver)?;
-        how(&Ladder { exchange: &self.exchange, endpoint: &endpoint, peer }).await
+        let ladder = Ladder { exchange: &self.exchange, endpoint: &endpoint, peer };
+        let verdict = how(&ladder).await?;
+        let is_limited = self.path_mtu.borrow().limit().is_some();
+        if let Verdict::TooLarge { largest, .. } = verdict {
+            self.path_mtu.borrow_mut().lower(largest);
+        } else if !verdict.is_fault()
+            && is_limited
+            && let Ok(has_arrived) = ladder.carries_widest().await
+        {
+            self.path_mtu.borrow_mut().tried(&peer.node, has_arrived);
+        }
+        Ok(verdict)
     }
 
     async fn check(&self, peer: Arc<NodeFact>, before: Option<Verdict>) {
@@ -157,7 +180,7 @@ impl Actor {
     fn known(&self, wanted: impl Fn(&Verdict) -> bool) -> Paths {
         let ledger = self.ledger.borrow();
         Paths {
-            underlay: ledger.targets.underlay.clone(),
+            underlay: ledger.targets.end.as_ref().map(|end| end.underlay.clone()),
             gossip_addr: Some(self.advertised),
             inbound: ledger.paths(wanted),
             silences: ledger.silences(true).into_iter().map(|(silence, _)| silence).collect(),

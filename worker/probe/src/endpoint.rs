@@ -16,6 +16,7 @@ use proto::model::{NodeId, SubnetAddr, Vni};
 use tokio::time::timeout;
 
 use super::{
+    End,
     message::{Request, Sent},
     passage::Trace,
 };
@@ -41,6 +42,9 @@ fn inner_addr(node: &NodeId) -> IpAddr {
 
 pub(crate) struct Endpoint {
     pub underlay: Underlay,
+    /// The largest frame that it can send.
+    pub widest: u32,
+    source: IpAddr,
     device: ProbeDevice,
     addr: IpAddr,
     /// What the device was told: data-path addresses by inner ones.
@@ -50,12 +54,22 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn open(me: &NodeId, underlay: Underlay) -> Result<Self, String> {
-        let Underlay { addr: local, port, device: dev, .. } = underlay.clone();
-        let (vxlan, addr) = (Vxlan { vni: Vni::PROBES, port, local, dev, proxy: false }, inner_addr(me));
-        let device = ProbeDevice::create(&vxlan, SubnetAddr { addr, prefix: 8 }, underlay.overlay_mtu);
+    pub fn open(me: &NodeId, end: End) -> Result<Self, String> {
+        let (widest, End { underlay, source, .. }, addr) = (end.widest(), end, inner_addr(me));
+        let vxlan =
+            Vxlan { vni: Vni::PROBES, port: underlay.port, local: source, proxy: false, checksums: true };
+        let device =
+            ProbeDevice::create(&vxlan, SubnetAddr { addr, prefix: 8 }, widest, underlay.overlay_mtu);
         let device = device.map_err(|error| error.to_string())?;
-        Ok(Self { underlay, device, addr, peers: RefCell::default(), is_broken: Cell::new(false) })
+        Ok(Self {
+            underlay,
+            widest,
+            source,
+            device,
+            addr,
+            peers: RefCell::default(),
+            is_broken: Cell::new(false),
+        })
     }
 
     /// Whether a new one should take its place. That also clears the entries of nodes that have left.
@@ -102,8 +116,10 @@ impl Endpoint {
     ) -> Result<(Sent, Option<TcpStream>), String> {
         let to = self.reach(peer, false)?;
         let mut sent = Sent { mtu: self.underlay.overlay_mtu, ..Sent::default() };
-        let frames =
-            || self.send_frames((to, request.udp).into(), &request.sizes).map_err(|e| self.broken(e));
+        let largest = if request.beyond_overlays { self.widest } else { self.underlay.overlay_mtu };
+        let frames = || {
+            self.send_frames((to, request.udp).into(), &request.sizes, largest).map_err(|e| self.broken(e))
+        };
         if let Some(size) = request.sizes.first().filter(|_| request.traced) {
             let [probe, decoy] = self.selectors(*size);
             let trace = Trace::begin(None, vec![probe]).await;
@@ -120,17 +136,17 @@ impl Endpoint {
         Ok((sent, Some(connection.map_err(|e| self.broken(e))?)))
     }
 
-    fn send_frames(&self, to: SocketAddr, sizes: &[u32]) -> io::Result<()> {
+    fn send_frames(&self, to: SocketAddr, sizes: &[u32], largest: u32) -> io::Result<()> {
         let socket = self.device.udp()?;
         for size in sizes.iter().take(FRAMES) {
-            let length = self.underlay.overlay_mtu.min(*size).saturating_sub(HEADERS) as usize;
+            let length = largest.min(*size).saturating_sub(HEADERS) as usize;
             socket.send_to(ZEROS.get(..length).unwrap_or_default(), to)?;
         }
         Ok(())
     }
 
     fn send_decoys(&self, to: IpAddr, decoy: Selector) -> io::Result<()> {
-        let (socket, mut bytes) = (UdpSocket::bind((self.underlay.addr, 0))?, DECOY.to_vec());
+        let (socket, mut bytes) = (UdpSocket::bind((self.source, 0))?, DECOY.to_vec());
         bytes.resize(decoy.length.unwrap_or_default().saturating_sub(8).into(), 0);
         (0..3).try_for_each(|_| socket.send_to(&bytes, (to, decoy.port)).map(drop))
     }

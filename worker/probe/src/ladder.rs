@@ -100,6 +100,13 @@ impl Ladder<'_> {
         }
     }
 
+    /// Whether the largest frames that both nodes' routes allow arrive, whatever the MTU of the overlays is.
+    pub async fn carries_widest(&self) -> Result<bool, Undecided> {
+        let request =
+            Request { sizes: vec![self.endpoint.widest], beyond_overlays: true, ..Request::default() };
+        Ok(!self.round(request).await?.1.sizes.is_empty())
+    }
+
     fn mtu(&self) -> u32 {
         self.endpoint.underlay.overlay_mtu
     }
@@ -186,8 +193,13 @@ impl Ladder<'_> {
     }
 
     async fn try_without_offload(&self) -> Result<Verdict, Undecided> {
-        let request =
-            Request { sizes: vec![SMALL], tcp: Some(0), without_offload: true, traced: true, udp: 0 };
+        let request = Request {
+            sizes: vec![SMALL],
+            tcp: Some(0),
+            without_offload: true,
+            traced: true,
+            ..Request::default()
+        };
         let (sent, arrivals) = self.round(request).await?;
         let helps = self.endpoint.is_greeted(&arrivals).map_err(Undecided::Receiver)?;
         Ok(Verdict::NoTcp { offloaded_to: sent.route.filter(|_| helps).map(|route| route.device) })

@@ -47,6 +47,8 @@ pub(crate) struct Ledger {
     pub targets: Targets,
     /// The nodes that can be probed.
     entries: BTreeMap<NodeId, Entry>,
+    /// The nodes of which a probe has ever had a result, dead or alive.
+    judged: BTreeSet<NodeId>,
     running: BTreeSet<NodeId>,
     /// Whose turn it was last. Each node begins behind itself, so each is asked about equally often.
     turn: NodeId,
@@ -57,8 +59,8 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     pub fn new(me: NodeId) -> Self {
-        let (targets, entries, running, silent) = Default::default();
-        Self { turn: me.clone(), me, targets, entries, running, tick: 0, silent }
+        let (targets, entries, judged, running, silent) = Default::default();
+        Self { turn: me.clone(), me, targets, entries, judged, running, tick: 0, silent }
     }
 
     fn ring(&self, after: &NodeId) -> impl Iterator<Item = (&NodeId, &Entry)> {
@@ -73,14 +75,14 @@ impl Ledger {
     }
 
     pub fn follow(&mut self, targets: Targets) {
-        if targets.underlay != self.targets.underlay {
+        if targets.end != self.targets.end {
             self.entries.clear();
         }
         let mut old = std::mem::take(&mut self.entries);
-        let able =
-            targets.peers.values().filter(|peer| peer.alive && peer.probes && targets.underlay.is_some());
+        let able = targets.peers.values().filter(|peer| peer.alive && peer.probes && targets.end.is_some());
         self.entries =
             able.map(|peer| (peer.node.clone(), old.remove(&peer.node).unwrap_or_default())).collect();
+        self.judged.retain(|node| targets.peers.contains_key(node));
         self.targets = targets;
         let new = self.ring(&self.me).take(NEIGHBOURS).filter(|(_, entry)| entry.verdict.is_none());
         self.make_due(new.map(|(node, _)| node.clone()).collect());
@@ -117,7 +119,10 @@ impl Ledger {
         let has_turned = result.as_ref().is_ok_and(|verdict| verdict.is_fault() != was_faulty);
         (entry.is_due, entry.probed, entry.is_silent) = (false, self.tick, result == Err(Undecided::Silent));
         match result {
-            Ok(verdict) => entry.verdict = Some(verdict),
+            Ok(verdict) => {
+                entry.verdict = Some(verdict);
+                self.judged.insert(node.clone());
+            }
             // A fault stands until packets arrive.
             Err(_) if was_faulty => {}
             Err(reason) => entry.verdict = Some(Verdict::Unknown { reason: reason.to_string() }),
@@ -174,24 +179,29 @@ impl Ledger {
         silent.map(silence).collect()
     }
 
-    /// Whether new nodes have had their first probe. One that gossip does not meet counts until both have told the managers.
+    /// Whether new nodes have had their first probe. One that has never answered counts until both have told the managers.
     pub fn is_settled(&self) -> bool {
         let is_awaited =
             |addr| self.silent.get(addr).is_some_and(|since| self.tick < since + SILENT_TICKS + 2);
+        let peers = &self.targets.peers;
+        let neighbours =
+            peers.range(self.me.clone()..).chain(peers.range(..self.me.clone())).take(NEIGHBOURS);
+        let unjudged = neighbours.filter(|(node, _)| !self.judged.contains(*node));
         self.ring(&self.me).take(NEIGHBOURS).all(|(_, entry)| entry.verdict.is_some())
-            && !self.targets.unmet.iter().any(is_awaited)
+            && !self.targets.unmet.iter().chain(unjudged.map(|(_, peer)| &peer.gossip_addr)).any(is_awaited)
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use diagnosis::facts::Underlay;
 
     use super::*;
+    use crate::End;
 
     const WORKS: Verdict = Verdict::Works { rtt_micros: 1 };
 
-    fn ledger(others: u16) -> Ledger {
+    pub(crate) fn targets(others: u16) -> Targets {
         let peer = |n| {
             let fact = serde_json::json!({
                 "node": format!("n{n}"), "vtep": "192.0.2.1", "gossip_addr": format!("192.0.2.1:{n}"), "probes": true,
@@ -206,12 +216,13 @@ mod tests {
             overlay_mtu: 1450,
             overhead: 50,
         };
+        let end = End { source: underlay.addr, routed_mtu: 1500, underlay };
+        Targets { end: Some(end), peers: (0..others).map(peer).collect(), unmet: [].into() }
+    }
+
+    fn ledger(others: u16) -> Ledger {
         let mut ledger = Ledger::new("me".parse().unwrap());
-        ledger.follow(Targets {
-            underlay: Some(underlay),
-            peers: (0..others).map(peer).collect(),
-            unmet: [].into(),
-        });
+        ledger.follow(targets(others));
         ledger
     }
 
@@ -258,10 +269,14 @@ mod tests {
         for _ in 0..SILENT_TICKS {
             probe(&mut ledger, &Err(Undecided::Silent));
             assert!(ledger.silences(true).is_empty() && ledger.paths(Verdict::is_fault).is_empty());
+            assert!(!ledger.is_settled(), "it has never answered");
             ledger.tick();
         }
         assert_eq!(ledger.silences(true).len(), 1);
         probe(&mut ledger, &Ok(WORKS));
         assert!(ledger.silences(false).is_empty());
+        ledger.tick();
+        probe(&mut ledger, &Err(Undecided::Silent));
+        assert!(ledger.is_settled());
     }
 }

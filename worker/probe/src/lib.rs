@@ -5,7 +5,8 @@
 //!
 //! * `message`: requests and answers. `exchange`: carries them. `endpoint`: sends and counts the packets.
 //! * `ladder`: from one quick probe to a named fault. `passage`: what the host's firewalls do with a datagram.
-//! * `ledger`: the verdicts, and whom to ask next. Pure. `actor`: the thread that runs everything.
+//! * `ledger`: the verdicts, and whom to ask next. `path_mtu`: the limit that probes have found. Both are pure.
+//! * `actor`: the thread that runs everything.
 
 mod actor;
 mod endpoint;
@@ -14,11 +15,12 @@ mod ladder;
 mod ledger;
 mod message;
 mod passage;
+mod path_mtu;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
@@ -27,11 +29,29 @@ use gossip::{Gossip, NodeFact};
 use proto::model::NodeId;
 use tokio::sync::{mpsc, oneshot, watch};
 
+/// This node's end of the probes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct End {
+    /// What a diagnosis is told about it.
+    pub underlay: Underlay,
+    /// The source address of its VXLAN; unspecified if the routes choose it.
+    pub source: IpAddr,
+    /// The largest outer packet that its devices and routes allow.
+    pub routed_mtu: u32,
+}
+
+impl End {
+    /// The largest packet inside VXLAN that its devices and routes allow.
+    fn widest(&self) -> u32 {
+        self.routed_mtu.saturating_sub(self.underlay.overhead).max(self.underlay.overlay_mtu)
+    }
+}
+
 /// What is to be probed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Targets {
     /// This node's end; none while it uses no VXLAN.
-    pub underlay: Option<Underlay>,
+    pub end: Option<End>,
     /// The other nodes that gossip knows, unless they are down.
     pub peers: BTreeMap<NodeId, Arc<NodeFact>>,
     /// The gossip addresses of nodes that only the managers know.
@@ -45,6 +65,8 @@ pub struct Status {
     pub faults: Paths,
     /// Whether the first probes of new nodes have ended.
     pub is_settled: bool,
+    /// The largest outer packet that arrives from all nodes, if that is less than the routes allow.
+    pub path_mtu: Option<u32>,
 }
 
 /// Whether to probe before answering.
@@ -67,19 +89,21 @@ pub struct Prober {
 
 impl Prober {
     /// Starts it on a thread of its own, where netlink may block, and where its cost can be seen. It ends with the sender of
-    /// `targets`. `advertised` is the address of this node's gossip.
+    /// `targets`. `advertised` is the address of this node's gossip. `path_mtu` was found before, and holds until probes refute it.
     pub fn start(
         me: NodeId,
         advertised: SocketAddr,
         gossip: Gossip,
         targets: watch::Receiver<Targets>,
+        path_mtu: Option<u32>,
     ) -> io::Result<Self> {
-        let ((queries, inbox), (publish, status)) = (mpsc::channel(16), watch::channel(Status::default()));
+        let ((queries, inbox), (publish, status)) =
+            (mpsc::channel(16), watch::channel(Status { path_mtu, ..Status::default() }));
         std::thread::Builder::new().name("probe".into()).spawn(move || {
             match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
-                Ok(runtime) => {
-                    runtime.block_on(actor::Actor::new(me, advertised, gossip).run(targets, inbox, &publish))
-                }
+                Ok(runtime) => runtime.block_on(
+                    actor::Actor::new(me, advertised, gossip, path_mtu).run(targets, inbox, &publish),
+                ),
                 Err(error) => tracing::error!(%error, "cannot probe the paths from other nodes"),
             }
         })?;

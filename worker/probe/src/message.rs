@@ -28,6 +28,8 @@ pub(crate) struct Request {
     pub without_offload: bool,
     /// Follow the first size through the sender's firewalls, and send other bytes to the VXLAN port too.
     pub traced: bool,
+    /// The sender limits the sizes to what its routes carry, instead of the MTU of its overlays.
+    pub beyond_overlays: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -51,9 +53,18 @@ mod tests {
     #[test]
     fn messages_keep_their_form_and_may_grow() {
         let read = |text| serde_json::from_str::<Message>(text).unwrap();
-        let request = Request { sizes: vec![64], udp: 1, tcp: Some(2), without_offload: true, traced: true };
+        let request = Request {
+            sizes: vec![64],
+            udp: 1,
+            tcp: Some(2),
+            without_offload: true,
+            traced: true,
+            beyond_overlays: false,
+        };
         let text = r#"{"request":[7,{"sizes":[64],"udp":1,"tcp":2,"without_offload":true,"traced":true,"later":1}]}"#;
         assert_eq!(read(text), Message::Request(7, request));
+        let request = Request { beyond_overlays: true, ..Request::default() };
+        assert_eq!(read(r#"{"request":[7,{"beyond_overlays":true}]}"#), Message::Request(7, request));
         let sent = Sent { mtu: 1450, written: 9, rtt_micros: 3, leaving: Some(Passage::Passed), route: None };
         let text = r#"{"answer":[7,{"Ok":{"mtu":1450,"written":9,"rtt_micros":3,"leaving":"Passed"}}]}"#;
         assert_eq!(read(text), Message::Answer(7, Ok(sent)));

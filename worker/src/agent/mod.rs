@@ -86,6 +86,7 @@ pub struct Agent {
     images: Option<Images>,
     image_link: Arc<ImageLink>,
     tenure: Tenure,
+    own_listener: Option<SocketAddr>,
 }
 
 impl Agent {
@@ -112,6 +113,7 @@ impl Agent {
             images: None,
             image_link: Arc::default(),
             tenure: Tenure::default(),
+            own_listener: None,
         })
     }
 
@@ -128,6 +130,11 @@ impl Agent {
     /// Continues the tenure of this process's earlier agents.
     pub fn with_tenure(self, tenure: Tenure) -> Self {
         Self { tenure, ..self }
+    }
+
+    /// Reaches this node's manager there, whenever it has one, instead of at the address that the others use.
+    pub fn with_own_listener(self, addr: SocketAddr) -> Self {
+        Self { own_listener: Some(addr), ..self }
     }
 
     /// The images of the other nodes.
@@ -204,6 +211,7 @@ impl Agent {
             images: self.images,
             image_link: self.image_link,
             tenure: self.tenure,
+            own_listener: self.own_listener,
             progress,
             pace: Default::default(),
         };

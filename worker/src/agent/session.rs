@@ -119,6 +119,7 @@ pub(super) struct Sessions {
     pub(super) images: Option<Images>,
     pub(super) image_link: Arc<ImageLink>,
     pub(super) tenure: Tenure,
+    pub(super) own_listener: Option<SocketAddr>,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -232,8 +233,10 @@ impl Sessions {
             let fact = view.nodes.get(m.node_id.as_str()).filter(|fact| fact.alive)?;
             Some(SocketAddr::new(fact.gossip_addr.ip(), told(m)?.port()))
         };
+        let me = self.identity.current();
+        let own = |m: &pb::ManagerPeer| self.own_listener.filter(|_| m.node_id == me.node_id().as_str());
         let peers = session.iter().flat_map(|s| &s.managers);
-        let listed = peers.filter_map(|m| moved(m).or_else(|| told(m))).collect();
+        let listed = peers.filter_map(|m| own(m).or_else(|| moved(m)).or_else(|| told(m))).collect();
         let silence = attempts.since.get_or_insert_with(tokio::time::Instant::now).elapsed();
         let all = addresses::to_try(listed, self.own_manager, &self.given_managers, silence);
         let mut fresh: Vec<_> = all.difference(&attempts.failed).copied().collect();

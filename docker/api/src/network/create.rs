@@ -257,8 +257,14 @@ impl NetworkCreateRequest {
 /// Warnings for the user about this network; `nodes` are those that it spans.
 pub fn warnings(spec: &NetworkSpec, nodes: &[Node]) -> Vec<String> {
     let mut warnings = ignored(spec);
-    let NetworkDriver::Overlay(options) = &spec.driver else { return warnings };
     let name = &spec.name;
+    if let NetworkDriver::Bridge(options) = &spec.driver
+        && let Some(mtu) = options.mtu.filter(|mtu| is_gateway(name) && *mtu < V6_LEAST_MTU)
+    {
+        warnings
+            .push(format!("network {name} has an MTU of {V6_LEAST_MTU} instead of {mtu}: it carries IPv6"));
+    }
+    let NetworkDriver::Overlay(options) = &spec.driver else { return warnings };
     let small = options.mtu.filter(|mtu| !spec.ipv6 && *mtu < V6_LEAST_MTU);
     warnings.extend(small.map(|mtu| {
         format!("network {name} has only IPv4: its MTU is {mtu}, but IPv6 needs at least {V6_LEAST_MTU}")

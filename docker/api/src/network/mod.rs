@@ -232,7 +232,9 @@ pub fn network(network: &model::Network) -> NetworkInspect {
         scope: network.spec.scope().as_str().into(),
         driver: network.spec.driver.name().into(),
         enable_ipv4: network.spec.ipv4,
-        enable_ipv6: network.spec.ipv6,
+        // If the client has asked for it, it is read back as it was sent.
+        enable_ipv6: network.spec.ipv6
+            && !(network.is_too_narrow_for_ipv6() && (network.spec.ipv6_by_default || network.spec.ingress)),
         ipv6_by_default: network.spec.ipv6_by_default,
         ipam: Ipam {
             driver: network.spec.ipam_driver.clone(),

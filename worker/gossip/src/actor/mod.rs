@@ -56,6 +56,7 @@ pub(super) enum Command {
     Withdraw(NetworkId, TaskId, oneshot::Sender<ChangeHandle>),
     Settled,
     Hostname(String),
+    HostAddrs(Vec<IpAddr>),
     Applied(u64, BTreeSet<NetworkId>),
     Seeds(Vec<SocketAddr>),
     Roster(Option<Roster>),
@@ -235,6 +236,7 @@ impl Actor {
             Command::Wireguard(end) => self.change_fact(|fact| fact.wireguard = end).await,
             Command::Settled => self.change_fact(|fact| fact.settled = true).await,
             Command::Hostname(name) => self.change_fact(|fact| fact.hostname = name).await,
+            Command::HostAddrs(addrs) => self.change_fact(|fact| fact.host_addrs = addrs).await,
             Command::Join(network) => {
                 self.wanted.insert(network.clone());
                 self.join(network).await;

@@ -158,7 +158,13 @@ fn vxlan(ns: &Ns, name: &str, vni: u32, local: &str) -> Step {
         ns: ns.clone(),
         name: name.into(),
         socket: Ns::Host,
-        vxlan: Vxlan { vni: Vni(vni), port: 4789, local: local.parse().unwrap(), dev: None, proxy: true },
+        vxlan: Vxlan {
+            vni: Vni(vni),
+            port: 4789,
+            local: local.parse().unwrap(),
+            proxy: true,
+            checksums: true,
+        },
         mac: Some(mac(99)),
         mtu: 1450,
         alias: Some(alias(DAEMON, "net1")),
@@ -364,7 +370,7 @@ async fn changes_of_the_firewall_are_told_but_for_elements() {
         return;
     }
     let host = Scratch::new().unwrap();
-    let mut events = super::events::FirewallEvents::open(&host.ns()).unwrap();
+    let mut events = super::events::Events::of_firewall(&host.ns()).unwrap();
     let kernel = LinuxKernel::new();
     let sets = "table inet t { set s { type inet_service; }; chain c { accept; }; }";
     for (script, told) in [

@@ -47,6 +47,20 @@ fn overlays_keep_their_socket_with_the_host() {
 }
 
 #[test]
+fn an_overlay_may_leave_its_source_address_to_the_routes() {
+    both(|k| {
+        let net = k.sandbox("net");
+        for (name, vni, any, vtep) in [("vx4", 4097, "0.0.0.0", "10.9.9.2"), ("vx6", 4098, "::", "fd77::2")] {
+            let entry = FdbEntry { mac: mac(2), dst: vtep.parse().unwrap() };
+            k.run(&[
+                vxlan(&net, name, vni, any),
+                Step::ReplaceFdb { ns: net.clone(), link: name.into(), entry },
+            ]);
+        }
+    });
+}
+
+#[test]
 fn an_overlay_may_have_an_ipv6_underlay() {
     both(|k| {
         let net = k.sandbox("net");

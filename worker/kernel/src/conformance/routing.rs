@@ -24,7 +24,7 @@ fn routes_and_rules_are_ours_by_their_protocol() {
         let from =
             Rule { from: Some("fd01::7/128".parse().unwrap()), fwmark: None, ..rule(IpFamily::V6, 93) };
         let protected = Rule {
-            table: crate::step::HOST_TABLE,
+            table: crate::step::HOST_TABLES[0],
             skips_default: true,
             protected: true,
             ..rule(IpFamily::V4, 90)

@@ -125,9 +125,6 @@ fn view(ns: &NsObserved, wanted: &NamespaceScope) -> NsObserved {
         seen.links.retain(|name, _| names.contains(name));
         for link in seen.links.values_mut() {
             (link.fdb, link.neigh) = Default::default();
-            if let LinkKind::Vxlan(vxlan) = &mut link.kind {
-                vxlan.dev = None;
-            }
         }
         (seen.routes, seen.rules, seen.foreign_rules) = Default::default();
     }
@@ -214,9 +211,6 @@ impl Model {
         (mac, mtu, alias): (Option<Mac>, u32, Option<&String>),
     ) -> Result<(), Cause> {
         self.ns(socket)?;
-        if let Some(dev) = &vxlan.dev {
-            self.link(socket, dev)?;
-        }
         let there = self.ns(ns)?.links.contains_key(name);
         let taken = self.namespaces.values().flat_map(|ns| ns.links.values()).any(
             |link| matches!(&link.kind, LinkKind::Vxlan(v) if (v.vni, v.port) == (vxlan.vni, vxlan.port)),
@@ -224,8 +218,7 @@ impl Model {
         if taken && !there {
             return Err(errno(libc::EEXIST));
         }
-        let dev = vxlan.dev.clone().filter(|_| *ns == Ns::Host);
-        self.ensure(ns, name, LinkKind::Vxlan(Vxlan { dev, ..vxlan.clone() }), mac, mtu, alias)
+        self.ensure(ns, name, LinkKind::Vxlan(vxlan.as_observed()), mac, mtu, alias)
     }
 
     fn delete_link(&mut self, ns: &Ns, name: &str) {
@@ -352,6 +345,9 @@ impl Model {
             }
             Step::DelRule { ns, rule } => {
                 self.ns(ns)?.rules.remove(rule);
+            }
+            Step::AssignMac { ns, port, .. } => {
+                self.link(ns, port)?.master.as_ref().ok_or_else(|| errno(libc::EOPNOTSUPP))?;
             }
             Step::ReplaceFdb { ns, link, entry } => {
                 let fdb = &mut self.link(ns, link)?.fdb;

@@ -16,6 +16,8 @@ pub struct Encryption {
     pub segments: BTreeSet<Vni>,
     /// Other nodes with endpoints there, by data-path address.
     pub pairs: BTreeMap<IpAddr, Pair>,
+    /// This node or one of those is behind NAT.
+    pub crosses_nat: bool,
 }
 
 /// Encryption between this node and another one.
@@ -94,15 +96,20 @@ fn sharing(
 }
 
 pub(super) fn encryption(
-    member: &Member,
+    Swarm { member, view, .. }: Swarm<'_>,
     names: &Names,
     networks: &BTreeMap<NetworkId, DesiredNetwork>,
 ) -> Option<Encryption> {
     let (segments, others) = sharing(OverlayEncryption::Esp, &member.underlay, networks)?;
-    let own = member.underlay.addr;
+    let Underlay { addr, local: own, .. } = member.underlay;
+    let crosses_nat = member.underlay.is_translated()
+        || view.nodes.values().any(|node| others.contains_key(&node.vtep) && is_behind_nat(node));
     let pair = |(other, segment): (IpAddr, Vni)| {
-        let from = member.keys.states(other, own, names.esp);
-        let to = member.keys.states(own, other, names.esp);
+        // Keys follow from the addresses that both nodes know; the kernel finds states by those that it sees.
+        let (mut from, mut to) =
+            (member.keys.states(other, addr, names.esp), member.keys.states(addr, other, names.esp));
+        from.iter_mut().for_each(|state| state.id.dst = own);
+        to.iter_mut().for_each(|state| state.id.src = own);
         let policy = DataKeys::primary(&to).map(|state| EspPolicy {
             src: own,
             dst: other,
@@ -113,7 +120,7 @@ pub(super) fn encryption(
         // States for decryption come first, so that whoever can send can also receive the answer.
         (other, Pair { segment, states: from.into_iter().chain(to).collect(), policy })
     };
-    Some(Encryption { segments, pairs: others.into_iter().map(pair).collect() })
+    Some(Encryption { segments, pairs: others.into_iter().map(pair).collect(), crosses_nat })
 }
 
 pub(super) fn tunnel(

@@ -107,7 +107,7 @@ fn on_link(network: &Network, endpoint: &Endpoint, leads_out: impl Fn(&SubnetAdd
     others.chain(everything).collect()
 }
 
-/// The sandbox with the current version of its overlays, which may have got further subnets since it was created.
+/// The sandbox with the current version of its overlays, which may have got further subnets or another MTU since it was created.
 pub(super) fn with_all_subnets<'a>(s: &'a LocalSandbox, swarm: Option<Swarm<'_>>) -> Cow<'a, LocalSandbox> {
     let newer = |network: &Arc<Network>| {
         let now = swarm?.assigned.networks.get(&network.id).filter(|now| !Arc::ptr_eq(now, network))?;
@@ -136,7 +136,7 @@ fn has_ipv6_by_default(network: &Network) -> bool {
         NetworkDriver::Bridge(options) => options.is_default,
         _ => false,
     };
-    by_default && !network.spec.ipam.iter().filter_map(|c| c.subnet).any(|subnet| subnet.addr().is_ipv6())
+    by_default && !network.spec.names_ipv6_subnet()
 }
 
 /// The IPv6 addresses that nobody has asked for: unique local ones beside IPv4, on the gateway bridge and on such networks.
@@ -162,7 +162,34 @@ fn fast_path(workload: &Workload, gateway: &Interface) -> Vec<IpAddr> {
     workload.ingress_addrs.iter().copied().filter(has_default).collect()
 }
 
-pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -> Sandbox {
+/// The subnets to which a workload has other routes than through the gateway bridge's own address, in the families whose
+/// default route leads there. In the others, routing rules bring its replies back.
+fn shadowed(s: &LocalSandbox, interfaces: &[Interface], gateway: &Interface) -> Vec<IpNet> {
+    if s.workload.ingress_addrs.is_empty() && s.workload.ports.is_empty() {
+        return Vec::new();
+    }
+    let subnets = interfaces.iter().chain([gateway]).flat_map(|interface| {
+        let routed = interface.routed.iter().map(|(subnet, _)| *subnet);
+        interface.addrs.iter().map(|a| a.subnet()).chain(interface.routes.iter().copied()).chain(routed)
+    });
+    let has_default =
+        |subnet: &IpNet| gateway.default_via.iter().any(|via| via.is_ipv4() == subnet.addr().is_ipv4());
+    IpNet::aggregate(&subnets.filter(has_default).collect())
+}
+
+/// The endpoint without what its network does not carry.
+fn carried<'a>(endpoint: &'a Endpoint, network: &Network) -> Cow<'a, Endpoint> {
+    if !network.is_too_narrow_for_ipv6() {
+        return Cow::Borrowed(endpoint);
+    }
+    let mut endpoint = endpoint.clone();
+    endpoint.addrs.retain(|a| a.addr.is_ipv4());
+    endpoint.interface.addrs.retain(|a| a.addr.is_ipv4());
+    endpoint.interface.sysctls.retain(|sysctl| !sysctl.group.starts_with("net/ipv6/"));
+    Cow::Owned(endpoint)
+}
+
+pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, gateway_mtu: u32) -> Sandbox {
     let ways = [true, false].map(|v4| way_out(&s.workload, &s.networks, v4).map(|(_, network)| &network.id));
     let mut interfaces = Vec::new();
     for endpoint in &s.workload.endpoints {
@@ -171,6 +198,7 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
             continue;
         };
         let Some(derived) = endpoint.mac() else { continue };
+        let endpoint = &*carried(endpoint, network);
         let leads_out = |addr: &SubnetAddr| ways[usize::from(addr.addr.is_ipv6())] == Some(&network.id);
         let gateways =
             endpoint.addrs.iter().filter(|a| leads_out(a)).filter_map(|a| hop(network, endpoint, a.addr));
@@ -211,7 +239,7 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         network: None,
         ifname: if borrowed.is_some() { BORROWED_GATEWAY.to_owned() } else { format!("eth{number}") },
         mac: Some(mac),
-        mtu: Some(local.gateway_settings.mtu.unwrap_or(underlay_mtu)),
+        mtu: Some(local.gateway_settings.mtu.unwrap_or(gateway_mtu)),
         addrs: gateway_addrs,
         routes: Vec::new(),
         routed: Vec::new(),
@@ -226,6 +254,7 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, underlay_mtu: u32) -
         borrowed,
         deprecated: unasked_for(interfaces.iter().chain(&gateway), &s.networks),
         administers: administers(&s.workload),
+        shadowed: gateway.as_ref().map_or_else(Vec::new, |gateway| shadowed(s, &interfaces, gateway)),
         interfaces,
         fast_path: gateway
             .as_ref()

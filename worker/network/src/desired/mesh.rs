@@ -1,6 +1,6 @@
 //! The desired state of the routing mesh on this node.
 
-use proto::model::ServiceId;
+use proto::{model::ServiceId, rules::network::V6_LEAST_MTU};
 
 use super::*;
 use crate::{
@@ -219,7 +219,7 @@ pub(super) fn mesh(
     let Swarm { member: Member { me, underlay, marks, .. }, assigned, view } = swarm;
     let network = assigned.networks.values().find(|n| n.spec.ingress)?;
     let allocation = network.allocation.as_ref()?;
-    let is_carried = |addr: &IpAddr| addr.is_ipv4() || local.ipv6 == Ipv6::On;
+    let is_carried = |addr: &IpAddr| network.carries(*addr) && (addr.is_ipv4() || local.ipv6 == Ipv6::On);
     let carried = |addrs: &[IpAddr]| addrs.iter().copied().filter(is_carried).collect::<Vec<_>>();
     let own = &assigned.node.as_ref()?.ingress_addrs;
     let (addrs, mac) = (carried(own), Mac::of_any(own.iter().copied())?);
@@ -236,7 +236,7 @@ pub(super) fn mesh(
 
     let mut local_tasks = BTreeMap::new();
     for s in local.sandboxes.values() {
-        for mesh_addr in &s.workload.ingress_addrs {
+        for mesh_addr in s.workload.ingress_addrs.iter().filter(|addr| is_carried(addr)) {
             let to = local.gateway_addrs(s).find(|a| a.addr.is_ipv4() == mesh_addr.is_ipv4());
             local_tasks.extend(to.map(|to| (*mesh_addr, to.addr)));
         }
@@ -268,7 +268,8 @@ pub(super) fn mesh(
     Some(Mesh {
         id: network.id.clone(),
         vni: allocation.vni,
-        mtu: allocation.mtu.min(underlay.mtu.saturating_sub(underlay.overhead())),
+        // Whether the mesh has IPv6 is the managers' decision, since all nodes have to agree on it.
+        mtu: allocation.mtu.min(underlay.inner_mtu().max(V6_LEAST_MTU)),
         mac,
         addrs,
         subnets: allocation.subnets.iter().map(|s| s.subnet).filter(|net| is_carried(&net.addr())).collect(),

@@ -50,7 +50,7 @@ pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
 pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPorts, MeshTargets};
 pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
-pub use underlay::Underlay;
+pub use underlay::{Underlay, is_behind_nat, vxlan_sources};
 
 /// This machine as a member of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -325,6 +325,9 @@ pub struct Sandbox {
     pub administers: bool,
     /// Those of its ingress addresses to which the mesh's fast path leads.
     pub fast_path: Vec<IpAddr>,
+    /// If it has published ports: the subnets to which its replies would not go through the gateway bridge's own address.
+    /// Clients there get that address.
+    pub shadowed: Vec<IpNet>,
     /// How its virtual IPs are translated.
     pub translation: Translation,
     /// Its resolver.
@@ -425,7 +428,7 @@ impl NodeDesired {
                     networks.insert(network.id.clone(), made);
                 }
             }
-            let sandbox = interfaces::sandbox(s, local, underlay.mtu);
+            let sandbox = interfaces::sandbox(s, local, underlay.gateway_mtu());
             sandboxes.insert(id.clone(), Sandbox { callers: callers.of(s), ..sandbox });
         }
         let links = links::open(local);
@@ -441,7 +444,7 @@ impl NodeDesired {
         Self {
             names: local.names.clone(),
             senders: from_members.map(|swarm| senders(swarm, local)),
-            encryption: swarm.and_then(|swarm| encryption::encryption(swarm.member, &local.names, &networks)),
+            encryption: swarm.and_then(|swarm| encryption::encryption(swarm, &local.names, &networks)),
             tunnel: swarm.and_then(|swarm| encryption::tunnel(swarm, local, &networks)),
             netns_dir: local.netns_dir.clone(),
             // Before the managers have sent anything, it is unknown what can be removed.
@@ -491,6 +494,15 @@ impl NodeDesired {
             DriverState::Overlay { .. } | DriverState::Lan(_) => None,
         })
     }
+
+    /// The IPv4 subnets of the bridges that this daemon has created. Machines elsewhere may have the same addresses.
+    pub fn bridged_subnets(&self) -> impl Iterator<Item = IpNet> {
+        let is_own =
+            |n: &&DesiredNetwork| matches!(&n.state, DriverState::Bridge(bridge) if !bridge.existing);
+        let local = self.networks.values().filter(is_own).flat_map(|n| &n.gateways).map(|own| own.subnet());
+        let gateway = self.has_gateway_bridge().then_some(self.gateway.v4.into());
+        local.filter(|subnet| subnet.addr().is_ipv4()).chain(gateway)
+    }
 }
 
 /// File name of a workload's namespace.
@@ -522,11 +534,11 @@ pub const BORROWED_NETNS: &str = "cni-";
 /// Name of the interface on the gateway bridge in such a namespace, chosen to avoid conflicts.
 pub const BORROWED_GATEWAY: &str = "rn-gateway";
 
-/// Other members' data-path addresses of both families: members send VXLAN from the address at which they receive it.
+/// The addresses from which other members' VXLAN may arrive.
 fn senders(swarm: Swarm<'_>, local: &LocalFacts) -> BTreeSet<IpAddr> {
-    let own = swarm.member.underlay.addr;
-    let now = swarm.view.nodes.values().map(|node| node.vtep);
-    now.chain(local.recent_members.iter().copied()).filter(|addr| *addr != own).collect()
+    let Underlay { addr, local: own, .. } = swarm.member.underlay;
+    let now = swarm.view.nodes.values().flat_map(|node| vxlan_sources(node));
+    now.chain(local.recent_members.iter().copied()).filter(|other| ![addr, own].contains(other)).collect()
 }
 
 #[cfg(test)]

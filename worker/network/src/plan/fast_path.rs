@@ -36,6 +36,12 @@ pub(crate) fn tasks(sandbox: &Sandbox, port: &Hook, devices: Devices) -> impl It
             port: port.index,
             netns: port.peer_netns?,
             devices,
+            shadowed: sandbox
+                .shadowed
+                .iter()
+                .copied()
+                .filter(|s| s.addr().is_ipv4() == ingress.is_ipv4())
+                .collect(),
         })
     })
 }

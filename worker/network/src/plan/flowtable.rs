@@ -119,6 +119,8 @@ fn links(desired: &NodeDesired, host: &NsObserved) -> BTreeMap<String, u32> {
 fn ruleset(desired: &NodeDesired, links: &BTreeMap<String, u32>) -> Ruleset {
     let (entered, mask) = (desired.marks.entered(), desired.marks.mask());
     let others = !mask;
+    // The route to a hidden client depends on a mark that such a reply would lose.
+    let unhidden = mask | desired.marks.hidden_client();
     let links: Vec<String> = links.keys().map(|name| format!("\"{name}\"")).collect();
     let links = links.join(", ");
     let body = format!(
@@ -128,7 +130,7 @@ fn ruleset(desired: &NodeDesired, links: &BTreeMap<String, u32>) -> Ruleset {
  }}
  chain forward {{
   type filter hook forward priority 10
-  ct direction reply ct mark & {mask:#010x} == {entered:#010x} numgen random mod {REPLIES} 0 \
+  ct direction reply ct mark & {unhidden:#010x} == {entered:#010x} numgen random mod {REPLIES} 0 \
          meta l4proto tcp oifname {{ {links} }} jump enter
  }}
 "

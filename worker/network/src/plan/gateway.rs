@@ -12,7 +12,7 @@ use kernel::{
 use proto::model::{Mac, WorkloadId};
 
 use super::{
-    Obstacle, Planner, Unit, UnitKey,
+    Layers, Obstacle, Planner, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
     elements,
     known::layers,
@@ -85,7 +85,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         return unit;
     }
     let own = desired.gateway.host(desired.gateway_settings.own);
-    let mtu = desired.gateway_settings.mtu.unwrap_or(desired.underlay.mtu);
+    let mtu = desired.gateway_settings.mtu.unwrap_or(desired.underlay.gateway_mtu());
     if seen.is_none_or(|l| l.mac != Mac::of_any(own.map(|a| a.addr))) {
         // Without a fixed address, a bridge uses the lowest MAC of its ports, which changes as they come and go.
         let mac = Mac::of_any(own.map(|a| a.addr));
@@ -108,8 +108,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     d.addrs(bridge, seen, &own.into_iter().filter(|own| own.addr.is_ipv4() || ipv6).collect());
     d.up(bridge, seen);
     let ruleset = rulesets::gateway(names, &desired.gateway, desired.gateway_settings);
-    let layers = layers([Arc::new(elements::host_ports(&desired.ports.gateway))]);
-    let known = d.table(&ruleset, layers, p.known, |_| true, &mut p.cache);
+    let known = d.table(&ruleset, table_layers(desired), p.known, |_| true, &mut p.cache);
     neighbours::plan(&mut d);
     unit.known.tables.extend([known]);
     unit
@@ -126,11 +125,14 @@ pub(crate) fn removal(names: &Names, host: &NsObserved) -> Vec<Step> {
     steps
 }
 
-/// Updates only the host-mode ports.
+fn table_layers(desired: &NodeDesired) -> Layers {
+    layers([Arc::new(elements::host_ports(&desired.ports.gateway)), Arc::new(elements::shadowed(desired))])
+}
+
+/// Updates only the elements.
 pub(super) fn update(p: &mut Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Gateway);
     let key = (Ns::Host, Family::Inet, p.desired.names.gateway_table.clone());
-    let layers = layers([Arc::new(elements::host_ports(&p.desired.ports.gateway))]);
-    p.known_update(&mut unit, key, layers);
+    p.known_update(&mut unit, key, table_layers(p.desired));
     unit
 }

@@ -16,6 +16,7 @@
 //! For TCP, the fast path (`fast_path`) usually takes the place of steps 3 and 4.
 //!
 //! Sources without a meaning on other nodes (127.0.0.1, gateway bridge addresses) are replaced by node 1's ingress address.
+//! So are those that the task would take for its neighbours, by the gateway bridge's address (`Sandbox::shadowed`).
 //! `::1` is not supported, because packets to it cannot leave the loopback device.
 
 use std::{
@@ -25,7 +26,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{Family, IpFamily, Link, LinkKind, Ns, Observed, Route, Step, Table, Vxlan, alias};
+use kernel::{Family, IpFamily, Link, LinkKind, Ns, NsObserved, Observed, Route, Step, Table, Vxlan, alias};
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
@@ -41,6 +42,10 @@ use crate::{
 /// Next hops of the mesh's default routes. They exist only as neighbour entries, and the egress hook replaces their MAC.
 const NEXT_HOPS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1))];
+/// The mesh device's IPv4 address, without which the kernel's loose reverse path check would be a strict one. The node's
+/// address on `ingress` is only a source for NAT: as a local address it would hide a machine that has the same, such as a
+/// cloud's name server at 10.0.0.2.
+const DEVICE_ADDR: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 0, 114));
 const NEXT_HOP_MAC: Mac = Mac([0x02, 0x42, 0, 0, 0, 0]);
 
 /// Whether the mesh has this family. Below an MTU of 1280 the kernel removes IPv6 from its device.
@@ -52,10 +57,14 @@ fn next_hops(mesh: &Mesh) -> impl Iterator<Item = IpAddr> {
     NEXT_HOPS.into_iter().filter(|hop| has(mesh, hop.is_ipv4()))
 }
 
-fn wanted_sysctls(desired: &NodeDesired) -> impl Iterator<Item = (String, &'static str)> {
+fn wanted_sysctls(
+    desired: &NodeDesired,
+    checks_reverse_paths: bool,
+) -> impl Iterator<Item = (String, &'static str)> {
     let dev = &desired.names.mesh_device;
     let v4 = [
-        (format!("net/ipv4/conf/{dev}/rp_filter"), "0"),
+        // The higher of this and the machine's setting counts, and 2 is the loose check.
+        (format!("net/ipv4/conf/{dev}/rp_filter"), if checks_reverse_paths { "2" } else { "0" }),
         // If the machine filters reverse paths on all devices, ours are found by the packets' marks.
         (format!("net/ipv4/conf/{dev}/src_valid_mark"), "1"),
         (format!("net/ipv4/conf/{dev}/route_localnet"), "1"),
@@ -68,26 +77,26 @@ fn wanted_sysctls(desired: &NodeDesired) -> impl Iterator<Item = (String, &'stat
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(desired).map(|(key, _)| key).chain(mesh_rules::REVERSE_PATH.map(str::to_owned)).collect()
+    wanted_sysctls(desired, false)
+        .map(|(key, _)| key)
+        .chain(mesh_rules::REVERSE_PATH.map(str::to_owned))
+        .collect()
 }
 
 /// Whether two states differ only in elements and forwarding entries.
 pub(super) fn same_shape(old: &NodeDesired, new: &NodeDesired) -> bool {
+    let same_bridges = old.bridged_subnets().eq(new.bridged_subnets());
     let (Some(old), Some(new)) = (&old.mesh, &new.mesh) else { return old.mesh == new.mesh };
     (&old.id, old.vni, old.mtu, old.mac, &old.addrs, &old.subnets)
         == (&new.id, new.vni, new.mtu, new.mac, &new.addrs, &new.subnets)
+        && same_bridges
         && old.peers == new.peers
         && (Arc::ptr_eq(&old.ports, &new.ports) || old.needs_ranges() == new.needs_ranges())
 }
 
 /// Whether an existing VXLAN device can be used. Compares what cannot be changed later.
 pub(super) fn same_vxlan(link: &Link, want: &Vxlan) -> bool {
-    match &link.kind {
-        LinkKind::Vxlan(is) => {
-            (is.vni, is.port, is.local, is.proxy) == (want.vni, want.port, want.local, want.proxy)
-        }
-        _ => false,
-    }
+    link.kind == LinkKind::Vxlan(want.as_observed())
 }
 
 fn device_key(desired: &NodeDesired) -> DeviceKey {
@@ -111,7 +120,7 @@ fn forwarding(desired: &NodeDesired, mesh: &Mesh) -> Forwarding {
 fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
     let table = (Ns::Host, Family::Inet, p.desired.names.mesh_table.clone());
     let before = p.known.mesh_ports.as_ref().zip(p.known.tables.get(&table));
-    let fixed = Arc::new(elements::mesh(mesh));
+    let fixed = Arc::new(elements::mesh(p.desired, mesh));
     let egress = known::layers([Arc::new(mesh_replies::elements(p.desired, mesh))]);
     // Free if they are the same object.
     if let Some((_, layers)) = before.filter(|(ports, _)| **ports == mesh.ports) {
@@ -142,7 +151,25 @@ fn routes(desired: &NodeDesired, mesh: &Mesh) -> BTreeSet<Route> {
         onlink: true,
         ..on(IpFamily::of(via).all(), &names.mesh_device)
     });
-    ingress.chain(here).chain(default).collect()
+    let default: Vec<Route> = default.collect();
+    let to_peers = default.iter().filter(|route| route.dst.addr().is_ipv4());
+    let to_peers = to_peers.map(|route| Route { table: names.peer_routes, ..route.clone() });
+    ingress.chain(here).chain(to_peers).chain(default.iter().cloned()).collect()
+}
+
+/// The machine's own routes to the subnets that our bridges hide.
+fn client_routes(desired: &NodeDesired, seen: Option<&NsObserved>) -> BTreeSet<Route> {
+    let table = desired.names.client_routes;
+    let hidden = seen.into_iter().flat_map(|seen| &seen.hidden_routes);
+    hidden.map(|route| Route { table, onlink: route.via.is_some(), ..route.clone() }).collect()
+}
+
+/// Gives the device its addresses. The new ones come first, since it would lose its routes and neighbours with its last.
+fn addresses(d: &mut Diff<'_>, dev: &str, seen: Option<&Link>, mesh: &Mesh) {
+    let addrs = mesh.addrs.iter().map(|addr| if addr.is_ipv4() { DEVICE_ADDR } else { *addr });
+    let first = d.steps.len();
+    d.addrs(dev, seen, &addrs.map(SubnetAddr::single).collect());
+    d.steps[first..].sort_by_key(Step::removes);
 }
 
 pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
@@ -166,13 +193,8 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         return unit;
     };
 
-    let vxlan = Vxlan {
-        vni: mesh.vni,
-        port: desired.underlay.port,
-        local: desired.underlay.addr,
-        dev: desired.underlay.dev.clone(),
-        proxy: false,
-    };
+    let (vxlan, checks_reverse_paths) =
+        (desired.underlay.vxlan(mesh.vni), mesh_rules::checks_reverse_paths(d.seen));
     if let Some(other) = seen.filter(|l| !same_vxlan(l, &vxlan) || l.mac != Some(mesh.mac)) {
         tracing::debug!(?other, "replacing the mesh device, whose settings are wrong");
         d.steps.push(Step::DeleteLink { ns: ns.clone(), link: dev.into() });
@@ -193,15 +215,15 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     d.mtu(dev, seen, mesh.mtu);
     if fresh {
         // Its sysctls were deleted with the device.
-        for (key, value) in wanted_sysctls(desired) {
+        for (key, value) in wanted_sysctls(desired, checks_reverse_paths) {
             d.steps.push(Step::SetSysctl { ns: ns.clone(), key, value: value.into() });
         }
     } else {
-        for (key, value) in wanted_sysctls(desired) {
+        for (key, value) in wanted_sysctls(desired, checks_reverse_paths) {
             d.sysctl(key, value);
         }
     }
-    d.addrs(dev, seen, &mesh.addrs.iter().copied().map(SubnetAddr::single).collect());
+    addresses(&mut d, dev, seen, mesh);
     d.up(dev, seen);
 
     let wanted = forwarding(desired, mesh);
@@ -213,24 +235,20 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
         // Routes were deleted with the device, whatever was observed.
         d.steps.extend(want.into_iter().map(|route| Step::AddRoute { ns: ns.clone(), route }));
     } else {
-        d.routes(&want, |r| r.table == names.mesh_routes);
+        d.routes(&want, |r| [names.mesh_routes, names.peer_routes].contains(&r.table));
     }
-    d.rules(&mesh_rules::wanted(desired, mesh, d.seen), |r| r.table == names.mesh_routes);
+    d.rules(&mesh_rules::wanted(desired, mesh, d.seen), |r| names.is_mesh_table(r.table));
 
     let [inet, netdev] = layers(p, mesh);
     // Deleting the device removes its hook, but not the rest of the table.
     let ruleset = mesh_replies::ruleset(desired);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
     let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
-    let ruleset = rulesets::mesh(
-        names,
-        &desired.gateway,
-        mesh,
-        desired.marks,
-        &desired.underlay,
-        mesh_rules::checks_reverse_paths(d.seen),
-    );
+    let ruleset =
+        rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay, checks_reverse_paths);
     let table = d.table(&ruleset, inet, p.known, |_| true, &mut p.cache);
+    // Last, because they lead over the machine's own devices, which may go down at any moment.
+    d.routes(&client_routes(desired, d.seen), |r| r.table == names.client_routes);
     unit.known.tables.extend([egress, table]);
     unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
     unit
@@ -263,9 +281,9 @@ fn remove(d: &mut Diff<'_>, desired: &NodeDesired) {
     for family in [Family::Inet, Family::Netdev] {
         d.no_table(family, &names.mesh_table);
     }
-    let rules = seen.rules.iter().filter(|r| r.table == names.mesh_routes);
+    let rules = seen.rules.iter().filter(|r| names.is_mesh_table(r.table));
     d.steps.extend(rules.map(|rule| Step::DelRule { ns: Ns::Host, rule: *rule }));
-    let routes = seen.routes.iter().filter(|r| r.table == names.mesh_routes);
+    let routes = seen.routes.iter().filter(|r| names.is_mesh_table(r.table));
     d.steps.extend(routes.map(|route| Step::DelRoute { ns: Ns::Host, route: route.clone() }));
     if seen.links.contains_key(&names.mesh_device) {
         d.steps.push(Step::DeleteLink { ns: Ns::Host, link: names.mesh_device.clone() });

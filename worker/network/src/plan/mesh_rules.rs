@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ipnet::IpNet;
 use kernel::{IpFamily, NsObserved, Rule, observed::ForeignRule};
 
 use super::{Obstacle, mesh::has};
@@ -25,6 +26,9 @@ pub(super) fn checks_reverse_paths(seen: Option<&NsObserved>) -> bool {
 ///
 /// IPv4 has two if the host checks reverse paths, for which it may look up a packet's source with its mark (`src_valid_mark`). The table's
 /// default route is the way to a client only for flows that have come from another node.
+///
+/// Two more come before them, for replies. A client may have an address in any of the table's subnets, so replies must not
+/// go by those.
 pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserved>) -> BTreeSet<Rule> {
     let marks = desired.marks;
     let rule = |family, fwmark| {
@@ -44,7 +48,17 @@ pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserve
         ],
         false => vec![rule(IpFamily::V4, marks.rule())],
     };
-    rules.push(rule(IpFamily::V6, marks.rule()));
+    let earlier = |fwmark, table| {
+        let rule = rule(IpFamily::V4, fwmark);
+        Rule { pref: rule.pref.saturating_sub(1), table, ..rule }
+    };
+    let to_peer = earlier((marks.came(), marks.mask()), desired.names.peer_routes);
+    let hidden = marks.hidden_client();
+    rules.extend([
+        Rule { from: Some(IpNet::V4(desired.gateway.v4)), ..to_peer },
+        earlier((marks.entered() | hidden, marks.mask() | hidden), desired.names.client_routes),
+        rule(IpFamily::V6, marks.rule()),
+    ]);
     rules.into_iter().filter(|rule| has(mesh, rule.family == IpFamily::V4)).collect()
 }
 

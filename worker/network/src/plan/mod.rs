@@ -359,6 +359,9 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
     if focus.includes(&UnitKey::Firewall) {
         firewall::add_scope(desired, scope.namespaces.entry(Ns::Host).or_default());
     }
+    if focus.includes(&UnitKey::Mesh) && desired.mesh.is_some() {
+        scope.namespaces.entry(Ns::Host).or_default().hidden_routes.extend(desired.bridged_subnets());
+    }
     tunnel::add_scope(desired, focus, &mut scope);
     if encryption::is_looked_at(desired, focus) {
         scope.namespaces.entry(Ns::Host).or_default().esp = Some(desired.names.esp);

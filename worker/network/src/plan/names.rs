@@ -1,7 +1,7 @@
 //! Names and numbers of the kernel objects that a daemon creates. They distinguish our objects from others, and allow
 //! several daemons on one machine.
 
-use kernel::step::HOST_TABLE;
+use kernel::step::HOST_TABLES;
 use proto::model::{Mac, NetworkId, WorkloadId};
 
 /// Names of a daemon's kernel objects. Interface names have at most 15 characters (IFNAMSIZ).
@@ -31,6 +31,10 @@ pub struct Names {
     pub clear_table: String,
     /// Number of the mesh's routing table, selected only by mark.
     pub mesh_routes: u32,
+    /// The table for tasks' replies to the node at which a request has entered.
+    pub peer_routes: u32,
+    /// The table for replies to clients whose addresses look like those on one of our bridges.
+    pub client_routes: u32,
     /// Mark of frames to be encrypted, and `reqid` of their XFRM states. The low byte, which the mesh's marks use by default
     /// ([`Marks`]), is 0, as are bits 14 and 15, which kube-proxy uses.
     pub esp: u32,
@@ -39,6 +43,7 @@ pub struct Names {
 impl Names {
     /// The well-known names, for the only (or first) daemon in a network namespace.
     pub fn well_known(daemon: &str) -> Self {
+        let [mesh_routes, peer_routes, client_routes] = HOST_TABLES;
         Self {
             daemon: daemon.to_owned(),
             gateway_bridge: "rn_gwbridge".into(),
@@ -51,7 +56,9 @@ impl Names {
             flow_table: "rn-flows".into(),
             vxlan_table: "rn-vxlan".into(),
             clear_table: "rn-clear".into(),
-            mesh_routes: HOST_TABLE,
+            mesh_routes,
+            peer_routes,
+            client_routes,
             esp: 0x726e_0500, // "rn", and 5
         }
     }
@@ -60,6 +67,8 @@ impl Names {
     pub fn shared(daemon: &str) -> Self {
         let hash = u32::try_from(fnv1a(&[daemon]) >> 32).unwrap_or_default();
         let tag = format!("{hash:08x}");
+        let [mesh_routes, peer_routes, client_routes] =
+            HOST_TABLES.map(|table| (table << 16) | (hash & 0xffff));
         Self {
             daemon: daemon.to_owned(),
             gateway_bridge: format!("rngw-{tag}"),
@@ -72,9 +81,16 @@ impl Names {
             flow_table: format!("rn-flows-{tag}"),
             vxlan_table: format!("rn-vxlan-{tag}"),
             clear_table: format!("rn-clear-{tag}"),
-            mesh_routes: (HOST_TABLE << 16) | (hash & 0xffff),
+            mesh_routes,
+            peer_routes,
+            client_routes,
             esp: 0x8000_0500 | ((hash & 0x7fff) << 16),
         }
+    }
+
+    /// Whether this is one of the mesh's routing tables.
+    pub fn is_mesh_table(&self, table: u32) -> bool {
+        [self.mesh_routes, self.peer_routes, self.client_routes].contains(&table)
     }
 
     /// Name of the host's end of a sandbox's interface on the gateway bridge.
@@ -147,6 +163,12 @@ impl Marks {
     /// Mark of a flow that has entered the mesh on this node.
     pub fn entered(self) -> u32 {
         self.value
+    }
+
+    /// The bit beside [`Self::entered`] on a flow from outside whose client has an address of one of our bridges: the lowest
+    /// outside of the mask.
+    pub fn hidden_client(self) -> u32 {
+        1 << self.mask.trailing_ones()
     }
 
     /// Mark of a flow from another node, without the bits that identify the node.

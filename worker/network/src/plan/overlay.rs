@@ -72,7 +72,8 @@ fn network(
         else {
             continue;
         };
-        peers.extend(record.addrs.iter().map(|addr| (*addr, Peer { mac, vtep: node.vtep })));
+        let addrs = record.addrs.iter().filter(|addr| network.carries(**addr));
+        peers.extend(addrs.map(|addr| (*addr, Peer { mac, vtep: node.vtep })));
     }
     let mut peers = BTreeMap::from_iter(peers);
     // An address that was just assigned here may still be in a record of its previous node.
@@ -88,7 +89,7 @@ fn network(
         id: network.id.clone(),
         mtu: allocation.mtu,
         ns: Ns::Path(local.network_netns(&network.id)),
-        gateways: allocation.subnets.iter().map(gateway).collect(),
+        gateways: allocation.subnets.iter().map(gateway).filter(|own| network.carries(own.addr)).collect(),
         state: DriverState::Overlay { vni: allocation.vni, peers, answered, encryption: encryption(network) },
     })
 }
@@ -166,12 +167,17 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let DriverState::Overlay { vni, answered, encryption, .. } = &network.state else { return unit };
     let desired = p.desired;
     // No device before encryption is ready, or its first frames would leave in the clear.
-    let (after, socket, dev) = match encryption {
-        None => (None, Ns::Host, desired.underlay.dev.clone()),
-        Some(OverlayEncryption::Esp) => (Some(UnitKey::ClearText), Ns::Host, desired.underlay.dev.clone()),
+    let plain = Vxlan { proxy: true, ..desired.underlay.vxlan(*vni) };
+    let (after, socket, vxlan) = match encryption {
+        None => (None, Ns::Host, plain),
+        // A checksum covers the outer addresses, and NAT cannot correct one that is encrypted. ESP has a better one.
+        Some(OverlayEncryption::Esp) => {
+            let local = desired.underlay.local;
+            (Some(UnitKey::ClearText), Ns::Host, Vxlan { local, checksums: local.is_ipv6(), ..plain })
+        }
         Some(OverlayEncryption::Wireguard) => {
             let Some(tunnel) = &desired.tunnel else { return unit };
-            (Some(UnitKey::Tunnel), tunnel.ns.clone(), None)
+            (Some(UnitKey::Tunnel), tunnel.ns.clone(), Vxlan { local: desired.underlay.addr, ..plain })
         }
     };
     unit.after = after;
@@ -215,10 +221,11 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     d.addrs(BRIDGE, bridge, &network.gateways.iter().copied().chain(answered).collect());
     d.up(BRIDGE, bridge);
 
-    let vxlan =
-        Vxlan { vni: *vni, port: desired.underlay.port, local: desired.underlay.addr, dev, proxy: true };
+    // An earlier version's device has checksums, which are no reason to interrupt its traffic unless they do harm.
+    let crosses_nat = desired.encryption.as_ref().is_some_and(|encryption| encryption.crosses_nat);
+    let earlier = Vxlan { checksums: vxlan.checksums || !crosses_nat, ..vxlan.clone() };
     let mut device = d.link(DEVICE);
-    if device.is_some_and(|l| !same_vxlan(l, &vxlan)) {
+    if device.is_some_and(|l| !same_vxlan(l, &vxlan) && !same_vxlan(l, &earlier)) {
         d.steps.push(Step::DeleteLink { ns: ns.clone(), link: DEVICE.into() });
         device = None;
     }

@@ -45,7 +45,8 @@ impl Sandbox {
     pub(super) fn same_shape(&self, other: &Self) -> bool {
         (&self.netns, &self.interfaces, &self.gateway, self.translation)
             == (&other.netns, &other.interfaces, &other.gateway, other.translation)
-            && (&self.fast_path, self.is_inherited) == (&other.fast_path, other.is_inherited)
+            && (&self.fast_path, &self.shadowed, self.is_inherited)
+                == (&other.fast_path, &other.shadowed, other.is_inherited)
             && discriminant(&self.callers) == discriminant(&other.callers)
     }
 }
@@ -203,6 +204,11 @@ fn pair<'a>(
     let mut d = Diff { ns: &port.ns, seen: observed.ns(&port.ns), steps };
     d.mtu(&port.name, far, mtu);
     d.master(&port.name, far, &port.bridge);
+    // An overlay's bridge may have learnt the MAC from a task on another node that had the same address, and would drop what
+    // arrives for it until this one sends a frame. Without IPv6, a server never does by itself.
+    if let Some(mac) = wanted.mac.filter(|_| far.is_none() && port.ns != Ns::Host) {
+        d.steps.push(Step::AssignMac { ns: port.ns.clone(), port: port.name.clone(), mac });
+    }
     if let Some(isolated) = port.isolated {
         // With hairpin, a flow from a task to itself can return through its own port.
         let flags = PortFlags { isolated, hairpin: !isolated, ..PortFlags::default() };

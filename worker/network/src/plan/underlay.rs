@@ -18,7 +18,7 @@ use gossip::PeerView;
 use kernel::{Family, Ns};
 
 use super::{Layers, Planner, TableKey, Unit, UnitKey, diff::Diff, elements, known, rulesets};
-use crate::desired::NodeDesired;
+use crate::desired::{NodeDesired, vxlan_sources};
 
 /// How long a former member's address is still accepted, for packets that it sent before it left or moved.
 pub const LINGER: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ impl RecentMembers {
     /// Processes a new view, and returns the addresses of members and of those that were members less than [`LINGER`] ago.
     pub fn after(&mut self, view: &PeerView, now: Instant) -> BTreeSet<IpAddr> {
         self.0.values_mut().for_each(|left| _ = left.get_or_insert(now));
-        self.0.extend(view.nodes.values().map(|node| (node.vtep, None)));
+        self.0.extend(view.nodes.values().flat_map(|node| vxlan_sources(node)).map(|addr| (addr, None)));
         self.0.retain(|_, left| left.is_none_or(|left| now.duration_since(left) < LINGER));
         self.0.keys().copied().collect()
     }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::{IpNet, Ipv4Net};
-use proto::model::{Network, NetworkDriver};
+use proto::{
+    model::{Network, NetworkDriver},
+    rules::network::V6_LEAST_MTU,
+};
 
 use crate::desired::{GatewaySettings, GatewaySubnets};
 
@@ -56,7 +59,7 @@ impl ChosenGateway {
         if let NetworkDriver::Bridge(options) = &network.spec.driver {
             settings.icc = options.icc.unwrap_or(settings.icc);
             settings.masquerade = options.masquerade.unwrap_or(settings.masquerade);
-            settings.mtu = options.mtu;
+            settings.mtu = options.mtu.map(|mtu| mtu.max(V6_LEAST_MTU));
         }
         let (first, end) = hosts(v4);
         let range = match four.ip_range {

@@ -107,9 +107,12 @@ fn connect(
         Ok(_) | Err(_) => return Ok(0),
     };
     let wanted: Vec<Task> = tasks(sandbox, &port, devices).collect();
-    let is_overwritten =
-        |old: &Task| wanted.iter().any(|new| (new.ingress, new.port) == (old.ingress, old.port));
-    known.iter().filter(|old| !is_overwritten(old)).for_each(|old| programs.forget(old));
+    for old in &*known {
+        match wanted.iter().find(|new| (new.ingress, new.port) == (old.ingress, old.port)) {
+            Some(new) => programs.forget_subnets(old, new),
+            None => programs.forget(old),
+        }
+    }
     *known = wanted;
     known.iter().try_for_each(|task| programs.pass_replies(task))?;
     let changed = attach(filters, &port, &programs.from_task)?;

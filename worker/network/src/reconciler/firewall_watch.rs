@@ -2,7 +2,7 @@
 
 use std::{future::pending, time::Duration};
 
-use kernel::{Ns, events::FirewallEvents};
+use kernel::{Ns, events::Events};
 use tokio::time::{Instant, sleep_until};
 
 /// Minimum time between two alarms, in case another program undoes our changes as quickly as we do theirs.
@@ -11,14 +11,14 @@ const REST: Duration = Duration::from_millis(200);
 /// Notifies of changes to tables, chains or rules in the daemon's own network namespace.
 pub(super) struct FirewallWatch {
     /// None if the kernel does not support it. The periodic checks remain then.
-    events: Option<FirewallEvents>,
+    events: Option<Events>,
     rests_until: Instant,
 }
 
 impl FirewallWatch {
     /// Starts listening.
     pub fn listen() -> Self {
-        let events = FirewallEvents::open(&Ns::Host).inspect_err(|error| {
+        let events = Events::of_firewall(&Ns::Host).inspect_err(|error| {
             tracing::warn!(%error, "cannot watch the firewall for changes: checking it about every second instead");
         });
         Self { events: events.ok(), rests_until: Instant::now() }

@@ -26,14 +26,14 @@ use gossip::PeerView;
 use ipam::network::Pool;
 use kernel::Kernel;
 use proto::model::{
-    Network, NetworkId, Port, PortConfig, SubnetAddr, Timestamp, WireguardEnd, Workload, WorkloadId,
+    Network, NetworkId, PortConfig, SubnetAddr, Timestamp, WireguardEnd, Workload, WorkloadId,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     assigned::Assigned,
-    desired::{BridgeSettings, DnsPorts, GatewaySubnets, Interface, PairKey},
+    desired::{BridgeSettings, DnsPorts, GatewaySubnets, Interface, PairKey, Underlay},
     error::{Fault, NetworkError, UnitFailure},
     flows::{ConnectionCounter, Flows},
     keys::DataKeys,
@@ -324,9 +324,9 @@ impl Reconciler {
         async move { answer.await.unwrap_or(Err(NetworkError::Stopping)) }
     }
 
-    /// Changes the UDP port of VXLAN. A node that has just joined learns it from the managers.
-    pub fn set_vxlan_port(&self, port: Port) {
-        _ = self.requests.send(Request::VxlanPort(port));
+    /// Follows a change of the machine's devices or routes, or of VXLAN's port, which a node learns after it has joined.
+    pub fn set_underlay(&self, underlay: Underlay) {
+        _ = self.requests.send(Request::Underlay(underlay));
     }
 
     /// Replaces the keys of encrypted overlays.

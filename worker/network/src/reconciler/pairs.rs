@@ -13,7 +13,7 @@ use gossip::PeerView;
 use kernel::{EspId, Ns, Observed, Step, VxlanProbe};
 use proto::model::{OverlayEncryption, Timestamp, Vni, WireguardKey};
 
-use crate::desired::{NodeDesired, PairKey};
+use crate::desired::{NodeDesired, PairKey, Underlay};
 
 /// Interval between probes while nothing arrives: each tick of the reconciler.
 const PROBE_INTERVAL_SILENT: Duration = Duration::from_millis(900);
@@ -78,11 +78,13 @@ fn counts(desired: &NodeDesired, seen: &Observed, (by, other): PairKey) -> Optio
 
 /// The step that sends a probe to another node; none if there is nothing to encrypt it with.
 fn probe(desired: &NodeDesired, (by, to): PairKey, vni: Vni) -> Option<Step> {
-    let (ns, mark) = match by {
-        OverlayEncryption::Esp => (Ns::Host, desired.encryption.as_ref()?.pairs.get(&to)?.policy?.mark),
-        OverlayEncryption::Wireguard => (desired.tunnel.as_ref()?.ns.clone(), 0),
+    let Underlay { addr, local, port, .. } = desired.underlay;
+    let (ns, from, mark) = match by {
+        OverlayEncryption::Esp => {
+            (Ns::Host, local, desired.encryption.as_ref()?.pairs.get(&to)?.policy?.mark)
+        }
+        OverlayEncryption::Wireguard => (desired.tunnel.as_ref()?.ns.clone(), addr, 0),
     };
-    let (from, port) = (desired.underlay.addr, desired.underlay.port);
     Some(Step::SendProbe { ns, probe: VxlanProbe { from, to, port, vni, mark } })
 }
 

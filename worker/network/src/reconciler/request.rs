@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{Network, NetworkId, NetworkScope, Port, PortConfig, WorkloadId};
+use proto::model::{Network, NetworkId, NetworkScope, PortConfig, WorkloadId};
 use tokio::sync::oneshot;
 
 use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::State};
 use crate::{
-    desired::DnsPorts,
+    desired::{DnsPorts, Underlay},
     error::{NetworkError, UnitFailure},
     keys::DataKeys,
 };
@@ -24,7 +24,7 @@ pub(super) enum Request {
     HostPorts(WorkloadId, Vec<PortConfig>, oneshot::Sender<Result<(), NetworkError>>),
     Remove(WorkloadId, oneshot::Sender<Result<(), NetworkError>>),
     Ipv4Only(WorkloadId, bool),
-    VxlanPort(Port),
+    Underlay(Underlay),
     DataKeys(DataKeys),
 }
 
@@ -44,7 +44,7 @@ impl Request {
             Request::Enter(..)
             | Request::StandAlone(..)
             | Request::Suspend(_)
-            | Request::VxlanPort(_)
+            | Request::Underlay(_)
             | Request::DataKeys(_) => false,
         }
     }
@@ -112,8 +112,8 @@ pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply
             state.set_ipv4_only(workload, ipv4_only);
             None
         }
-        Request::VxlanPort(port) => {
-            state.set_vxlan_port(port);
+        Request::Underlay(underlay) => {
+            state.set_underlay(underlay);
             None
         }
         Request::DataKeys(keys) => {

@@ -117,7 +117,9 @@ fn entry(network: &Network, service: &ServiceOutline) -> ServiceEntry {
             })
             .collect(),
         vips: match service.endpoint.mode {
-            EndpointMode::Vip => allocated.flat_map(|v| v.addrs.iter().copied()).collect(),
+            EndpointMode::Vip => {
+                allocated.flat_map(|v| v.addrs.iter().copied()).filter(|vip| network.carries(*vip)).collect()
+            }
             EndpointMode::DnsRr => Vec::new(),
         },
     }

@@ -30,7 +30,7 @@ use network::{
 use plugin::{Directories, Plugins};
 use proto::{
     error::ApiError,
-    model::{ContainerId, Event, Port, Timestamp},
+    model::{ContainerId, Event, Timestamp},
 };
 use runtime::{ContainerRecord, ContainerState, Events, Runtime, ShimRuntime};
 use tokio::{
@@ -413,9 +413,9 @@ impl Engine {
         RuntimeLogs { runtime: self.0.runtime.clone(), assigned }
     }
 
-    /// Changes the UDP port of VXLAN. A node that has just joined learns it from the managers.
-    pub fn set_vxlan_port(&self, port: Port) {
-        self.0.reconciler.set_vxlan_port(port);
+    /// Follows a change of this node's place in the underlay.
+    pub fn set_underlay(&self, underlay: Underlay) {
+        self.0.reconciler.set_underlay(underlay);
     }
 
     /// Replaces the keys of encrypted overlays.

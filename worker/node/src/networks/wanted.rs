@@ -104,7 +104,11 @@ pub(super) fn check(spec: &NetworkSpec, others: &Networks) -> Result<(), ApiErro
     if matches!(spec.driver, NetworkDriver::Bridge(_)) {
         rules::network::one_of_each_family(&object, &spec.ipam)?;
     }
-    if spec.ipv6 && (1..rules::network::V6_LEAST_MTU).contains(&mtu(spec)) {
+    // The gateway bridge has IPv6 without being asked, and gets the least MTU that allows it.
+    if spec.ipv6
+        && !rules::network::is_gateway(&spec.name)
+        && (1..rules::network::V6_LEAST_MTU).contains(&mtu(spec))
+    {
         return Err(DriverError::Mtu(mtu(spec).to_string()).of(&spec.name));
     }
     lan::check(spec, others)?;

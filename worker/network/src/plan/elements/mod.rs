@@ -5,7 +5,8 @@ use std::{
     net::IpAddr,
 };
 
-use kernel::{Element, ElementChange, Part, Verdict};
+use ipnet::IpNet;
+use kernel::{Element, ElementChange, IpFamily, Part, Verdict};
 use proto::model::{Mac, Port, Protocol, ServiceId, Vni};
 
 use super::{
@@ -64,7 +65,7 @@ pub fn split_off_late(changes: &mut Vec<ElementChange>) -> Vec<ElementChange> {
 /// new one, because both cannot exist together.
 pub fn replaced(change: &ElementChange) -> BTreeSet<Vec<Part>> {
     let mut replaced: BTreeSet<Vec<Part>> = change.add.iter().map(|e| e.key.clone()).collect();
-    if change.set.starts_with("range") {
+    if ["range", "shadowed"].iter().any(|kind| change.set.starts_with(kind)) {
         let old: BTreeSet<&[Part]> = change.del.iter().map(|e| e.key.as_slice()).collect();
         let new: Vec<&Vec<Part>> =
             change.add.iter().map(|e| &e.key).filter(|key| !old.contains(key.as_slice())).collect();
@@ -198,9 +199,29 @@ pub fn bridges(desired: &NodeDesired) -> Elements {
     out
 }
 
-/// Local tasks, marks and zones of other nodes, and the hairpin cases that need source NAT.
-pub fn mesh(mesh: &Mesh) -> Elements {
+/// Clients to which a workload cannot reply, each with the workload's address on the gateway bridge.
+pub fn shadowed(desired: &NodeDesired) -> Elements {
     let mut out = Elements::new();
+    for sandbox in desired.sandboxes.values() {
+        for own in sandbox.gateway.iter().flat_map(|gateway| &gateway.addrs) {
+            let v4 = own.addr.is_ipv4();
+            for subnet in sandbox.shadowed.iter().filter(|subnet| subnet.addr().is_ipv4() == v4) {
+                let key = [Part::range(subnet.network(), subnet.broadcast()), Part::just(own.addr)];
+                put(&mut out, of_family(v4, "shadowed4", "shadowed6"), Element::key(key));
+            }
+        }
+    }
+    out
+}
+
+/// Local tasks, marks and zones of other nodes, the hairpin cases that need source NAT, and the subnets that may hide clients.
+pub fn mesh(desired: &NodeDesired, mesh: &Mesh) -> Elements {
+    let mut out = Elements::new();
+    // Sets with intervals have keys of several fields.
+    let addresses = |subnet: IpNet| Part::range(subnet.network(), subnet.broadcast());
+    for subnet in IpNet::aggregate(&desired.bridged_subnets().collect()) {
+        put(&mut out, "shadowed4", Element::key([addresses(subnet), addresses(IpFamily::V4.all())]));
+    }
     for (mesh_addr, gateway_addr) in &mesh.local_tasks {
         let set = of_family(mesh_addr.is_ipv4(), "task4", "task6");
         put(&mut out, set, Element::map([Part::from(*mesh_addr)], [Part::from(*gateway_addr)]));

@@ -154,7 +154,9 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
     };
     let input = input(&format!("\"{gw}\""), "");
     let body = format!(
-        "{HOST_PORTS}{input} chain clamp {{
+        "{HOST_PORTS}{input} set shadowed4 {{ typeof ip saddr . ip daddr; flags interval; }}
+ set shadowed6 {{ typeof ip6 saddr . ip6 daddr; flags interval; }}
+ chain clamp {{
   oifname \"{mesh}\" tcp option maxseg size set rt mtu
   iifname \"{mesh}\" tcp option maxseg size set rt mtu
  }}
@@ -174,6 +176,8 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
   type nat hook postrouting priority 101
   oifname \"{gw}\" ip saddr {{ 127.0.0.0/8, {v4} }} ct status dnat masquerade
   oifname \"{gw}\" ip6 saddr {v6} ct status dnat masquerade
+  oifname \"{gw}\" ct status dnat ip saddr . ip daddr @shadowed4 masquerade
+  oifname \"{gw}\" ct status dnat ip6 saddr . ip6 daddr @shadowed6 masquerade
 {leaving} }}
 "
     );
@@ -275,7 +279,7 @@ pub fn mesh(
     underlay: &Underlay,
     checks_reverse_paths: bool,
 ) -> Ruleset {
-    let (vxlan, vtep) = (underlay.port, underlay.addr);
+    let (vxlan, vtep) = (underlay.port, underlay.local);
     let outer = if vtep.is_ipv4() { "ip" } else { "ip6" };
     let (gw, dev) = (&names.gateway_bridge, &names.mesh_device);
     let (entered, came, mask) = (marks.entered(), marks.came(), marks.mask());
@@ -293,6 +297,7 @@ pub fn mesh(
  map node_zone { typeof ether saddr : ct zone; }
  set hairpin4 { typeof ip saddr . ip daddr; }
  set hairpin6 { typeof ip6 saddr . ip6 daddr; }
+ set shadowed4 { typeof ip saddr . ip daddr; flags interval; }
 ",
     );
     let mark = format!("meta mark set meta mark & {others:#010x} | {entered:#010x}");
@@ -338,6 +343,8 @@ pub fn mesh(
     let mark_came = format!("meta mark set meta mark & {others:#010x} | {came:#010x}");
     let ingress = mesh.subnets.iter().filter(|net| net.addr().is_ipv4());
     let outside_ingress: String = ingress.map(|net| format!("ip daddr != {} ", net.trunc())).collect();
+    let (hidden, gateway_subnet) = (marks.hidden_client(), subnets.v4);
+    let (hidden_mask, hidden_mark) = (mask | hidden, entered | hidden);
     let unmark = format!("meta mark set meta mark & {others:#010x}");
     let (first_mark, last_mark, reverse_path) = match checks_reverse_paths {
         false => (&mark, format!("{unmark} accept"), String::new()),
@@ -347,7 +354,7 @@ pub fn mesh(
             format!(
                 " chain reverse_path {{
   ct direction reply meta nfproto ipv4 {outside_ingress}{mark} accept
-  ct direction original meta nfproto ipv4 ct status dnat {mark_came} accept
+  ct direction original ip saddr != {gateway_subnet} ct status dnat {mark_came} accept
   {unmark}
  }}
 "
@@ -363,9 +370,10 @@ pub fn mesh(
     // on `prerouting` at priority 10). So packets from other nodes have our mark during such a check, and packets that
     // enter the mesh here get it only afterwards.
     // `reverse_path`: the kernel's own check, for IPv4, finds the way back through the mesh device only by the mark. That does
-    // not change the way forward (`plan/mesh_rules.rs`), except to a client whose address looks like one of `ingress`.
+    // not change the way forward (`plan/mesh_rules.rs`), except for a client whose address looks like one of `ingress` or of the
+    // gateway bridge. Its packets pass because the check on that device is a loose one.
     // `prerouting_early_nat`: before other tables', since a flow meets no further chain of this type once it is translated.
-    // `prerouting_nat`, first rule: see [`HOST_PORTS`].
+    // `prerouting_nat`, first rule: see [`HOST_PORTS`]. Second rule: the main table would lead replies to this client onto a bridge.
     let _ = write!(
         body,
         " chain from_node {{
@@ -396,6 +404,7 @@ pub fn mesh(
  }}
 {reverse_path} chain prerouting_filter {{
   type filter hook prerouting priority filter + 20
+  ct mark & {hidden_mask:#010x} == {hidden_mark:#010x} ct direction reply {unmark} | {hidden_mark:#010x} accept
   iifname \"{dev}\" {last_mark}
   ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark} accept
   ct mark & {mask:#010x} == {came:#010x} ct direction reply iifname \"{gw}\" meta mark set ct mark
@@ -413,6 +422,7 @@ pub fn mesh(
  chain prerouting_nat {{
   type nat hook prerouting priority dstnat
   ip daddr 127.0.0.0/8 return
+  ip saddr . ip daddr @shadowed4 fib saddr . iif oif missing ct mark set ct mark | {hidden:#010x}
   iifname != \"{dev}\" jump published_ports
  }}
  chain output_nat {{

@@ -18,7 +18,7 @@ use kernel::{
     guard::TranslationGuard,
 };
 use proto::model::{
-    Network, NetworkId, NetworkScope, OverlayEncryption, Owner, Port, PortConfig, WireguardEnd, Workload,
+    Network, NetworkId, NetworkScope, OverlayEncryption, Owner, PortConfig, WireguardEnd, Workload,
     WorkloadId,
 };
 
@@ -30,7 +30,7 @@ use super::{
 use crate::{
     desired::{
         DnsPorts, DriverState, GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member,
-        NodeDesired, Translation, needs_gateway_bridge, netns_file,
+        NodeDesired, Translation, Underlay, needs_gateway_bridge, netns_file,
     },
     error::{NetworkError, UnitError, UnitFailure},
     flows::{Collector, Flows},
@@ -243,9 +243,9 @@ impl State {
         }
     }
 
-    pub fn set_vxlan_port(&mut self, port: Port) {
+    pub fn set_underlay(&mut self, underlay: Underlay) {
         if let Some(member) = &mut self.member {
-            member.underlay.port = port;
+            member.underlay = underlay;
         }
     }
 
@@ -436,6 +436,7 @@ impl State {
                 .iter()
                 .flat_map(|s| &s.workload.endpoints)
                 .flat_map(|e| &e.addrs)
+                .filter(|a| a.addr.is_ipv4() || sandbox.interfaces.iter().any(|i| i.addrs.contains(a)))
                 .map(|a| a.addr)
                 .collect(),
             gateway_addrs: sandbox.gateway.iter().flat_map(|l| &l.addrs).map(|a| a.addr).collect(),

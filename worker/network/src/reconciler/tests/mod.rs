@@ -161,7 +161,8 @@ impl Host {
             translator,
         };
         host.state = host.within(|_| Some(State::new(config, Arc::new(LinuxKernel::new()))));
-        let underlay = Underlay { addr: host.underlay(), ..host.world.member.underlay.clone() };
+        let underlay =
+            Underlay { addr: host.underlay(), local: host.underlay(), ..host.world.member.underlay.clone() };
         let member = Member { underlay, ..host.world.member.clone() };
         host.within(|host| {
             let state = host.state.as_mut().unwrap();

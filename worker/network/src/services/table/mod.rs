@@ -8,7 +8,7 @@
 //! * Tasks on dead nodes are left out, unless a service would then have none. In that case all are kept, since it is more
 //!   likely that this node is cut off.
 //! * A task that listens on IPv4 only is no IPv6 backend, and its names have no IPv6 address. Nor has a service whose ready tasks
-//!   are all like that.
+//!   are all like that. The same goes for all tasks on a network whose MTU is too small for IPv6.
 //! * Names are per network, in lower case and without a trailing dot. `ingress` has no names. An alias `*.example` matches
 //!   every name with that ending that has no better match.
 
@@ -144,12 +144,11 @@ impl ServiceTable {
                 let same = same.and_then(|earlier| earlier.networks.get(id)).cloned();
                 let here = same.unwrap_or_else(|| {
                     let services = services.get(id).cloned().unwrap_or_default();
-                    Arc::new(network_table(
-                        network,
-                        services,
-                        endpoints(id),
-                        backends(endpoints(id), view, me),
-                    ))
+                    let mut backends = backends(endpoints(id), view, me);
+                    if network.is_too_narrow_for_ipv6() {
+                        backends.values_mut().flatten().for_each(|task| Arc::make_mut(task).ipv4_only = true);
+                    }
+                    Arc::new(network_table(network, services, endpoints(id), backends))
                 });
                 table.networks.insert(id.clone(), here);
             }
