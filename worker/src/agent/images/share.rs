@@ -16,6 +16,7 @@ use proto::{
 };
 use tokio::{
     io::AsyncWriteExt,
+    sync::oneshot,
     time::{sleep, timeout},
 };
 use tonic::{Code, Status, transport::Channel};
@@ -48,7 +49,9 @@ pub async fn serve(channel: Channel, images: Option<&Images>) -> Infallible {
 }
 
 async fn share(mut client: TunnelsClient<Channel>, images: &Images) -> Result<(), Status> {
-    let lists = images.shared().flat_map(|list| messages(&list));
+    // The connection's own task sends the lists, and would go on after the session, in place of the next one.
+    let (_in_session, ended) = oneshot::channel::<()>();
+    let lists = images.shared().flat_map(|list| messages(&list)).take_until(ended);
     let offers = client.share_images(lists.boxed()).boxed().await?.into_inner();
     let accept = |offer: pb::ImageOffer| {
         let (client, images) = (client.clone(), images.clone());
