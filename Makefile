@@ -30,6 +30,11 @@ cargo-tool = command -v cargo-$1 >/dev/null || cargo install --locked --debug ca
 # The linter, the type checker and the browser driver for the page of `rnctl ui`. Building needs none of them.
 PAGE_TOOLS := rnctl/page/node_modules/.package-lock.json
 
+# The network between the hosts of `demo`, `test`, `test-kernel` and `chaos`: lan, cloud, vpn, thin, vpc, two-nics or ipv6-only.
+ifdef SITE
+export RN_TEST_SITE := $(SITE)
+endif
+
 .DEFAULT_GOAL := help
 .PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release install dist deb clean
 
@@ -52,14 +57,14 @@ $(PAGE_TOOLS): rnctl/page/package-lock.json
 build: build-deps ## build the programs for development; `install` builds optimised ones
 	cargo build --workspace $(PROGRAMS)
 
-demo: deps ## run a swarm of three hosts with a service that answers on every node (KEEP=1 keeps it running)
+demo: deps ## run a swarm of three hosts with a service that answers on every node (KEEP=1 keeps it running; SITE=cloud: behind NAT)
 	cargo build --workspace $(STARTED) --bin rn-demo
 	$(BIN)/rn-demo $(if $(KEEP),--keep)
 
 demo-down: ## stop a demo that was started with KEEP=1
 	$(BIN)/rn-demo --down
 
-test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: those with it in their name)
+test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: those with it in their name; SITE=name: on that network)
 	@command -v chromium >/dev/null || deploy/scripts/deps.sh chromium
 	@$(call cargo-tool,nextest,0.9.132)
 	cargo build --workspace $(STARTED) --tests
@@ -106,7 +111,7 @@ sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k r
 	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
 
 # A seed determines the steps, not their timing. The logs of a failed seed are kept in the target directory, below `chaos`.
-chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n seeds (10), SEED=k runs one and prints its steps; KEEP=1 halts at a failure
+chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n seeds (10), SEED=k runs one and prints its steps; KEEP=1 halts at a failure; SITE=name instead of the seed's
 	cargo build --workspace $(STARTED) --bin rn-chaos
 	$(BIN)/rn-chaos $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0)) --rounds $(or $(ROUNDS),3) $(if $(KEEP),--keep)
 

@@ -13,6 +13,7 @@ use crate::{
     host::Host,
     image::{self, IMAGE},
     lan::{Lan, Namespace, Port},
+    site::Site,
     wait,
 };
 
@@ -52,12 +53,21 @@ impl Cluster {
     }
 
     /// `n` hosts, each created by `make` from the segment, the directory for its files, and its name.
-    pub(crate) fn of(n: usize, mut make: impl FnMut(&Lan, &Path, &str) -> Result<Host>) -> Result<Self> {
-        let lan = Lan::new()?;
+    pub(crate) fn of(n: usize, make: impl FnMut(&Lan, &Path, &str) -> Result<Host>) -> Result<Self> {
+        Self::at(Site::chosen()?, n, make)
+    }
+
+    /// The same on this site.
+    pub(crate) fn at(
+        site: Site,
+        n: usize,
+        mut make: impl FnMut(&Lan, &Path, &str) -> Result<Host>,
+    ) -> Result<Self> {
+        let lan = Lan::at(site)?;
         let client = Namespace::new("client")?;
         let dir = tempfile::Builder::new().prefix("rn-test-").tempdir()?;
         let hosts = (1..=n).map(|k| make(&lan, dir.path(), &format!("host{k}"))).collect::<Result<_>>()?;
-        let client_port = lan.plug(&client)?;
+        let client_port = lan.plug_client(&client)?;
         Ok(Self { hosts, client, client_port, lan, dir, asked: 0 })
     }
 
@@ -88,7 +98,7 @@ impl Cluster {
     /// Forms a swarm of the hosts, of which the first `managers` become managers, and waits until all are ready.
     pub fn form(&self, managers: usize) -> Result<()> {
         let first = &self.hosts[0];
-        first.rnctl(&["swarm", "init", "--advertise-addr", &first.v4().to_string()])?;
+        first.rnctl(&["swarm", "init", "--advertise-addr", &first.advertised()])?;
         for (k, host) in self.hosts.iter().enumerate().skip(1) {
             let role = if k < managers { "manager" } else { "worker" };
             // During an election nobody can join. The client is either told so and has to retry, or the daemon joins
@@ -107,7 +117,7 @@ impl Cluster {
     pub fn join(&self, host: &Host, role: &str) -> Result<String> {
         let manager = self.manager();
         let token = manager.rnctl(&["swarm", "join-token", "-q", role])?;
-        let (own, addr) = (host.v4().to_string(), format!("{}:2377", manager.v4()));
+        let (own, addr) = (host.advertised(), manager.manager_addr());
         host.rnctl(&["swarm", "join", "--token", &token, "--advertise-addr", &own, &addr])
     }
 
@@ -273,9 +283,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// The addresses of all hosts, of both families, with this port.
+    /// The addresses of all hosts with this port, of each family that the routing mesh has.
     pub fn everywhere(&self, port: u16) -> Vec<SocketAddr> {
-        self.hosts.iter().flat_map(|h| h.at(port)).collect()
+        self.hosts.iter().flat_map(|h| h.in_mesh(port)).collect()
     }
 
     /// Waits until the port answers on every host, over IPv4 and IPv6.

@@ -8,20 +8,32 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 
-use crate::{Cluster, Host, Namespace, host::binary, lan::run, wait};
+use crate::{Cluster, Host, Namespace, Site, host::binary, wait};
 
 /// Hosts whose name server answers: dnsmasq on the client, which knows no names. That of this machine is out of their reach.
 pub struct Healthy {
     cluster: Cluster,
-    name_server: Child,
+    name_server: NameServer,
 }
+
+/// It ends when the value is dropped.
+pub struct NameServer(Child);
 
 impl Healthy {
     /// `n` hosts whose daemons are not started yet.
     pub fn hosts(n: usize) -> Result<Self> {
-        let mut cluster = Cluster::of(n, Host::new)?;
+        Self::hosts_at(Site::chosen()?, n)
+    }
+
+    /// The same on this site. If it has a router, that is the name server, because an overlay may hide the client.
+    pub fn hosts_at(site: Site, n: usize) -> Result<Self> {
+        let mut cluster = Cluster::at(site, n, Host::new)?;
+        let (ns, addr) = match cluster.lan.router() {
+            Some(router) => (router, cluster.lan.gateways().0.into()),
+            None => (&cluster.client, cluster.client_port.first_addr()),
+        };
         for host in &mut cluster.hosts {
-            host.flags.extend(["--dns".into(), cluster.client_port.v4.to_string()]);
+            host.flags.extend(["--dns".into(), addr.to_string()]);
         }
         let flags = [
             "--keep-in-foreground",
@@ -31,16 +43,21 @@ impl Healthy {
             "--no-hosts",
             "--address=/#/",
         ];
-        let mut dnsmasq = cluster.client.command("dnsmasq");
+        let mut dnsmasq = ns.command("dnsmasq");
         // The directory in its command line tells `make demo-down` that it is ours.
         dnsmasq.args(flags).arg("--log-facility").arg(cluster.hosts[0].dir().with_file_name("dnsmasq.log"));
         let name_server = dnsmasq.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("dnsmasq")?;
-        Ok(Self { cluster, name_server })
+        Ok(Self { cluster, name_server: NameServer(name_server) })
     }
 
     /// `n` hosts with daemons, which get these flags.
     pub fn daemons(n: usize, flags: &[&str]) -> Result<Self> {
-        let mut healthy = Self::hosts(n)?;
+        Self::daemons_at(Site::chosen()?, n, flags)
+    }
+
+    /// The same on this site.
+    pub fn daemons_at(site: Site, n: usize, flags: &[&str]) -> Result<Self> {
+        let mut healthy = Self::hosts_at(site, n)?;
         for host in &mut healthy.hosts {
             host.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
             host.start()?;
@@ -71,7 +88,12 @@ impl Healthy {
 
     /// The process of the name server.
     pub fn name_server(&self) -> u32 {
-        self.name_server.id()
+        self.name_server.0.id()
+    }
+
+    /// The hosts, and their name server.
+    pub fn into_parts(self) -> (Cluster, NameServer) {
+        (self.cluster, self.name_server)
     }
 }
 
@@ -89,10 +111,10 @@ impl DerefMut for Healthy {
     }
 }
 
-impl Drop for Healthy {
+impl Drop for NameServer {
     fn drop(&mut self) {
-        let _ = self.name_server.kill();
-        let _ = self.name_server.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
@@ -166,5 +188,5 @@ pub fn repair(cluster: &Cluster, printed: &str) -> Result<()> {
 
 /// Runs a script in a namespace, which must succeed.
 pub fn shell(ns: &Namespace, script: &str) -> Result<()> {
-    run(ns.command("sh").args(["-ec", script])).map(drop)
+    ns.shell(script)
 }

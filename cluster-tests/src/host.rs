@@ -82,7 +82,7 @@ impl Host {
     /// Creates a host on the segment, without starting a daemon. Its state is stored below `root`.
     pub fn new(lan: &Lan, root: &Path, name: &str) -> Result<Self> {
         let ns = Namespace::new(name)?;
-        let port = lan.plug(&ns)?;
+        let port = lan.plug_host(&ns)?;
         Self::within(Arc::new(ns), port, root.join(name), name)
     }
 
@@ -136,6 +136,21 @@ impl Host {
     /// Both addresses of the host, with this port.
     pub fn at(&self, port: u16) -> [SocketAddr; 2] {
         [true, false].map(|v4| SocketAddr::new(self.port.addr(v4), port))
+    }
+
+    /// Those of them at which the routing mesh answers on its site.
+    pub fn in_mesh(&self, port: u16) -> impl Iterator<Item = SocketAddr> {
+        self.at(port).into_iter().filter(|addr| self.port.site.mesh_has(addr.is_ipv4()))
+    }
+
+    /// The value of its `--advertise-addr`.
+    pub fn advertised(&self) -> String {
+        self.port.advertised.to_string()
+    }
+
+    /// Where other hosts reach its manager.
+    pub fn manager_addr(&self) -> String {
+        SocketAddr::new(self.port.advertised, 2377).to_string()
     }
 
     /// The directory with the data root, the exec root and the log.
@@ -280,7 +295,7 @@ impl Host {
         let links = run(self.ns.command("ip").args(["-br", "link"]))?;
         for line in String::from_utf8_lossy(&links.stdout).lines() {
             let name = line.split([' ', '@']).next().unwrap_or_default();
-            if !matches!(name, "lo" | "eth0") {
+            if !matches!(name, "lo" | "eth0" | "eth1") && !name.starts_with("vpn") {
                 // Deleting one end of a veth pair deletes the other too, so this may fail.
                 let _ = run(self.ns.command("ip").args(["link", "del", name]));
             }
@@ -302,7 +317,7 @@ impl Host {
         crate::lan::ip(&format!("-n {name} addr del {}/24 dev eth0", self.port.v4))?;
         crate::lan::ip(&format!("-n {name} addr add {v4}/24 dev eth0"))?;
         crate::lan::ip(&format!("-n {name} route replace default via 10.77.0.254"))?;
-        self.port.v4 = v4;
+        (self.port.v4, self.port.advertised) = (v4, v4.into());
         Ok(())
     }
 

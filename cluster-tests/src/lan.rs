@@ -11,6 +11,8 @@ use std::{
 use anyhow::{Context, Result, bail};
 use nix::sched::{CloneFlags, setns};
 
+use crate::site::{Equipment, Site};
+
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// Runs a command, which must succeed. The error contains what it printed.
@@ -64,6 +66,30 @@ impl Namespace {
         &self.name
     }
 
+    /// The part of its name that no other namespace has.
+    pub(crate) fn serial(&self) -> String {
+        self.name.trim_start_matches("rnt").split('-').take(2).collect::<Vec<_>>().join("-")
+    }
+
+    /// Runs a script inside the namespace, which must succeed.
+    pub fn shell(&self, script: &str) -> Result<()> {
+        run(self.command("sh").args(["-ec", script])).map(drop)
+    }
+
+    /// Gives an interface addresses in a /24 and a /64, and brings it up.
+    pub(crate) fn address(&self, interface: &str, v4: Option<Ipv4Addr>, v6: Ipv6Addr) -> Result<()> {
+        let name = &self.name;
+        v4.map(|v4| ip(&format!("-n {name} addr add {v4}/24 dev {interface}"))).transpose()?;
+        ip(&format!("-n {name} addr add {v6}/64 dev {interface} nodad"))?;
+        ip(&format!("-n {name} link set {interface} up")).map(drop)
+    }
+
+    /// Adds default routes.
+    pub(crate) fn route_by_default(&self, v4: Option<Ipv4Addr>, v6: Ipv6Addr) -> Result<()> {
+        v4.map(|v4| ip(&format!("-n {} route add default via {v4}", self.name))).transpose()?;
+        ip(&format!("-n {} -6 route add default via {v6}", self.name)).map(drop)
+    }
+
     /// The path of the namespace's file.
     pub fn path(&self) -> PathBuf {
         Path::new("/run/netns").join(&self.name)
@@ -109,10 +135,12 @@ pub fn enter<T: Send>(path: &Path, f: impl FnOnce() -> T + Send) -> Result<T> {
     })
 }
 
-/// A bridge in its own namespace. Hosts are connected to it by veth pairs.
+/// A bridge in its own namespace. Hosts are connected to it by veth pairs, in the way of its [`Site`].
 #[derive(Debug)]
 pub struct Lan {
+    pub(crate) equipment: Equipment,
     ns: Namespace,
+    site: Site,
     next: AtomicU32,
 }
 
@@ -121,10 +149,16 @@ pub struct Lan {
 pub struct Port {
     /// The bridge port's name in the LAN's namespace.
     pub device: String,
-    /// The namespace's IPv4 address, in 10.77.0.0/24.
+    /// The same for its second interface.
+    pub second_device: Option<String>,
+    /// The IPv4 address at which clients reach the namespace: in 10.77.0.0/24 on most sites.
     pub v4: Ipv4Addr,
-    /// The namespace's IPv6 address, in fd77::/64.
+    /// The same for IPv6, in fd77::/64.
     pub v6: Ipv6Addr,
+    /// The address at which other hosts reach it.
+    pub advertised: IpAddr,
+    /// Where it is.
+    pub site: Site,
 }
 
 impl Port {
@@ -132,15 +166,29 @@ impl Port {
     pub fn addr(&self, v4: bool) -> IpAddr {
         if v4 { self.v4.into() } else { self.v6.into() }
     }
+
+    /// The IPv4 address, if the site has that family.
+    pub fn first_addr(&self) -> IpAddr {
+        self.addr(self.site.has(true))
+    }
+
+    fn devices(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.device).chain(&self.second_device).map(String::as_str)
+    }
 }
 
 impl Lan {
-    /// Creates a segment.
+    /// Creates a segment of the chosen site.
     pub fn new() -> Result<Self> {
+        Self::at(Site::chosen()?)
+    }
+
+    /// Creates a segment of this site.
+    pub fn at(site: Site) -> Result<Self> {
         let ns = Namespace::new("lan")?;
-        ip(&format!("-n {} link add lan type bridge", ns.name()))?;
-        ip(&format!("-n {} link set lan up", ns.name()))?;
-        Ok(Self { ns, next: AtomicU32::new(1) })
+        ns.shell("ip link add lan type bridge; ip link set lan up")?;
+        let bare = Self { equipment: Equipment::default(), ns, site, next: AtomicU32::new(1) };
+        Ok(Self { equipment: Equipment::new(&bare)?, ..bare })
     }
 
     /// The name of the segment's own namespace.
@@ -153,15 +201,27 @@ impl Lan {
         &self.ns
     }
 
+    /// Its site.
+    pub fn site(&self) -> Site {
+        self.site
+    }
+
+    fn addrs(&self, host: u8) -> (Ipv4Addr, Ipv6Addr) {
+        let v4 = if self.site == Site::Vpc { [10, 0, 10, host] } else { [10, 77, 0, host] };
+        (v4.into(), Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host.into()))
+    }
+
+    /// The next hops of default routes. Real hosts have such routes; on most sites these lead nowhere.
+    pub fn gateways(&self) -> (Ipv4Addr, Ipv6Addr) {
+        self.addrs(254)
+    }
+
     /// The next free device name and addresses.
-    fn place(&self) -> Result<Port> {
+    pub(crate) fn place(&self) -> Result<Port> {
         let n = self.next.fetch_add(1, Ordering::Relaxed);
-        let host = u8::try_from(n).context("a test segment has at most 250 hosts")?;
-        Ok(Port {
-            device: format!("p{n}"),
-            v4: Ipv4Addr::new(10, 77, 0, host),
-            v6: Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host.into()),
-        })
+        let (v4, v6) = self.addrs(u8::try_from(n).context("a test segment has at most 250 hosts")?);
+        let advertised = if self.site.has(true) { v4.into() } else { v6.into() };
+        Ok(Port { device: format!("p{n}"), second_device: None, v4, v6, advertised, site: self.site })
     }
 
     /// Creates a tap device on the segment, for a virtual machine with these addresses.
@@ -173,24 +233,26 @@ impl Lan {
         Ok(port)
     }
 
-    /// Connects a namespace to the segment. Its interface is `eth0` and has the next free addresses.
+    /// Connects a new interface of a namespace to a new port of a bridge.
+    pub(crate) fn cable(&self, device: &str, bridge: &str, ns: &Namespace, interface: &str) -> Result<()> {
+        let lan = self.ns.name();
+        ip(&format!("-n {lan} link add {device} type veth peer name {interface} netns {}", ns.name()))?;
+        ip(&format!("-n {lan} link set {device} master {bridge} up")).map(drop)
+    }
+
+    /// Connects a namespace straight to the segment. Its interface is `eth0` and has the next free addresses.
     pub fn plug(&self, ns: &Namespace) -> Result<Port> {
-        let port = self.place()?;
-        let (lan, name) = (self.ns.name(), ns.name());
-        ip(&format!("-n {lan} link add {} type veth peer name eth0 netns {name}", port.device))?;
-        ip(&format!("-n {lan} link set {} master lan up", port.device))?;
-        ip(&format!("-n {name} addr add {}/24 dev eth0", port.v4))?;
-        ip(&format!("-n {name} addr add {}/64 dev eth0 nodad", port.v6))?;
-        ip(&format!("-n {name} link set eth0 up"))?;
-        // Real hosts have a default route. This one leads nowhere.
-        ip(&format!("-n {name} route add default via 10.77.0.254"))?;
-        ip(&format!("-n {name} -6 route add default via fd77::fe"))?;
+        let (port, (via4, via6), has_v4) = (self.place()?, self.gateways(), self.site.has(true));
+        self.cable(&port.device, "lan", ns, "eth0")?;
+        ns.address("eth0", has_v4.then_some(port.v4), port.v6)?;
+        ns.route_by_default(has_v4.then_some(via4), via6)?;
         Ok(port)
     }
 
     /// Disconnects a host in both directions.
     pub fn cut(&self, port: &Port) -> Result<()> {
-        ip(&format!("-n {} link set {} down", self.ns.name(), port.device)).map(drop)
+        port.devices()
+            .try_for_each(|device| ip(&format!("-n {} link set {device} down", self.name())).map(drop))
     }
 
     /// Adds delay, jitter or loss to what a host receives. `netem` contains the parameters for `tc`.
@@ -205,7 +267,8 @@ impl Lan {
         let nft = |words: &str| run(self.ns.command("nft").args(words.split(' ')));
         nft("add table bridge oneway")?;
         nft("add chain bridge oneway forward { type filter hook forward priority 10 ; }")?;
-        let way = format!("add rule bridge oneway forward iifname {} oifname {}", from.device, to.device);
+        let [from, to] = [from, to].map(|port| port.devices().collect::<Vec<_>>().join(","));
+        let way = format!("add rule bridge oneway forward iifname {{ {from} }} oifname {{ {to} }}");
         nft(&format!("{way} ether type ip drop"))?;
         nft(&format!("{way} ether type ip6 meta l4proto != ipv6-icmp drop")).map(drop)
     }
@@ -217,7 +280,8 @@ impl Lan {
 
     /// Connects a host again after [`Self::cut`].
     pub fn heal(&self, port: &Port) -> Result<()> {
-        ip(&format!("-n {} link set {} up", self.ns.name(), port.device)).map(drop)
+        port.devices()
+            .try_for_each(|device| ip(&format!("-n {} link set {device} up", self.name())).map(drop))
     }
 }
 

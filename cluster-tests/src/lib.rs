@@ -3,10 +3,12 @@
 //!
 //! Hosts and networks:
 //!
-//! * [`lan`]: an Ethernet segment with hosts on it, each a network namespace with one interface.
+//! * [`lan`]: an Ethernet segment with hosts on it, each a network namespace. [`site`]: what lies between them: NAT, a VPN,
+//!   thin lines.
 //! * [`host`]: one host with its daemon: start, stop, kill, `rnctl`. [`cluster`]: several hosts that form a swarm.
 //! * [`vm`]: the same hosts as virtual machines with their own kernel and disk. Only `make test-vm` boots them.
-//! * [`cgroup`]: limits the CPU time of hosts. [`encrypted`]: an encrypted overlay between hosts.
+//! * [`cgroup`]: limits the CPU time of hosts. [`unprivileged`]: hosts in user namespaces.
+//!   [`encrypted`]: an encrypted overlay between hosts.
 //! * [`image`]: the images that tasks run, made from Debian packages and this build's own test server.
 //! * [`repository`]: scripts and data in the clone.
 //!
@@ -65,6 +67,7 @@ pub mod pty;
 pub mod registry;
 pub mod repository;
 pub mod shutdown;
+pub mod site;
 pub mod stand_in;
 pub mod stray;
 pub mod translated;
@@ -78,3 +81,4 @@ pub use client::Client;
 pub use cluster::Cluster;
 pub use host::Host;
 pub use lan::{Lan, Namespace};
+pub use site::Site;

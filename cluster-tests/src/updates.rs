@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    Cluster, Host,
+    Cluster, Host, Site,
     http_load::{self, Clients, HttpLoad},
     wait,
 };
@@ -15,6 +15,14 @@ use crate::{
 pub const WEB: &str = "web";
 /// The published port.
 const PORT: u16 = 8080;
+
+/// The flags of a health check that passes as soon as a task listens.
+pub const HEALTH_CHECK: [&str; 4] = [
+    "--health-cmd=rn-testd get 127.0.0.1:80",
+    "--health-interval=10s",
+    "--health-start-period=30s",
+    "--health-start-interval=50ms",
+];
 
 /// The load.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +37,8 @@ pub struct Size {
 
 /// A load that three nodes on one machine can handle easily.
 pub const SIZE: Size = Size { keep_alive: 24, think: Duration::from_millis(20), new_per_second: 200 };
+/// A load that thin lines and a VPN in user space can carry.
+const SMALL: Size = Size { keep_alive: 12, think: Duration::from_millis(50), new_per_second: 48 };
 
 /// Three nodes, the service with three tasks, and a task of the service `caller` on each node.
 pub struct Updates {
@@ -39,14 +49,16 @@ pub struct Updates {
 impl Updates {
     /// Creates the service with this `--update-order` and a health check, and waits until everything answers.
     pub fn new(order: &str) -> Result<Self> {
-        let mut health = vec!["--health-cmd", "rn-testd get 127.0.0.1:80", "--health-interval", "10s"];
-        health.extend(["--health-start-period", "30s", "--health-start-interval", "50ms"]);
-        Self::with(order, &health)
+        Self::with(order, &HEALTH_CHECK)
     }
 
     /// Like [`Self::new`], with these flags instead of a health check.
     pub fn with(order: &str, flags: &[&str]) -> Result<Self> {
-        let cluster = Cluster::with_image(3)?;
+        Self::on(Cluster::with_image(3)?, order, flags)
+    }
+
+    /// The same on a swarm of three nodes that have the test image.
+    pub fn on(cluster: Cluster, order: &str, flags: &[&str]) -> Result<Self> {
         cluster.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
         let port = format!("{PORT}:80");
         let mut args = vec!["--name", WEB, "--network", "app", "--replicas", "3", "--publish", &port];
@@ -65,7 +77,7 @@ impl Updates {
     pub fn storm(&self, hosts: &[usize], size: Size) -> Result<HttpLoad> {
         let hosts: Vec<&Host> = hosts.iter().map(|n| &self.cluster.hosts[*n]).collect();
         let vips = self.vips()?;
-        let published = hosts.iter().flat_map(|h| h.at(PORT));
+        let published = hosts.iter().flat_map(|h| h.in_mesh(PORT));
         let half = |ns: PathBuf, targets: Vec<SocketAddr>, share: usize| Clients {
             ns,
             targets,
@@ -82,7 +94,7 @@ impl Updates {
         Ok(HttpLoad::start(clients))
     }
 
-    /// The service's virtual IPs on the network `app`, one of each family.
+    /// The service's virtual IPs on the network `app`, one of each family that it has.
     fn vips(&self) -> Result<Vec<SocketAddr>> {
         let app = self.cluster.manager().rnctl(&["network", "inspect", "--format", "{{.Id}}", "app"])?;
         // Docker's API has room for only one virtual IP per network. The other one is in `Rn`.
@@ -93,8 +105,9 @@ impl Updates {
             Some(SocketAddr::new(text.parse().ok()?, 80))
         };
         let there = list.iter().flatten().flatten().filter(|vip| vip["NetworkID"] == app.as_str());
-        let vips: Vec<_> = there.filter_map(addr).collect();
+        let mut vips: Vec<_> = there.filter_map(addr).collect();
         ensure!(vips.len() == 2, "one address of each family: {text}");
+        vips.retain(|vip| self.cluster.lan.site().overlays_have(vip.is_ipv4()));
         Ok(vips)
     }
 
@@ -109,10 +122,12 @@ impl Updates {
         })?;
         self.cluster.wait_update(WEB, "completed")
     }
+
     /// Replaces all tasks twice while clients send requests to all three nodes, and checks that no request failed.
     /// `label` is printed with the figures.
     pub fn replaced_under_load(&self, label: &str) -> Result<()> {
-        let storm = self.storm(&[0, 1, 2], SIZE)?;
+        let size = if self.cluster.lan.site() == Site::Lan { SIZE } else { SMALL };
+        let storm = self.storm(&[0, 1, 2], size)?;
         storm.wait_for(500);
         for _ in 0..2 {
             self.replace()?;
@@ -130,7 +145,8 @@ impl Updates {
         );
         ensure!(report.failures.is_empty(), "{}", http_load::describe(&report.failures));
         ensure!(report.tasks.len() == 9, "three times three tasks have answered: {:?}", report.tasks);
-        ensure!(report.answered.len() == 8, "by all addresses: {:?}", report.answered);
+        let addrs = self.cluster.everywhere(PORT).len() + self.vips()?.len();
+        ensure!(report.answered.len() == addrs, "by all addresses: {:?}", report.answered);
         Ok(())
     }
 }

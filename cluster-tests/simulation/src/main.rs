@@ -3,7 +3,7 @@
 //! * [`world`]: one simulation, step by step. [`faults`]: what goes wrong. [`users`]: requests by users, and the answers.
 //! * [`host`], [`processes`]: machines and their processes. [`agent`]: containers.
 //! * [`net`], [`tcp`], [`udp`], [`disk`], [`clock_and_random`]: network, connections, datagrams, disk, clock and random numbers.
-//! * [`link`]: bandwidth.
+//! * [`link`] gives each host its bandwidth.
 //! * [`invariants`], [`effects`], [`secrets`], [`endpoints`]: what must hold. [`trace`]: a log of all events.
 //! * [`many`]: runs many seeds.
 //!

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use cluster_tests::{
+    Site,
     chaos::{Plan, Run},
     interrupt,
 };
@@ -49,14 +50,15 @@ fn main() -> Result<ExitCode> {
     interrupt::catch()?;
     let mut failed = Vec::new();
     for seed in options.first..options.first.saturating_add(options.seeds) {
-        let (plan, start) = (Plan::new(seed, options.rounds), Instant::now());
+        let (mut plan, start) = (Plan::new(seed, options.rounds), Instant::now());
+        plan.site = Site::named()?.unwrap_or(plan.site);
         if options.only_plans {
-            println!("seed {seed}\n{plan}");
+            println!("seed {seed} on {}\n{plan}", plan.site);
             continue;
         }
         let mut run = Run::new(&plan, options.seeds == 1)?;
         match run.execute() {
-            Ok(()) => println!("seed {seed} passed in {:.0?}", start.elapsed()),
+            Ok(()) => println!("seed {seed} passed on {} in {:.0?}", plan.site, start.elapsed()),
             Err(error) => {
                 println!("{error:#}");
                 failed.push(seed);

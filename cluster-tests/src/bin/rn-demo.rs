@@ -1,5 +1,5 @@
 //! `make demo`: three hosts, one service, and every node answers. It runs the commands that a user would type and shows
-//! their output. Each host is a network namespace on the same Ethernet segment, with a real daemon.
+//! their output. Each host is a network namespace with a real daemon; `SITE` says what lies between them.
 
 use std::{
     fs,
@@ -12,9 +12,9 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{
-    Cluster, Host,
+    Cluster, Host, Namespace, Site,
     doctor::{self, Healthy},
-    image, probe, wait,
+    image, lan, probe, wait,
 };
 use serde::{Deserialize, Serialize};
 
@@ -67,19 +67,20 @@ fn demo(keep: bool) -> Result<()> {
     ensure!(!Path::new(STATE).exists(), "a demo is still up: make demo-down");
     let start = Instant::now();
 
-    title("Three hosts, each with its own rnd");
+    let site = Site::chosen()?;
+    title(&format!("Three hosts, each with its own rnd, on the site {site}"));
     let cluster = Healthy::daemons(3, &[])?;
     let hosts = &cluster.hosts;
     for host in hosts {
-        println!("{}  {}  {}", host.name, host.v4(), host.v6());
+        println!("{}  {}; other nodes reach it at {}", host.name, addresses(&host.ns)?, host.advertised());
     }
-    println!("client {} {} (a machine outside the cluster)", cluster.client_port.v4, cluster.client_port.v6);
+    println!("client {} (a machine outside the cluster)", addresses(&cluster.client)?);
 
     title("Host 1 starts a swarm, the others join");
-    typed(&hosts[0], &["swarm", "init", "--advertise-addr", &hosts[0].v4().to_string()])?;
+    typed(&hosts[0], &["swarm", "init", "--advertise-addr", &hosts[0].advertised()])?;
     let token = hosts[0].rnctl(&["swarm", "join-token", "-q", "worker"])?;
     for host in &hosts[1..] {
-        let (addr, manager) = (host.v4().to_string(), format!("{}:2377", hosts[0].v4()));
+        let (addr, manager) = (host.advertised(), hosts[0].manager_addr());
         typed(host, &["swarm", "join", "--token", &token, "--advertise-addr", &addr, &manager])?;
     }
     cluster.wait_ready(3)?;
@@ -113,7 +114,7 @@ fn demo(keep: bool) -> Result<()> {
     typed(&hosts[0], &["service", "ls"])?;
     typed(&hosts[0], &["service", "ps", "web"])?;
 
-    title("Every node answers, IPv4 and IPv6; the task sees the client's own address");
+    title("Every node answers; the task sees the client's own address, unless its overlay has that too");
     for addr in cluster.everywhere(8080) {
         answers(&cluster, addr)?;
     }
@@ -130,7 +131,7 @@ fn demo(keep: bool) -> Result<()> {
     title("Ten tasks");
     typed(&hosts[0], &["service", "scale", "web=10"])?;
     typed(&hosts[0], &["service", "ps", "web"])?;
-    let tally = spread(&cluster, SocketAddr::new(hosts[1].v4(), 8080), 60)?;
+    let tally = spread(&cluster, SocketAddr::new(hosts[1].port.first_addr(), 8080), 60)?;
     println!("60 requests to host2 were answered by {tally} different tasks");
 
     title("The manager's daemon is killed; traffic does not notice");
@@ -159,13 +160,22 @@ fn demo(keep: bool) -> Result<()> {
     Ok(())
 }
 
+/// The addresses of a machine's interfaces.
+fn addresses(ns: &Namespace) -> Result<String> {
+    let list = lan::run(ns.command("ip").args(["-o", "addr", "show", "scope", "global"]))?.stdout;
+    let list = String::from_utf8_lossy(&list);
+    let addrs = list.lines().filter_map(|line| line.split_whitespace().nth(3)?.split('/').next());
+    Ok(addrs.collect::<Vec<_>>().join("  "))
+}
+
 fn answers(cluster: &Cluster, addr: SocketAddr) -> Result<()> {
     let body = wait::until(&format!("{addr} answers"), wait::SHORT, || {
         probe::get_from(&cluster.client.path(), addr, "/")
     })?;
     println!("client$ curl http://{addr}/\n{}", body.trim_end());
     let want = cluster.client_addr(addr.ip()).to_string();
-    ensure!(body.contains(&want), "the task should have seen {want}");
+    let is_on_overlay = cluster.lan.site() == Site::Vpc && addr.is_ipv4();
+    ensure!(is_on_overlay || body.contains(&want), "the task should have seen {want}");
     Ok(())
 }
 
@@ -237,8 +247,9 @@ fn leave_up(cluster: Healthy) -> Result<()> {
             .hosts
             .iter()
             .map(|h| h.ns.name())
-            .chain([cluster.client.name(), cluster.lan.name()])
+            .chain([cluster.client.name()])
             .map(str::to_owned)
+            .chain(cluster.lan.namespaces())
             .collect(),
         daemons: cluster
             .hosts
@@ -261,9 +272,9 @@ fn leave_up(cluster: Healthy) -> Result<()> {
     }
     println!("  host1 service ps web; host1 service scale web=5; host1 service logs web");
     println!(
-        "  nsenter --net={} curl http://{}:8080/",
+        "  nsenter --net={} curl http://{}/",
         cluster.client.path().display(),
-        cluster.hosts[1].v4()
+        SocketAddr::new(cluster.hosts[1].port.first_addr(), 8080)
     );
     println!("and then: make demo-down");
     std::mem::forget(cluster);
@@ -293,6 +304,12 @@ fn down() -> Result<()> {
     })?;
     cluster_tests::host::sweep(&left.dir);
     for name in &left.namespaces {
+        // A site's VPN would keep the namespace alive, and ends with its device.
+        lan::ip(&format!("-n {name} -o link show type tun")).iter().try_for_each(|found| {
+            let list = String::from_utf8_lossy(&found.stdout);
+            let mut devices = list.lines().filter_map(|line| line.split(": ").nth(1));
+            devices.try_for_each(|device| lan::ip(&format!("-n {name} link del {device}")).map(drop))
+        })?;
         Command::new("ip").args(["netns", "del", name]).status()?;
     }
     match fs::remove_dir_all(&left.dir) {

@@ -42,9 +42,9 @@ impl Move {
                 ensure!(!is("pending")?, "{host} is still joining");
                 let manager = world.any_manager()?;
                 let token = world.rnctl(manager, "swarm join-token -q worker").context("the token")?;
-                let (own, theirs) = (world.host(host).v4(), world.host(manager).v4());
+                let (own, theirs) = (world.host(host).advertised(), world.host(manager).manager_addr());
                 world
-                    .rnctl(host, &format!("swarm join --token {token} --advertise-addr {own} {theirs}:2377"))
+                    .rnctl(host, &format!("swarm join --token {token} --advertise-addr {own} {theirs}"))
                     .map(drop)
             }
         }

@@ -10,6 +10,7 @@ use super::{
     roster::{HostId, MANAGERS, Roster, Seat},
     workload::{Change, Reach, Workload},
 };
+use crate::Site;
 
 /// Choices between two verdicts.
 const ROUND: usize = 12;
@@ -55,6 +56,8 @@ impl fmt::Display for Step {
 pub struct Plan {
     pub(super) seed: u64,
     pub(super) rounds: usize,
+    /// Where it runs. Consecutive seeds take the sites in turn.
+    pub site: Site,
     /// These come before any fault, so they have to succeed.
     pub(super) opening: Vec<Change>,
     pub(super) steps: Vec<Step>,
@@ -75,7 +78,8 @@ impl Plan {
         let opening =
             reach.map(|reach| planner.workload.opening(&mut planner.dice, &reach)).unwrap_or_default();
         (0..rounds).for_each(|_| planner.round());
-        Self { seed, rounds, opening, steps: planner.steps }
+        let site = Site::ALL[(seed % Site::ALL.len() as u64) as usize];
+        Self { seed, rounds, site, opening, steps: planner.steps }
     }
 }
 

@@ -31,7 +31,7 @@ impl<'a> Run<'a> {
     pub fn new(plan: &'a Plan, is_verbose: bool) -> Result<Self> {
         Ok(Self {
             plan,
-            world: World::new()?,
+            world: World::new(plan.site)?,
             roster: Roster::default(),
             postponed: VecDeque::new(),
             journal: String::new(),
@@ -45,9 +45,10 @@ impl<'a> Run<'a> {
         // A panic explains other failures.
         let Err(error) = judges::nobody_has_panicked(&self.world).and(outcome) else { return Ok(()) };
         interrupt::check()?;
-        let Plan { seed, rounds, .. } = self.plan;
-        let verdict =
-            format!("seed {seed} failed: {error:#}\nto repeat it: make chaos SEED={seed} ROUNDS={rounds}");
+        let Plan { seed, rounds, site, .. } = self.plan;
+        let verdict = format!(
+            "seed {seed} failed: {error:#}\nto repeat it: make chaos SEED={seed} ROUNDS={rounds} SITE={site}"
+        );
         let kept = match evidence::keep(&self.world, *seed, &format!("{}{verdict}\n", self.journal)) {
             Ok(dir) => format!("logs and state of the hosts: {}", dir.display()),
             Err(error) => format!("cannot keep the logs: {error:#}"),

@@ -18,7 +18,7 @@ use super::{
     ledger::Ledger,
     roster::{HOSTS, HostId, MANAGERS},
 };
-use crate::{Host, doctor::Healthy, host, http, image::IMAGE, inventory::Inventory, wait};
+use crate::{Host, Site, doctor::Healthy, host, http, image::IMAGE, inventory::Inventory, wait};
 
 /// Longer than any time for which a daemon waits for a leader.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -35,8 +35,8 @@ pub struct World {
 
 impl World {
     /// Hosts whose daemons are not started yet.
-    pub fn new() -> Result<Self> {
-        let cluster = Healthy::hosts(HOSTS)?;
+    pub fn new(site: Site) -> Result<Self> {
+        let cluster = Healthy::hosts_at(site, HOSTS)?;
         let disks = cluster.hosts.iter().map(Disk::of).collect::<Result<_>>()?;
         Ok(Self {
             cluster,

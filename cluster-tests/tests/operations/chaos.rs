@@ -1,10 +1,15 @@
 //! Two seeds of `make chaos`, which failed while ended tasks could come back by gossip.
 
 use anyhow::Result;
-use cluster_tests::chaos::{Plan, Run};
+use cluster_tests::{
+    Site,
+    chaos::{Plan, Run},
+};
 
 fn passes(seed: u64) -> Result<()> {
-    Run::new(&Plan::new(seed, 2), false)?.execute()
+    let mut plan = Plan::new(seed, 2);
+    plan.site = Site::chosen()?;
+    Run::new(&plan, false)?.execute()
 }
 
 #[test]

@@ -106,14 +106,14 @@ pub fn ports(case: &Case<'_>) -> Vec<String> {
             services.flat_map(|service| case.survey.tasks_of(&service.name)).collect();
         for host in case.roster.powered() {
             let tasks = if case.roster.members().contains(&host) { &tasks[..] } else { &[] };
-            for addr in case.world.host(host).at(port) {
+            for addr in case.world.host(host).in_mesh(port) {
                 claims.extend([Protocol::Tcp, Protocol::Udp].map(|p| Claim::Served(p, addr, tasks.to_vec())));
             }
         }
     }
     for container in &case.survey.containers {
         let Owner::User { port: Some(port), overlay } = &container.owner else { continue };
-        let addr = SocketAddr::new(case.world.host(container.host).v4(), *port);
+        let addr = SocketAddr::new(case.world.host(container.host).port.first_addr(), *port);
         if container.process.is_none() {
             claims.push(Claim::Served(Protocol::Tcp, addr, Vec::new()));
         } else if overlay.as_ref().is_none_or(|overlay| container.is_on(overlay)) {
@@ -140,11 +140,15 @@ pub fn names(case: &Case<'_>) -> Vec<String> {
 
 fn claims_on<'a>(case: &'a Case<'_>, overlay: &str) -> Vec<Claim<'a>> {
     let swarm = case.survey.swarm();
-    let addresses = |c: &Container| c.addresses.get(overlay).cloned().unwrap_or_default();
+    let carried = |addrs: Option<&BTreeSet<IpAddr>>| -> BTreeSet<IpAddr> {
+        let site = case.world.cluster.lan.site();
+        addrs.into_iter().flatten().copied().filter(|addr| site.overlays_have(addr.is_ipv4())).collect()
+    };
+    let addresses = |c: &Container| carried(c.addresses.get(overlay));
     let served = |at: &IpAddr, by| Claim::Served(Protocol::Tcp, SocketAddr::new(*at, 80), by);
     let mut claims = Vec::new();
     for service in &swarm.services {
-        let Some(vips) = service.vips.get(overlay) else { continue };
+        let Some(vips) = service.vips.get(overlay).map(|vips| carried(Some(vips))) else { continue };
         let tasks = case.survey.tasks_of(&service.name);
         claims.push(Claim::Named(service.name.clone(), vips.clone()));
         claims.push(Claim::Named(

@@ -93,24 +93,17 @@ fn closed_gossip_port_is_found_from_the_join_on() -> Result<()> {
 }
 
 #[test]
-fn small_mtu_is_measured() -> Result<()> {
+fn mtu_that_is_too_small_to_follow_is_measured() -> Result<()> {
     let cluster = Healthy::swarm(1, 2, &[])?;
-    shell(&cluster.hosts[1].ns, "ip link set eth0 mtu 1300")?;
-    conditions(&cluster, &["", "mtu-too-small"])?;
-    repair(
-        &cluster,
-        &finds(cluster.manager(), "mtu-too-small", &["host2: the MTU of eth0 has become 1300"])?,
-    )?;
-
     // The switch sees packets as a wire would: neither put together from fragments, nor yet to be cut into segments.
     shell(cluster.lan.ns(), "sysctl -qew net.bridge.bridge-nf-call-iptables=0")?;
     cluster.hosts.iter().try_for_each(|host| shell(&host.ns, "ethtool -K eth0 tx off"))?;
-    on_lan(&cluster, "ip protocol udp ip length > 1400 drop")?;
+    on_lan(&cluster, "ip protocol udp ip length > 1100 drop")?;
     conditions(&cluster, &["mtu-too-small"; 2])?;
-    does_not_converge(&cluster, "more than 1400 bytes")?;
+    does_not_converge(&cluster, "more than 1100 bytes")?;
     repair(
         &cluster,
-        &finds(cluster.manager(), "mtu-too-small", &["host1 <-> host2", "more than 1400 bytes"])?,
+        &finds(cluster.manager(), "mtu-too-small", &["host1 <-> host2", "more than 1100 bytes"])?,
     )?;
     let host = cluster.manager();
     let download = "for n in 1 2 3 4 5 6 7 8; do timeout 40 wget -q -O /dev/null http://web/bytes/100000 || exit 1; done";
