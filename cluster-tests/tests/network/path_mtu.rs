@@ -70,6 +70,8 @@ fn narrow_node_joins_later_and_ipv6_returns_when_it_widens() -> Result<()> {
         ensure!(refusal.contains("refused"), "so that the client tries IPv4: {refusal}");
     }
     ensure!(manager.network("web")?["EnableIPv6"] == false);
+    let shown = "{{.NetworkSettings.Networks.web.GlobalIPv6Address}}";
+    ensure!(manager.rnctl(&["inspect", "-f", shown, &first])?.is_empty());
     finds_nothing(manager)?;
 
     set_mtu(&cluster, &cluster.hosts[1], 1500)?;

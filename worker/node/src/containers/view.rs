@@ -145,12 +145,14 @@ impl<'a> Viewer<'a> {
         let network = network.as_deref();
         let has_own_mac = network.is_none_or(|network| network.spec.driver.has_own_macs());
         let task = task.filter(|_| network.is_none_or(|network| network.spec.scope() == NetworkScope::Swarm));
+        let mut addrs = endpoint.addrs.clone();
+        addrs.retain(|a| network.is_none_or(|network| network.carries(a.addr)));
         ContainerNetwork {
             endpoint: task.map_or_else(|| endpoint_id(id, container), ToString::to_string),
             name: network.map(|network| network.spec.name.clone()).unwrap_or_default(),
             id: Some(id.clone()),
-            addrs: endpoint.addrs.clone(),
-            gateways: endpoint.addrs.iter().filter_map(|a| network?.gateway_of(a.addr)).collect(),
+            gateways: addrs.iter().filter_map(|a| network?.gateway_of(a.addr)).collect(),
+            addrs,
             mac: if has_own_mac { endpoint.mac() } else { endpoint.mac },
             settings: EndpointSettings::default(),
         }

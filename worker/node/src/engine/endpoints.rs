@@ -92,8 +92,8 @@ impl Endpoints<'_> {
         let assigned = self.0.assigned().networks.get(id).cloned()?;
         let network = self.0.networks().get(id).unwrap_or(assigned);
         let with_prefix = |&addr: &IpAddr| {
-            let mut subnets = network.allocation.iter().flat_map(|a| &a.subnets);
-            Some(SubnetAddr { addr, prefix: subnets.find(|s| s.subnet.contains(&addr))?.subnet.prefix_len() })
+            let subnet = network.subnet_of(addr).filter(|_| network.carries(addr))?;
+            Some(SubnetAddr { addr, prefix: subnet.subnet.prefix_len() })
         };
         let (mut members, mut peers) = (Vec::new(), BTreeMap::new());
         if network.spec.ingress {
