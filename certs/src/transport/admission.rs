@@ -5,9 +5,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv6Addr},
+    num::NonZeroUsize,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use lru::LruCache;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -137,32 +139,23 @@ pub struct Rate {
     burst: f64,
     per_second: f64,
     /// Remaining tokens of each source, and when they were counted.
-    left: BTreeMap<Source, (f64, Instant)>,
+    left: LruCache<Source, (f64, Instant)>,
 }
 
-/// Maximum number of sources remembered. Beyond that, sources with a full allowance are forgotten first, then any.
-const REMEMBERED: usize = 4096;
+/// Maximum number of sources remembered. Beyond that, the one that has been silent longest is forgotten.
+const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 impl Rate {
     /// See the type.
     pub fn new(burst: u32, per_second: u32) -> Self {
-        Self { burst: burst.into(), per_second: per_second.into(), left: BTreeMap::new() }
+        Self { burst: burst.into(), per_second: per_second.into(), left: LruCache::sparse(REMEMBERED) }
     }
 
     /// Whether the source may do it now; counts as one use.
     pub fn allows(&mut self, source: Source, now: Instant) -> bool {
-        let (burst, per_second) = (self.burst, self.per_second);
-        let refilled = move |(left, at): (f64, Instant)| {
-            burst.min(left + now.duration_since(at).as_secs_f64() * per_second)
-        };
-        if self.left.len() >= REMEMBERED && !self.left.contains_key(&source) {
-            self.left.retain(|_, entry| refilled(*entry) < burst);
-            if self.left.len() >= REMEMBERED {
-                self.left.pop_first();
-            }
-        }
-        let entry = self.left.entry(source).or_insert((burst, now));
-        let left = refilled(*entry);
+        let entry = self.left.get_or_insert_mut(source, || (self.burst, now));
+        let (before, at) = *entry;
+        let left = self.burst.min(before + now.duration_since(at).as_secs_f64() * self.per_second);
         let allowed = left >= 1.0;
         *entry = (if allowed { left - 1.0 } else { left }, now);
         allowed
@@ -237,12 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn flood_of_sources_is_forgotten_and_a_busy_one_is_not() {
         let (mut rate, start) = (Rate::new(3, 2), Instant::now());
         for n in 0..50_000_u32 {
             let v6 = Ipv6Addr::from(u128::from(n) << 64);
             assert!(rate.allows(Source::of(v6.into()), start));
+            assert_eq!(rate.allows(v4(1), start), n < 3);
         }
-        assert!(rate.left.len() <= REMEMBERED);
+        assert!(rate.left.len() <= REMEMBERED.get());
     }
 }
