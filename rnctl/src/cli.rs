@@ -259,14 +259,18 @@ fn is_about_a_flag(error: &clap::Error) -> bool {
 }
 
 fn parse_from(args: &[OsString]) -> Result<Cli, clap::Error> {
-    let command = with_any_values(Cli::command());
-    let error = match command.clone().try_get_matches_from(args) {
+    let is_named = |command: &clap::Command| {
+        let mut names = command.get_all_aliases().chain([command.get_name()]);
+        names.any(|name| args.iter().any(|arg| arg == name))
+    };
+    let command = || with_any_values(Cli::command(), &is_named);
+    let error = match command().try_get_matches_from(args) {
         Ok(matches) => return Cli::from_arg_matches(&matches),
         Err(error) if matches!(error.kind(), ErrorKind::TooManyValues | ErrorKind::UnknownArgument) => error,
         Err(error) => return Err(error),
     };
     // Scripts for Docker use forms such as `--detach=false`. Help should show flags without a value, so this form is tried second.
-    match with_boolean_values(command).try_get_matches_from(args) {
+    match with_boolean_values(command()).try_get_matches_from(args) {
         Ok(matches) => Cli::from_arg_matches(&matches),
         // About the same argument, the first error is easier to read.
         Err(second) if second.get(ContextKind::InvalidArg) == error.get(ContextKind::InvalidArg) => {
@@ -277,13 +281,16 @@ fn parse_from(args: &[OsString]) -> Result<Cli, clap::Error> {
     }
 }
 
-/// The same command line, but the word after an option is its value, even if it begins with `-`, as in Go.
-fn with_any_values(command: clap::Command) -> clap::Command {
+/// The same command line, but the word after an option is its value, even if it begins with `-`, as in Go. Only subcommands
+/// that are `wanted` are changed, since going through all of them takes longer than most requests.
+fn with_any_values(command: clap::Command, wanted: &dyn Fn(&clap::Command) -> bool) -> clap::Command {
     let option = |arg: clap::Arg| {
         let has_value = !arg.is_positional() && arg.get_action().takes_values();
         if has_value { arg.allow_hyphen_values(true) } else { arg }
     };
-    command.mut_args(option).mut_subcommands(with_any_values)
+    command
+        .mut_args(option)
+        .mut_subcommands(|sub| if wanted(&sub) { with_any_values(sub, wanted) } else { sub })
 }
 
 /// The same command line, but every flag also accepts `=true` and `=false`, as in Go.
@@ -381,7 +388,7 @@ mod tests {
         {
             assert!(parse(&format!("rnctl {line}")).is_ok(), "{line}");
         }
-        with_any_values(Cli::command()).debug_assert();
+        with_any_values(Cli::command(), &|_| true).debug_assert();
     }
 
     #[test]
