@@ -426,12 +426,13 @@ impl Drop for Host {
         if self.clock != 0 {
             clear_clocks();
         }
-        if std::thread::panicking()
+        // A test that returns an error does not panic. nextest shows its output only if it has failed.
+        if (std::thread::panicking() || std::env::var_os("NEXTEST").is_some())
             && let Ok(log) = fs::read_to_string(self.log())
         {
-            let lines: Vec<&str> = log.lines().collect();
+            let lines: Vec<&str> = log.lines().filter(|line| !line.contains("changed the host")).collect();
             eprintln!("--- last lines of {}'s daemon", self.name);
-            for line in lines.iter().skip(lines.len().saturating_sub(40)) {
+            for line in lines.iter().skip(lines.len().saturating_sub(20)) {
                 eprintln!("{line}");
             }
         }

@@ -293,9 +293,10 @@ impl Loop {
                 // The answer may have arrived while this thread did not run.
                 self.move_on(index);
                 let late =
-                    self.connections[index].as_ref().is_some_and(|c| c.serial == serial && c.began.is_some());
-                if late {
-                    self.fail(index, &format!("no answer in {PATIENCE:?}"));
+                    self.connections[index].as_ref().filter(|c| c.serial == serial && c.began.is_some());
+                if let Some(connection) = late {
+                    let missing = if connection.unsent.is_empty() { "answer" } else { "connection" };
+                    self.fail(index, &format!("no {missing} in {PATIENCE:?}"));
                 }
             }
         }

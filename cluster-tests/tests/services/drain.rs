@@ -99,6 +99,7 @@ fn a_node_is_cut_off_in_mid_update_and_only_what_was_under_way_to_it_fails() -> 
     })?;
     cluster.lan.cut(&lost.port)?;
     let cut = storm.elapsed();
+    println!("at the cut:\n{}", cluster.running(WEB)?.1);
     // The isolated node keeps running its tasks. A task's host name is the short id of its container.
     let ids = lost.rnctl(&["ps", "-a", "--format", "{{.ID}} {{.Names}}"])?;
     let ids: Vec<&str> =
@@ -126,7 +127,7 @@ fn a_node_is_cut_off_in_mid_update_and_only_what_was_under_way_to_it_fails() -> 
         None => f.began <= cut + under_way && f.began + http_load::PATIENCE >= cut,
     });
     println!(
-        "{} requests; cut off at {cut:?}: {} failed that were under way to that node, {} others; slowest {:?}",
+        "{} requests; cut off from {cut:?} to {healed:?}: {} failed that were under way to that node, {} others; slowest {:?}",
         report.done(),
         theirs.len(),
         others.len(),
