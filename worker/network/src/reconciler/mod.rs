@@ -241,7 +241,9 @@ pub struct Reconciler {
 impl Reconciler {
     /// Starts the loop. It ends with `shutdown` and leaves the kernel as it is.
     pub fn start(config: Config, kernel: Arc<dyn Kernel>, shutdown: CancellationToken) -> Self {
-        let state = State::new(config, kernel);
+        let mut state = State::new(config, kernel);
+        // A locked manager can only restore tables that it has seen, so they are copied before the daemon says that it is ready.
+        state.hold();
         let flows = state.flows();
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
