@@ -77,7 +77,7 @@ impl From<&model::Network> for AttachedNetwork {
                 name: shown.name,
                 labels: shown.labels,
                 driver_configuration: driver(n.spec.driver.name(), n.spec.options()),
-                ipv6_enabled: n.spec.ipv6,
+                ipv6_enabled: shown.enable_ipv6,
                 internal: n.spec.internal,
                 attachable: n.spec.attachable,
                 ingress: n.spec.ingress,
