@@ -18,6 +18,27 @@ fn remove(key: &str) -> pb::RemoveRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn description_changes_within_a_session() {
+    let spec = ClusterSpec { dispatcher_heartbeat: Millis::secs(60), ..ClusterSpec::default() };
+    let mut host = Host::init(InitOptions { spec, ..InitOptions::default() }).await;
+    let mut worker = Worker::join(&mut host, "w1").await;
+    let describe = |session: &str, hostname: &str| pb::DescribeRequest {
+        session_id: session.into(),
+        description: Some(pb::NodeDescription { hostname: hostname.into(), ..Default::default() }),
+    };
+    worker.dispatcher.describe(describe(&worker.session, "renamed")).await.unwrap();
+    worker.dispatcher.describe(describe("ended", "stale")).await.unwrap_err();
+
+    let node = host.control.get_node(pb::GetRequest { key: worker.id.to_string() }).await.unwrap();
+    let description = node.into_inner().description.unwrap();
+    assert_eq!(
+        (description.hostname.as_str(), description.advertise_addr.as_str()),
+        ("renamed", "127.0.0.1")
+    );
+    worker.beat().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_comes_up_scales_and_goes() {
     // The simulated worker sends no heartbeats.
     let spec = ClusterSpec { dispatcher_heartbeat: Millis::secs(60), ..ClusterSpec::default() };

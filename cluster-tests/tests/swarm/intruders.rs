@@ -61,9 +61,10 @@ const MANAGERS: [&str; 42] = [
 ];
 
 /// The RPCs that any node may call.
-const NODES: [&str; 17] = [
+const NODES: [&str; 18] = [
     "Dispatcher/Session",
     "Dispatcher/Heartbeat",
+    "Dispatcher/Describe",
     "Dispatcher/Assignments",
     "Dispatcher/UpdateTaskStatus",
     "Dispatcher/ListEndpoints",

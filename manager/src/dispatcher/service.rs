@@ -131,6 +131,22 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(pb::HeartbeatReply { period: period - period / 10 + jitter }))
     }
 
+    async fn describe(
+        &self,
+        request: Request<pb::DescribeRequest>,
+    ) -> Result<Response<pb::DescribeReply>, Status> {
+        let caller = Caller::of(&request)?;
+        let node = caller.node()?;
+        let pb::DescribeRequest { session_id, description } = request.into_inner();
+        let description = description.map(NodeDescription::try_from).transpose()?;
+        let description = description.map(|d| Box::new(with_address(d, source(&caller))));
+        let term = self.terms.get().await?;
+        term.sessions().check(node, &session_id)?;
+        let report = Command::ReportNode { id: node.clone(), status: None, description };
+        term.store.propose_one(report).await.map_err(ApiError::from)?;
+        Ok(Response::new(pb::DescribeReply {}))
+    }
+
     async fn assignments(
         &self,
         request: Request<pb::AssignmentsRequest>,
@@ -333,9 +349,7 @@ impl Nodes {
         let state = self.store.read_index().await?;
         let Some(known) = state.nodes.get(node) else { return Err(gone(node)) };
         self.challenge(known, claimant, remote, description.as_ref().map_or("", |d| &d.hostname)).await?;
-        // The address seen by the manager, for a node that does not report its own.
-        let description =
-            description.map(|d| NodeDescription { advertise_addr: d.advertise_addr.or(remote), ..d });
+        let description = description.map(|d| with_address(d, remote));
         let addr = description.as_ref().and_then(|d| d.advertise_addr).or(remote);
         let status = NodeStatus { state: NodeState::Ready, message: String::new(), addr };
         let news = known.status != status || (description.is_some() && known.description != description);
@@ -372,6 +386,11 @@ impl Nodes {
             tracing::debug!(%node, %error, "cannot record the node's new root CA yet");
         }
     }
+}
+
+/// Adds the address that the manager sees, for a node that does not report its own.
+fn with_address(description: NodeDescription, remote: Option<IpAddr>) -> NodeDescription {
+    NodeDescription { advertise_addr: description.advertise_addr.or(remote), ..description }
 }
 
 /// Sends what `next` derives from each view that concerns the node, until the session ends or the worker disconnects. `next` returns `None` if

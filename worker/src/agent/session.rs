@@ -75,7 +75,7 @@ pub enum SessionError {
     /// The manager did not answer.
     #[error("the manager did not answer {0} in time")]
     Timeout(&'static str),
-    /// Not an error: this node's description has changed, which requires a new session.
+    /// This node's description has changed, and the manager has not taken it. Those of earlier releases only do so at a registration.
     #[error("this node's description has changed")]
     Described,
     /// A bug. The next session starts afresh.
@@ -167,7 +167,7 @@ impl Sessions {
                 None => Err(SessionError::NoManagers),
             };
             if matches!(error, SessionError::Described) {
-                // No manager has failed: start the next session at once.
+                // The manager may be well, so the next session starts at once.
                 continue;
             }
             let refusal = match &error {
@@ -298,14 +298,26 @@ impl Sessions {
             tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
             images::serve(channel.clone(), self.images.as_ref()).map(Ok),
             logs::serve(channel, session.clone(), self.logs.clone()),
-            async {
-                match description.changed().await {
-                    Ok(()) => Err::<Infallible, _>(SessionError::Described),
-                    Err(_) => pending().await,
-                }
-            },
+            self.describe(client.clone(), &session, description),
         )?;
         never
+    }
+
+    /// Sends each change of the description. A new session would do too, but it ends tunnels and streams of logs.
+    async fn describe(
+        &self,
+        mut client: DispatcherClient<Channel>,
+        session: &str,
+        mut description: watch::Receiver<NodeDescription>,
+    ) -> Result<Infallible, SessionError> {
+        while description.changed().await.is_ok() {
+            let described = (&*description.borrow_and_update()).into();
+            let request =
+                pb::DescribeRequest { session_id: session.to_owned(), description: Some(described) };
+            let answer = within(&self.pace, PATIENT_CALL, "the description", client.describe(request)).await;
+            answer.map_err(|_| SessionError::Described)?;
+        }
+        pending().await
     }
 
     /// Publishes what a session message says about the cluster.

@@ -37,6 +37,8 @@ type Out<T> = ReceiverStream<Result<T, Status>>;
 struct Heard {
     sessions: Vec<pb::SessionRequest>,
     beats: usize,
+    descriptions: Vec<pb::DescribeRequest>,
+    is_of_an_earlier_release: bool,
     reports: Vec<(String, i32)>,
     attachments: Vec<pb::AttachRequest>,
     chunks: Vec<pb::PublishLogsRequest>,
@@ -82,6 +84,18 @@ impl Dispatcher for FakeManager {
         heard.beats += 1;
         // With the short period, the agent waits at most a second for an answer, and then begins a new session.
         Ok(Response::new(pb::HeartbeatReply { period: if heard.beats < 3 { 20 } else { 5000 } }))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<pb::DescribeRequest>,
+    ) -> Result<Response<pb::DescribeReply>, Status> {
+        let mut heard = self.0.lock().unwrap();
+        if heard.is_of_an_earlier_release {
+            return Err(Status::unimplemented(""));
+        }
+        heard.descriptions.push(request.into_inner());
+        Ok(Response::new(pb::DescribeReply {}))
     }
 
     async fn assignments(
@@ -283,9 +297,9 @@ impl Bed {
         let gossip = Gossip::start(config, agent.keys()).await.unwrap();
         let (assigned, status, reports, session) =
             (agent.assigned(), agent.status(), agent.reports(), agent.session());
-        let attachments = agent.attachments();
+        let (attachments, description) = (agent.attachments(), agent.description());
         let tasks = agent.start(gossip.clone(), Arc::new(TestLogs), watch::channel(Progress::default()).1);
-        Running { assigned, status, reports, attachments, session, gossip, _tasks: tasks }
+        Running { assigned, status, reports, attachments, description, session, gossip, _tasks: tasks }
     }
 
     async fn until(&self, what: &str, done: impl Fn(&Heard) -> bool) {
@@ -303,6 +317,7 @@ struct Running {
     status: watch::Receiver<AgentStatus>,
     reports: Reports,
     attachments: Attachments,
+    description: watch::Sender<NodeDescription>,
     session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     gossip: Gossip,
     _tasks: JoinSet<()>,
@@ -363,6 +378,23 @@ async fn a_session_brings_assignments_and_carries_statuses_and_logs() {
     assert_eq!(chunks.iter().map(|c| c.lines.len()).sum::<usize>(), 2);
     assert!(chunks.iter().any(|c| c.task_id == "t2" && c.error.contains("no container")));
     assert!(heard.chunks.last().unwrap().done);
+}
+
+#[tokio::test]
+async fn changed_description_takes_a_new_session_only_with_an_earlier_release() {
+    let bed = Bed::new().await;
+    let mut agent = bed.agent().await;
+    bed.until("the long period", |h| h.beats > 2).await;
+    reaches(&mut agent.status, |s| s.synced).await;
+    let has_mtu = |d: &Option<pb::NodeDescription>, mtu| d.as_ref().unwrap().underlay_mtu == mtu;
+
+    agent.description.send_modify(|d| d.underlay_mtu = 1400);
+    bed.until("the change", |h| h.descriptions.iter().any(|r| has_mtu(&r.description, 1400))).await;
+
+    bed.manager.0.lock().unwrap().is_of_an_earlier_release = true;
+    agent.description.send_modify(|d| d.underlay_mtu = 1280);
+    bed.until("a registration", |h| h.sessions.iter().any(|r| has_mtu(&r.description, 1280))).await;
+    assert!(!bed.manager.0.lock().unwrap().sessions.iter().any(|r| has_mtu(&r.description, 1400)));
 }
 
 #[tokio::test]

@@ -76,6 +76,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Logs/Subscribe", Manager),
         ("Dispatcher/Session", Node),
         ("Dispatcher/Heartbeat", Node),
+        ("Dispatcher/Describe", Node),
         ("Dispatcher/Assignments", Node),
         ("Dispatcher/UpdateTaskStatus", Node),
         ("Dispatcher/ListEndpoints", Node),
