@@ -138,6 +138,11 @@ impl Host {
         [true, false].map(|v4| SocketAddr::new(self.port.addr(v4), port))
     }
 
+    /// The first of them that its site has.
+    pub fn first_at(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.port.first_addr(), port)
+    }
+
     /// Those of them at which the routing mesh answers on its site.
     pub fn in_mesh(&self, port: u16) -> impl Iterator<Item = SocketAddr> {
         self.at(port).into_iter().filter(|addr| self.port.site.mesh_has(addr.is_ipv4()))

@@ -1,6 +1,6 @@
 //! Containers on attachable overlay networks: names, addresses, ports, restarts, and what happens when the node leaves the swarm.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -112,7 +112,7 @@ fn a_container_publishes_on_its_own_node_alone() -> Result<()> {
     let ports = ["-p", "8080:80", "-p", "8080:80/udp"];
     let run = ["run", "-d", "--name", "web", "--network", "ovnet"];
     two.rnctl(&[&run[..], &ports, &[IMAGE, "rn-testd"]].concat())?;
-    let ask = |host: &Host| probe::get_from(&cluster.client.path(), SocketAddr::new(host.v4(), 8080), "/");
+    let ask = |host: &Host| probe::get_from(&cluster.client.path(), host.first_at(8080), "/");
     wait::until("it answers", LIMIT, || ask(two).map(drop))?;
     ensure!(ask(one).is_err(), "the routing mesh is for services");
     let bound = two.rnctl(&["port", "web"])?;

@@ -118,7 +118,7 @@ fn a_removed_node_takes_its_endpoints_along() -> Result<()> {
     cluster.manager().rnctl(&[&["service", "update", "-d"], &elsewhere[..], &["web"]].concat())?;
     agrees(&cluster, cluster.manager(), "with new tasks")?;
     for host in &cluster.hosts[..2] {
-        probe::tcp_many(&cluster.client.path(), host.at(8080)[0], 12)?.assert_clean(&host.name)?;
+        probe::tcp_many(&cluster.client.path(), host.first_at(8080), 12)?.assert_clean(&host.name)?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `rnctl flows` and its metrics: connections, names that did not resolve, and dropped packets.
 
-use std::{fs, net::SocketAddr};
+use std::fs;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Host, host::append, image::IMAGE, probe, wait};
@@ -155,7 +155,7 @@ fn machine_without_a_swarm_counts_its_containers() -> Result<()> {
     rnctl(host, &format!("run -d --name web --network app --dns 127.0.0.9 -p 8080:80 {IMAGE} rn-testd"))?;
     wait::until("web listens", wait::SHORT, || get(host, "web", "127.0.0.1:80"))?;
     rnctl(host, &format!("run --rm --name brief --network app --dns 127.0.0.9 {IMAGE} rn-testd get web:80"))?;
-    probe::get_from(&cluster.client.path(), SocketAddr::new(host.v4(), 8080), "/")?;
+    probe::get_from(&cluster.client.path(), host.first_at(8080), "/")?;
     for target in [format!("{}:81", cluster.client_addr(host.v4())), "db.test:80".into()] {
         ensure!(get(host, "web", &target).is_err(), "{target} answers");
     }

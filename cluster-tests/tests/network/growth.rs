@@ -27,7 +27,7 @@ fn ingress_and_overlays_grow_under_load_unless_the_user_chose_the_subnet() -> Re
     let [manager, second, late] = &cluster.hosts[..] else { unreachable!() };
     // Five addresses each.
     let pool = "--default-addr-pool 10.0.0.0/16 --default-addr-pool-mask-length 29";
-    rnctl(manager, &format!("swarm init --advertise-addr {} {pool}", manager.v4()))?;
+    rnctl(manager, &format!("swarm init --advertise-addr {} {pool}", manager.advertised()))?;
     cluster.join(second, "worker")?;
     rnctl(manager, "network create -d overlay --attachable app")?;
     rnctl(manager, "network create -d overlay --attachable --subnet 10.99.0.0/29 chosen")?;
@@ -39,7 +39,7 @@ fn ingress_and_overlays_grow_under_load_unless_the_user_chose_the_subnet() -> Re
             == (vec!["10.0.0.0/29".into()], vec!["10.0.0.8/29".into()])
     );
 
-    let targets = [manager, second].iter().flat_map(|host| host.at(8080)).collect();
+    let targets = [manager, second].iter().flat_map(|host| host.in_mesh(8080)).collect();
     let load = Load::start(cluster.client.path(), targets, 4, Duration::from_millis(10));
     load.wait_for(50);
     for n in 0..3 {

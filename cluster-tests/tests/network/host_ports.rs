@@ -24,7 +24,7 @@ fn published(host: &Host, container: &str) -> Result<u16> {
 fn range_and_empty_binding_take_a_free_port() -> Result<()> {
     let mut cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
-    let answers = |host: &Host, port| host.ns.enter(|| probe::get(SocketAddr::new(host.v4(), port), "/"))?;
+    let answers = |host: &Host, port| host.ns.enter(|| probe::get(host.first_at(port), "/"))?;
     for client in Client::all() {
         for (name, port) in [("first", 8095), ("second", 8096)] {
             client.serve(host, name, "-p 8095-8096:80")?;
@@ -102,7 +102,7 @@ fn port_answers_on_ipv6_for_a_container_without_it() -> Result<()> {
 fn polling_client_loses_no_packet_while_a_container_starts() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
-    let at = SocketAddr::new(host.v4(), 8080);
+    let at = host.first_at(8080);
     for line in [format!("run -d --name web -p 8080:80 {IMAGE} rn-testd"), "restart -t 0 web".to_owned()] {
         std::thread::scope(|scope| {
             let command = scope.spawn(|| Client::Rnctl.run(host, &line));

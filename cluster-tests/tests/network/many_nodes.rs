@@ -18,7 +18,8 @@ fn all_nodes_stop_using_a_lost_one_and_use_it_again() -> Result<()> {
         others.iter().try_for_each(|host| {
             wait::until(&format!("{} balances over {tasks} tasks", host.name), wait::LONG, || {
                 let ask = || {
-                    probe::Http::connect_within(host.at(8080)[0], Duration::from_millis(500))?.get("/", false)
+                    probe::Http::connect_within(host.first_at(8080), Duration::from_millis(500))?
+                        .get("/", false)
                 };
                 let answers =
                     cluster.client.enter(|| (0..20 * NODES).map(|_| ask()).collect::<Result<Vec<_>>>())??;

@@ -88,7 +88,7 @@ fn there_is_one_mesh_network_and_services_that_publish_hold_it() -> Result<()> {
     cluster.wait_running("web", 1)?;
     // The port must answer on both nodes, although only one has the task.
     for host in &cluster.hosts {
-        let addr = SocketAddr::new(host.v4(), 8080);
+        let addr = host.first_at(8080);
         wait::until(&format!("{addr} answers"), wait::SHORT, || {
             probe::get_from(&cluster.client.path(), addr, "/")
         })?;
@@ -118,8 +118,7 @@ fn a_service_on_the_hosts_network_is_its_nodes_own() -> Result<()> {
     // The tasks listen on the nodes' own addresses, without translation, and have the nodes' host names.
     cluster.wait_answers(80)?;
     for (k, host) in cluster.hosts.iter().enumerate() {
-        let answer =
-            Answer::parse(&probe::get_from(&cluster.client.path(), SocketAddr::new(host.v4(), 80), "/")?)?;
+        let answer = Answer::parse(&probe::get_from(&cluster.client.path(), host.first_at(80), "/")?)?;
         ensure!(answer.task == format!("host{}", k + 1), "{answer:?}");
         ensure!(answer.client == cluster.client_addr(host.v4()), "{answer:?}");
         ensure!(on(host)?.len() == 1, "{}", host.rnctl(&["ps"])?);
@@ -143,7 +142,7 @@ fn a_service_on_the_hosts_network_is_its_nodes_own() -> Result<()> {
         let warned = String::from_utf8_lossy(&said.stderr).contains("network host has no effect");
         ensure!(said.status.success() && warned, "{said:?}");
         cluster.wait_update("own", "completed")?;
-        let gone = probe::get_from(&cluster.client.path(), SocketAddr::new(cluster.hosts[0].v4(), 80), "/");
+        let gone = probe::get_from(&cluster.client.path(), cluster.hosts[0].first_at(80), "/");
         ensure!(gone.is_err(), "{gone:?}");
         Ok(())
     };
@@ -160,7 +159,7 @@ fn a_service_on_the_hosts_network_is_its_nodes_own() -> Result<()> {
 fn pools_and_ports_of_the_swarm_are_those_given_at_its_init() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
-    let (addr, pool) = (first.v4().to_string(), "10.20.0.0/16");
+    let (addr, pool) = (first.advertised(), "10.20.0.0/16");
     let mut init = vec!["swarm", "init", "--advertise-addr", &addr, "--default-addr-pool", pool];
     init.extend(["--default-addr-pool-mask-length", "25", "--data-path-port", "5789"]);
     first.rnctl(&init)?;

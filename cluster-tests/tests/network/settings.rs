@@ -171,7 +171,7 @@ fn the_default_bridge_follows_its_settings_once_nobody_runs_on_it() -> Result<()
     ensure!(m.addr("old", false).is_err(), "ipv6 is off");
 
     m.restart(r#"{"bip": "10.32.0.1/24", "mtu": 1400, "ipv6": false}"#)?;
-    let port = SocketAddr::new(m.host().v4(), 8080);
+    let port = m.host().first_at(8080);
     ensure!(m.is_open(port), "it goes on");
     m.serve("beside", "")?;
     ensure!(m.addr("beside", true)?.to_string() == "10.31.0.3", "a neighbour of what runs there");
@@ -229,7 +229,7 @@ fn there_may_be_no_default_network_or_one_on_a_bridge_of_the_administrators() ->
     m.serve("web", "-p 8080:80")?;
     ensure!(m.addr("web", true)?.to_string() == "10.41.0.128");
     ensure!(m.host().exec("web", &["ip", "route"])?.contains("default via 10.41.0.7"));
-    ensure!(m.is_open(SocketAddr::new(m.host().v4(), 8080)));
+    ensure!(m.is_open(m.host().first_at(8080)));
     m.run("rm -f web")?;
     m.restart(r#"{"bridge": "none"}"#)?;
     let left = String::from_utf8(ip(&format!("-n {ns} addr show dev br0"))?.stdout)?;
@@ -272,7 +272,7 @@ fn a_mistake_is_named_by_line_and_changes_nothing() -> Result<()> {
 #[test]
 fn sighup_reloads_live_settings() -> Result<()> {
     let m = Machine::new(r#"{"labels": ["rack=1"], "mtu": 1500}"#)?;
-    let addr = m.host().v4().to_string();
+    let addr = m.host().advertised();
     m.run(&format!("swarm init --advertise-addr {addr}"))?;
     let log = m.reload(
         r#"{"labels": ["rack=2"], "mtu": 1300, "debug": true, "dns": ["10.20.1.9"], "dns-search": ["corp.example"],

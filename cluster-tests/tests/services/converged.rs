@@ -1,7 +1,7 @@
 //! `rnctl wait --converged`: after it returns, the first attempt to reach anything succeeds. If it times out, it says
 //! what is missing.
 
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, TcpListener};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Host, probe, wait};
@@ -141,7 +141,7 @@ fn a_port_that_another_program_holds_is_named_and_taken_once_it_is_free() -> Res
     })?;
     drop(host_mode);
     manager.rnctl(&WAIT)?;
-    probe::get_from(&cluster.client.path(), SocketAddr::new(cluster.hosts[1].v4(), 8081), "/")?;
+    probe::get_from(&cluster.client.path(), cluster.hosts[1].first_at(8081), "/")?;
 
     // The node knows its containers' ports without a manager.
     let bound = |host: &Host| host.rnctl(&["ps", "--format", "{{.Ports}}", "--filter", "name=direct."]);

@@ -1,6 +1,6 @@
 //! Services are updated while clients send requests, and no request fails.
 
-use std::{collections::BTreeSet, net::SocketAddr, thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -37,7 +37,7 @@ fn drain_serves_half_open_connections() -> Result<()> {
     let host = cluster.manager();
     cluster.service(&["--name", WEB, "--publish", "8080:80"])?;
     cluster.wait_running(WEB, 1)?;
-    let (client, addr) = (cluster.client.path(), SocketAddr::new(host.v4(), 8080));
+    let (client, addr) = (cluster.client.path(), host.first_at(8080));
     let ask = || probe::get_from(&client, addr, "/");
     wait::until("it answers", wait::SHORT, || ask().map(drop))?;
     cluster.lan.deafen(&host.port, &cluster.client_port)?;
@@ -59,7 +59,7 @@ fn drain_serves_clients_that_found_the_queue_full() -> Result<()> {
     let host = cluster.manager();
     cluster.service(&["--name", WEB, "--publish", "8080:80", "--sysctl", "net.core.somaxconn=1"])?;
     cluster.wait_running(WEB, 1)?;
-    let (client, addr) = (cluster.client.path(), SocketAddr::new(host.v4(), 8080));
+    let (client, addr) = (cluster.client.path(), host.first_at(8080));
     let ask = || probe::get_from(&client, addr, "/");
     wait::until("it answers", wait::SHORT, || ask().map(drop))?;
     let container = cluster.container(host, WEB)?;

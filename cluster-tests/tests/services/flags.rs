@@ -1,6 +1,6 @@
 //! The options of `service create`, as they appear in the tasks' containers.
 
-use std::{fs, net::SocketAddr};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, image::IMAGE, probe, wait};
@@ -303,7 +303,7 @@ fn round_robin_by_name_has_no_virtual_address() -> Result<()> {
         Ok(())
     })?;
     for host in &cluster.hosts {
-        probe::get_from(&cluster.client.path(), SocketAddr::new(host.v4(), 9000), "/")?;
+        probe::get_from(&cluster.client.path(), host.first_at(9000), "/")?;
     }
     // Change the endpoint mode to virtual IPs and back while the service runs.
     cluster.update(&["--endpoint-mode", "vip", "--update-monitor", "100ms", "rr"])?;

@@ -1,6 +1,6 @@
 //! Health checks: a task only gets requests while it is healthy, and is replaced if it becomes unhealthy.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{
@@ -36,7 +36,7 @@ fn a_task_serves_once_it_is_healthy_and_an_update_waits_for_that() -> Result<()>
     })?;
     let found = |name: &str| manager.exec(&caller, &["nslookup", name]).map(|t| t.matches("Address").count());
     ensure!(found("tasks.web")? == 1, "only the server's address: nobody is found who is not healthy");
-    let addr = SocketAddr::new(manager.v4(), 8080);
+    let addr = manager.first_at(8080);
     ensure!(probe::get_from(&cluster.client.path(), addr, "/").is_err(), "nor served");
     let list = manager.rnctl(&["service", "ls", "--filter", "name=web", "--format", "{{.Replicas}}"])?;
     ensure!(list == "0/1", "nor counted: {list}");

@@ -126,7 +126,7 @@ fn mistyped_tag_costs_no_request_of_a_stop_first_service() -> Result<()> {
     cluster.import_as("testweb:2", &[])?;
     serve(&cluster, "--name web --mode global -p mode=host,published=8080,target=80")?;
     let before = cluster.running("web")?.0;
-    under_load(&cluster, manager.at(8080).into(), || {
+    under_load(&cluster, manager.in_mesh(8080).collect(), || {
         manager.says(
             &words("service update --no-resolve-image --image localhost:1/web:tpyo web"),
             &["update paused"],

@@ -37,9 +37,9 @@ fn wait_reason(cluster: &Cluster, service: &str, reason: &str) -> Result<()> {
 fn a_global_service_is_on_every_node_that_fits_and_on_one_that_joins() -> Result<()> {
     let cluster = Cluster::daemons(3)?;
     let (one, two, three) = (&cluster.hosts[0], &cluster.hosts[1], &cluster.hosts[2]);
-    one.rnctl(&["swarm", "init", "--advertise-addr", &one.v4().to_string()])?;
+    one.rnctl(&["swarm", "init", "--advertise-addr", &one.advertised()])?;
     let token = one.rnctl(&["swarm", "join-token", "-q", "worker"])?;
-    let manager = format!("{}:2377", one.v4());
+    let manager = one.manager_addr();
     two.rnctl(&["swarm", "join", "--token", &token, &manager])?;
     cluster.wait_ready(2)?;
     cluster.import()?;
@@ -58,7 +58,7 @@ fn a_global_service_is_on_every_node_that_fits_and_on_one_that_joins() -> Result
     let list =
         one.rnctl(&["service", "ls", "--filter", "name=agent", "--format", "{{.Mode}} {{.Replicas}}"])?;
     ensure!(list == "global 3/3", "{list}");
-    probe::get_from(&cluster.client.path(), SocketAddr::new(three.v4(), 9000), "/")?;
+    probe::get_from(&cluster.client.path(), three.first_at(9000), "/")?;
     let ps = one.rnctl(&["service", "ps", "--format", "{{.Name}} {{.Ports}}", "agent"])?;
     ensure!(ps.matches("*:9000->80/tcp").count() == 3, "{ps}");
 
@@ -142,7 +142,7 @@ fn every_key_of_a_constraint_is_known() -> Result<()> {
     let os = manager.rnctl(&["node", "inspect", "--format", "{{.Description.Platform.OS}}", "host2"])?;
     let arch =
         manager.rnctl(&["node", "inspect", "--format", "{{.Description.Platform.Architecture}}", "host2"])?;
-    let ip = cluster.hosts[1].v4().to_string();
+    let ip = cluster.hosts[1].advertised();
     let two = [
         format!("node.id=={id}"),
         "node.hostname==HOST2".to_owned(),

@@ -1,7 +1,5 @@
 //! Without a health check, a task counts as running once it listens on its ports, and updates wait for that.
 
-use std::net::SocketAddr;
-
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, image::IMAGE, probe, updates::Updates, wait};
 use nix::sys::signal::Signal;
@@ -75,7 +73,7 @@ fn readiness_awaits_ports_and_names_a_silent_one() -> Result<()> {
         let said = states(&cluster, name)?;
         ensure!(!said.contains("port"), "{said}");
     }
-    probe::get_from(&cluster.client.path(), SocketAddr::new(cluster.manager().v4(), 8080), "/")?;
+    probe::get_from(&cluster.client.path(), cluster.manager().first_at(8080), "/")?;
 
     // Without published ports, the image's exposed ports count. One of them is enough.
     create(&cluster, "exposed", &[], "exposes:1", &HELD)?;
@@ -134,7 +132,7 @@ fn readiness_survives_a_daemon_restart() -> Result<()> {
     let host = &mut cluster.hosts[0];
     host.stop(Signal::SIGKILL)?;
     host.start()?;
-    let (client, addr) = (cluster.client.path(), |port| SocketAddr::new(cluster.hosts[0].v4(), port));
+    let (client, addr) = (cluster.client.path(), |port| cluster.hosts[0].first_at(port));
     wait::until("the first answers", wait::SHORT, || probe::get_from(&client, addr(8080), "/"))?;
     ensure!(cluster.running("web")?.0 == before, "{}", cluster.running("web")?.1);
     ensure!(states(&cluster, "late")?.starts_with("Running/Starting"), "{}", states(&cluster, "late")?);

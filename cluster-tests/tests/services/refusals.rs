@@ -19,7 +19,7 @@ fn swarm_commands_are_refused_without_a_manager() -> Result<()> {
     one.says(&["swarm", "init"], &["already part of a swarm"])?;
     one.says(&["swarm", "leave"], &["last manager", "--force"])?;
 
-    let manager = format!("{}:2377", one.v4());
+    let manager = one.manager_addr();
     let token = one.rnctl(&["swarm", "join-token", "-q", "worker"])?;
     two.says(&["swarm", "join", "--token", "SWMTKN-1-x", &manager], &["token"])?;
     let foreign = format!("SWMTKN-1-{}-{}", "1".repeat(50), "2".repeat(25));

@@ -1,6 +1,6 @@
 //! All options of `service update`, and what happens when an update fails.
 
-use std::{collections::BTreeSet, fs, net::SocketAddr};
+use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Host, image::IMAGE, probe, wait};
@@ -19,7 +19,7 @@ fn in_task(cluster: &Cluster, service: &str, args: &[&str]) -> Result<String> {
 }
 
 fn answers(cluster: &Cluster, host: &Host, port: u16) -> Result<String> {
-    probe::get_from(&cluster.client.path(), SocketAddr::new(host.v4(), port), "/")
+    probe::get_from(&cluster.client.path(), host.first_at(port), "/")
 }
 
 const QUICK: [&str; 4] = ["--update-monitor", "300ms", "--rollback-monitor", "300ms"];

@@ -28,7 +28,7 @@ fn said(host: &Host, args: &[&str]) -> Result<String> {
 }
 
 fn restore(host: &Host, file: &str, flags: &[&str]) -> Result<String> {
-    said(host, &[&["swarm", "restore", "--advertise-addr", &host.v4().to_string(), file], flags].concat())
+    said(host, &[&["swarm", "restore", "--advertise-addr", &host.advertised(), file], flags].concat())
 }
 
 /// Runs the command in `text` that begins like this.
@@ -42,7 +42,7 @@ fn block_summons(host: &Host, from: &Host) -> Result<()> {
     let rule = format!(
         "add table ip deaf; add chain ip deaf in {{ type filter hook input priority -10; }}; \
          add rule ip deaf in ip saddr {} udp dport 7946 drop",
-        from.v4()
+        from.advertised()
     );
     run(host.ns.command("nft").arg(rule)).map(drop)
 }
@@ -96,7 +96,7 @@ fn restore_after_all_managers_were_wiped_keeps_tasks_secrets_and_traffic() -> Re
             .collect()
     };
     let before = workers(&cluster)?;
-    let targets = cluster.hosts[3..].iter().flat_map(|host| host.at(8080)).collect();
+    let targets = cluster.hosts[3..].iter().flat_map(|host| host.in_mesh(8080)).collect();
     let load = Load::start(cluster.client.path(), targets, 4, Duration::from_millis(20));
     load.wait_for(20);
 
@@ -173,7 +173,7 @@ fn restore_takes_back_old_managers_and_workers_with_other_keys() -> Result<()> {
     cluster.hosts[2].stop(Signal::SIGKILL)?;
     ensure!(said(cluster.manager(), &["swarm", "backup", &stale])?.contains("may lack the latest changes"));
     ensure!(said(&spare, &["swarm", "restore", "--verify", &stale])?.contains("may lack the latest changes"));
-    let addr = spare.v4().to_string();
+    let addr = spare.advertised();
     spare.says(
         &["swarm", "restore", "--advertise-addr", &addr, &file],
         &["still runs", "--force-new-cluster"],
@@ -257,7 +257,7 @@ fn restore_of_a_locked_swarm_with_an_external_ca_is_all_or_nothing() -> Result<(
     worker.says(&["swarm", "restore", "--passphrase-file", &phrase, &file], &["already part of a swarm"])?;
     cluster.hosts[0].stop(Signal::SIGKILL)?;
 
-    let addr = spare.v4().to_string();
+    let addr = spare.advertised();
     let refused = |file: &str, phrase: &str, flags: &[&str], words: &[&str]| -> Result<()> {
         let restore = ["swarm", "restore", "--advertise-addr", &addr, "--passphrase-file", phrase, file];
         spare.says(&[&restore, flags].concat(), words)?;

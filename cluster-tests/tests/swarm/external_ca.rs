@@ -35,7 +35,7 @@ fn a_swarm_begins_with_an_external_ca_and_waits_for_it() -> Result<()> {
     let cluster = Cluster::daemons(3)?;
     let manager = cluster.manager();
     let (mut ca, root) = authority(&cluster)?;
-    let (own, spec) = (manager.v4().to_string(), ca.spec());
+    let (own, spec) = (manager.advertised(), ca.spec());
     let init = ["swarm", "init", "--advertise-addr", &own, "--ca-cert", &root, "--external-ca", &spec];
     let begun = manager.rnctl_command(&init)?.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     // The external CA does not trust the first manager yet. The node reports this.
@@ -99,7 +99,7 @@ fn a_swarm_begins_with_an_external_ca_and_waits_for_it() -> Result<()> {
 fn an_external_ca_cannot_have_the_key_of_a_new_root() -> Result<()> {
     let cluster = Cluster::daemons(1)?;
     let (manager, url) = (cluster.manager(), "https://ca.example/sign");
-    let (own, spec) = (manager.v4().to_string(), format!("protocol=cfssl,url={url}"));
+    let (own, spec) = (manager.advertised(), format!("protocol=cfssl,url={url}"));
     let begun = manager.try_rnctl(&["swarm", "init", "--advertise-addr", &own, "--external-ca", &spec])?;
     let said = String::from_utf8_lossy(&begun.stderr);
     ensure!(begun.status.success() && said.contains("no node can join") && said.contains(url), "{said}");

@@ -100,7 +100,7 @@ fn the_root_is_replaced_while_everything_goes_on() -> Result<()> {
     let (running, list) = cluster.running("web")?;
     ensure!(running.len() == 4 && list.lines().count() == 4, "no task was replaced:\n{list}");
     // New nodes join with the new root. The old token no longer works.
-    let addr = format!("{}:2377", manager.v4());
+    let addr = manager.manager_addr();
     cluster.hosts[3].rnctl(&["swarm", "leave"])?;
     cluster.hosts[3].says(&["swarm", "join", "--token", &before[0], &addr], &["does not match"])?;
     cluster.join(&cluster.hosts[3], "worker")?;

@@ -53,7 +53,7 @@ fn delays(n: u32, whole: Duration) -> impl Iterator<Item = Duration> {
 fn an_interrupted_init_is_whole_or_nothing() -> Result<()> {
     let cluster = Cluster::daemons(1)?;
     let host = &cluster.hosts[0];
-    let addr = host.v4().to_string();
+    let addr = host.advertised();
     let args = ["swarm", "init", "--advertise-addr", &addr];
     let (mut whole, mut nothing) = (0, 0);
     for delay in delays(20, Duration::from_millis(1000)) {
@@ -81,8 +81,8 @@ fn an_interrupted_init_is_whole_or_nothing() -> Result<()> {
 fn an_interrupted_join_or_leave_is_whole_or_nothing() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let (manager, host) = (&cluster.hosts[0], &cluster.hosts[1]);
-    manager.rnctl(&["swarm", "init", "--advertise-addr", &manager.v4().to_string()])?;
-    let (own, addr) = (host.v4().to_string(), format!("{}:2377", manager.v4()));
+    manager.rnctl(&["swarm", "init", "--advertise-addr", &manager.advertised()])?;
+    let (own, addr) = (host.advertised(), manager.manager_addr());
     let listed = |status: &str| -> Result<usize> {
         let list =
             manager.rnctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"])?;
@@ -147,7 +147,7 @@ fn an_interrupted_join_or_leave_is_whole_or_nothing() -> Result<()> {
 fn while_a_node_joins_everybody_is_answered_and_a_second_request_is_named() -> Result<()> {
     let mut cluster = Cluster::daemons_with(2, &["--metrics-addr", "127.0.0.1:9323"])?;
     let (manager, host) = (&cluster.hosts[0], &cluster.hosts[1]);
-    manager.rnctl(&["swarm", "init", "--advertise-addr", &manager.v4().to_string()])?;
+    manager.rnctl(&["swarm", "init", "--advertise-addr", &manager.advertised()])?;
     let token = manager.rnctl(&["swarm", "join-token", "-q", "worker"])?;
     // A server that accepts connections but never answers. So the join hangs, and continues in the background.
     let silent = host.ns.enter(|| TcpListener::bind("127.0.0.1:0"))??;

@@ -303,7 +303,7 @@ fn middle_and_worst(took: &[Duration]) -> String {
 #[test]
 fn strangers_in_thousands_hold_up_no_member() -> Result<()> {
     let mut cluster = Cluster::daemons(5)?;
-    let first = cluster.hosts[0].v4().to_string();
+    let first = cluster.hosts[0].advertised();
     cluster.hosts[0].rnctl(&["swarm", "init", "--advertise-addr", &first])?;
     for (k, role) in [(1, "manager"), (2, "manager"), (3, "worker")] {
         cluster.join(&cluster.hosts[k], role)?;

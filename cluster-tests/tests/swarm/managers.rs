@@ -419,7 +419,7 @@ fn all_managers_change_address_at_once_and_meet_again() -> Result<()> {
                     "{{.ManagerStatus.Addr}}",
                     &host.name,
                 ])?;
-                ensure!(shown == format!("{}:2377", host.v4()), "{} is at {shown}", host.name);
+                ensure!(shown == host.manager_addr(), "{} is at {shown}", host.name);
             }
             Ok(())
         })?;

@@ -26,14 +26,14 @@ fn a_node_inits_joins_leaves_returns_and_restarts() -> Result<()> {
         is(host, "inactive false")?;
     }
     let first = &cluster.hosts[0];
-    first.rnctl(&["swarm", "init", "--advertise-addr", &first.v4().to_string()])?;
+    first.rnctl(&["swarm", "init", "--advertise-addr", &first.advertised()])?;
     is(first, "active true")?;
     for _ in 0..3 {
         let said = cluster.join(&cluster.hosts[1], "worker")?;
         ensure!(said == "This node joined a swarm as a worker.", "{said}");
         is(&cluster.hosts[1], "active false")?;
         let managers = cluster.hosts[1].rnctl(&["info", "--format", "{{json .Swarm.RemoteManagers}}"])?;
-        ensure!(managers.contains(&format!("{}:2377", first.v4())), "{managers}");
+        ensure!(managers.contains(&first.manager_addr()), "{managers}");
         let said = cluster.hosts[1].rnctl(&["swarm", "leave"])?;
         ensure!(said == "Node left the swarm.", "{said}");
         is(&cluster.hosts[1], "inactive false")?;
@@ -56,7 +56,7 @@ fn a_node_inits_joins_leaves_returns_and_restarts() -> Result<()> {
 #[test]
 fn a_join_that_nobody_answers_goes_on_until_somebody_does() -> Result<()> {
     let mut cluster = Cluster::daemons(2)?;
-    let addr = format!("{}:2377", cluster.hosts[0].v4());
+    let addr = cluster.hosts[0].manager_addr();
     cluster.hosts[0].rnctl(&["swarm", "init", "--advertise-addr", &addr])?;
     let token = cluster.hosts[0].rnctl(&["swarm", "join-token", "-q", "worker"])?;
     let join = ["swarm", "join", "--token", &token, &addr];
@@ -86,7 +86,7 @@ fn a_join_that_nobody_answers_goes_on_until_somebody_does() -> Result<()> {
 #[test]
 fn a_port_in_use_and_addresses_that_are_none_are_refused_and_leave_nothing() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
-    let (host, addr) = (&cluster.hosts[0], cluster.hosts[0].v4().to_string());
+    let (host, addr) = (&cluster.hosts[0], cluster.hosts[0].advertised());
     let taken = host.ns.enter(|| TcpListener::bind("0.0.0.0:2377"))??;
     host.says(
         &["swarm", "init", "--advertise-addr", &addr],
@@ -147,7 +147,7 @@ fn a_swarm_over_ipv6_serves_both_families() -> Result<()> {
 fn nodes_may_come_drained_and_take_tasks_once_they_are_active() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
-    let addr = first.v4().to_string();
+    let addr = first.advertised();
     first.rnctl(&["swarm", "init", "--advertise-addr", &addr, "--availability", "drain"])?;
     let token = first.rnctl(&["swarm", "join-token", "-q", "worker"])?;
     let manager = format!("{addr}:2377");
@@ -206,7 +206,7 @@ fn a_promoted_node_of_a_locked_swarm_is_locked_too() -> Result<()> {
     let leave = ["swarm", "leave", "--force"];
     ensure!(cluster.hosts[1].rnctl(&leave)? == "Node left the swarm.");
     is(&cluster.hosts[1], "inactive false")?;
-    cluster.hosts[1].rnctl(&["swarm", "init", "--advertise-addr", &cluster.hosts[1].v4().to_string()])?;
+    cluster.hosts[1].rnctl(&["swarm", "init", "--advertise-addr", &cluster.hosts[1].advertised()])?;
     is(&cluster.hosts[1], "active true")
 }
 

@@ -185,7 +185,7 @@ fn new_membership_ignores_the_previous_ones_files() -> Result<()> {
     cluster.hosts[1].rnctl(&["swarm", "leave"])?;
     // Simulates a power failure before the last file was removed.
     std::fs::write(&kept, assigned)?;
-    let own = cluster.hosts[1].v4().to_string();
+    let own = cluster.hosts[1].advertised();
     cluster.hosts[1].rnctl(&["swarm", "init", "--advertise-addr", &own])?;
     cluster.ask(1);
     cluster.service(&["--name", "own", "--replicas", "1"])?;

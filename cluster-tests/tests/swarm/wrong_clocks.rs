@@ -124,7 +124,7 @@ fn workers_follow_a_restore_after_an_epoch_of_the_future() -> Result<()> {
     })?;
 
     cluster.hosts[0].stop(Signal::SIGKILL)?;
-    spare.rnctl(&["swarm", "restore", "--advertise-addr", &spare.v4().to_string(), &file])?;
+    spare.rnctl(&["swarm", "restore", "--advertise-addr", &spare.advertised(), &file])?;
     cluster.hosts[0] = spare;
     cluster.wait_ready(2)?;
     cluster.manager().rnctl(&["wait", "--converged", "--timeout", "60s"]).map(drop)
