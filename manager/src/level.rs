@@ -4,6 +4,7 @@ use proto::{
     error::ApiError,
     model::{Level, Millis, Node, NodeState, Timestamp},
 };
+use tokio::time::Instant;
 
 use crate::{
     api::validate::node::label,
@@ -77,22 +78,20 @@ fn is_held(state: &State) -> bool {
 /// Raises the level after [`WAIT`]. Each leader waits anew.
 #[derive(Debug, Default)]
 pub struct LevelRaiser {
-    possible_since: Option<Timestamp>,
+    possible_since: Option<Instant>,
 }
 
 impl LevelRaiser {
-    /// Plans one pass.
-    pub fn plan(&mut self, state: &State, now: Timestamp) -> Plan {
+    /// Plans one pass. The wait goes by the `monotonic` clock: nothing lowers a level that a jump of the date has raised.
+    pub fn plan(&mut self, state: &State, now: Timestamp, monotonic: Instant) -> Plan {
         let mut plan = Plan::default();
         let Some(level) = next(state).ok().flatten().filter(|_| !is_held(state)) else {
             self.possible_since = None;
             return plan;
         };
-        // A clock that was ahead must not put it off for as long.
-        let since = self.possible_since.map_or(now, |since| since.min(now));
-        let due = self.possible_since.insert(since).after(WAIT);
-        if now < due {
-            plan.wake(due);
+        let waited = Millis::from(monotonic - *self.possible_since.get_or_insert(monotonic));
+        if waited.0 < WAIT.0 {
+            plan.wake(now.after(Millis(WAIT.0 - waited.0)));
         } else {
             plan.push(Command::RaiseLevel(level));
         }
@@ -124,8 +123,12 @@ mod tests {
     #[test]
     fn the_level_rises_after_all_nodes_could_for_the_whole_wait() {
         let (mut state, mut raiser) = (State::default(), LevelRaiser::default());
-        let mut pass =
-            |state: &State, halves: u64| raiser.plan(state, Timestamp(halves * WAIT.0 / 2)).commands;
+        let start = Instant::now();
+        let mut pass = |state: &State, halves: u64| {
+            // The date jumps back and forth by months.
+            let date = Timestamp(halves % 2 * 2000 * WAIT.0);
+            raiser.plan(state, date, start + std::time::Duration::from_millis(halves * WAIT.0 / 2)).commands
+        };
         state.put(cluster("false"));
         state.put(node("n1", &engine_version()));
         assert_eq!(pass(&state, 0), []);

@@ -53,7 +53,7 @@ pub fn spawn(
     loops.start("root CA", |state, _| ca::rotation::plan(state));
     loops.start("reaper", move |state, now| orchestrator::reap::plan_by(&mut histories, state, now));
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));
-    loops.start("level", move |state, now| raiser.plan(state, now));
+    loops.start("level", move |state, now| raiser.plan(state, now, tokio::time::Instant::now()));
     loops.running
 }
 

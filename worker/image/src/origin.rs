@@ -2,13 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use proto::{model::Timestamp, parse::Reference};
+use proto::{
+    model::{Millis, Timestamp},
+    parse::Reference,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ImageStore,
     index::{Index, repository},
 };
+
+/// How far a clock may be set back before the dates that it has given are doubted.
+const CLOCK_TOLERANCE: Millis = Millis::secs(60);
 
 /// Where the image with a tag came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,16 +49,19 @@ impl Index {
     pub fn origins(&self) -> impl Iterator<Item = (&str, &str, Origin)> {
         let digests = self.tags.iter().filter(|(name, _)| name.contains('@'));
         let known: BTreeSet<_> = digests.map(|(name, id)| (repository(name), id)).collect();
+        // A date in the future comes from a wrong clock. If it counted, no tag that was really given later would replace the image.
+        let latest = Timestamp::now().after(CLOCK_TOLERANCE);
+        let dated = move |at: u64| Timestamp(if at <= latest.0 { at } else { 0 });
         self.tags.iter().filter(|(name, _)| !name.contains('@')).filter_map(move |(tag, id)| {
             let (file, _) = self.images.get(id)?;
             let origin = match file.taggings.get(tag) {
                 _ if !file.loaded && known.contains(&(repository(tag), id)) => Origin::Registry,
                 Some(Tagging { at, copied_from: Some(from) }) => {
-                    Origin::Copy { at: Timestamp(*at), from: from.clone() }
+                    Origin::Copy { at: dated(*at), from: from.clone() }
                 }
-                Some(Tagging { at, copied_from: None }) => Origin::Here { at: Timestamp(*at) },
+                Some(Tagging { at, copied_from: None }) => Origin::Here { at: dated(*at) },
                 // Tagged by an earlier release.
-                None => Origin::Here { at: Timestamp(file.created_at) },
+                None => Origin::Here { at: dated(file.created_at) },
             };
             Some((tag.as_str(), id.as_str(), origin))
         })

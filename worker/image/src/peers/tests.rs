@@ -108,6 +108,17 @@ async fn copy_takes_only_missing_layers_and_only_what_the_id_stands_for() {
 }
 
 #[test]
+fn tag_from_a_clock_that_was_ahead_is_not_the_latest() {
+    let (_dir, store) = store();
+    let (id, _) = build(&store, "early:1", &["early"]);
+    let ahead = crate::origin::Tagging { at: Timestamp::now().0 + 86_400_000, copied_from: None };
+    let tags: Vec<String> = store.shared().into_iter().map(|image| image.tag).collect();
+    store.change().name_as(&store.root, &tags, &id, &ahead).unwrap();
+    let (later, _) = build(&store, "later:1", &["later"]);
+    assert_eq!(store.shared().into_iter().map(|image| image.id).collect::<Vec<_>>(), [later, id]);
+}
+
+#[test]
 fn send_gives_nothing_but_the_shared_image() {
     let (_dir, store) = store();
     let (id, layers) = build(&store, "app:1", &["top"]);
