@@ -42,7 +42,7 @@ pub fn changes(old: &Elements, new: &Elements) -> Vec<ElementChange> {
 
 /// Maps that are looked up after a verdict map has been.
 const SLOT_SETS: [&str; 6] =
-    ["backend4", "backend6", "range_backend4", "range_backend6", "range_target4", "range_target6"];
+    ["backend4", "backend6", "range_backend4", "range_backend6", "address_backend4", "address_backend6"];
 
 /// Separates the changes that have to follow in a second transaction.
 ///

@@ -122,13 +122,25 @@ fn ranged((ports, on): &(PortRange, Option<IpAddr>), to: &MeshTargets, v4: bool,
     let chain = if to.client_affinity { client_chain(v4, count) } else { range_chain(v4, count) };
     put(out, of_family(v4, "range4", "range6"), Element::verdict(key.clone(), Verdict::Goto(chain)));
     for (slot, to) in (0..).zip(slots) {
-        let key = [key.as_slice(), &[Part::just(Part::U32(slot))]].concat();
-        let addr = Part::from(to.addr);
-        let (set, data) = match ports.is_one() {
-            true => (of_family(v4, "range_target4", "range_target6"), vec![addr, Part::Port(to.port)]),
-            false => (of_family(v4, "range_backend4", "range_backend6"), vec![addr]),
-        };
-        put(out, set, Element::map(key, data));
+        let ([protocol, port], slot) = (port_key((ports.protocol, ports.first)), Part::U32(slot));
+        let target = [Part::from(to.addr), Part::Port(to.port)];
+        match on.filter(|addr| !addr.is_unspecified()) {
+            _ if !ports.is_one() => {
+                let key = [key.as_slice(), &[Part::just(slot)]].concat();
+                put(
+                    out,
+                    of_family(v4, "range_backend4", "range_backend6"),
+                    Element::map(key, [Part::from(to.addr)]),
+                );
+            }
+            Some(on) => {
+                let element = Element::map([Part::from(on), protocol, port, slot], target);
+                put(out, of_family(v4, "address_backend4", "address_backend6"), element);
+            }
+            None => {
+                put(out, of_family(v4, "backend4", "backend6"), Element::map([protocol, port, slot], target))
+            }
+        }
     }
 }
 
@@ -175,6 +187,7 @@ mod tests {
         assert_eq!(
             elements,
             [
+                "address_backend4 10.77.0.1 . tcp . 81 . 0 : 10.0.0.11 . 80",
                 "backend4 tcp . 80 . 0 : 10.0.0.11 . 80",
                 "no_backend6 tcp . 80",
                 "port4 tcp . 80 : goto four-1",
@@ -182,8 +195,18 @@ mod tests {
                 "range4 10.77.0.1 . tcp . 81 : goto four-range-1",
                 "range_backend4 0.0.0.0-255.255.255.255 . udp . 7000-7999 . 0 : 10.0.0.11",
                 "range_none6 ::-ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff . udp . 7000-7999",
-                "range_target4 10.77.0.1 . tcp . 81 . 0 : 10.0.0.11 . 80",
             ]
         );
+    }
+
+    #[test]
+    fn client_affinity_keeps_its_slots_out_of_interval_maps() {
+        let backend = MeshBackend { replica_key: 1, addr: [10, 0, 0, 11].into(), port: 80 };
+        let to = MeshTargets { shares: vec![(0, vec![backend])], client_affinity: true };
+        for on in [None, Some([0, 0, 0, 0].into()), Some([10, 77, 0, 1].into())] {
+            let elements = shown(&mesh_port(&(PortRange::one(Protocol::Tcp, 80), on), &to));
+            let with_intervals = elements.iter().filter(|element| element.starts_with("range")).count();
+            assert!(elements.len() > 1024 && with_intervals <= 2, "{on:?}: {with_intervals}");
+        }
     }
 }

@@ -3,10 +3,11 @@
 //! Their maps have an interval in each field, so a range of any length is one element. The kernel copies such a map for each
 //! transaction that changes it, so ordinary ports are in other maps.
 //!
-//! In a range, the port stays the same and only the address changes (`range_backend4`). For a single port, the task's port
-//! may be different (`range_target4`).
+//! Only a range has its slots in such a map (`range_backend4`); the port stays the same, and only the address changes. Those of a
+//! single port are in hash maps (`address_backend4`, or `backend4` at all addresses), because the kernel goes through a whole
+//! interval map for each element that it deletes, and is not preempted: a thousand slots stop a processor for seconds.
 //!
-//! Keys have `ct protocol`, not `meta l4proto`: in an interval map, nft 1.0.6 (Debian 12) converts the byte order of the
+//! Keys of interval maps have `ct protocol`, not `meta l4proto`: there, nft 1.0.6 (Debian 12) converts the byte order of the
 //! latter although it is one byte, and Linux 7.3 refuses such a rule.
 
 use std::fmt::Write;
@@ -34,8 +35,8 @@ pub(super) const MAPS: &str = " set range_none4 { typeof ip daddr . ct protocol 
  set range_none6 { typeof ip6 daddr . ct protocol . th dport; flags interval; }
  map range4 { typeof ip daddr . ct protocol . th dport : verdict; flags interval; }
  map range6 { typeof ip6 daddr . ct protocol . th dport : verdict; flags interval; }
- map range_target4 { typeof ip daddr . ct protocol . th dport . numgen random mod 65536 : ip daddr . th dport; flags interval; }
- map range_target6 { typeof ip6 daddr . ct protocol . th dport . numgen random mod 65536 : ip6 daddr . th dport; flags interval; }
+ map address_backend4 { typeof ip daddr . meta l4proto . th dport . numgen random mod 65536 : ip daddr . th dport; }
+ map address_backend6 { typeof ip6 daddr . meta l4proto . th dport . numgen random mod 65536 : ip6 daddr . th dport; }
  map range_backend4 { typeof ip daddr . ct protocol . th dport . numgen random mod 65536 : ip daddr; flags interval; }
  map range_backend6 { typeof ip6 daddr . ct protocol . th dport . numgen random mod 65536 : ip6 daddr; flags interval; }
 ";
@@ -51,19 +52,18 @@ pub(super) const REFUSALS: &str =
   ip6 daddr . ct protocol . th dport @range_none6 ct status & dnat == 0 jump refuse
 ";
 
-/// The balancing chains; `set` marks the flow. A port has all its slots in one of the two maps, so the second rule only
-/// picks a slot if the first found none.
+/// The balancing chains; `set` marks the flow. A port has all its slots in one of the three maps, so a rule only
+/// picks a slot if those before it found none.
 pub(super) fn chains(set: &str) -> String {
     let mut body = String::new();
     let mut chain = |name: String, v4: bool, slot: &str| {
         let (ip, n) = if v4 { ("ip", 4) } else { ("ip6", 6) };
-        let key = format!("{ip} daddr . ct protocol . th dport . {slot}");
-        // nft requires a match on the transport header before it changes a port.
         let _ = write!(
             body,
             " chain {name} {{
-{set}  meta l4proto {{ 6, 17, 132 }} dnat {ip} to {key} map @range_target{n}
-  dnat {ip} to {key} map @range_backend{n}
+{set}  dnat {ip} to {ip} daddr . meta l4proto . th dport . {slot} map @address_backend{n}
+  dnat {ip} to meta l4proto . th dport . {slot} map @backend{n}
+  dnat {ip} to {ip} daddr . ct protocol . th dport . {slot} map @range_backend{n}
  }}
 "
         );
