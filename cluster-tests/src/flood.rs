@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     thread::JoinHandle,
     time::Duration,
@@ -16,8 +16,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    task::JoinSet,
-    time::timeout,
+    sync::mpsc,
 };
 
 use crate::{
@@ -52,31 +51,30 @@ pub struct Counts {
 /// A running flood, which ends when it is dropped.
 pub struct Flood {
     counts: Arc<Counts>,
-    stop: Arc<AtomicBool>,
+    /// Takes the kinds of new clients. The flood ends when it is closed.
+    clients: Option<mpsc::UnboundedSender<(Kind, usize)>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Flood {
-    /// Starts `each` clients of each kind in the namespace at `ns`. A client whose connection is closed connects again at once.
-    pub fn start(ns: PathBuf, targets: Vec<SocketAddr>, kinds: &[Kind], each: usize) -> Result<Self> {
+    /// Starts a flood from the namespace at `ns`, without clients yet.
+    pub fn start(ns: PathBuf, targets: Vec<SocketAddr>) -> Result<Self> {
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-        let (counts, stop) = (Arc::new(Counts::default()), Arc::new(AtomicBool::new(false)));
-        let (intruder, kinds) = (Intruder::anonymous()?, kinds.to_vec());
-        let (counted, stopped) = (counts.clone(), stop.clone());
+        let (counts, intruder) = (Arc::new(Counts::default()), Intruder::anonymous()?);
+        let (clients, mut wanted) = mpsc::unbounded_channel::<(Kind, usize)>();
+        let counted = counts.clone();
         let thread = std::thread::spawn(move || {
             let run = || -> Result<()> {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
                 runtime.block_on(async {
-                    let mut clients = JoinSet::new();
-                    for n in 0..each {
-                        for kind in &kinds {
-                            let to = targets[n % targets.len()];
-                            clients.spawn(client(*kind, intruder.clone(), to, counted.clone()));
-                        }
-                    }
-                    while !stopped.load(Ordering::Relaxed) {
-                        let _ = timeout(Duration::from_millis(50), clients.join_next()).await;
+                    while let Some((kind, n)) = wanted.recv().await {
+                        tokio::spawn(client(
+                            kind,
+                            intruder.clone(),
+                            targets[n % targets.len()],
+                            counted.clone(),
+                        ));
                     }
                 });
                 Ok(())
@@ -85,7 +83,16 @@ impl Flood {
                 eprintln!("the flood: {error:#}");
             }
         });
-        Ok(Self { counts, stop, thread: Some(thread) })
+        Ok(Self { counts, clients: Some(clients), thread: Some(thread) })
+    }
+
+    /// Adds `each` clients of each kind. A client whose connection is closed connects again at once.
+    pub fn add(&self, kinds: &[Kind], each: usize) {
+        let Some(clients) = &self.clients else { return };
+        for client in (0..each).flat_map(|n| kinds.iter().map(move |kind| (*kind, n))) {
+            // If the thread has failed, it has said why.
+            let _ = clients.send(client);
+        }
     }
 
     /// Connections, handshakes and refused tokens so far.
@@ -97,7 +104,7 @@ impl Flood {
 
 impl Drop for Flood {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.clients = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

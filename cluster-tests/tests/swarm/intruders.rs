@@ -314,12 +314,18 @@ fn strangers_in_thousands_hold_up_no_member() -> Result<()> {
 
     let targets: Vec<SocketAddr> =
         cluster.hosts[..3].iter().flat_map(|h| [port(h), SocketAddr::new(h.v6(), 2377)]).collect();
-    let kinds = [Kind::Silent, Kind::Half, Kind::Whole, Kind::BadToken];
-    let flood = Flood::start(cluster.client.path(), targets, &kinds, 600)?;
-    // Requests with bad tokens must wait for the others, so they come last.
+    // Clients of one address displace each other, so those with bad tokens may never get through once the others have begun.
+    let flood = Flood::start(cluster.client.path(), targets)?;
+    flood.add(&[Kind::BadToken], 600);
+    wait::until("a bad token is refused", wait::LONG, || {
+        ensure!(flood.counts().2 > 0, "{:?}", flood.counts());
+        Ok(())
+    })?;
+    flood.add(&[Kind::Silent, Kind::Half, Kind::Whole], 600);
+    let first = flood.counts();
     wait::until("the flood is there", 3 * wait::LONG, || {
-        let (connections, handshakes, tokens) = flood.counts();
-        ensure!(connections > 3000 && handshakes > 200 && tokens > 0, "{:?}", flood.counts());
+        let (connections, handshakes, _) = flood.counts();
+        ensure!(connections > first.0 + 3000 && handshakes > 200, "{:?}", flood.counts());
         Ok(())
     })?;
     let before = flood.counts();
