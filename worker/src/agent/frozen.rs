@@ -50,3 +50,9 @@ fn claims_and_challenges_keep_their_form() {
     assert_eq!(pb::SessionMessage { challenge: 3, ..Default::default() }.encode_to_vec(), b"\x50\x03");
     assert_eq!(pb::HeartbeatRequest { challenge: 3, ..Default::default() }.encode_to_vec(), b"\x50\x03");
 }
+
+#[test]
+fn changed_description_keeps_its_form() {
+    let request = pb::DescribeRequest { session_id: "s".into(), description: Some(Default::default()) };
+    assert_eq!(request.encode_to_vec(), b"\x0a\x01s\x12\x00");
+}
