@@ -1,0 +1,84 @@
+//! The server that test tasks run: HTTP/1.1 with keep-alive on TCP, and an echo on UDP. Both listen on `[::]:80`, or on
+//! the port given.
+//!
+//! Every answer contains the host name and the client's address. On SIGTERM it ends like a well-behaved server: it
+//! serves the connections that exist, accepts no new ones, and answers the next request on each connection with
+//! `Connection: close`. A connection that is silent for a second is closed. Closing it immediately might cross with a
+//! request (nginx has `keepalive_min_timeout` for this reason).
+//!
+//! * `GET /bytes/N` answers N bytes, `GET /slow/MS` answers after a delay, `GET /since` answers when the process
+//!   started, in microseconds since the epoch.
+//! * `rn-testd get HOST:PORT` is a client.
+//! * Environment: `FAIL=SECONDS` ends the process with code 3 after this time, `LISTEN_AFTER=SECONDS` delays listening,
+//!   and with `SICK=FILE`, `/health` answers 500 once that file exists.
+
+mod connection;
+mod http;
+mod server;
+
+use std::{
+    io::{Read, Write},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context, Result};
+
+use crate::{http::Identity, server::Server};
+
+fn main() -> Result<()> {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    if std::env::args().nth(1).as_deref() == Some("get") {
+        return get(&std::env::args().nth(2).context("rn-testd get HOST:PORT")?);
+    }
+    let port: u16 = std::env::args().nth(1).map_or(Ok(80), |p| p.parse())?;
+    if let Some(seconds) = std::env::var("FAIL").ok().and_then(|s| s.parse().ok()) {
+        std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_secs_f64(seconds));
+            std::process::exit(3);
+        });
+    }
+    if let Some(seconds) = std::env::var("LISTEN_AFTER").ok().and_then(|s| s.parse().ok()) {
+        std::thread::sleep(Duration::from_secs_f64(seconds));
+    }
+    let host = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+    let server = Server::new(Identity { host: host.clone(), since })?;
+    let any: SocketAddr = ([0u16; 8], port).into();
+    let udp = UdpSocket::bind(any).context("udp")?;
+    let name = host.clone();
+    std::thread::spawn(move || echo(&udp, &name));
+    let listener = TcpListener::bind(any).context("tcp")?;
+    // As common servers do. The library's 128 are too few for the clients of a node that has died.
+    nix::sys::socket::listen(&listener, nix::sys::socket::Backlog::MAXCONN)?;
+    println!("{host} serves port {port}");
+    server.run(listener)?;
+    println!("{host} ends");
+    Ok(())
+}
+
+/// The client. It resolves names with the C library, as most programs do, and prints the answer.
+fn get(target: &str) -> Result<()> {
+    use std::net::ToSocketAddrs;
+    let addr = target.to_socket_addrs().with_context(|| format!("cannot resolve {target}"))?.next();
+    let mut stream = TcpStream::connect_timeout(&addr.context("no address")?, Duration::from_secs(3))?;
+    stream.set_read_timeout(Some(Duration::from_secs(3)))?;
+    write!(stream, "GET / HTTP/1.1\r\nHost: {target}\r\nConnection: close\r\n\r\n")?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text)?;
+    print!("{}", text.split("\r\n\r\n").nth(1).context("no body")?);
+    Ok(())
+}
+
+fn plain(addr: IpAddr) -> IpAddr {
+    match addr {
+        IpAddr::V6(a) => a.to_ipv4_mapped().map_or(addr, IpAddr::V4),
+        IpAddr::V4(_) => addr,
+    }
+}
+
+fn echo(socket: &UdpSocket, host: &str) {
+    let mut buffer = [0; 2048];
+    while let Ok((_, peer)) = socket.recv_from(&mut buffer) {
+        let _ = socket.send_to(format!("{host} {}\n", plain(peer.ip())).as_bytes(), peer);
+    }
+}
