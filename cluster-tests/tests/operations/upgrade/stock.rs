@@ -32,6 +32,10 @@ pub const BY_HAND: [usize; 2] = [0, 3];
 /// The service that is updated again and again.
 pub const MOVING: &str = "moving";
 
+/// Each of these is in other maps of the mesh's table than a plain port.
+const PORTS_WITH_OPTIONS: &str = "-p published=8083,target=80,affinity=client-ip \
+    -p published=8084,target=80,interface=eth0 -p published=8085,target=80,interface=eth0,affinity=client-ip";
+
 /// Writes a line to the writable layer and to each volume, at the first start only.
 const MARK: &str =
     "[ -e /marked ] || for f in /marked /named/mark /anonymous/mark; do echo $$ $(date) >$f; done";
@@ -100,9 +104,10 @@ impl Released {
         rnctl(manager, "network create -d overlay --attachable --subnet 10.6.0.0/24 --label a=b app")?;
         let create = "service create -d --network app --restart-delay 100ms --name";
         let volume = "--mount type=volume,src=of-web,dst=/data";
+        let ports = if release.format > 1 { PORTS_WITH_OPTIONS } else { "" };
         rnctl(
             manager,
-            &format!("{create} web --replicas 2 -p 8080:80 -e A=b -l c=d {volume} {IMAGE} rn-testd"),
+            &format!("{create} web --replicas 2 -p 8080:80 {ports} -e A=b -l c=d {volume} {IMAGE} rn-testd"),
         )?;
         // The first release takes a task without a health check as ready before it listens.
         let health = "--health-interval 10s --health-start-period 60s --health-start-interval 200ms";
@@ -147,7 +152,7 @@ impl Released {
 
     /// The ports that are published on every host.
     pub fn mesh_ports(&self) -> &'static [u16] {
-        if self.release.format > 1 { &[8080, 8081, 8082] } else { &[8080, 8081] }
+        if self.release.format > 1 { &[8080, 8081, 8082, 8083, 8084, 8085] } else { &[8080, 8081] }
     }
 
     /// The ports of containers by hand.
