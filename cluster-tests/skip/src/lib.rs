@@ -67,6 +67,8 @@ pub enum Need<'a> {
     Netem,
     /// The kernel has flowtables.
     Flowtables,
+    /// The kernel is user-mode Linux, whose clock a test may set without harm to the machine.
+    OwnClock,
 }
 
 impl Need<'_> {
@@ -96,6 +98,9 @@ impl Need<'_> {
             Self::Esp => encrypts(),
             Self::Netem => delays(),
             Self::Flowtables => has_flowtables(),
+            Self::OwnClock => {
+                fs::read_to_string("/proc/cpuinfo").is_ok_and(|cpus| cpus.contains("User Mode Linux"))
+            }
             Self::Ipv6 => fs::read_to_string("/proc/net/if_inet6").is_ok_and(|all| {
                 all.lines().any(|line| line.starts_with("00000000000000000000000000000001 "))
             }),
@@ -124,6 +129,7 @@ impl Display for Need<'_> {
             Self::SocketPrograms => f.write_str(
                 "no programs for sockets of a cgroup can be loaded here (Linux 6.1, a cgroup v2 hierarchy, CAP_BPF)",
             ),
+            Self::OwnClock => f.write_str("the kernel's clock is the machine's (make test-kernel has its own)"),
             Self::Ipv6 => f.write_str("no IPv6 loopback address"),
             Self::Device(kind) => {
                 write!(f, "this kernel makes no {kind} devices, and has no module for them")

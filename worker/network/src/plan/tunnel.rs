@@ -6,10 +6,13 @@
 //!
 //! Nodes use the same addresses in that namespace as outside. Each address is bound to the key that its node has published.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use kernel::{IpFamily, Links, NamespaceScope, Route, Scope, Step, WireguardCounts, WireguardPeer};
-use proto::model::{SubnetAddr, WireguardKey};
+use proto::model::{SubnetAddr, WireguardEnd, WireguardKey};
 
 use super::{Focus, Planner, Unit, UnitKey, diff::Diff};
 use crate::desired::{NodeDesired, Tunnel};
@@ -69,8 +72,7 @@ pub(super) fn plan(p: &Planner<'_>, focus: &Focus) -> Option<Unit> {
         // The kernel follows a peer whose port changes, but not if both sides change at once.
         let is_known = |seen: &WireguardCounts| (seen.addr, seen.port) == (Some(*addr), end.port);
         if !known.get(&end.key).is_some_and(is_known) {
-            let peer = WireguardPeer { key: end.key, endpoint: (*addr, end.port).into(), addr: *addr };
-            d.steps.push(Step::SetWireguardPeer { ns: ns.clone(), link: DEVICE.into(), peer });
+            d.steps.push(set_peer(tunnel, *addr, end));
         }
     }
 
@@ -81,8 +83,21 @@ pub(super) fn plan(p: &Planner<'_>, focus: &Focus) -> Option<Unit> {
         peer.is_some_and(|peer| peer.end.is_none())
     };
     let gone = known.iter().filter(|(key, seen)| !keys.contains(*key) && !is_open(seen));
-    let forget =
-        |key: &WireguardKey| Step::DelWireguardPeer { ns: ns.clone(), link: DEVICE.into(), key: *key };
-    d.steps.extend(gone.map(|(key, _)| forget(key)));
+    d.steps.extend(gone.map(|(key, _)| del_peer(tunnel, *key)));
     Some(unit)
+}
+
+/// Makes the kernel forget the sessions and handshakes of the node at `addr`.
+pub fn reset_peer(tunnel: &Tunnel, addr: IpAddr) -> Vec<Step> {
+    let end = tunnel.peers.get(&addr).and_then(|peer| peer.end);
+    end.into_iter().flat_map(|end| [del_peer(tunnel, end.key), set_peer(tunnel, addr, end)]).collect()
+}
+
+fn set_peer(tunnel: &Tunnel, addr: IpAddr, end: WireguardEnd) -> Step {
+    let peer = WireguardPeer { key: end.key, endpoint: (addr, end.port).into(), addr };
+    Step::SetWireguardPeer { ns: tunnel.ns.clone(), link: DEVICE.into(), peer }
+}
+
+fn del_peer(tunnel: &Tunnel, key: WireguardKey) -> Step {
+    Step::DelWireguardPeer { ns: tunnel.ns.clone(), link: DEVICE.into(), key }
 }

@@ -13,7 +13,10 @@ use gossip::PeerView;
 use kernel::{EspId, Ns, Observed, Step, VxlanProbe};
 use proto::model::{OverlayEncryption, Timestamp, Vni, WireguardKey};
 
-use crate::desired::{NodeDesired, PairKey, Underlay};
+use crate::{
+    desired::{NodeDesired, PairKey, Underlay},
+    plan::tunnel,
+};
 
 /// Interval between probes while nothing arrives: each tick of the reconciler.
 const PROBE_INTERVAL_SILENT: Duration = Duration::from_millis(900);
@@ -52,6 +55,8 @@ struct Seen {
     probed: Option<Instant>,
     /// Since when the node is alive, and should be sending probes.
     expected: Option<Instant>,
+    /// When its WireGuard peer was last made anew.
+    reset: Option<Instant>,
 }
 
 impl Seen {
@@ -126,6 +131,22 @@ impl Pairs {
                 seen.probed = None;
             }
         }
+    }
+
+    /// Makes the WireGuard peers of nodes anew that are alive but not heard. The kernel refuses a handshake that is dated
+    /// before the peer's latest one, so a clock that was ahead would lock its node out until that time has come.
+    pub fn resets(&mut self, desired: &NodeDesired, now: Instant) -> Vec<Step> {
+        let Some(tunnel) = &desired.tunnel else { return Vec::new() };
+        let mut steps = Vec::new();
+        for addr in tunnel.peers.keys() {
+            let Some(seen) = self.seen.get_mut(&(OverlayEncryption::Wireguard, *addr)) else { continue };
+            let Some(expected) = seen.expected.filter(|_| !seen.is_heard(now)) else { continue };
+            if now.duration_since(seen.reset.map_or(expected, |reset| reset.max(expected))) >= HEARD_TIMEOUT {
+                seen.reset = Some(now);
+                steps.extend(tunnel::reset_peer(tunnel, *addr));
+            }
+        }
+        steps
     }
 
     /// The probes that are due.
@@ -256,6 +277,23 @@ mod tests {
             assert_eq!(look(&mut pairs, 40_000, 9), 1);
             assert_eq!(look(&mut pairs, 41_000, 9), 1, "it has fallen silent");
         }
+    }
+
+    #[test]
+    fn wireguard_peer_is_reset_only_while_its_node_is_alive_and_silent() {
+        let (desired, mut pairs, start) =
+            (desired(OverlayEncryption::Wireguard), Pairs::default(), Instant::now());
+        let (alive, dead) = (World::new().view, PeerView::default());
+        let mut resets = |seconds, view, decrypted| {
+            let now = start + Duration::from_secs(seconds);
+            pairs.update(&desired, &observed(&desired, decrypted, 0), (now, Timestamp(0)));
+            pairs.expect(view, now);
+            !pairs.resets(&desired, now).is_empty()
+        };
+        assert!(!resets(0, &alive, 0) && !resets(20, &alive, 1) && !resets(49, &alive, 1));
+        assert!(resets(50, &alive, 1));
+        assert!(!resets(79, &alive, 0) && resets(80, &alive, 0));
+        assert!(!resets(200, &dead, 0) && !resets(201, &alive, 0));
     }
 
     #[test]

@@ -230,7 +230,8 @@ impl State {
 
     /// Sends test packets to nodes for which frames are encrypted.
     fn send_probes(&mut self, desired: &NodeDesired) {
-        for step in self.pairs.probes(desired, Instant::now()) {
+        let now = Instant::now();
+        for step in self.pairs.resets(desired, now).into_iter().chain(self.pairs.probes(desired, now)) {
             if let Err(error) = self.kernel.execute(&step) {
                 tracing::debug!(%error, "cannot send a test packet to the other node");
             }

@@ -142,3 +142,42 @@ fn frames_leave_encrypted_or_not_at_all(by: OverlayEncryption) {
     let [clear, encrypted, pieces] = heard(&lan);
     assert!(clear == 0 && pieces == 0 && encrypted > 2000, "{clear} {encrypted} {pieces}");
 }
+
+#[test]
+fn wireguard_recovers_from_clocks_that_were_ahead() {
+    if !root() || skip::unless(&[need(Wireguard), skip::Need::OwnClock]) {
+        return;
+    }
+    let lan = Lan::new("ahead", &["a", "b"]);
+    let [mut a, mut b] = ["a", "b"].map(|node| Host::new(&lan, node, world(node, Wireguard)));
+    a.pass(Depth::Changes);
+    b.pass(Depth::Changes);
+    introduce(&mut a, &mut b);
+    serve(&a.task_ns("web1"), "web1", 80);
+    serve(&b.task_ns("web2"), "web2", 80);
+    let calls = [(a.task_ns("web1"), "10.0.1.12:80"), (b.task_ns("web2"), "10.0.1.11:80")];
+    let reaches = |n: usize| tcp(&calls[n].0, calls[n].1).is_ok();
+    // Sessions end after three minutes anyway.
+    let end_sessions = |hosts: [&mut Host; 2]| {
+        for host in hosts {
+            let ip = format!("nsenter --net={} ip", host.netns_dir().join("wireguard").display());
+            host.sh(&format!("{ip} link set wg0 down; {ip} link set wg0 up; {ip} route add default dev wg0"));
+        }
+    };
+
+    sh("date --set '+60 days'");
+    for caller in [0, 1] {
+        end_sessions([&mut a, &mut b]);
+        assert!((0..10).any(|_| reaches(caller)));
+    }
+    sh("date --set '-60 days'");
+    end_sessions([&mut a, &mut b]);
+    assert!(!reaches(0) && !reaches(1), "each takes the other's handshakes for replays");
+
+    let deadline = std::time::Instant::now() + Duration::from_secs(180);
+    while !(reaches(0) && reaches(1)) {
+        assert!(std::time::Instant::now() < deadline, "the nodes stay apart");
+        a.pass(Depth::Light);
+        b.pass(Depth::Light);
+    }
+}
