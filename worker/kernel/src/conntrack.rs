@@ -3,7 +3,7 @@
 use std::{collections::HashSet, net::IpAddr};
 
 use super::{
-    error::Cause,
+    error::{Cause, unless},
     linux::Namespace,
     netlink::{
         abi::*,
@@ -64,7 +64,7 @@ pub(super) fn flush(ns: &Namespace, filters: &[ConntrackFilter]) -> Result<(), C
             to_list.push(filter);
         }
     }
-    if to_list.is_empty() { Ok(()) } else { one_by_one(ns, &to_list) }
+    if to_list.is_empty() { Ok(()) } else { Listed::read(ns, &to_list)?.delete() }
 }
 
 /// Whether a namespace has no connections. All namespaces share one table, so finding that out by a list takes milliseconds.
@@ -123,24 +123,50 @@ fn own_addrs(ns: &Namespace) -> Result<HashSet<IpAddr>, Cause> {
     Ok(addrs.into_iter().map(|(_, addr)| addr.addr).collect())
 }
 
-fn one_by_one(ns: &Namespace, filters: &[&ConntrackFilter]) -> Result<(), Cause> {
-    let names_ports = filters.iter().any(|filter| filter.ports_here.is_some());
-    let own = if names_ports { own_addrs(ns)? } else { HashSet::new() };
-    let fixed = |family| [family, 0, 0, 0];
-    let mut families = filters.iter().map(|filter| filter.family);
-    let one = families.next().filter(|first| families.all(|family| family == *first));
-    let all = Message::new(IPCTNL_MSG_CT_GET, 0, &fixed(one.map_or(0, IpFamily::number)));
-    let mut socket = ns.netfilter();
-    for (family, tuple) in socket.dump(all, |m| Ok(matching(m.payload, filters, &own)))? {
-        let mut m = Message::new(IPCTNL_MSG_CT_DELETE, 0, &fixed(family));
-        m.bytes(CTA_TUPLE_ORIG | NLA_F_NESTED, &tuple);
-        match socket.request(m) {
-            // The connection ended meanwhile.
-            Err(cause) if cause.errno() == Some(libc::ENOENT) => {}
-            other => other?,
-        }
+/// Connections that have matched one of the filters when they were listed.
+pub(super) struct Listed<'a> {
+    ns: &'a Namespace,
+    filters: &'a [&'a ConntrackFilter],
+    own: HashSet<IpAddr>,
+    connections: Vec<(u8, Vec<u8>)>,
+}
+
+impl<'a> Listed<'a> {
+    pub(super) fn read(ns: &'a Namespace, filters: &'a [&'a ConntrackFilter]) -> Result<Self, Cause> {
+        let names_ports = filters.iter().any(|filter| filter.ports_here.is_some());
+        let own = if names_ports { own_addrs(ns)? } else { HashSet::new() };
+        let mut families = filters.iter().map(|filter| filter.family);
+        let one = families.next().filter(|first| families.all(|family| family == *first));
+        let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[one.map_or(0, IpFamily::number), 0, 0, 0]);
+        let connections = ns.netfilter().dump(all, |m| Ok(matching(m.payload, filters, &own)))?;
+        Ok(Self { ns, filters, own, connections })
     }
-    Ok(())
+
+    /// Listing takes longer than a handshake, and the tasks of a node whose daemon has died still answer. Without its entry, an
+    /// established connection is reset. So one that has to be unanswered is looked at again.
+    pub(super) fn delete(self) -> Result<(), Cause> {
+        let may_change = self.filters.iter().any(|filter| filter.unanswered);
+        let mut socket = self.ns.netfilter();
+        let mut delete = |family: u8, tuple: &[u8]| {
+            let about = |kind| {
+                let mut m = Message::new(kind, 0, &[family, 0, 0, 0]);
+                m.bytes(CTA_TUPLE_ORIG | NLA_F_NESTED, tuple);
+                m
+            };
+            let mut matches = true;
+            if may_change {
+                socket.get(about(IPCTNL_MSG_CT_GET), |m| {
+                    matches = matching(m.payload, self.filters, &self.own).is_some();
+                    Ok(())
+                })?;
+            }
+            if matches { socket.request(about(IPCTNL_MSG_CT_DELETE)) } else { Ok(()) }
+        };
+        // A connection may have ended meanwhile.
+        self.connections
+            .iter()
+            .try_for_each(|(family, tuple)| unless(delete(*family, tuple), &[libc::ENOENT]))
+    }
 }
 
 /// The family and the original-direction tuple of a connection that matches a filter, as the message has them. `own`: this

@@ -1,30 +1,39 @@
 //! Connections.
 
+use std::net::UdpSocket;
+
 use super::*;
+use crate::conntrack::Listed;
+
+/// Two namespaces on one link, of which the first tracks connections.
+fn tracking_pair(k: &Both) -> (Ns, Ns) {
+    let (a, b) = (k.sandbox("a"), k.sandbox("b"));
+    k.run(&[
+        veth(&a, "eth0", &b, "eth0", 10),
+        addr(&a, "eth0", "10.0.0.1/24"),
+        addr(&b, "eth0", "10.0.0.2/24"),
+        addr(&a, "eth0", "fd00::1/64"),
+        addr(&b, "eth0", "fd00::2/64"),
+        up(&a, "lo"),
+        up(&a, "eth0"),
+        up(&b, "eth0"),
+        Step::RunNft {
+            ns: a.clone(),
+            // Some are in a zone, as what comes through the mesh is.
+            script: "table inet tracked {
+                    chain zones { type filter hook output priority raw; udp dport 53 ct original zone set 7; }
+                    chain c { type filter hook output priority 0; ct state new accept; }
+                }\n"
+            .into(),
+        },
+    ]);
+    (a, b)
+}
 
 #[test]
 fn connections_are_forgotten_by_what_they_are() {
     both(|k| {
-        let (a, b) = (k.sandbox("a"), k.sandbox("b"));
-        k.run(&[
-            veth(&a, "eth0", &b, "eth0", 10),
-            addr(&a, "eth0", "10.0.0.1/24"),
-            addr(&b, "eth0", "10.0.0.2/24"),
-            addr(&a, "eth0", "fd00::1/64"),
-            addr(&b, "eth0", "fd00::2/64"),
-            up(&a, "lo"),
-            up(&a, "eth0"),
-            up(&b, "eth0"),
-            Step::RunNft {
-                ns: a.clone(),
-                // Some are in a zone, as what comes through the mesh is.
-                script: "table inet tracked {
-                    chain zones { type filter hook output priority raw; udp dport 53 ct original zone set 7; }
-                    chain c { type filter hook output priority 0; ct state new accept; }
-                }\n"
-                .into(),
-            },
-        ]);
+        let (a, _) = tracking_pair(k);
         let send = || {
             netns::in_ns(&a, || {
                 for (to, from) in [
@@ -35,7 +44,7 @@ fn connections_are_forgotten_by_what_they_are() {
                     ("10.0.0.1:55", "0.0.0.0:0"),
                     ("[fd00::1]:55", "[::]:0"),
                 ] {
-                    std::net::UdpSocket::bind(from).unwrap().send_to(b"x", to).unwrap();
+                    UdpSocket::bind(from).unwrap().send_to(b"x", to).unwrap();
                 }
             })
             .unwrap();
@@ -77,5 +86,29 @@ fn connections_are_forgotten_by_what_they_are() {
                 assert_eq!(all(), left, "{filter}");
             }
         }
+    });
+}
+
+#[test]
+fn connection_that_is_answered_after_the_listing_keeps_its_entry() {
+    both(|k| {
+        let (a, b) = tracking_pair(k);
+        let bind = |ns, addr| netns::in_ns(ns, || UdpSocket::bind(addr).unwrap()).unwrap();
+        let (client, server) = (bind(&a, "10.0.0.1:7000"), bind(&b, "10.0.0.2:53"));
+        let _silent = bind(&b, "10.0.0.2:54");
+        for to in ["10.0.0.2:54", "10.0.0.2:53"] {
+            client.send_to(b"x", to).unwrap();
+        }
+        let (_, from) = server.recv_from(&mut [0]).unwrap();
+
+        let unanswered = ConntrackFilter { unanswered: true, ..ConntrackFilter::family(IpFamily::V4) };
+        let (ns, filters) = (k.linux.namespace(&a).unwrap(), [&unanswered]);
+        let listed = Listed::read(&ns, &filters).unwrap();
+        server.send_to(b"y", from).unwrap();
+        client.recv(&mut [0]).unwrap();
+        listed.delete().unwrap();
+
+        let left = netns::in_ns(&a, || text("conntrack", &["-L"])).unwrap();
+        assert!(left.contains("dport=53") && !left.contains("dport=54"), "{left}");
     });
 }
