@@ -1,12 +1,14 @@
 //! Services are updated while clients send requests, and no request fails.
 
-use std::{collections::BTreeSet, thread, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
-    Cluster, http_load,
-    lan::enter,
-    probe::{self, Answer},
+    Cluster,
+    bench::task::Task,
+    http_load,
+    lan::{command, enter, run},
+    probe::{self, Answer, Http},
     updates::{SIZE, Updates, WEB},
     wait,
 };
@@ -78,6 +80,41 @@ fn drain_serves_clients_that_found_the_queue_full() -> Result<()> {
         kill(pid, Signal::SIGCONT)?;
         host.rnctl(&["service", "scale", "-d", &format!("{WEB}=0")])?;
         asked.into_iter().try_for_each(|asked| asked.join().unwrap().map(drop))
+    })
+}
+
+/// A task that has ended without a drain has clients whose first packet it has not answered. So has one that ends while its
+/// node is cut off, when the node returns. Their next packet goes to another task.
+#[test]
+fn half_open_connections_to_a_crashed_task_go_to_another() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let [first, second] = [0, 1].map(|k| &cluster.hosts[k]);
+    first.rnctl(&["network", "create", "-d", "overlay", "app"])?;
+    let web = format!("--name {WEB} --network app --mode global --restart-condition none --publish 8080:80");
+    cluster.service(&web.split(' ').collect::<Vec<_>>())?;
+    cluster.service(&["--name", "caller", "--network", "app", "--constraint", "node.hostname==host1"])?;
+    cluster.wait_running(WEB, 2)?;
+    cluster.wait_running("caller", 1)?;
+    first.rnctl(&["wait", "--converged"])?;
+    let (caller, lost) =
+        (Task::of(&cluster, first, "caller", "app")?, Task::of(&cluster, second, WEB, "app")?);
+    let ways = [
+        (cluster.client.path(), first.first_at(8080)),
+        (caller.netns.clone(), SocketAddr::new(caller.resolve(WEB, true)?, 80)),
+    ];
+    let nft = |line: &str| run(command(&lost.netns, "nft").arg(line));
+    nft("table inet deaf { chain in { type filter hook input priority 0; tcp dport 80 counter drop; }; }")?;
+    thread::scope(|scope| {
+        let ask = |(ns, addr): &(PathBuf, SocketAddr)| {
+            enter(ns, || Http::connect_within(*addr, wait::LONG)?.get("/", false).map(drop))?
+        };
+        let asked: Vec<_> = ways.iter().cycle().take(32).map(|way| scope.spawn(move || ask(way))).collect();
+        wait::until("some first packets are lost", wait::SHORT, || {
+            ensure!(!String::from_utf8(nft("list table inet deaf")?.stdout)?.contains("packets 0 "));
+            Ok(())
+        })?;
+        kill(Pid::from_raw(lost.pid), Signal::SIGKILL)?;
+        asked.into_iter().try_for_each(|asked| asked.join().unwrap())
     })
 }
 

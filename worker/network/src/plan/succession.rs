@@ -1,4 +1,4 @@
-//! Finds new backends for connections whose task's node died while they were being established. With translation at sockets,
+//! Finds new backends for connections whose task or its node died while they were being established. With translation at sockets,
 //! the socket's destination is fixed, so packets have to be redirected. A client retransmits its SYN after a second, then
 //! more slowly, so the new backend may disappear too before it has answered.
 
@@ -28,7 +28,7 @@ pub struct Succession(BTreeMap<Opening, Heir>);
 
 impl Succession {
     /// The next state. `opening`: connections that are not established now; `networks`: those of the sandbox; `died`:
-    /// addresses whose node has died since `before`.
+    /// addresses whose task or node has died since `before`.
     pub fn next<'a>(
         &self,
         opening: &BTreeSet<Opening>,

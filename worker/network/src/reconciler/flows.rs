@@ -1,7 +1,7 @@
 //! Finds conntrack entries that have to be deleted, because they lead to the wrong place:
 //!
 //! * of a UDP sender without pauses, whose task is gone, or which began before the port was published;
-//! * of unanswered connections to a node that has died;
+//! * of unanswered connections to a task that has gone without a drain, or whose node has died;
 //! * of callers that a task no longer accepts.
 
 use std::{
@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use gossip::{EndpointRecord, PeerView};
+use gossip::{EndpointRecord, EndpointState, PeerView};
 use kernel::{ConntrackFilter, IpFamily, Ns, Step};
 use proto::model::{NetworkId, Port, Protocol, WorkloadId};
 
@@ -66,7 +66,8 @@ pub(super) fn to_forget(
 }
 
 /// Endpoints with flows to delete since `before`. Of UDP, all flows to a task that is gone, or whose node has died. Of TCP, only
-/// unanswered ones to a dead node: the client repeats its SYN, which then goes to another task.
+/// unanswered ones: the client repeats its SYN, which then goes to another task. A drain has waited for those, but this node sees
+/// none if the task crashes, or ends while its node is cut off.
 fn lost<'a>(before: &'a PeerView, now: &'a PeerView) -> impl Iterator<Item = (&'a EndpointRecord, Protocol)> {
     let dead: BTreeSet<_> =
         now.nodes.keys().filter(|node| before.is_alive(node) && !now.is_alive(node)).collect();
@@ -75,7 +76,8 @@ fn lost<'a>(before: &'a PeerView, now: &'a PeerView) -> impl Iterator<Item = (&'
         let died = dead.contains(&record.node);
         let gone = died || left.get(key).is_none();
         let udp = gone.then_some(Protocol::Udp);
-        udp.into_iter().chain(died.then_some(Protocol::Tcp)).map(|protocol| (&**record, protocol))
+        let tcp = (died || gone && record.state == EndpointState::Ready).then_some(Protocol::Tcp);
+        udp.into_iter().chain(tcp).map(|protocol| (&**record, protocol))
     })
 }
 
@@ -118,7 +120,7 @@ pub(super) struct Orphans {
     pub(super) workload: WorkloadId,
     /// Addresses of tasks that are gone, or whose node has died.
     pub(super) gone: BTreeSet<IpAddr>,
-    /// Only those whose node has died.
+    /// Only those that were not drained.
     pub(super) died: BTreeSet<IpAddr>,
 }
 
@@ -227,12 +229,22 @@ mod tests {
             w.view.endpoints.retain(|(_, id), _| *id != task);
             w
         };
-        assert_eq!(forgotten(&w, &without(here)), of_here);
-        assert_eq!(forgotten(&w, &without(there.clone())), of_there);
+        let mut draining = w.clone();
+        for record in draining.view.endpoints.values_mut() {
+            Arc::make_mut(record).state = EndpointState::Draining;
+        }
+        let drained = |task: &_| {
+            let mut w = draining.clone();
+            w.view.endpoints.retain(|(_, id), _| id != task);
+            w
+        };
+        assert_eq!(forgotten(&draining, &drained(&here)), of_here);
+        assert_eq!(forgotten(&draining, &drained(&there)), of_there);
         let mut dead = w.clone();
         dead.set_alive("b", false);
         let unanswered = all(Protocol::Tcp, ["10.0.0.12", "fd00:1::c"]);
         assert_eq!(forgotten(&w, &dead), [of_there, unanswered].concat());
+        assert_eq!(forgotten(&w, &without(there.clone())), [of_there, unanswered].concat(), "it has crashed");
 
         let mut only_tcp = w.clone();
         let ports = &mut only_tcp.service_mut("web").ports;
@@ -242,6 +254,6 @@ mod tests {
         assert_eq!(forgotten(&only_tcp, &w), port, "the port is opened");
         let mut gone = only_tcp.clone();
         gone.view.endpoints.retain(|(_, id), _| *id != there);
-        assert_eq!(forgotten(&only_tcp, &gone), [], "no datagrams came to it");
+        assert_eq!(forgotten(&only_tcp, &gone), unanswered, "no datagrams came to it");
     }
 }

@@ -224,8 +224,8 @@ impl AtSockets {
         }
     }
 
-    /// Redirects connections to tasks on a dead node that are not established yet. Repeated if the new backend disappears
-    /// before it has answered.
+    /// Redirects connections that are not established yet, if their task has gone without a drain or its node has died.
+    /// Repeated if the new backend disappears before it has answered.
     pub(super) fn redirect(
         &mut self,
         kernel: &dyn Kernel,
@@ -255,7 +255,7 @@ impl AtSockets {
                 Ok(next)
             });
             *succession = next.unwrap_or_else(|error| {
-                tracing::warn!(sandbox = %workload, %error, "cannot redirect connections to a dead node; they time out");
+                tracing::warn!(sandbox = %workload, %error, "cannot redirect connections to a lost task; they time out");
                 Succession::default()
             });
             !succession.is_empty()
