@@ -156,7 +156,7 @@ impl Scene {
 
     fn carries_packets(&self) -> Result<()> {
         let (client, task) = (self.cluster.client.path(), &self.places[Task as usize]);
-        let of_bridge = self.cluster.everywhere(8082).into_iter().take(2);
+        let of_bridge = self.cluster.manager().in_mesh(8082);
         let published = [8080, 8081].into_iter().flat_map(|port| self.cluster.everywhere(port));
         for addr in published.chain(of_bridge) {
             wait::until(&format!("{addr} answers"), wait::SHORT, || probe::is_open(&client, addr))?;

@@ -39,9 +39,10 @@ fn run_printed(host: &Host, text: &str, start: &str) -> Result<()> {
 }
 
 fn block_summons(host: &Host, from: &Host) -> Result<()> {
+    let family = if from.port.advertised.is_ipv4() { "ip" } else { "ip6" };
     let rule = format!(
-        "add table ip deaf; add chain ip deaf in {{ type filter hook input priority -10; }}; \
-         add rule ip deaf in ip saddr {} udp dport 7946 drop",
+        "add table inet deaf; add chain inet deaf in {{ type filter hook input priority -10; }}; \
+         add rule inet deaf in {family} saddr {} udp dport 7946 drop",
         from.advertised()
     );
     run(host.ns.command("nft").arg(rule)).map(drop)
@@ -121,7 +122,7 @@ fn restore_after_all_managers_were_wiped_keeps_tasks_secrets_and_traffic() -> Re
     cluster.ask(2);
     cluster.wait_ready(2)?;
     run_printed(&cluster.hosts[1], &text, "rnctl swarm follow")?;
-    run(cluster.hosts[1].ns.command("nft").arg("delete table ip deaf"))?;
+    run(cluster.hosts[1].ns.command("nft").arg("delete table inet deaf"))?;
     run_printed(cluster.manager(), &text, "rnctl node rm")?;
     cluster.wait_ready(3)?;
     ensure!(cluster.statuses()?.len() == 3);
@@ -209,7 +210,7 @@ fn restore_takes_back_old_managers_and_workers_with_other_keys() -> Result<()> {
     block_summons(&cluster.hosts[3], cluster.manager())?;
     restore(cluster.manager(), &file, &["--detach"])?;
     cluster.wait_ready(5)?;
-    run(cluster.hosts[3].ns.command("nft").arg("delete table ip deaf"))?;
+    run(cluster.hosts[3].ns.command("nft").arg("delete table inet deaf"))?;
     wait_changed_runs(&cluster, &cluster.hosts[3])?;
     cluster.wait_answers(8080)?;
     ensure!(processes(&cluster.hosts[3], "web")? == before, "the task was never restarted");

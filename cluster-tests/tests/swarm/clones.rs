@@ -42,6 +42,11 @@ fn copy(from: &Host, to: &mut Host, part: &str) -> Result<()> {
     Ok(())
 }
 
+/// How findings name a machine.
+fn placed(host: &Host) -> String {
+    format!("{} at {}", host.name, host.advertised())
+}
+
 fn info(host: &Host, field: &str) -> Result<String> {
     host.rnctl(&["info", "--format", &format!("{{{{.Swarm.{field}}}}}")])
 }
@@ -74,8 +79,9 @@ fn cloned_worker_runs_nothing_until_it_joins_as_itself() -> Result<()> {
     stays_out(&clone, "has last run on another machine")?;
     cluster.hosts[0].start()?;
     stays_out(&clone, "is a clone")?;
-    finds(cluster.manager(), "node-cloned", &["host2 at 10.77.0.2 keeps its place", "host2 at 10.77.0.3"])?;
-    finds(&clone, "node-cloned", &["already runs on host2 at 10.77.0.2", "rnctl swarm join"])?;
+    let (first, second) = (placed(&cluster.hosts[1]), placed(&clone));
+    finds(cluster.manager(), "node-cloned", &[&format!("{first} keeps its place"), &second])?;
+    finds(&clone, "node-cloned", &[&format!("already runs on {first}"), "rnctl swarm join"])?;
 
     cluster.hosts[1].stop(Signal::SIGKILL)?;
     clone.stop(Signal::SIGKILL)?;
@@ -114,7 +120,7 @@ fn cloned_leader_stays_out_through_an_election_and_leaves_alone() -> Result<()> 
     })?;
     drop(frozen);
     converges(&cluster)?;
-    finds(cluster.manager(), "node-cloned", &["at 10.77.0.4"])?;
+    finds(cluster.manager(), "node-cloned", &[&placed(&clone)])?;
     stays_out(&clone, "is a clone")?;
 
     clone.rnctl(&["swarm", "leave", "--force"])?;
@@ -135,19 +141,19 @@ fn clone_that_has_gossiped_gives_way_and_the_original_is_heard_again() -> Result
     fs::remove_file(clone.data_root().join("swarm/home.json"))?;
     shell(
         &clone.ns,
-        "nft 'table ip cut { chain out { type filter hook output priority 0; tcp dport 2377 reject; }; }'",
+        "nft 'table inet cut { chain out { type filter hook output priority 0; tcp dport 2377 reject; }; }'",
     )?;
     clone.start()?;
     wait::until("the original has noticed", wait::LONG, || {
         ensure!(fs::read_to_string(cluster.hosts[1].log())?.contains("a later start of this node"));
         Ok(())
     })?;
-    shell(&clone.ns, "nft delete table ip cut")?;
+    shell(&clone.ns, "nft delete table inet cut")?;
     stays_out(&clone, "is a clone")?;
 
     converges(&cluster)?;
     cluster.wait_answers(8080)?;
-    finds(cluster.manager(), "node-cloned", &["at 10.77.0.3"])?;
+    finds(cluster.manager(), "node-cloned", &[&placed(&clone)])?;
     ensure!(cluster.running("db")?.0 == tasks, "the task was replaced");
     Ok(())
 }
@@ -166,7 +172,7 @@ fn moved_data_root_is_the_node_and_its_old_machine_the_clone() -> Result<()> {
     cluster.wait_answers(8080)?;
 
     old.reboot()?;
-    stays_out(&old, "already runs on host2 at 10.77.0.3")?;
+    stays_out(&old, &format!("already runs on {}", placed(&cluster.hosts[1])))?;
 
     // The only manager has nobody to ask but its old machine.
     old.stop(Signal::SIGKILL)?;

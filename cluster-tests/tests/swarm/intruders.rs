@@ -83,7 +83,7 @@ const NODES: [&str; 18] = [
 ];
 
 fn port(host: &Host) -> SocketAddr {
-    SocketAddr::new(host.v4(), 2377)
+    host.first_at(2377)
 }
 
 /// The node id of a host.

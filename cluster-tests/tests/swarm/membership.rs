@@ -150,7 +150,7 @@ fn nodes_may_come_drained_and_take_tasks_once_they_are_active() -> Result<()> {
     let addr = first.advertised();
     first.rnctl(&["swarm", "init", "--advertise-addr", &addr, "--availability", "drain"])?;
     let token = first.rnctl(&["swarm", "join-token", "-q", "worker"])?;
-    let manager = format!("{addr}:2377");
+    let manager = first.manager_addr();
     second.rnctl(&["swarm", "join", "--token", &token, "--availability", "drain", &manager])?;
     cluster.wait_ready(2)?;
     let list = first.rnctl(&["node", "ls", "--format", "{{.Availability}}"])?;

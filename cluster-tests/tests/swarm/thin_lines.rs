@@ -128,7 +128,7 @@ fn joins_with(cluster: &Cluster, megabytes: u64, bandwidth: u64) -> Result<()> {
 fn one_manager_with(megabytes: u64) -> Result<Cluster> {
     let cluster = hosts(2)?;
     let first = cluster.manager();
-    first.rnctl(&["swarm", "init", "--advertise-addr", &first.v4().to_string()])?;
+    first.rnctl(&["swarm", "init", "--advertise-addr", &first.advertised()])?;
     (0..2 * megabytes).try_for_each(|n| create_config(first, &format!("config{n}"), 500_000))?;
     Ok(cluster)
 }
@@ -146,7 +146,7 @@ fn a_joining_manager_gets_a_large_snapshot_once() -> Result<()> {
     let file = first.dir().join("backup").display().to_string();
     first.rnctl(&["swarm", "backup", &file])?;
     first.rnctl(&["swarm", "leave", "--force"])?;
-    first.rnctl(&["swarm", "restore", "--advertise-addr", &first.v4().to_string(), &file])?;
+    first.rnctl(&["swarm", "restore", "--advertise-addr", &first.advertised(), &file])?;
     // As if four shared the line: each part of the snapshot takes 17 s.
     joins_with(&cluster, 1, BANDWIDTH / 4)
 }
