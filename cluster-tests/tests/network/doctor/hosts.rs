@@ -103,3 +103,15 @@ fn missing_feature_explains_the_failed_network() -> Result<()> {
     cluster.form(1)?;
     finds(cluster.manager(), "feature-missing", &["nft", "causes:  network-failed"]).map(drop)
 }
+
+#[test]
+fn forwarding_is_checked_towards_clients_too() -> Result<()> {
+    let cluster = Healthy::swarm(1, 1, &[])?;
+    let host = cluster.manager();
+    shell(
+        &host.ns,
+        "ip link add public up type veth; ip link set veth0 up; ip route replace default dev public
+         sysctl -qw net.ipv4.conf.public.forwarding=0",
+    )?;
+    repair(&cluster, &finds(host, "forwarding-off", &["net/ipv4/conf/public/forwarding is 0"])?)
+}

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::Path,
     time::{Duration, Instant},
 };
@@ -29,6 +29,8 @@ const SERVERS: usize = 16;
 /// How long a name that did not resolve is of interest, in milliseconds.
 const UNRESOLVED_FOR: u64 = 10 * 60 * 1000;
 const FORWARDING: &str = "net/ipv4/ip_forward";
+/// An address for documentation (RFC 5737), to which only a default route leads. Nothing is sent to it.
+const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 
 impl Engine {
     /// The facts that are cheap enough to be read all the time. Blocks.
@@ -94,11 +96,13 @@ impl Engine {
             // The reconciler is about to switch it on, and with it those of all devices.
             true if self.0.sets_forwarding || devices.is_empty() => Vec::new(),
             true => vec![FORWARDING.into()],
-            false => devices
-                .iter()
-                .map(|name| format!("net/ipv4/conf/{name}/forwarding"))
-                .filter(|key| is_off(key))
-                .collect(),
+            false if devices.is_empty() => Vec::new(),
+            false => {
+                // Clients come over the default route's device, which need not be the one between the nodes.
+                let outward = facts::route_to(OUTSIDE.into()).map(|route| route.dev);
+                let all = devices.iter().chain(outward.iter().filter(|name| !devices.contains(name)));
+                all.map(|name| format!("net/ipv4/conf/{name}/forwarding")).filter(|key| is_off(key)).collect()
+            }
         }
     }
 
