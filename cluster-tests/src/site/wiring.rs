@@ -40,9 +40,11 @@ impl Equipment {
             lan.ns().shell(&format!("ip link add {SECOND} type bridge; ip link set {SECOND} up"))?;
         }
         if lan.site() == Site::TwoNics {
+            // A client may draw 51820 as its own port, so only what is from and to that port is WireGuard.
             lan.ns().shell(
                 "nft 'table bridge public { chain forward { type filter hook forward priority 5; \
-                 iifname \"p*\" meta l4proto { tcp, udp } th dport { 2377, 4789, 7946, 51820 } drop; }; }'",
+                 iifname \"p*\" meta l4proto { tcp, udp } th dport { 2377, 4789, 7946 } drop; \
+                 iifname \"p*\" udp sport 51820 udp dport 51820 drop; }; }'",
             )?;
         }
         let router = (lan.site() == Site::Vpc).then(|| router(lan)).transpose()?;
