@@ -32,9 +32,9 @@ pub const BY_HAND: [usize; 2] = [0, 3];
 /// The service that is updated again and again.
 pub const MOVING: &str = "moving";
 
-/// Each of these is in other maps of the mesh's table than a plain port.
-const PORTS_WITH_OPTIONS: &str = "-p published=8083,target=80,affinity=client-ip \
-    -p published=8084,target=80,interface=eth0 -p published=8085,target=80,interface=eth0,affinity=client-ip";
+/// It is in other maps of the mesh's table than a plain port. There is none with `affinity`: with that, the released versions
+/// hold up the kernel, which all hosts share, for a minute at each change of the tasks.
+const PORT_OF_INTERFACE: &str = "-p published=8083,target=80,interface=eth0";
 
 /// Writes a line to the writable layer and to each volume, at the first start only.
 const MARK: &str =
@@ -104,7 +104,7 @@ impl Released {
         rnctl(manager, "network create -d overlay --attachable --subnet 10.6.0.0/24 --label a=b app")?;
         let create = "service create -d --network app --restart-delay 100ms --name";
         let volume = "--mount type=volume,src=of-web,dst=/data";
-        let ports = if release.format > 1 { PORTS_WITH_OPTIONS } else { "" };
+        let ports = if release.format > 1 { PORT_OF_INTERFACE } else { "" };
         rnctl(
             manager,
             &format!("{create} web --replicas 2 -p 8080:80 {ports} -e A=b -l c=d {volume} {IMAGE} rn-testd"),
@@ -152,7 +152,7 @@ impl Released {
 
     /// The ports that are published on every host.
     pub fn mesh_ports(&self) -> &'static [u16] {
-        if self.release.format > 1 { &[8080, 8081, 8082, 8083, 8084, 8085] } else { &[8080, 8081] }
+        if self.release.format > 1 { &[8080, 8081, 8082, 8083] } else { &[8080, 8081] }
     }
 
     /// The ports of containers by hand.
