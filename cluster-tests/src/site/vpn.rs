@@ -3,11 +3,12 @@
 use std::{
     io::Write,
     net::Ipv4Addr,
+    os::unix::net::UnixStream,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::{
     host::{answered, success},
@@ -45,10 +46,8 @@ impl Tunnel {
             .stderr(Stdio::null());
         let inner = Ipv4Addr::new(100, 64, 0, port.v4.octets()[3]);
         let tunnel = Self { process: program.spawn()?, device, public_key, outer: port.v4, inner };
-        wait::until("wireguard-go listens", wait::SHORT, || {
-            ensure!(tunnel.socket().exists(), "no {}", tunnel.socket().display());
-            Ok(())
-        })?;
+        // The socket's file is there before it listens, and `wg` deletes one that refuses it.
+        wait::until("wireguard-go listens", wait::LONG, || Ok(UnixStream::connect(tunnel.socket())?))?;
         let mut key = tempfile::NamedTempFile::new()?;
         key.write_all(private_key.as_bytes())?;
         tunnel.set(&format!("listen-port {PORT} private-key {}", key.path().display()))?;
