@@ -160,9 +160,9 @@ fn claims_on<'a>(case: &'a Case<'_>, overlay: &str) -> Vec<Claim<'a>> {
     for key in case.world.ledger.keys() {
         match key {
             Key::Replicas(name) if !swarm.services.iter().any(|service| service.name == *name) => {
-                claims.extend(
-                    [name.clone(), format!("tasks.{name}")].map(|n| Claim::Named(n, BTreeSet::new())),
-                );
+                // With the network's name, or `doctor` would take the client for a caller of a later service of that name.
+                let names = [format!("{name}.{overlay}"), format!("tasks.{name}.{overlay}")];
+                claims.extend(names.map(|name| Claim::Named(name, BTreeSet::new())));
             }
             Key::Container { name, overlay: Some(on), .. } if on == overlay => {
                 let container = case.survey.running().find(|container| container.name == *name);
