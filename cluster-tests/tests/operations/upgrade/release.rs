@@ -1,6 +1,9 @@
 //! The released versions.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Host, repository};
@@ -35,6 +38,12 @@ impl Release {
         let dir = Path::new(&all).join(self.commit);
         ensure!(dir.is_dir(), "{} is missing: make test-upgrade", dir.display());
         Ok(dir)
+    }
+
+    /// For how long after its start a daemon goes on sending connections to tasks that have stopped. It does not show when
+    /// that is over.
+    pub fn stale_backends_time(self) -> Duration {
+        Duration::from_secs(if self.commit == "340869f3" { 5 } else { 0 })
     }
 
     /// What a host of this version shows of these objects, as far as later versions have to show it too.

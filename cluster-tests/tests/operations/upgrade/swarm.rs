@@ -91,6 +91,7 @@ impl Journey {
             self.replace(k, to)?;
             self.elect()?;
             self.swarm.settle()?;
+            std::thread::sleep(self.swarm.release.stale_backends_time());
             println!("{:.1?}: {MOVING} is updated", load.elapsed());
             self.update()
         });
