@@ -63,6 +63,10 @@ impl Updates {
         let port = format!("{PORT}:80");
         let mut args = vec!["--name", WEB, "--network", "app", "--replicas", "3", "--publish", &port];
         args.extend(["--update-order", order, "--update-monitor", "200ms"]);
+        if cluster.lan.site() == Site::Thin {
+            // A few retransmissions keep a client silent for seconds. The server must not take it for idle and close.
+            args.extend(["--env", "LINGER=8"]);
+        }
         args.extend(flags);
         cluster.service(&args)?;
         cluster.service(&["--name", "caller", "--network", "app", "--mode", "global"])?;

@@ -11,9 +11,6 @@ use mio::net::TcpStream;
 
 use crate::http::{Identity, Request};
 
-/// How long a silent connection is kept after SIGTERM.
-const LINGER: Duration = Duration::from_secs(1);
-
 pub enum Next {
     /// For the socket.
     Wait,
@@ -42,17 +39,18 @@ impl Connection {
         Self { peer, stream, received: Vec::new(), answer: None, lingers_until: None }
     }
 
-    /// Receives and answers as much as is possible now.
-    pub fn advance(&mut self, identity: &Identity, is_ending: bool) -> Result<Next> {
+    /// Receives and answers as much as is possible now. With `linger`, the server is ending, and keeps a silent connection for
+    /// that long.
+    pub fn advance(&mut self, identity: &Identity, linger: Option<Duration>) -> Result<Next> {
         loop {
             if let Some(next) = self.send()? {
                 return Ok(next);
             }
             if let Some(request) = Request::take(&mut self.received)? {
-                let is_last = is_ending || request.closes;
+                let is_last = linger.is_some() || request.closes;
                 let bytes = request.answer(identity, self.peer.ip(), is_last);
                 self.answer = Some(Answer { bytes, sent: 0, due: Instant::now() + request.delay(), is_last });
-            } else if let Some(next) = self.receive(is_ending)? {
+            } else if let Some(next) = self.receive(linger)? {
                 return Ok(next);
             }
         }
@@ -74,7 +72,7 @@ impl Connection {
     }
 
     /// None if something has arrived.
-    fn receive(&mut self, is_ending: bool) -> Result<Option<Next>> {
+    fn receive(&mut self, linger: Option<Duration>) -> Result<Option<Next>> {
         let mut buffer = [0; 8192];
         match self.stream.read(&mut buffer) {
             Ok(0) => Ok(Some(Next::Close)),
@@ -83,17 +81,19 @@ impl Connection {
                 Ok(None)
             }
             Err(error) => match error.kind() {
-                ErrorKind::WouldBlock if is_ending && self.received.is_empty() => Ok(Some(self.linger())),
-                ErrorKind::WouldBlock => Ok(Some(Next::Wait)),
+                ErrorKind::WouldBlock => Ok(Some(match linger {
+                    Some(time) if self.received.is_empty() => self.linger(time),
+                    _ => Next::Wait,
+                })),
                 ErrorKind::ConnectionReset => Ok(Some(Next::Close)),
                 _ => Err(error.into()),
             },
         }
     }
 
-    fn linger(&mut self) -> Next {
+    fn linger(&mut self, time: Duration) -> Next {
         let now = Instant::now();
-        let until = *self.lingers_until.get_or_insert(now + LINGER);
+        let until = *self.lingers_until.get_or_insert(now + time);
         if now < until { Next::WaitUntil(until) } else { Next::Close }
     }
 }

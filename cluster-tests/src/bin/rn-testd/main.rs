@@ -10,7 +10,7 @@
 //!   started, in microseconds since the epoch.
 //! * `rn-testd get HOST:PORT` is a client.
 //! * Environment: `FAIL=SECONDS` ends the process with code 3 after this time, `LISTEN_AFTER=SECONDS` delays listening,
-//!   and with `SICK=FILE`, `/health` answers 500 once that file exists.
+//!   `LINGER=SECONDS` replaces that second of silence, and with `SICK=FILE`, `/health` answers 500 once that file exists.
 
 mod connection;
 mod http;
@@ -32,17 +32,18 @@ fn main() -> Result<()> {
         return get(&std::env::args().nth(2).context("rn-testd get HOST:PORT")?);
     }
     let port: u16 = std::env::args().nth(1).map_or(Ok(80), |p| p.parse())?;
-    if let Some(seconds) = std::env::var("FAIL").ok().and_then(|s| s.parse().ok()) {
+    if let Some(time) = seconds_in("FAIL") {
         std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_secs_f64(seconds));
+            std::thread::sleep(time);
             std::process::exit(3);
         });
     }
-    if let Some(seconds) = std::env::var("LISTEN_AFTER").ok().and_then(|s| s.parse().ok()) {
-        std::thread::sleep(Duration::from_secs_f64(seconds));
+    if let Some(time) = seconds_in("LISTEN_AFTER") {
+        std::thread::sleep(time);
     }
     let host = nix::unistd::gethostname()?.to_string_lossy().into_owned();
-    let server = Server::new(Identity { host: host.clone(), since })?;
+    let linger = seconds_in("LINGER").unwrap_or(Duration::from_secs(1));
+    let server = Server::new(Identity { host: host.clone(), since }, linger)?;
     let any: SocketAddr = ([0u16; 8], port).into();
     let udp = UdpSocket::bind(any).context("udp")?;
     let name = host.clone();
@@ -54,6 +55,10 @@ fn main() -> Result<()> {
     server.run(listener)?;
     println!("{host} ends");
     Ok(())
+}
+
+fn seconds_in(variable: &str) -> Option<Duration> {
+    Duration::try_from_secs_f64(std::env::var(variable).ok()?.parse().ok()?).ok()
 }
 
 /// The client. It resolves names with the C library, as most programs do, and prints the answer.

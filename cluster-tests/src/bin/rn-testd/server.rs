@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind},
     sync::OnceLock,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::Result;
@@ -36,11 +36,13 @@ pub struct Server {
     last_token: Token,
     timers: BTreeSet<(Instant, Token)>,
     is_ending: bool,
+    /// How long a silent connection is kept after SIGTERM.
+    linger: Duration,
 }
 
 impl Server {
     /// From here on, SIGTERM ends the server in good order.
-    pub fn new(identity: Identity) -> Result<Self> {
+    pub fn new(identity: Identity, linger: Duration) -> Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), SIGTERM)?;
         WAKER.get_or_init(|| waker);
@@ -54,6 +56,7 @@ impl Server {
             last_token: SIGTERM,
             timers: BTreeSet::new(),
             is_ending: false,
+            linger,
         })
     }
 
@@ -111,7 +114,8 @@ impl Server {
 
     fn advance(&mut self, token: Token) {
         let Some(connection) = self.connections.get_mut(&token) else { return };
-        let next = connection.advance(&self.identity, self.is_ending).unwrap_or_else(|error| {
+        let linger = self.is_ending.then_some(self.linger);
+        let next = connection.advance(&self.identity, linger).unwrap_or_else(|error| {
             eprintln!("{}: {error:#}", connection.peer);
             Next::Close
         });
