@@ -20,8 +20,9 @@ pub(crate) fn keys(list: &[(u64, u8)]) -> KeyRing {
     KeyRing::new(&list.iter().map(key).collect::<Vec<_>>())
 }
 
-/// Time limit for conditions that must become true, even on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for conditions that must become true, even on a busy machine. There answers come late, and the detector then takes up to
+/// six times `dead_after` for a verdict, besides the time that its thread has overslept.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct TestNode {
     id: NodeId,
@@ -35,7 +36,7 @@ pub(crate) fn quick() -> Timing {
         dead_after: Duration::from_millis(1500),
         // Tests that need this earlier call `settled` themselves.
         settle: Duration::from_secs(60),
-        give_up: TIMEOUT,
+        give_up: Duration::from_secs(10),
         ..Timing::default()
     }
 }
