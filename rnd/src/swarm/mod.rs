@@ -30,7 +30,7 @@ use docker_api::swarm::membership::{Init, JoinRequest};
 use manager::store::error::Shortage;
 use proto::{
     error::{ApiError, Kind, Reason},
-    model::{NodeId, NodeState},
+    model::{Level, NodeId, NodeState},
 };
 
 use self::state::{PendingJoin, SwarmStateCell};
@@ -106,8 +106,8 @@ impl Swarm {
         Ok(node)
     }
 
-    /// Waits until the managers list this node as ready, with its addresses, and the swarm has its root CA. So the user
-    /// finds the swarm in its final state. Gives up silently.
+    /// Waits until the managers list this node as ready, with its addresses and volumes, and the swarm has its root CA. So
+    /// the user finds the swarm in its final state. Gives up silently.
     async fn settle(&self, node: &NodeId) {
         let begun = Instant::now();
         loop {
@@ -115,9 +115,10 @@ impl Swarm {
             let state = self.with_member(|member| member.local_manager.store().map(|store| store.read()));
             let Some(state) = state.await.flatten() else { return };
             let is_rotating = state.cluster.as_ref().is_some_and(|c| c.root_ca.rotation.is_some());
-            let node = state.nodes.get(node);
-            let is_ready =
-                node.is_some_and(|n| n.status.state == NodeState::Ready && !n.ingress_addrs.is_empty());
+            let is_ready = state.nodes.get(node).is_some_and(|n| {
+                let has_reported = n.volumes.is_some() || state.level() < Level::HANDOVER;
+                n.status.state == NodeState::Ready && !n.ingress_addrs.is_empty() && has_reported
+            });
             let limit = if is_rotating { ROOT_TIMEOUT } else { READY_TIMEOUT };
             if (is_ready && !is_rotating) || begun.elapsed() >= limit {
                 return;
