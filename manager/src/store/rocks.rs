@@ -182,12 +182,41 @@ fn open_db(path: &Path) -> Result<Db, OpenError> {
         let families = families.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f)));
         match Db::open_cf_descriptors(&options, path, families) {
             Ok(db) => return Ok(db),
-            // `LOCK` is held by the daemon that this one replaces, or by a store that this process has just dropped.
-            // RocksDB has no kind of error for that.
-            Err(e) if e.to_string().contains("/LOCK:") && Instant::now() < deadline => {
+            Err(e) if is_open_elsewhere(&e) && Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(20));
             }
             Err(source) => return Err(OpenError::Database { path: PathBuf::from(path), source }),
+        }
+    }
+}
+
+/// Whether the daemon that this one replaces, or a store that this process has just dropped, still has the database. RocksDB has
+/// no kind of error for that. It rotates its text log before it takes `LOCK`, and fails if the other has deleted a file first.
+fn is_open_elsewhere(error: &rocksdb::Error) -> bool {
+    let text = error.to_string();
+    text.contains("/LOCK:") || (text.contains("/LOG") && text.contains("No such file or directory"))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn open_waits_for_others_that_rotate_the_same_text_log() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(Rocks::open(dir.path()).unwrap());
+        let start = std::sync::Barrier::new(2);
+        for _ in 0..10 {
+            thread::scope(|scope| {
+                for _ in 0..2 {
+                    scope.spawn(|| {
+                        start.wait();
+                        Rocks::open(dir.path()).unwrap();
+                    });
+                }
+            });
         }
     }
 }
