@@ -49,7 +49,7 @@ use std::{
 };
 
 use certs::transport::Progress;
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::error::{ChangeMembershipError, CheckIsLeaderError, ClientWriteError, RaftError};
 use proto::{
     error::ApiError,
     model::{IdempotencyKey, IdempotencyRecord, Meta, Millis, NodeId, Reachability, Revision},
@@ -82,6 +82,7 @@ use crate::raft::{
 
 /// How long a proposal waits for a majority while no entries are on their way (swarmkit: 5 s plus two election timeouts).
 pub(crate) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(25);
+const MEMBERSHIP_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Settings for opening a store.
 #[derive(Debug, Clone)]
@@ -515,9 +516,28 @@ impl Store {
         };
         if !known {
             let member = Member { node_id: Some(node_id.clone()), addr: Some(addr) };
-            self.change("add a manager", self.inner.raft.add_learner(raft_id, member, false)).await?;
+            self.change("add a manager", self.add_learner(raft_id, member)).await?;
         }
         Ok(raft_id)
+    }
+
+    /// Raft changes its members one step at a time. So this waits while another manager is being added or made a voter.
+    async fn add_learner(
+        &self,
+        raft_id: u64,
+        member: Member,
+    ) -> Result<(), RaftError<u64, ClientWriteError<u64, Member>>> {
+        let deadline = tokio::time::Instant::now() + PROPOSE_TIMEOUT;
+        loop {
+            match self.inner.raft.add_learner(raft_id, member.clone(), false).await {
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_),
+                ))) if tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(MEMBERSHIP_RETRY_INTERVAL).await;
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
     }
 
     /// Removes a manager, and returns when it is no longer a Raft member.

@@ -296,6 +296,24 @@ async fn a_manager_that_returns_to_a_new_leader_is_sent_only_what_it_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn managers_that_join_at_once_all_become_voters() {
+    let mesh = Mesh::default();
+    let homes: Vec<_> = (1..=3).map(Home::new).collect();
+    let leader = homes[0].initialise(&mesh, 3, ClusterSpec::default()).await;
+    let join = async |home: &Home| {
+        let config = home.config();
+        let raft_id = leader.add_member(&config.node_id, config.addr).await.unwrap();
+        home.open_as(&mesh, Some(raft_id)).await
+    };
+    let (second, third) = tokio::join!(join(&homes[1]), join(&homes[2]));
+    eventually("all three vote", || async {
+        leader.metrics().members.iter().filter(|member| member.voter).count() == 3
+    })
+    .await;
+    Three { mesh, homes, stores: vec![leader, second, third] }.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_leave_as_long_as_the_rest_can_decide() {
     let three = Three::new(ClusterSpec::default(), &[0]).await;
     let leader = &three.stores[0];
