@@ -44,7 +44,7 @@ use crate::{
     loops::LoopSettings,
     peers::Peers,
     plugins::NetworkPlugins,
-    raft::{AddressLookup, PeerTransport, Threads},
+    raft::{AddressLookup, PeerTransport, Runtimes, Threads},
     replica::{IsLockedWith, Replica},
     store::{CommandError, OpenDatabase, OpenError, ProposeError, Store, StoreConfig, error::Shortage},
     tunnels::TunnelBroker,
@@ -181,6 +181,7 @@ pub struct Manager {
     /// Closes connections that have not ended by themselves.
     cut: CancellationToken,
     work: JoinSet<Result<(), ManagerError>>,
+    _runtimes: Runtimes,
 }
 
 impl Manager {
@@ -213,7 +214,7 @@ impl Manager {
         store_config.unlock = unlock;
         store_config.database = environment.database;
         store_config.alone = matches!(start, Start::ForceNewCluster);
-        let threads = Threads::start().map_err(ManagerError::Threads)?;
+        let (threads, runtimes) = Threads::start().map_err(ManagerError::Threads)?;
         store_config.threads = Some(threads.clone());
         let over_tls = || Peers::new(identity.clone(), threads.clone(), store_config.progress.clone());
         let peers = environment.peers.unwrap_or_else(|| Arc::new(over_tls()));
@@ -280,7 +281,7 @@ impl Manager {
             tracing::warn!("this manager has joined but does not have the current state yet");
         }
         tracing::info!(%listening, %addr, "manager started");
-        Ok(Self { store, local, listening, stop, streams, cut, work })
+        Ok(Self { store, local, listening, stop, streams, cut, work, _runtimes: runtimes })
     }
 
     /// The replicated store.

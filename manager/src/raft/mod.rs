@@ -36,6 +36,7 @@ pub use peer::{MAX_MESSAGE, NoPeers, Peer, PeerCall, PeerError, PeerTransport};
 pub use peer_addresses::{AddressLookup, no_hints};
 pub use reachability::Failure;
 pub use server::PeerServer;
+pub(crate) use threads::Runtimes;
 pub use threads::Threads;
 
 use crate::store::command::Outcome;

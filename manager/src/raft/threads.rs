@@ -9,7 +9,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, Once, PoisonError},
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -24,19 +24,17 @@ const LAST: Duration = Duration::from_secs(1);
 pub struct Threads {
     core: Handle,
     pulse: Handle,
-    owned: Arc<Mutex<Owned>>,
 }
 
-/// The runtimes of `core` and `pulse`; `None` after the shutdown.
+/// Owns Raft's threads. Their tasks hold [`Threads`] themselves, so the handles cannot.
 #[derive(Debug)]
-struct Owned(Option<(Runtime, Runtime)>);
+pub(crate) struct Runtimes(Vec<Runtime>);
 
-impl Drop for Owned {
+impl Drop for Runtimes {
+    /// Waits for the threads, whose tasks have the database open. Work that is still running after [`LAST`] is left behind.
     fn drop(&mut self) {
-        // Only if the manager failed to start. Do not block here: this may run on an async thread.
-        if let Some((core, pulse)) = self.0.take() {
-            pulse.shutdown_background();
-            core.shutdown_background();
+        for runtime in self.0.drain(..) {
+            tokio::task::block_in_place(|| runtime.shutdown_timeout(LAST));
         }
     }
 }
@@ -47,9 +45,9 @@ impl Threads {
     ///
     /// # Errors
     /// A thread cannot be created.
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<(Self, Runtimes)> {
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-            return Ok(Self::current());
+            return Ok((Self::current(), Runtimes(Vec::new())));
         }
         let said = Arc::new(Once::new());
         let core = Builder::new_multi_thread()
@@ -70,15 +68,14 @@ impl Threads {
             })
             .enable_all()
             .build()?;
-        let (core_handle, pulse_handle) = (core.handle().clone(), pulse.handle().clone());
-        let owned = Arc::new(Mutex::new(Owned(Some((core, pulse)))));
-        Ok(Self { core: core_handle, pulse: pulse_handle, owned })
+        let threads = Self { core: core.handle().clone(), pulse: pulse.handle().clone() };
+        Ok((threads, Runtimes(vec![pulse, core])))
     }
 
     /// Runs everything on the current runtime.
     pub fn current() -> Self {
         let here = Handle::current();
-        Self { core: here.clone(), pulse: here, owned: Arc::new(Mutex::new(Owned(None))) }
+        Self { core: here.clone(), pulse: here }
     }
 
     /// Runs openraft, and transmits entries and snapshots.
@@ -90,19 +87,6 @@ impl Threads {
     pub(crate) fn pulse(&self) -> &Handle {
         &self.pulse
     }
-
-    /// Ends the threads. Work that is still running after [`LAST`] is dropped.
-    pub(crate) async fn shutdown(&self) {
-        let owned = self.owned.lock().unwrap_or_else(PoisonError::into_inner).0.take();
-        let Some((core, pulse)) = owned else { return };
-        let ended = tokio::task::spawn_blocking(move || {
-            pulse.shutdown_timeout(LAST);
-            core.shutdown_timeout(LAST);
-        });
-        if let Err(error) = ended.await {
-            tracing::error!(%error, "raft's threads did not end properly");
-        }
-    }
 }
 
 #[cfg(test)]
@@ -112,15 +96,14 @@ mod tests {
 
     #[tokio::test]
     async fn one_thread_stays_one() {
-        let threads = Threads::start().unwrap();
+        let (threads, _runtimes) = Threads::start().unwrap();
         assert_eq!(threads.core().id(), Handle::current().id());
         assert_eq!(threads.pulse().id(), Handle::current().id());
-        threads.shutdown().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn threads_of_its_own_and_none_that_they_start() {
-        let threads = Threads::start().unwrap();
+        let (threads, _runtimes) = Threads::start().unwrap();
         let policy = || {
             // SAFETY: 0 is the calling thread.
             unsafe { libc::sched_getscheduler(0) & !libc::SCHED_RESET_ON_FORK }
@@ -132,6 +115,20 @@ mod tests {
             .unwrap();
         println!("policy of the heartbeats' thread: {own}");
         assert_eq!(started, libc::SCHED_OTHER, "what it starts is no better than others");
-        threads.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn dropped_runtimes_have_dropped_their_tasks() {
+        let (threads, runtimes) = Threads::start().unwrap();
+        let database = Arc::new(());
+        for runtime in [threads.core(), threads.pulse()] {
+            let held = (threads.clone(), database.clone());
+            runtime.spawn(async move {
+                std::future::pending::<()>().await;
+                drop(held);
+            });
+        }
+        drop(runtimes);
+        assert_eq!(Arc::strong_count(&database), 1);
     }
 }

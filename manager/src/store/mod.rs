@@ -603,6 +603,5 @@ impl Store {
         }
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
-        self.inner.threads.shutdown().await;
     }
 }
