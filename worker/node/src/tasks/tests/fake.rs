@@ -207,6 +207,8 @@ pub(super) struct FakeNetwork {
     pub(super) log: Mutex<Vec<String>>,
     pub(super) listening: FakeSockets,
     pub(super) half_open: Mutex<BTreeSet<u64>>,
+    /// How often those were asked for.
+    pub(super) half_open_looks: Mutex<usize>,
 }
 
 /// The ports on which tasks listen, and how often they were checked. None means that this cannot be determined.
@@ -251,6 +253,7 @@ impl Network for FakeNetwork {
     }
 
     async fn half_open(&self, _: &Path) -> BTreeSet<u64> {
+        *self.half_open_looks.lock().unwrap() += 1;
         self.half_open.lock().unwrap().clone()
     }
 

@@ -204,14 +204,15 @@ async fn who_was_answered_connects_before_the_task_is_told_to_stop() {
     host.state("t1", TaskState::Running).await;
     host.network.half_open.lock().unwrap().insert(1);
     host.set_desired(TaskState::Shutdown);
-    host.until("drained", |h| h.endpoint("t1") == Some(EndpointState::Draining)).await;
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    let looks = |host: &Host| *host.network.half_open_looks.lock().unwrap();
+    host.until("it waits for the client", |host| looks(host) >= 2).await;
+    assert_eq!(host.endpoint("t1"), Some(EndpointState::Draining));
     assert_eq!(host.runtime.log(), ["create", "start"]);
     // This client came too late to be waited for.
     *host.network.half_open.lock().unwrap() = [2].into();
-    let t = Instant::now();
+    let before = looks(&host);
     host.state("t1", TaskState::Shutdown).await;
-    assert!(t.elapsed() < Duration::from_secs(1), "{:?}", t.elapsed());
+    assert!(looks(&host) <= before + 1);
 }
 
 #[tokio::test]
@@ -227,14 +228,13 @@ async fn a_container_started_by_hand_is_told_to_stop_at_once() {
     let node = NodeName { id: id("a"), hostname: "alpha".into() };
     let (defaults, assigned) = (watch::channel(Arc::default()).1, watch::channel(Arc::default()).1);
     let (sink, mut statuses) = mpsc::unbounded_channel::<(TaskStatus, _)>();
-    let deps = Deps::new(node, defaults, runtime, network, Gossip::silent(), Arc::new(sink), assigned);
+    let deps = Deps::new(node, defaults, runtime, network.clone(), Gossip::silent(), Arc::new(sink), assigned);
     let (desired, changes) = watch::channel(Some(workload.clone()));
     let actor = supervise(deps, workload, changes, None, None);
     while statuses.recv().await.unwrap().0.state != TaskState::Running {}
-    let t = Instant::now();
     desired.send_replace(None);
     actor.await.unwrap();
-    assert!(t.elapsed() < Duration::from_secs(1), "{:?}", t.elapsed());
+    assert_eq!(*network.half_open_looks.lock().unwrap(), 0);
 }
 
 #[tokio::test]
