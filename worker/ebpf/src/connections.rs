@@ -14,7 +14,7 @@ use std::{
 };
 
 use aya::{
-    Ebpf, EbpfLoader, VerifierLogLevel, include_bytes_aligned,
+    Ebpf, include_bytes_aligned,
     maps::{LpmTrie, MapData, lpm_trie::Key},
     programs::{CgroupAttachMode, SockOps, sock_ops::SockOpsLink},
 };
@@ -24,6 +24,7 @@ use crate::{
     address::{RawAddr, raw},
     counts::CountMaps,
     error::reason,
+    loader,
     sockets::query,
 };
 pub use crate::{counts::Counted, error::CounterError};
@@ -99,8 +100,7 @@ impl fmt::Debug for ConnectionCounter {
 
 impl Loaded {
     fn new() -> Result<Self, Box<dyn Error>> {
-        let mut object =
-            EbpfLoader::new().btf(None).verifier_log_level(VerifierLogLevel::DISABLE).load(PROGRAM)?;
+        let mut object = loader::load(PROGRAM, Vec::new())?;
         program(&mut object)?.load()?;
         let counts = CountMaps::of(&mut object)?;
         let subnets = object.take_map("rn_subnets").ok_or("rn_subnets")?.try_into()?;

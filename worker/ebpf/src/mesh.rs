@@ -11,7 +11,7 @@ use std::{
 };
 
 use aya::{
-    Ebpf, EbpfLoader, Pod, VerifierLogLevel, include_bytes_aligned,
+    Ebpf, Pod, include_bytes_aligned,
     maps::{Array, HashMap, LpmTrie, Map, MapData, lpm_trie::Key},
     programs::SchedClassifier,
 };
@@ -21,6 +21,7 @@ pub use crate::error::MeshError;
 use crate::{
     address::{RawAddr, raw},
     error::reason,
+    loader,
     map::{insert, persistently},
 };
 
@@ -185,8 +186,7 @@ impl MeshPrograms {
     /// The kernel rejects them.
     pub fn load() -> Result<Self, MeshError> {
         let load = || -> Result<Self, Box<dyn Error>> {
-            let mut object =
-                EbpfLoader::new().btf(None).verifier_log_level(VerifierLogLevel::DISABLE).load(PROGRAMS)?;
+            let mut object = loader::load(PROGRAMS, Vec::new())?;
             let to_task = Program::load(&mut object, "rn_to_task")?;
             let from_task = Program::load(&mut object, "rn_from_task")?;
             let mut map = |name: &'static str| object.take_map(name).ok_or(name);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use aya::{
-    Ebpf, EbpfLoader, Pod, VerifierLogLevel, include_bytes_aligned,
+    Ebpf, Pod, include_bytes_aligned,
     maps::{HashMap, Map, MapData, MapError},
     programs::{CgroupAttachMode, Program, ProgramError, links::FdLink},
 };
@@ -340,13 +340,9 @@ fn attach(group: &Path, pins: &Path) -> Result<(Vec<u32>, CountMaps), SocketsErr
         return Err(SocketsError::Taken { group, hook });
     }
     let target = File::open(group).map_err(SocketsError::file("open", group))?;
-    let mut loader = EbpfLoader::new();
-    // The programs only use kernel structures that are the same everywhere.
-    loader.btf(None).verifier_log_level(VerifierLogLevel::DISABLE);
-    for map in [SANDBOXES, SERVICES, BACKENDS, PORTS, SOCKETS, PEERS] {
-        loader.map_pin_path(map, pins.join(map));
-    }
-    let mut object = loader.load(PROGRAMS).map_err(|error| SocketsError::Load(reason(&error)))?;
+    let pinned = [SANDBOXES, SERVICES, BACKENDS, PORTS, SOCKETS, PEERS].map(|map| (map, pins.join(map)));
+    let mut object =
+        crate::loader::load(PROGRAMS, pinned.into()).map_err(|error| SocketsError::Load(reason(&error)))?;
     for (hook, _) in HOOKS {
         let loaded = program(&mut object, hook).and_then(|program| match program {
             Program::CgroupSockAddr(program) => program.load(),
