@@ -7,10 +7,6 @@ use std::{
     time::Duration,
 };
 
-use futures::{
-    FutureExt,
-    future::{BoxFuture, Shared},
-};
 use image::User;
 use proto::{
     error::ApiError,
@@ -20,7 +16,7 @@ use proto::{
 use runtime::{ExecConfig, ExecIo, ExecSession, Output, Resizer, Runtime, RuntimeError, ShimRuntime};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, sleep_until},
 };
 
@@ -58,8 +54,9 @@ pub struct ExecStreams {
     pub output: mpsc::Receiver<Output>,
 }
 
-/// A process' exit code, and when it came.
-type Exit = Shared<BoxFuture<'static, (i32, Instant)>>;
+/// When a process has ended. A `Shared` future would not do: if one reader polls it for the last time just as it completes, the
+/// others are never woken.
+type Exit = watch::Receiver<Option<Instant>>;
 
 /// All execs of this machine. Cheap to clone.
 #[derive(Clone)]
@@ -114,8 +111,7 @@ impl Execs {
                 exec.resizer = terminal.resizer().ok();
             }
         }
-        // Closed without a result: the supervising process is gone, and so is the container.
-        let exit = session.exit.map(|code| (code.unwrap_or(137), Instant::now())).boxed().shared();
+        let (exited, exit) = watch::channel(None);
         let (sender, output) = mpsc::channel(4);
         let [out, err] = [view.spec.stdout, view.spec.stderr].map(|wanted| wanted.then(|| sender.clone()));
         let input = match session.io {
@@ -132,7 +128,9 @@ impl Execs {
         };
         let execs = self.clone();
         tokio::spawn(async move {
-            execs.ended(&view, exit.await.0);
+            // Closed without a result: the supervising process is gone, and so is the container.
+            execs.ended(&view, session.exit.await.unwrap_or(137));
+            exited.send_replace(Some(Instant::now()));
             drop(sender);
         });
         Ok(ExecStreams { input, output })
@@ -219,7 +217,7 @@ async fn forward(
     mut from: impl AsyncRead + Unpin,
     wrap: fn(Vec<u8>) -> Output,
     to: Option<mpsc::Sender<Output>>,
-    exit: Exit,
+    mut exit: Exit,
 ) {
     let mut buffer = vec![0; CHUNK];
     let mut late = 0;
@@ -228,10 +226,10 @@ async fn forward(
             // A slow client may need longer than that for what is already in the pipe.
             biased;
             read = from.read(&mut buffer) => read,
-            () = async { sleep_until(exit.clone().await.1 + OUTPUT_GRACE).await } => break,
+            () = grace_is_over(&mut exit) => break,
         };
         let Ok(n @ 1..) = read else { break };
-        if exit.clone().now_or_never().is_some_and(|(_, at)| at.elapsed() > OUTPUT_GRACE) {
+        if exit.borrow().is_some_and(|at| at.elapsed() > OUTPUT_GRACE) {
             late += n;
         }
         if let Some(to) = &to {
@@ -240,6 +238,11 @@ async fn forward(
     }
     drop(to);
     let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
+}
+
+async fn grace_is_over(exit: &mut Exit) {
+    let ended_at = exit.wait_for(Option::is_some).await.ok().and_then(|at| *at);
+    sleep_until(ended_at.unwrap_or_else(Instant::now) + OUTPUT_GRACE).await;
 }
 
 #[cfg(test)]
@@ -252,7 +255,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn output_ends_soon_after_its_process() {
-        let exit = std::future::ready((0, Instant::now())).boxed().shared();
+        let (_, exit) = watch::channel(Some(Instant::now()));
         // A process that was left running holds the stream open.
         let (mut process, stdout) = tokio::io::duplex(100);
         process.write_all(b"the last words").await.unwrap();
