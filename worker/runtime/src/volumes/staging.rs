@@ -17,8 +17,7 @@ pub fn is_needed(mount: &Mount) -> bool {
     is_leased(mount) || subpath(mount).is_ok_and(|path| !path.as_os_str().is_empty())
 }
 
-/// Where the `n`th mount point of the container in `dir` is staged. Like a local volume it has a parent of its own, for the
-/// file that says that it is being filled.
+/// Where the `n`th mount point of the container in `dir` is staged.
 pub fn place(dir: &Path, n: usize) -> PathBuf {
     dir.join(format!("volumes/{n}/_data"))
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod attach;
 pub mod cgroup;
+mod filling;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod log;

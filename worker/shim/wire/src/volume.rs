@@ -1,4 +1,4 @@
-//! Mounts volumes, and fills new ones from the image: the shim does it when a container starts, and the daemon if
+//! Mounts volumes: the shim does it when a container starts, and the daemon if
 //! somebody accesses the files of one that does not run.
 
 use std::{
@@ -6,7 +6,6 @@ use std::{
     io,
     os::fd::{AsRawFd, OwnedFd},
     path::Path,
-    process::Command,
 };
 
 use nix::{
@@ -16,10 +15,8 @@ use nix::{
     sys::statvfs::statvfs,
 };
 
+pub use crate::filling::fill;
 use crate::{StagedVolume, VolumeMount};
-
-/// File beside a volume's directory while the volume is being filled. It is not in the volume, where containers would see it.
-const FILLING: &str = "filling";
 
 /// Mounts a file system as a volume. Only for a private mount namespace.
 ///
@@ -94,70 +91,4 @@ fn open_part(dir: &Path, subpath: &Path) -> io::Result<OwnedFd> {
         .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let mut tries = std::iter::repeat_with(|| openat2(&dir, &path, how)).take(TRIES);
     Ok(tries.find(|opened| !matches!(opened, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))?)
-}
-
-/// Copies a directory into a volume, unless the volume has content of its own. If an earlier copy was interrupted, it is
-/// repeated. Blocks.
-///
-/// # Errors
-/// The volume cannot be opened, or `cp` fails, for example because the disk is full.
-pub fn fill(from: &impl AsRawFd, volume: &Path) -> io::Result<()> {
-    // A subpath may be a file.
-    if !volume.is_dir() {
-        return Ok(());
-    }
-    // If two containers start with the same new volume, the second waits here until the first has filled it.
-    let lock = File::open(volume)?;
-    lock.lock()?;
-    let filling = volume.with_file_name(FILLING);
-    if !filling.exists() && fs::read_dir(volume)?.next().is_some() {
-        return Ok(());
-    }
-    File::create(&filling)?;
-    // `cp -a` keeps owners, modes, times, links, devices and extended attributes, and exists on every host. The source is
-    // our descriptor, which the child does not inherit.
-    let from = format!("/proc/{}/fd/{}/.", std::process::id(), from.as_raw_fd());
-    let mut copy = Command::new("cp");
-    copy.args(["-a", "--", &from]).arg(volume);
-    // `cp` does not read this, but so it has the lock too, even if this process is killed.
-    let output = copy.stdin(lock.try_clone()?).output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!(
-            "cp failed: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        )));
-    }
-    fs::remove_file(&filling)
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
-    use super::*;
-
-    #[test]
-    fn a_volume_is_filled_once_and_again_if_that_was_interrupted() {
-        let dir = tempfile::tempdir().unwrap();
-        let (image, volume) = (dir.path().join("image"), dir.path().join("data/_data"));
-        fs::create_dir_all(image.join("sub")).unwrap();
-        fs::create_dir_all(&volume).unwrap();
-        fs::write(image.join("a"), "whole").unwrap();
-        fs::write(image.join("sub/b"), "too").unwrap();
-        let from = File::open(&image).unwrap();
-        let read = |name: &str| fs::read_to_string(volume.join(name)).unwrap();
-
-        fs::write(volume.join("a"), "wh").unwrap();
-        fill(&from, &volume).unwrap();
-        assert_eq!(read("a"), "wh", "it has content of its own");
-        assert!(!volume.join("sub").exists());
-
-        File::create(volume.with_file_name(FILLING)).unwrap();
-        fill(&from, &volume).unwrap();
-        assert_eq!((read("a"), read("sub/b")), ("whole".to_owned(), "too".to_owned()));
-
-        fs::write(volume.join("a"), "changed").unwrap();
-        fill(&from, &volume).unwrap();
-        assert_eq!(read("a"), "changed");
-    }
 }
