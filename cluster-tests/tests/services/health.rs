@@ -165,3 +165,28 @@ fn the_images_check_counts_unless_it_is_switched_off() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn check_that_times_out_leaves_no_process() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let check = "test -e /tmp/ok || { sleep 1000 | sleep 1001; }";
+    let flags =
+        "run -d --name web --network none --health-interval 100ms --health-timeout 1s --health-retries 2";
+    let line = flags.split(' ').chain(["--health-cmd", check, cluster_tests::image::IMAGE, "sleep", "2000"]);
+    host.rnctl(&line.collect::<Vec<_>>())?;
+    let wait_health = |wanted: &str| {
+        wait::until(wanted, wait::LONG, || {
+            ensure!(host.rnctl(&["inspect", "-f", "{{.State.Health.Status}}", "web"])? == wanted);
+            Ok(())
+        })
+    };
+    wait_health("unhealthy")?;
+    host.exec("web", &["touch", "/tmp/ok"])?;
+    wait_health("healthy")?;
+    wait::until("only its program sleeps, and nothing is a zombie", wait::LONG, || {
+        let processes = host.exec("web", &["ps"])?;
+        ensure!(processes.matches("sleep").count() == 1 && !processes.contains('['), "{processes}");
+        Ok(())
+    })
+}

@@ -33,7 +33,7 @@ use nix::{
 };
 use shim_wire::{ExecSpec, ProgramFault, socket};
 
-use crate::{bundle, cgroup, pidfd, program, restrictions::Restrictions};
+use crate::{bundle, cgroup, pidfd, program, restrictions::Restrictions, subreaper};
 
 /// Magic number of the file system for pseudo-terminals (`linux/magic.h`).
 const DEVPTS_MAGIC: i64 = 0x1cd1;
@@ -69,6 +69,9 @@ pub fn exec(request: &Path) -> Result<u8> {
                 Ok(Role::Helper) => 0,
                 Ok(Role::Program) => match confine(&exec, &spec, console.as_ref()) {
                     Ok(()) => {
+                        if exec.kills_children {
+                            subreaper::interpose(&restrictions);
+                        }
                         let error = program::become_program(&exec.args, &exec.env, &restrictions);
                         eprintln!("{error}");
                         error.fault as i32

@@ -28,6 +28,7 @@ mod program;
 mod restrictions;
 mod run;
 mod seccomp;
+mod subreaper;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 

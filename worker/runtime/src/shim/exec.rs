@@ -37,7 +37,7 @@ pub struct ExecConfig {
     pub tty: Option<(u16, u16)>,
     /// Whether it gets standard input.
     pub stdin: bool,
-    /// Kill it when the session is dropped.
+    /// Kill it and its children when the session is dropped.
     pub kill_on_drop: bool,
 }
 
@@ -170,6 +170,7 @@ fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
         privileged: config.privileged,
         console: None,
         size: config.tty.unwrap_or_default(),
+        kills_children: config.kill_on_drop,
     })
 }
 

@@ -400,4 +400,6 @@ pub struct ExecSpec {
     pub console: Option<PathBuf>,
     /// Rows and columns of that terminal.
     pub size: (u16, u16),
+    /// Whether the program's children are killed with it when `rn-shim exec` is.
+    pub kills_children: bool,
 }
