@@ -1,7 +1,7 @@
 //! Netlink sockets. The kernel answers within the system call, so a request never waits for anything but the kernel's own
 //! work.
 
-use std::{io, os::fd::AsRawFd};
+use std::{io, os::fd::AsRawFd, time::Duration};
 
 use netlink_sys::{Socket as Raw, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -17,7 +17,21 @@ const ROOM: usize = 64 * 1024;
 /// Size of the send buffer; a batch of thousands of elements is larger than the default of 208 KiB.
 const SEND_BUFFER: usize = 8 << 20;
 /// How often to repeat a dump during which the kernel's tables changed.
-const DUMP_TRIES: usize = 5;
+const DUMP_TRIES: u32 = 20;
+/// The pause between the tries grows by this, so that they outlast a burst of changes.
+const DUMP_PAUSE: Duration = Duration::from_millis(1);
+
+/// Repeats a dump until it is not torn. A torn one may lack any object, which a planner would then create again or give away.
+fn until_whole<T>(mut dump: impl FnMut() -> Result<Option<T>, Cause>) -> Result<T, Cause> {
+    for tried in 0..DUMP_TRIES {
+        std::thread::sleep(DUMP_PAUSE * tried.saturating_sub(1));
+        if let Some(whole) = dump()? {
+            return Ok(whole);
+        }
+    }
+    let detail = Some("the kernel's list has changed each time that it was read".to_owned());
+    Err(Cause::Refused { error: io::Error::from_raw_os_error(nix::libc::EAGAIN), detail })
+}
 
 /// A netlink socket; it stays in the namespace in which it was opened.
 #[derive(Debug)]
@@ -75,10 +89,8 @@ impl Socket {
         mut each: impl FnMut(Received<'_>) -> Result<Option<T>, Cause>,
     ) -> Result<Vec<T>, Cause> {
         message.flag(NLM_F_REQUEST | NLM_F_DUMP);
-        let mut found = Vec::new();
-        for _ in 0..DUMP_TRIES {
-            found.clear();
-            let mut torn = false;
+        until_whole(|| {
+            let (mut found, mut torn) = (Vec::new(), false);
             let seq = self.next();
             self.send(message.finish(seq))?;
             self.answers(seq, |m| {
@@ -88,11 +100,8 @@ impl Socket {
                 }
                 Ok(())
             })?;
-            if !torn {
-                break;
-            }
-        }
-        Ok(found)
+            Ok((!torn).then_some(found))
+        })
     }
 
     /// Sends nftables changes as one transaction: all are applied, or none.
@@ -206,4 +215,16 @@ fn acknowledgement(m: Received<'_>) -> Result<(), Cause> {
         .then(|| attrs(m.payload, 20).find(|(kind, _)| *kind == NLMSGERR_ATTR_MSG).map(|(_, v)| text(v)))
         .flatten();
     Err(refusal(code, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn torn_dump_is_repeated_and_never_returned() {
+        let mut dumps = [None, None, Some("whole")].into_iter();
+        assert_eq!(until_whole(|| Ok(dumps.next().flatten())).ok(), Some("whole"));
+        assert!(until_whole(|| Ok(None::<()>)).is_err());
+    }
 }
