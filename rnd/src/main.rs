@@ -1,6 +1,6 @@
 //! The rn daemon. It is a worker and, on manager nodes, also a manager.
 //!
-//! * [`daemon`]: starts all parts, serves the API, and stops.
+//! * [`daemon`]: starts all parts, serves the API, and stops. [`executor`]: ends what is left.
 //! * [`api`]: Docker's API over HTTP. Its handlers call the engine, or the swarm's [`managers`], or for
 //!   [`networks`] both. [`nodes`]: a client for the API of other nodes.
 //! * [`swarm`]: this node's membership: init, join, leave, and its certificate and role.
@@ -19,6 +19,7 @@ mod daemon;
 mod disk;
 mod docker_paths;
 mod doctor;
+mod executor;
 mod fast_path;
 mod flows;
 mod format;
@@ -41,7 +42,7 @@ mod taken_ports;
 mod trace;
 mod virtual_addresses;
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use tracing_subscriber::{EnvFilter, fmt, fmt::writer::MakeWriterExt};
@@ -49,9 +50,6 @@ use tracing_subscriber::{EnvFilter, fmt, fmt::writer::MakeWriterExt};
 use config::{Flags, LogFormat, Settings};
 use log_line::OneLine;
 use reload::LogFilter;
-
-/// How long blocking threads may take to end.
-const LAST: Duration = Duration::from_millis(200);
 
 /// The log filter for a level. Hides the messages of the Raft library, which logs each failed message: they are counted
 /// instead (`docs/reference/metrics.md`), and we log what they mean. chitchat warns whenever a node returns to a network. With a debug
@@ -151,7 +149,7 @@ fn main() -> ExitCode {
             1
         }
     };
-    runtime.shutdown_timeout(LAST);
+    executor::shut_down(runtime);
     // Not `exit`, which runs destructors of C++ statics while RocksDB's threads may still use them. Everything important is
     // on disk already, as after a kill.
     // SAFETY: `_exit` ends the process and touches none of its memory.
