@@ -158,6 +158,9 @@ fn token_registry_works_with_passwords_identity_tokens_and_helpers() -> Result<(
     expect(host, &platforms, true, &[r#""OS":"linux""#])?;
     logout()?;
     pull(false, &["pull access denied"])?;
+    // The service's own credentials resolve its tag for a client that has none.
+    expect(host, &["service", "update", "-d", "--image", &name, "web"], true, &[])?;
+    ensure!(cluster.inspect("web", "{{.Spec.TaskTemplate.ContainerSpec.Image}}")?.contains("@sha256:"));
 
     // With a helper, no file of rnctl has a secret.
     let helper = host.dir().join("bin/docker-credential-test");

@@ -149,9 +149,9 @@ fn tasks_run_what_their_tag_stands_for_or_say_that_they_may_not() -> Result<()> 
     rnctl(&format!("service create -d --name app {flags} {name} /bin/sleep 600"))?;
     all_run("one", "")?;
 
-    // The client cannot pin the image without credentials. The nodes have the stored ones.
+    // The client has no credentials. The nodes have the stored ones.
     registry.push("app", "latest", &layers("two")?, &json!({}))?;
-    rnctl(&format!("service update -d --force --image {name} app"))?;
+    rnctl(&format!("service update -d --force --no-resolve-image --image {name} app"))?;
     all_run("two", "")?;
 
     registry.down()?;

@@ -18,7 +18,11 @@ use node::{
     engine::Engine,
     images::{CommitOptions, platform},
 };
-use proto::error::ApiError;
+use proto::{
+    error::{ApiError, Kind},
+    model::RegistryAuth,
+    parse::Reference,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -26,6 +30,7 @@ use super::{
     request::{Key, Params, Version, credentials, whole, with_archive},
     respond::{self, TAR, json, json_lines, json_with},
 };
+use crate::swarm::Swarm;
 
 /// A filter of ours: prune no image that a service or its rollback needs. Unlike a parameter, an earlier release refuses it.
 const KEEP_NEEDED: &str = "rn.keep-needed";
@@ -208,14 +213,40 @@ pub async fn search(State(engine): State<Engine>, query: Params, headers: Header
 }
 
 /// `GET /distribution/{name}/json`; the name may contain slashes.
-pub async fn in_registry(State(engine): State<Engine>, Key(rest): Key, headers: HeaderMap) -> Answer {
+pub async fn in_registry(
+    State(engine): State<Engine>,
+    State(swarm): State<Swarm>,
+    Key(rest): Key,
+    headers: HeaderMap,
+) -> Answer {
     let Some(name) = rest.strip_suffix("/json") else {
         return Err(ApiError::not_found(PAGE_NOT_FOUND).into());
     };
-    let Resolved { media_type, digest, size, platforms, .. } =
-        engine.images().resolve(name, credentials(&headers)).await?;
+    let own = credentials(&headers).filter(|auth| ::image::Credentials::new(auth.clone()).is_some());
+    let stored = if own.is_none() { stored_credentials(&swarm, name).await } else { None };
+    let resolved = match (stored.is_some(), engine.images().resolve(name, own.or(stored)).await) {
+        // They may have expired, for an image that needs none.
+        (true, Err(error)) if matches!(error.kind, Kind::Denied | Kind::NotFound) => {
+            engine.images().resolve(name, None).await
+        }
+        (_, resolved) => resolved,
+    };
+    let Resolved { media_type, digest, size, platforms, .. } = resolved?;
     let platforms = platforms.iter().map(|p| distribution::platform(&p.to_string())).collect();
     json(&DistributionInspect { descriptor: Descriptor { media_type, digest, size }, platforms })
+}
+
+/// The credentials with which a service pulls from the image's repository. An update from a client without any keeps them, so
+/// its tag has to be resolved with them, or the service would never see that tag move.
+async fn stored_credentials(swarm: &Swarm, image: &str) -> Option<RegistryAuth> {
+    let image: Reference = image.parse().ok()?;
+    let state = swarm.with_member(|member| member.local_manager.store()).await??.read();
+    let of_repository = state.services.values().filter(|service| {
+        let spec = &service.spec.task.container;
+        spec.pull_auth.as_ref().is_some_and(|auth| auth.server == image.registry())
+            && spec.image.parse::<Reference>().is_ok_and(|other| other.name() == image.name())
+    });
+    of_repository.max_by_key(|service| service.spec_version)?.spec.task.container.pull_auth.clone()
 }
 
 /// `POST /commit`.
