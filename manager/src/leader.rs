@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     api::membership,
-    backup::Stragglers,
+    backup::stragglers,
     dispatcher::{Dispatcher, Nodes},
     logs::LogBroker,
     loops::{self, LoopSettings},
@@ -25,7 +25,6 @@ pub async fn run(
     dispatcher: Dispatcher,
     logs: LogBroker,
     settings: LoopSettings,
-    stragglers: Stragglers,
     shutdown: CancellationToken,
 ) {
     let mut leadership = store.leadership();
@@ -44,8 +43,7 @@ pub async fn run(
         // What belongs to the term ends with this future, in any case.
         let work = async {
             let (nodes, _readers) = (dispatcher.begin(number), logs.begin(number));
-            lead(&store.of_term(number), nodes.term().clone(), settings, stragglers.clone(), stop.clone())
-                .await
+            lead(&store.of_term(number), nodes.term().clone(), settings, stop.clone()).await
         };
         let ended = tokio::select! {
             ended = work => Some(ended),
@@ -78,7 +76,6 @@ async fn lead(
     store: &Store,
     nodes: Arc<Term<Nodes>>,
     settings: LoopSettings,
-    stragglers: Stragglers,
     stop: CancellationToken,
 ) -> String {
     // Wait until the state contains everything that earlier leaders committed.
@@ -95,7 +92,7 @@ async fn lead(
         token.run_until_cancelled(streams.wake_streams()).await;
         "waking the nodes' streams: it has ended".to_owned()
     });
-    let (arrived, token) = (stragglers.arrived(store.clone()), stop.clone());
+    let (arrived, token) = (stragglers::arrived(store.clone()), stop.clone());
     work.spawn(async move {
         token.run_until_cancelled(arrived).await;
         named("node watch", nodes.watch(token).await)

@@ -35,7 +35,6 @@ use crate::{
         raft::RaftService,
         validate::cluster::Limits,
     },
-    backup::Stragglers,
     bootstrap::Bootstrap,
     ca::Ca,
     dispatcher::Dispatcher,
@@ -71,7 +70,7 @@ pub enum Start {
     /// As the only remaining manager: `swarm init --force-new-cluster`.
     ForceNewCluster,
     /// With the state that `swarm restore` has just put on its disk.
-    Restored(Stragglers),
+    Restored,
 }
 
 /// Configuration of a manager.
@@ -222,7 +221,7 @@ impl Manager {
         let begun = match &start {
             Start::First(bootstrap) => store.initialise(bootstrap.commands()).await,
             Start::ForceNewCluster => store.settle_alone().await,
-            Start::Again | Start::Joining(_) | Start::Restored(_) => Ok(()),
+            Start::Again | Start::Joining(_) | Start::Restored => Ok(()),
         };
         if let Err(error) = begun {
             store.shutdown().await;
@@ -267,11 +266,7 @@ impl Manager {
             .add_routes(network)
             .serve_with_incoming_shutdown(sorted.others, stop.clone().cancelled_owned());
         work.spawn(async move { Ok(server.await?) });
-        let stragglers = match &start {
-            Start::Restored(stragglers) => stragglers.clone(),
-            _ => Stragglers::default(),
-        };
-        let leading = leader::run(store.clone(), dispatcher, logs, loops, stragglers, stop.clone());
+        let leading = leader::run(store.clone(), dispatcher, logs, loops, stop.clone());
         work.spawn(async move {
             leading.await;
             Ok(())

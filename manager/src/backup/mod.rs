@@ -4,7 +4,7 @@
 
 mod file;
 mod restore;
-mod stragglers;
+pub mod stragglers;
 #[cfg(test)]
 mod tests;
 
@@ -20,10 +20,7 @@ use tokio::time::sleep;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::file::decode;
-pub use self::{
-    restore::{Heir, Restored},
-    stragglers::Stragglers,
-};
+pub use self::restore::{Heir, Restored};
 use crate::{
     api::forward::LeaderProxy,
     ca,

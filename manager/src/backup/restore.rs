@@ -18,7 +18,7 @@ use proto::{
     model::{Availability, Node, NodeDescription, NodeId, NodeState, Revision, Role, Timestamp},
 };
 
-use super::{Backup, Stragglers};
+use super::{Backup, stragglers};
 use crate::{
     api::auth,
     blocking, ca,
@@ -104,16 +104,16 @@ impl Backup {
 }
 
 impl Restored {
-    /// Creates the manager's database in `dir`, which must have none. Returns what [`crate::run::Start::Restored`] takes.
+    /// Creates the manager's database in `dir`, which must have none.
     ///
     /// # Errors
     /// It cannot be written.
-    pub async fn install(&self, dir: &Path, database: OpenDatabase) -> Result<Stragglers, ApiError> {
+    pub async fn install(&self, dir: &Path, database: OpenDatabase) -> Result<(), ApiError> {
         let (dir, unlock): (PathBuf, _) = (dir.into(), self.unlock.clone());
         let (state, node) = (self.state.clone(), self.node.clone());
         let installed = blocking::run(move || install(&dir, &database, unlock.as_ref(), &state, &node)).await;
         installed.map_err(|e| ManagerError::Ended(e.to_string()))?.map_err(ManagerError::Store)?;
-        Ok(Stragglers::new(self.workers.clone()))
+        Ok(())
     }
 }
 
@@ -131,7 +131,10 @@ fn inherited(backup: &Backup, heir: &Node, now: Timestamp) -> Result<State, Comm
         node.meta.version = revision;
         if node.status.state != NodeState::Down {
             node.status.state = NodeState::Unknown;
-            node.status.message = "waiting for the node to follow the restored manager".into();
+            node.status.message = match manages(&node) {
+                true => "was a manager when the backup was taken".into(),
+                false => stragglers::AWAITED.into(),
+            };
         }
         if manages(&node) {
             (node.role, node.spec.role) = (Role::Worker, Role::Worker);

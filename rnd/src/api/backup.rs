@@ -11,7 +11,7 @@ use docker_api::{
     time,
 };
 use http::{HeaderMap, header};
-use manager::backup::{Backup, Stragglers};
+use manager::backup::{Backup, stragglers};
 use proto::{error::ApiError, model::NodeId};
 
 use super::{
@@ -55,7 +55,7 @@ pub async fn restore(State(swarm): State<Swarm>, query: Params, headers: HeaderM
         node_id: done.node.to_string(),
         addr: done.addr.to_string(),
         workers: ids(&done.workers),
-        patience: Stragglers::PATIENCE.as_secs(),
+        patience: stragglers::PATIENCE.as_secs(),
         old_managers: ids(&done.old_managers),
     })
 }

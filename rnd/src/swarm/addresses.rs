@@ -36,7 +36,7 @@ pub struct Membership {
     /// away: a VPN or a private network may come up after the daemon, or restart.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub other_devices: BTreeSet<String>,
-    /// Whether this node has restored the swarm from a backup, so that other nodes may not know it.
+    /// Whether this node has restored the swarm from a backup, and some of its nodes have yet to follow.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_restored: bool,
     /// The epoch of the last manager that this node was pointed to.

@@ -104,10 +104,10 @@ impl NodeContext {
         let started = async {
             let files = self.certificates().with_unlock(restored.unlock.clone());
             concurrency::blocking(|| files.save(&restored.identity))?;
-            let stragglers = restored.install(&self.paths.raft(), OpenDatabase::default()).await?;
+            restored.install(&self.paths.raft(), OpenDatabase::default()).await?;
             // Last: until this file is there, the machine is in no swarm after a crash.
             self.save_membership(&membership)?;
-            self.start(membership, identity, files, Start::Restored(stragglers)).await
+            self.start(membership, identity, files, Start::Restored).await
         };
         let member = self.kept_if_started(started.await)?;
         let (workers, old_managers) = (restored.workers, restored.managers);
