@@ -344,6 +344,16 @@ impl Networks {
 
     /// Removes the `selected` networks that are unused, on a manager also the swarm's. Returns their names.
     pub async fn prune(&self, selected: impl Fn(&Network) -> bool) -> Result<Vec<String>, ApiError> {
+        // Unlike in Docker, containers that do not run hold theirs too: they could not start without them.
+        let named = self.engine.containers().named_networks();
+        let is_named = |n: &Network| {
+            /// A shorter key is a name.
+            const SHORT_ID: usize = 12;
+            named
+                .iter()
+                .any(|key| *key == n.spec.name || key.len() >= SHORT_ID && n.id.as_str().starts_with(key))
+        };
+        let selected = |network: &Network| selected(network) && !is_named(network);
         let mut deleted = self.engine.networks().prune(&selected).await;
         // A manager that has stopped for a full disk must not keep `system prune` from the images, which come next.
         if self.swarm.with_member(Member::is_working_manager).await == Some(true) {

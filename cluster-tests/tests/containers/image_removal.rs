@@ -159,3 +159,28 @@ fn a_prune_of_all_nodes_spares_rollbacks_and_names_missing_nodes() -> Result<()>
     wait_tags(cluster.manager(), "")?;
     wait_tags(&cluster.hosts[1], "new old")
 }
+
+#[test]
+fn container_holds_its_image_volumes_and_networks_from_its_creation() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    cluster.import_as("app:1", &["ENV RELEASE=1"])?;
+    let run = |host: &Host, line: &str| host.rnctl(&line.split(' ').collect::<Vec<_>>());
+    run(cluster.manager(), "network create own")?;
+    run(cluster.manager(), "create --name job --network own -v data:/data app:1 env")?;
+    // The name moves on, and the image has none left.
+    cluster.import_as("app:1", &["ENV RELEASE=2"])?;
+    let host = &mut cluster.hosts[0];
+    host.stop(nix::sys::signal::Signal::SIGTERM)?;
+    host.start()?;
+    for _ in 0..2 {
+        for prune in ["image prune -af", "volume prune -af", "network prune -f"] {
+            run(host, prune)?;
+        }
+        run(host, "volume inspect data")?;
+        let environment = run(host, "start -a job")?;
+        ensure!(environment.contains("RELEASE=1"), "{environment}");
+    }
+    run(host, "system prune -af")?;
+    ensure!(run(host, "images -q")?.is_empty() && !run(host, "network ls")?.contains("own"));
+    Ok(())
+}

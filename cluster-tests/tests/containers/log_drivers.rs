@@ -310,3 +310,33 @@ fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
     ensure!(line().is_err(), "nobody has signed the server's certificate");
     Ok(())
 }
+
+#[test]
+fn lines_outlive_their_container_and_its_daemon_until_they_are_sent() -> Result<()> {
+    const LINES: usize = 200;
+    let mut cluster = Cluster::without_swarm(1)?;
+    let host = &mut cluster.hosts[0];
+    let flags = "run --rm --network none --log-driver syslog --log-opt syslog-address=tcp://127.0.0.1:5140";
+    let count = LINES.to_string();
+    host.rnctl(&flags.split(' ').chain([IMAGE, "seq", &count]).collect::<Vec<_>>())?;
+    let wait_left = |host: &Host, dirs: usize| {
+        wait::until("only unsent lines are left", wait::LONG, || {
+            let left: Vec<_> = fs::read_dir(host.data_root().join("containers"))?.flatten().collect();
+            ensure!(
+                left.len() == dirs && !left.iter().any(|dir| dir.path().join("upper").exists()),
+                "{left:?}"
+            );
+            Ok(())
+        })
+    };
+    wait_left(host, 1)?;
+    host.stop(Signal::SIGKILL)?;
+    host.start()?;
+    ensure!(host.rnctl(&["ps", "-aq"])?.is_empty());
+
+    let server = host.ns.enter(|| TcpListener::bind("127.0.0.1:5140"))??;
+    let lines = BufReader::new(accept(&server)?).lines().collect::<Result<Vec<_>, _>>()?;
+    let numbers = lines.iter().filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok());
+    ensure!(numbers.eq(1..=LINES), "{lines:?}");
+    wait_left(host, 0)
+}

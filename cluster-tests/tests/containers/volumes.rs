@@ -303,3 +303,69 @@ fn local_volumes_are_created_shared_and_removed_as_dockers() -> Result<()> {
     ensure!(host.http("POST", "/v1.41/volumes/prune")?.body.contains(r#""VolumesDeleted":["plain"]"#));
     Ok(())
 }
+
+#[test]
+fn mounts_that_hang_hold_up_nobody_else_and_are_reported() -> Result<()> {
+    let cluster = Cluster::managed_with(1, 1, &["--max-concurrent-starts", "2"])?;
+    cluster.import()?;
+    let host = cluster.manager();
+    let plugin = Plugin::start(host)?;
+    run(host, "volume create -d far share")?;
+    run(host, "volume create unused")?;
+    let signal =
+        |signal| nix::sys::signal::kill(nix::unistd::Pid::from_raw(plugin.child.id().cast_signed()), signal);
+    signal(Signal::SIGSTOP)?;
+    cluster.service(&[
+        "--name",
+        "db",
+        "--replicas",
+        "2",
+        "--mount",
+        "src=share,dst=/data,volume-driver=far",
+    ])?;
+    let wait_tasks = |format: &str, word: &str| {
+        wait::until(word, wait::LONG, || {
+            let tasks = run(host, &format!("service ps --no-trunc --format {format} db"))?;
+            ensure!(tasks.matches(word).count() == 2, "{tasks}");
+            Ok(())
+        })
+    };
+    wait_tasks("{{.Error}}", "waiting for its mounts")?;
+
+    cluster.service(&["--name", "web"])?;
+    cluster.wait_running("web", 1)?;
+    run(host, "volume rm unused")?;
+    run(host, "image prune -f")?;
+    wait::until("doctor tells", wait::LONG, || {
+        let found = String::from_utf8(host.try_rnctl(&["doctor"])?.stdout)?;
+        ensure!(found.contains("long-wait") && found.contains("waits for its mounts: share"), "{found}");
+        Ok(())
+    })?;
+    run(host, "service update -d --mount-rm /data --update-parallelism 0 db")?;
+    cluster.wait_running("db", 2)?;
+    signal(Signal::SIGCONT)?;
+    run(host, "service rm db")?;
+    wait::until("the late containers are gone", wait::LONG, || run(host, "volume rm share"))?;
+    plugin.wait_mounts(0)
+}
+
+#[test]
+fn filling_that_fails_leaves_nothing_and_a_later_start_overwrites_nothing() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    // It is mounted as long as the first container runs, and too small for the image's programs.
+    run(host, "volume create --opt type=tmpfs --opt device=tmpfs --opt o=size=64k share")?;
+    run(
+        host,
+        &format!(
+            "run -d --name other --network none --mount src=share,dst=/data,volume-nocopy {IMAGE} rn-testd"
+        ),
+    )?;
+    run(host, &format!("create --name late --network none -v share:/bin {IMAGE} /bin/sh"))?;
+    refused(run(host, "start late"), "No space left")?;
+    ensure!(host.exec("other", &["ls", "-A", "/data"])?.is_empty());
+    host.exec("other", &["sh", "-c", "echo rows >/data/sh"])?;
+    refused(run(host, "start late"), "permission denied")?;
+    ensure!(host.exec("other", &["sh", "-c", "ls -A /data; cat /data/sh"])? == "sh\nrows");
+    Ok(())
+}

@@ -30,6 +30,7 @@ impl From<Definition> for pb::ContainerDefinition {
             exit_code,
             interfaces: into_all(m.interfaces),
             as_written: m.as_written,
+            image_id: m.image_id,
         }
     }
 }
@@ -65,6 +66,7 @@ impl TryFrom<pb::ContainerDefinition> for Definition {
             restarts: p.restarts,
             failure: (!p.error.is_empty()).then_some(StartFailure { message: p.error, exit_code }),
             as_written: p.as_written,
+            image_id: p.image_id,
         })
     }
 }

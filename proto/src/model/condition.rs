@@ -172,7 +172,11 @@ codes! {
     TasksFailing: "tasks-failing", "tasks-failing", Error,
         "see rnctl service ps --no-trunc and rnctl service logs";
     VolumeLeftBehind: "volume-left-behind", "volume-left-behind", Warning,
-        "keep tasks with their data: rnctl service update --follow-volumes SERVICE; if it need not move with them: --follow-volumes=false";
+        "go back to the data: rnctl service update --follow-volumes --force SERVICE; to go on without it: --follow-volumes=false";
+    UpdateStalled: "update-stalled", "update-stalled", Warning,
+        "correct the service, or go back: rnctl service rollback SERVICE";
+    LongWait: "long-wait", "long-wait", Warning,
+        "repair what the message names: a file server, a plugin or a log server";
     Unknown: "unknown", "", Warning,
         "a later release has set this condition; ask a manager that runs it";
 }
@@ -191,7 +195,7 @@ impl ConditionCode {
         use ConditionCode::*;
         matches!(self, VxlanBlocked | VxlanIntercepted | AddressTranslated | MtuTooSmall | TcpBlocked)
             || matches!(self, PacketLoss | EncryptionBlocked | BehindNat)
-            || matches!(self, ForwardingOff | NameServerSilent | TableFull | RepairsRecur)
+            || matches!(self, ForwardingOff | NameServerSilent | TableFull | RepairsRecur | LongWait)
     }
 
     /// The conditions of related objects that can cause this one on `object`. Following them always ends.

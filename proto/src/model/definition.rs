@@ -20,6 +20,8 @@ pub struct Definition {
     pub created_at: Timestamp,
     /// What to run.
     pub spec: ContainerSpec,
+    /// What the name of its image stood for at its creation; empty if an earlier release has created it.
+    pub image_id: String,
     /// Upper limits.
     pub limits: Resources,
     /// Its networks, in order.
@@ -133,6 +135,7 @@ impl Definition {
             restarts: 0,
             failure: None,
             as_written: String::new(),
+            image_id: String::new(),
         }
     }
 

@@ -210,6 +210,8 @@ pub struct Host {
     pub closed_ports: Vec<ClosedPort>,
     /// Services, and names that they have lately asked for in vain.
     pub unresolved: Vec<(String, String)>,
+    /// What containers have long been waiting for.
+    pub long_waits: Vec<String>,
     /// Checks that could not run, and why.
     pub unchecked: Vec<(String, String)>,
 }

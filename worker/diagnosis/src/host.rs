@@ -63,6 +63,9 @@ pub(crate) fn check(node: &NodeFacts, findings: &mut Findings) {
                 .into(),
         );
     }
+    for wait in &host.long_waits {
+        findings.saying(LongWait, wait.clone()).on(name);
+    }
     host.subnets.iter().for_each(|(network, subnet)| check_subnet(node, network, subnet, findings));
     host.closed_ports.iter().for_each(|port| check_port(name, port, findings));
 }

@@ -30,6 +30,7 @@ mod table;
 mod terminal;
 mod unprivileged;
 mod volumes;
+mod waits;
 
 pub use cgroup::support::{discard_unsupported, missing_controllers};
 pub use config::ShimConfig;
@@ -51,6 +52,7 @@ pub use shim::{
     ShimRuntime,
 };
 pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
+pub use table::Claim;
 pub use terminal::{Resizer, Terminal};
 pub use unprivileged::limit_to_own_privileges;
 pub use volumes::{Volumes, name_anonymous};

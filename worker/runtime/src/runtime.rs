@@ -1,6 +1,6 @@
 //! What the supervisors of tasks and containers need from a runtime.
 
-use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
+use std::{os::fd::OwnedFd, time::Duration};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -10,7 +10,7 @@ use shim_wire::ExitStatus;
 use tokio::sync::{OwnedRwLockWriteGuard, watch};
 
 use crate::{
-    Container, ContainerState, ExecConfig, ExecSession, Freshness, HostsEdit, LogLine, LogOptions,
+    Claim, Container, ContainerState, ExecConfig, ExecSession, Freshness, HostsEdit, LogLine, LogOptions,
     NewContainer, Result, RuntimeError,
 };
 
@@ -75,8 +75,13 @@ pub trait Runtime: Send + Sync + 'static {
         self.delete(id, true).await
     }
 
-    /// Keeps volumes for a container that may not be created yet: nobody can remove them. Replaces its earlier claim.
-    fn claim_volumes(&self, _id: &ContainerId, _volumes: BTreeSet<String>) {}
+    /// Keeps an image and volumes for a container that may not be created yet. Replaces its earlier claim.
+    fn claim(&self, _id: &ContainerId, _claim: Option<Claim>) {}
+
+    /// The id of the image that a container was created or claimed with, if that is here.
+    fn image_of(&self, _id: &ContainerId) -> Option<String> {
+        None
+    }
 
     /// All containers of this daemon.
     fn list(&self) -> Vec<Container>;

@@ -3,20 +3,22 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use image::Users;
 use proto::model::{ContainerId, HealthReport, MachineAccess, MachineNamespace};
-use tokio::{
-    sync::{RwLock, RwLockWriteGuard, watch},
-    time::{sleep, timeout},
-};
+use tokio::sync::{RwLock, RwLockReadGuard, watch};
 
 use crate::{Container, ContainerRecord, ContainerState, Result, RuntimeError};
 
-/// How long the creation of containers may be held up by somebody who waits until none is being created.
-const EXCLUSIVE_WAIT: Duration = Duration::from_millis(500);
+/// What a container needs, and nobody may remove, although it has no record that says so.
+#[derive(Debug, Clone, Default)]
+pub struct Claim {
+    /// The id of its image.
+    pub image: Option<String>,
+    /// The names of its volumes.
+    pub volumes: BTreeSet<String>,
+}
 
 #[derive(Debug)]
 pub struct Entry {
@@ -45,16 +47,18 @@ pub struct Rows {
     reserved: BTreeSet<String>,
     /// Containers that were never started but whose files were accessed, with their image's id.
     pub prepared: BTreeMap<ContainerId, String>,
-    /// Names of the volumes that containers will use, created or not.
-    pub claims: BTreeMap<ContainerId, BTreeSet<String>>,
+    /// Of the containers that users have defined, started or not.
+    pub claims: BTreeMap<ContainerId, Claim>,
+    /// Of those that are being created, which takes as long as their mounts take.
+    pub launching: BTreeMap<ContainerId, Claim>,
 }
 
 #[derive(Debug, Default)]
 pub struct Table {
     rows: Mutex<Rows>,
-    /// Locked for reading while a container is created, since no row says yet what it uses; for writing while
-    /// images, volumes or cgroups are removed.
-    pub creating: RwLock<()>,
+    /// Locked for writing while images, volumes or cgroups are removed; for reading from the choice of a container's image
+    /// until a row says that it is in use.
+    pub removal: RwLock<()>,
 }
 
 impl Table {
@@ -125,7 +129,25 @@ impl Table {
         for (id, image) in &table.prepared {
             users.ended.entry(image.clone()).or_default().push(id.short().to_owned());
         }
+        let is_unknown =
+            |id: &ContainerId| !table.containers.contains_key(id) && !table.prepared.contains_key(id);
+        for (id, image) in table.claims.iter().filter_map(|(id, claim)| Some((id, claim.image.as_ref()?))) {
+            if is_unknown(id) && !table.launching.contains_key(id) {
+                users.ended.entry(image.clone()).or_default().push(id.short().to_owned());
+            }
+        }
+        for (id, image) in table.launching.iter().filter_map(|(id, claim)| Some((id, claim.image.as_ref()?)))
+        {
+            users.live.entry(image.clone()).or_default().push(id.short().to_owned());
+        }
         users
+    }
+
+    /// The id of the image that a container was created from, whatever its name stands for now.
+    pub fn image_of(&self, id: &ContainerId) -> Option<String> {
+        let rows = self.lock();
+        let recorded = rows.containers.get(id).map(|entry| &entry.record.image_id);
+        recorded.or(rows.prepared.get(id)).or_else(|| rows.claims.get(id)?.image.as_ref()).cloned()
     }
 
     /// Which containers use which volumes, or will use them.
@@ -137,23 +159,18 @@ impl Table {
                 users.entry(mount.volume.clone()).or_default().insert(id.clone());
             }
         }
-        for (id, volumes) in &table.claims {
-            for volume in volumes {
+        for (id, claim) in table.claims.iter().chain(&table.launching) {
+            for volume in &claim.volumes {
                 users.entry(volume.clone()).or_default().insert(id.clone());
             }
         }
         users
     }
 
-    /// Waits until no container is being created, and lets none be created as long as the guard lives. Filling a new volume may
-    /// take minutes, and other containers must not wait for that: so this gives up its turn and tries again later.
-    pub async fn exclusive(&self) -> RwLockWriteGuard<'_, ()> {
-        loop {
-            if let Ok(guard) = timeout(EXCLUSIVE_WAIT, self.creating.write()).await {
-                return guard;
-            }
-            sleep(10 * EXCLUSIVE_WAIT).await;
-        }
+    /// Holds what a container needs until the result is dropped, and lets removals go on.
+    pub fn launch(&self, id: &ContainerId, claim: Claim, _removal: RwLockReadGuard<'_, ()>) -> Launch<'_> {
+        self.lock().launching.insert(id.clone(), claim);
+        Launch { table: self, id: id.clone() }
     }
 
     pub fn reserve(&self, name: &str) -> Result<Reservation<'_>> {
@@ -177,5 +194,17 @@ pub struct Reservation<'a> {
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.table.lock().reserved.remove(&self.name);
+    }
+}
+
+/// Holds a claim while its container is being created.
+pub struct Launch<'a> {
+    table: &'a Table,
+    id: ContainerId,
+}
+
+impl Drop for Launch<'_> {
+    fn drop(&mut self) {
+        self.table.lock().launching.remove(&self.id);
     }
 }

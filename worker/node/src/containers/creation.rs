@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use image::Platform;
+use image::{ImagePin, Platform};
 use proto::{
     error::ApiError,
     model::{
@@ -11,7 +11,7 @@ use proto::{
     },
     rules,
 };
-use runtime::{Runtime, name_anonymous};
+use runtime::{Claim, Runtime, name_anonymous};
 
 use super::{Containers, add_exposed, discarded_limits, names, naming::name_taken};
 use crate::{locked, networks::LocalNetworks};
@@ -31,7 +31,7 @@ impl Containers {
     /// # Errors
     /// The definition is not valid, the image is missing, the name is taken, or the disk is full.
     pub fn create(&self, mut definition: Definition, options: CreateOptions) -> Result<Created, ApiError> {
-        complete(self, &mut definition, &options)?;
+        let _image = complete(self, &mut definition, &options)?;
         let mut warnings = discarded_limits(definition.limits, definition.spec.machine.shares.clone());
         warnings.extend(runtime::limit_to_own_privileges(&mut definition.spec.clone()));
         warnings.extend(discarded_ports(&definition, &self.0.networks));
@@ -48,11 +48,18 @@ impl Containers {
         drop(naming);
         let saved = self.0.definitions.save(&definition);
         if saved.is_ok() {
-            self.0.runtime.claim_volumes(&id, definition.volumes());
+            self.claim(&definition);
             self.spawn_controller(definition, false, options.console_size);
         }
         locked(&self.0.naming).remove(&name);
         saved.map(|()| Created { id, warnings })
+    }
+
+    /// Keeps its image and its volumes from being removed.
+    pub(super) fn claim(&self, definition: &Definition) {
+        let key = if definition.image_id.is_empty() { &definition.spec.image } else { &definition.image_id };
+        let claim = Claim { image: self.0.runtime.images.store.id_of(key), volumes: definition.volumes() };
+        self.0.runtime.claim(&definition.id, Some(claim));
     }
 
     /// Like [`Containers::create`], and creates its volumes at once instead of at its first start.
@@ -75,20 +82,21 @@ impl Containers {
     }
 }
 
+/// The result keeps its image until it is claimed.
 fn complete(
     containers: &Containers,
     definition: &mut Definition,
     options: &CreateOptions,
-) -> Result<(), ApiError> {
+) -> Result<ImagePin, ApiError> {
     let (runtime, platform, own) = (&containers.0.runtime, &options.platform, Platform::own());
     if !platform.is_empty() && Platform::parse(platform)? != own {
         return Err(ApiError::unsupported(format!(
             "platform {platform} is not this machine's, which is {own}"
         )));
     }
-    let image = runtime.images.store.resolve(&definition.spec.image);
+    let image = runtime.images.store.resolve_and_hold(&definition.spec.image);
     if definition.has_sandbox() {
-        let of_image = image.iter().flat_map(|image| image.document.config.exposed_ports.keys());
+        let of_image = image.iter().flat_map(|(image, _)| image.document.config.exposed_ports.keys());
         // Invalid ports in an image are ignored.
         add_exposed(&mut definition.exposed, of_image.filter_map(|text| PortConfig::exposed(text).ok()));
     }
@@ -106,7 +114,8 @@ fn complete(
     let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
     log_driver.check_name().and_then(|()| log_driver.check_complete())?;
     // Only now, because clients answer this error by pulling the image.
-    let image = image?;
+    let (image, pin) = image?;
+    definition.image_id.clone_from(&image.id);
     name_anonymous(
         &definition.id,
         &mut definition.spec.mounts,
@@ -115,7 +124,7 @@ fn complete(
     );
     definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
     definition.created_at = Timestamp::now();
-    resolve_references(containers, definition)
+    resolve_references(containers, definition).map(|()| pin)
 }
 
 /// Leaves one endpoint of a local network that is listed both by name and by id: the first that has settings.

@@ -32,7 +32,7 @@ mod view;
 mod waiting;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard},
@@ -153,7 +153,7 @@ impl Containers {
         }
         // Before any of them is removed, which its controller may do at once.
         for definition in &all {
-            containers.0.runtime.claim_volumes(&definition.id, definition.volumes());
+            containers.claim(definition);
         }
         for definition in all {
             containers.spawn_controller(definition, true, None);
@@ -191,6 +191,12 @@ impl Containers {
     /// The states of all containers started by hand.
     pub(crate) fn statuses(&self) -> Vec<Arc<ContainerStatus>> {
         self.table().values().map(|h| h.seen.borrow().clone()).collect()
+    }
+
+    /// The networks of the containers started by hand, running or not, as their users have named them.
+    pub fn named_networks(&self) -> BTreeSet<String> {
+        let statuses = self.statuses();
+        statuses.iter().flat_map(|status| &status.definition.networks).map(|n| n.network.clone()).collect()
     }
 
     /// Follows the state of a container.

@@ -87,6 +87,7 @@ mod tests {
             restart: RestartRule::OnFailure(Some(3)),
             task: Some(TaskId::random()),
             restarts: 2,
+            image_id: "sha256:00".into(),
             interfaces: vec![
                 ContainerInterface { number: 0, network: "app".into(), local: None },
                 ContainerInterface {

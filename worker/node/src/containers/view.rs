@@ -55,7 +55,7 @@ impl<'a> Viewer<'a> {
         let spec = &mut definition.spec;
         spec.log_driver = Some(LogDriver::effective(spec.log_driver.as_ref(), runtime.default_log_driver()));
         let Some(Container { record, .. }) = made else {
-            let image_id = runtime.images.store.id_of(&spec.image).unwrap_or_default();
+            let image_id = runtime.image_of(&definition.id).unwrap_or_else(|| definition.image_id.clone());
             let mounts = runtime.files.mount_points(&definition.id, spec);
             return Some(ContainerView {
                 definition,

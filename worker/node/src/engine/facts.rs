@@ -50,6 +50,7 @@ impl Engine {
             tables: capacity::tables().into_iter().map(table).collect(),
             repairs: repairs.into_iter().map(|(age, step)| (age.as_secs(), step)).collect(),
             silent_name_servers: self.0.silent_servers.borrow().iter().map(|(addr, _)| addr.ip()).collect(),
+            long_waits: self.0.runtime.long_waits(),
             ..Host::default()
         }
     }

@@ -34,16 +34,12 @@ impl Images {
         is_short: impl Fn() -> F,
     ) -> Result<(), ApiError> {
         let images = &self.runtime.images;
-        // The runtime knows nothing of a container before its first start, and a stopped one starts from its image's name.
-        let containers = self.containers.list(false).await.into_iter();
-        let keys =
-            containers.flat_map(|container| [container.image_id, container.definition.spec.image.clone()]);
-        let used: BTreeSet<_> = keys.filter_map(|key| images.store.id_of(&key)).collect();
+        let users = self.users();
         let mut idle = blocking(|| images.store.idle());
         idle.retain(|image| {
             // What a wrong clock has dated far in the future was not just used.
             let age = image.used_at.elapsed().unwrap_or_else(|ahead| ahead.duration());
-            !used.contains(&image.id) && age > GRACE
+            !users.contains_key(&image.id) && age > GRACE
         });
         let names: Vec<_> = idle.iter().flat_map(|image| pairs(&image.id, &image.names)).collect();
         let demand = match scope {

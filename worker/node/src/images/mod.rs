@@ -17,7 +17,7 @@ use proto::{
     model::{ContainerId, Event, EventKind, ImageView, PullProgress, PushProgress, RegistryAuth},
     parse::Reference,
 };
-use runtime::{Runtime, ShimRuntime};
+use runtime::ShimRuntime;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 
@@ -61,11 +61,12 @@ impl Images {
 
     /// The number of containers by image id.
     pub fn users(&self) -> BTreeMap<String, usize> {
-        let mut users = BTreeMap::new();
-        for container in self.runtime.list() {
-            *users.entry(container.record.image_id).or_default() += 1;
+        let image::Users { live, ended } = self.runtime.images.users();
+        let mut counts = BTreeMap::new();
+        for (image, containers) in live.into_iter().chain(ended) {
+            *counts.entry(image).or_default() += containers.len();
         }
-        users
+        counts
     }
 
     /// Adds a name to an image.

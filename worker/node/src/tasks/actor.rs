@@ -8,7 +8,8 @@ use image::{Credentials, ImagePin};
 use proto::{
     error::ApiError,
     model::{
-        ContainerId, ContainerSpec, Health, Owner, TaskState, TaskStatus, Timestamp, Workload, WorkloadId,
+        ContainerId, ContainerSpec, Health, MountKind, NetworkDriver, Owner, TaskState, TaskStatus,
+        Timestamp, Workload, WorkloadId,
     },
     parse::Reference,
 };
@@ -17,7 +18,7 @@ use runtime::{
     RuntimeError, TaskRef,
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc, watch},
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 
@@ -31,6 +32,7 @@ use super::{
     lifecycle::{self, Action, Advertised, ContainerPhase, Goal, Observed},
     listening::{self, Awaited},
     pull::{self, PullProgress},
+    start_limit::{OUTSIDE_AFTER, Permit},
     supervisor::Deps,
 };
 use crate::host_gateway;
@@ -342,7 +344,7 @@ impl Actor {
             files,
             auto_remove: matches!(self.workload.owner, Owner::User { auto_remove: true, .. }),
         };
-        let made = deps.runtime.create(config).await.map_err(rejected)?;
+        let Some(made) = self.create(config).await? else { return Ok(()) };
         deps.network.created(&self.workload, &id).await;
         self.status.container_id = id.to_string();
         self.status.ports = network.host_ports.clone();
@@ -352,6 +354,41 @@ impl Actor {
         (self.found, self.adopted) = (false, false);
         self.report(TaskState::Ready);
         Ok(())
+    }
+
+    /// Creates the container; none if the task has ended meanwhile. A mount may hang for good, and cannot be called off. A task
+    /// that is told to stop then ends at once, since its successor waits for that, and it will never start.
+    async fn create(&mut self, config: NewContainer) -> Result<Option<Container>, Failure> {
+        let runtime = self.deps.runtime.clone();
+        let mut creating = runtime.create(config);
+        if self.workload.task().is_none() || !self.has_mounts() {
+            return creating.await.map(Some).map_err(rejected);
+        }
+        if let Ok(made) = timeout(OUTSIDE_AFTER, &mut creating).await {
+            return made.map(Some).map_err(rejected);
+        }
+        self.report_with(TaskState::Preparing, "waiting for its mounts");
+        tokio::select! {
+            made = &mut creating => return made.map(Some).map_err(rejected),
+            () = unwanted(&mut self.desired) => {}
+        }
+        self.fail(Failure::Unwanted).await;
+        if let Ok(made) = creating.await {
+            self.state = runtime.watch(&made.record.id).ok();
+            self.container = Some(made.record);
+        }
+        Ok(None)
+    }
+
+    fn has_mounts(&self) -> bool {
+        self.workload.spec.mounts.iter().any(|mount| mount.kind != MountKind::Tmpfs)
+    }
+
+    /// Whether a file server or a plugin may hold up its start.
+    fn depends_on_outside(&self) -> bool {
+        let assigned = self.deps.assigned.borrow();
+        let mut networks = self.workload.endpoints.iter().filter_map(|e| assigned.networks.get(&e.network));
+        self.has_mounts() || networks.any(|network| matches!(network.spec.driver, NetworkDriver::Plugin(_)))
     }
 
     /// The container spec as the runtime needs it: with the node's defaults, and without templates.
@@ -499,7 +536,12 @@ impl Actor {
     /// Makes sure that the image is present and, for a task, as new as its tag. Pins it while the result is
     /// held. Aborts the pull if the task is no longer wanted.
     async fn image(&mut self) -> Result<Option<ImagePin>, Failure> {
-        let (deps, image) = (self.deps.clone(), self.workload.spec.image.clone());
+        let deps = self.deps.clone();
+        let own = match &self.workload.owner {
+            Owner::User { container, .. } => deps.runtime.image_of(container),
+            Owner::Runtime { .. } | Owner::Task(_) => None,
+        };
+        let image = own.unwrap_or_else(|| self.workload.spec.image.clone());
         let credentials = self.workload.spec.pull_auth.clone().filter(|auth| {
             image.parse::<Reference>().is_ok_and(|reference| reference.registry() == auth.server)
         });
@@ -555,7 +597,7 @@ impl Actor {
     }
 
     /// Waits until this task may be created or started; none if it is no longer wanted.
-    async fn permit(&mut self, state: TaskState) -> Option<OwnedSemaphorePermit> {
+    async fn permit(&mut self, state: TaskState) -> Option<Permit> {
         let starts = self.deps.starts.clone();
         let taken = starts.permits().acquire_owned();
         tokio::pin!(taken);
@@ -564,7 +606,7 @@ impl Actor {
             tokio::select! {
                 biased;
                 // The semaphore is never closed.
-                taken = &mut taken => return taken.ok(),
+                taken = &mut taken => return Some(Permit::new(taken.ok()?, self.depends_on_outside())),
                 () = unwanted(&mut self.desired) => return None,
                 () = sleep(PERMIT_REPORT_DELAY), if !reported => {
                     reported = true;

@@ -1,15 +1,42 @@
 //! Limits how many tasks a node starts at the same time. Creating a container costs far more than running most of them, and
 //! a hundred at once would starve running tasks and a manager on the same machine. Pulling images is not limited: it mostly
-//! waits for the network, and one slow registry would block tasks whose images are present.
+//! waits for the network, and one slow registry would block tasks whose images are present. For the same reason a task that
+//! may wait for a file server or a plugin has its permit only for a while.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::locked;
 
 /// Tasks that start at the same time, per CPU.
 const PER_CORE: usize = 2;
+
+/// A step that takes longer is taken to wait for the outside, if it can.
+pub(super) const OUTSIDE_AFTER: Duration = Duration::from_secs(2);
+
+/// A task's turn to be created or started, until it is dropped.
+pub(super) enum Permit {
+    Held { _permit: OwnedSemaphorePermit },
+    Expiring { _holder: AbortOnDropHandle<()> },
+}
+
+impl Permit {
+    pub fn new(permit: OwnedSemaphorePermit, depends_on_outside: bool) -> Self {
+        if !depends_on_outside {
+            return Self::Held { _permit: permit };
+        }
+        let holder = tokio::spawn(async move {
+            tokio::time::sleep(OUTSIDE_AFTER).await;
+            drop(permit);
+        });
+        Self::Expiring { _holder: AbortOnDropHandle::new(holder) }
+    }
+}
 
 /// The start permits of a node. Clones share them.
 #[derive(Debug, Clone)]

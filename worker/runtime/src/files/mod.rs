@@ -103,9 +103,18 @@ impl Files {
         Self { config, images, volumes, table, locks: KeyedLocks::default() }
     }
 
+    /// The image that a container was defined with. Only if that was removed by force does its name count.
+    pub(crate) fn image(&self, id: &ContainerId, name: &str) -> image::Result<image::Image> {
+        let is_fixed = self.table.lock().prepared.contains_key(id);
+        match self.table.image_of(id).map(|image| self.images.resolve(&image)) {
+            Some(image) if is_fixed || image.is_ok() => image,
+            _ => self.images.resolve(name),
+        }
+    }
+
     /// The future mounts of a container that was never started.
     pub fn mount_points(&self, id: &ContainerId, spec: &ContainerSpec) -> Vec<MountPoint> {
-        let image = self.images.resolve(&spec.image).map(|image| image.document.config).unwrap_or_default();
+        let image = self.image(id, &spec.image).map(|image| image.document.config).unwrap_or_default();
         let mut spec = spec.clone();
         blocking(|| self.volumes.complete(&mut spec.mounts));
         bundle::mount_points(&self.config.volumes(), id, &spec, &image)
@@ -201,8 +210,8 @@ impl Files {
         if self.table.lock().prepared.contains_key(id) {
             return Ok(());
         }
-        let _creating = self.table.creating.read().await;
-        let image = self.images.resolve(image)?;
+        let _removal = self.table.removal.read().await;
+        let image = self.image(id, image)?;
         let (shim_config, images, name, id) =
             (Arc::clone(&self.config), Arc::clone(&self.images), id.to_string(), id.clone());
         let image_id = image.id.clone();

@@ -1,10 +1,12 @@
 //! Forwards container output to the systemd journal, or to a server of syslog, Fluentd or GELF.
 //!
 //! The lines are read from the log files that the shim writes anyway. So a slow receiver never blocks the program, `logs`
-//! works with every driver, and no line is lost while the receiver or the daemon is away, as long as the log files are kept.
+//! works with every driver, and no line is lost while the receiver or the daemon is away, as long as the log files are kept:
+//! also after the container's removal (`backlog`).
 //! How far the log has been sent is saved at most once a second and when the daemon ends; after a crash, the lines of that
 //! second may be sent twice.
 
+pub mod backlog;
 mod connection;
 mod fluentd;
 mod gelf;
@@ -14,7 +16,7 @@ mod syslog;
 use std::{
     collections::BTreeMap,
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -22,9 +24,11 @@ use std::{
 use proto::model::{ContainerId, LogSink};
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 
+use self::backlog::Backlog;
 use crate::{
     ContainerRecord, LogLine, LogOptions,
     logs::{self, LogFiles, Position},
+    waits::Waits,
 };
 
 /// File in a container's directory that says how far its log has been sent.
@@ -34,8 +38,8 @@ const SAVE: Duration = Duration::from_secs(1);
 /// First pause after a failure; doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// How long to wait for the last lines of a container that is removed or started again.
-const LAST_LINES: Duration = Duration::from_secs(5);
+/// How long the removal of a container waits for its last lines, before it leaves them to the backlog.
+const LAST_LINES: Duration = Duration::from_secs(1);
 /// Stack size of the thread that reads a log.
 const STACK: usize = 256 << 10;
 
@@ -53,6 +57,15 @@ enum Receiver {
 }
 
 impl Receiver {
+    fn of(record: &Arc<ContainerRecord>) -> Option<Self> {
+        Some(match record.logging.settings()?.sink? {
+            LogSink::Journald => Self::Journal(journal::Journal::new(record)),
+            LogSink::Syslog(syslog) => Self::Syslog(syslog::Client::new(syslog, &record.logging.tag)),
+            LogSink::Fluentd(fluentd) => Self::Fluentd(fluentd::Client::new(fluentd, record)),
+            LogSink::Gelf(gelf) => Self::Gelf(gelf::Client::new(gelf, record)),
+        })
+    }
+
     async fn send(&mut self, line: &LogLine) -> io::Result<()> {
         match self {
             Self::Journal(journal) => journal.send(line).await,
@@ -104,46 +117,82 @@ impl Drop for Sent {
     }
 }
 
-/// Running forwarders, by container.
-#[derive(Debug, Default)]
-pub(crate) struct Forwarding(Mutex<BTreeMap<ContainerId, JoinHandle<()>>>);
+/// Sends the log of one container, through all its runs.
+#[derive(Debug)]
+struct Forwarder {
+    log: LogFiles,
+    /// Says that there is another run. The task ends when this is dropped and all lines are sent.
+    runs: mpsc::Sender<Arc<ContainerRecord>>,
+    task: JoinHandle<()>,
+}
+
+/// The forwarders of all containers.
+#[derive(Debug)]
+pub(crate) struct Forwarding {
+    running: Mutex<BTreeMap<ContainerId, Forwarder>>,
+    backlog: Backlog,
+    waits: Waits,
+}
 
 impl Forwarding {
-    /// Starts to forward a container's lines, beginning with those that have not been sent yet. Does nothing for drivers
-    /// that only write files.
-    pub fn start(&self, dir: PathBuf, record: &Arc<ContainerRecord>) {
-        let Some(sink) = record.logging.settings().and_then(|settings| settings.sink) else { return };
-        let receiver = match sink {
-            LogSink::Journald => Receiver::Journal(journal::Journal::new(record)),
-            LogSink::Syslog(syslog) => Receiver::Syslog(syslog::Client::new(syslog, &record.logging.tag)),
-            LogSink::Fluentd(fluentd) => Receiver::Fluentd(fluentd::Client::new(fluentd, record)),
-            LogSink::Gelf(gelf) => Receiver::Gelf(gelf::Client::new(gelf, record)),
-        };
-        let log = LogFiles::new(dir, record.id.as_str(), record.logging.form);
-        let sending = tokio::spawn(forward(log, record.name.clone(), receiver));
-        let before = self.running().insert(record.id.clone(), sending);
-        // Its previous run's forwarder was already ended by `finish`.
-        drop(before);
+    pub fn new(waits: Waits) -> Self {
+        Self { running: Mutex::default(), backlog: Backlog::default(), waits }
     }
 
-    /// Waits, up to a limit, until all lines of a container that has ended are sent.
-    pub async fn finish(&self, id: &ContainerId) {
-        let Some(mut sending) = self.running().remove(id) else { return };
-        if timeout(LAST_LINES, &mut sending).await.is_err() {
-            tracing::warn!(container = %id.short(), "the log server did not accept the container's last log lines");
-            sending.abort();
-            // It still saves its position.
-            let _ = sending.await;
+    /// Forwards the lines of a run, after those of earlier ones that have not been sent yet. Does nothing for drivers that
+    /// only write files.
+    pub fn start(&self, dir: PathBuf, record: &Arc<ContainerRecord>) {
+        if Receiver::of(record).is_none() {
+            return;
+        }
+        let mut running = self.running();
+        let forwarder = running.entry(record.id.clone()).or_insert_with(|| {
+            let log = LogFiles::new(dir, record.id.as_str(), record.logging.form);
+            let (runs, coming) = mpsc::channel(1);
+            Forwarder { runs, task: tokio::spawn(forward_runs(log.clone(), coming, self.waits.clone())), log }
+        });
+        // A run that is waiting already gets this one's lines too.
+        let _ = forwarder.runs.try_send(record.clone());
+    }
+
+    /// For a container that is being removed. Returns whether lines are left after a short wait: then its directory is
+    /// emptied of all else, and goes when they are sent.
+    pub async fn finish(&self, id: &ContainerId) -> bool {
+        let Some(Forwarder { log, runs, mut task }) = self.running().remove(id) else { return false };
+        drop(runs);
+        timeout(LAST_LINES, &mut task).await.is_err() && self.backlog.keep(log, task).await
+    }
+
+    /// Goes on with the lines of a container that an earlier daemon has removed.
+    pub async fn resume(&self, dir: PathBuf, record: ContainerRecord) {
+        let record = Arc::new(record);
+        self.start(dir, &record);
+        let forwarder = self.running().remove(&record.id);
+        if let Some(Forwarder { log, task, .. }) = forwarder {
+            self.backlog.keep(log, task).await;
         }
     }
 
-    fn running(&self) -> std::sync::MutexGuard<'_, BTreeMap<ContainerId, JoinHandle<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Frees a directory for a new container with the id of a removed one.
+    pub async fn reclaim(&self, dir: &Path) {
+        self.backlog.give_up(dir).await;
+    }
+
+    fn running(&self) -> std::sync::MutexGuard<'_, BTreeMap<ContainerId, Forwarder>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn forward_runs(log: LogFiles, mut runs: mpsc::Receiver<Arc<ContainerRecord>>, waits: Waits) {
+    while let Some(record) = runs.recv().await {
+        if let Some(receiver) = Receiver::of(&record) {
+            forward(log.clone(), record.name.clone(), receiver, &waits).await;
+        }
     }
 }
 
 /// Sends lines until the container has ended and all are sent.
-async fn forward(log: LogFiles, name: String, mut receiver: Receiver) {
+async fn forward(log: LogFiles, name: String, mut receiver: Receiver, waits: &Waits) {
     let mut sent = Sent::load(log.dir.clone());
     let (lines, mut coming) = mpsc::channel(256);
     let options = LogOptions { follow: true, ..LogOptions::default() };
@@ -160,7 +209,7 @@ async fn forward(log: LogFiles, name: String, mut receiver: Receiver) {
             Err(_) => sent.save(),
             Ok(None) => return,
             Ok(Some(Ok(line))) => {
-                deliver(&name, &mut receiver, &line).await;
+                deliver(&name, &mut receiver, &line, waits).await;
                 sent.count(&line);
             }
             Ok(Some(Err(error))) => {
@@ -172,16 +221,17 @@ async fn forward(log: LogFiles, name: String, mut receiver: Receiver) {
 }
 
 /// Sends a line, and retries until it succeeds.
-async fn deliver(name: &str, receiver: &mut Receiver, line: &LogLine) {
-    let mut backoff = MIN_BACKOFF;
+async fn deliver(name: &str, receiver: &mut Receiver, line: &LogLine, waits: &Waits) {
+    let (mut backoff, mut wait) = (MIN_BACKOFF, None);
     while let Err(error) = receiver.send(line).await {
-        if backoff == MIN_BACKOFF {
+        if wait.is_none() {
+            wait = Some(waits.begin(format!("container {name} waits for its log server: {error}")));
             tracing::warn!(container = name, %error, "the log server does not accept log lines; trying again");
         }
         tokio::time::sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
     }
-    if backoff > MIN_BACKOFF {
+    if wait.is_some() {
         tracing::info!(container = name, "the log server accepts log lines again");
     }
 }
@@ -219,8 +269,13 @@ mod tests {
             let driver = proto::model::LogDriver { name: "syslog".into(), options };
             let Some(LogSink::Syslog(syslog)) = driver.check().unwrap().sink else { panic!("no syslog") };
             let receiver = Receiver::Syslog(syslog::Client::new(syslog, "web"));
-            forward(LogFiles::new(run.path().to_owned(), "id", LogForm::Compact), "web".into(), receiver)
-                .await;
+            forward(
+                LogFiles::new(run.path().to_owned(), "id", LogForm::Compact),
+                "web".into(),
+                receiver,
+                &Waits::default(),
+            )
+            .await;
             let mut seen = Vec::new();
             let mut buffer = [0; 1024];
             while let Ok(length) = server.recv(&mut buffer) {

@@ -97,6 +97,11 @@ impl Images {
         Ok((user.uid, user.gid))
     }
 
+    /// The containers of each image, started or not.
+    pub fn users(&self) -> Users {
+        self.table.image_users()
+    }
+
     /// Removes a name, and the image with its last name. An error if a container uses the image.
     pub async fn remove(&self, key: &str, options: RemoveOptions) -> Result<Removed> {
         let key = key.to_owned();
@@ -117,7 +122,7 @@ impl Images {
         &self,
         remove: impl FnOnce(&ImageStore, &Users) -> image::Result<(Removed, UnusedLayers)> + Send + 'static,
     ) -> Result<Removed> {
-        let exclusive = self.table.exclusive().await;
+        let exclusive = self.table.removal.write().await;
         let users = self.table.image_users();
         let (removed, layers) = self.with_store(move |store| remove(store, &users)).await?;
         // Deleting the layers may take long. Meanwhile containers can be created.

@@ -23,6 +23,11 @@ impl LogFiles {
     pub fn new(dir: PathBuf, id: &str, form: LogForm) -> Self {
         Self { dir, names: [form, form.other()].map(|form| form.file_name(id)) }
     }
+
+    /// Whether a file in the directory is one of them.
+    pub fn has(&self, file_name: &str) -> bool {
+        self.names.iter().any(|name| file_name.starts_with(name))
+    }
 }
 
 /// An open log file. It is identified by its inode, which stays the same when the file is renamed.

@@ -9,7 +9,6 @@
 //! `record.json` is written last and deleted first. So a directory without it was not completed, or is being deleted.
 
 use std::{
-    collections::BTreeSet,
     fs, io,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
@@ -24,7 +23,7 @@ use futures::{
     stream::{BoxStream, StreamExt},
 };
 use image::{Credentials, Image, ImagePin, Progress};
-use proto::model::{ContainerId, ContainerUsage, HealthReport, LogDriver, Resources, Shares};
+use proto::model::{ContainerId, ContainerUsage, HealthReport, LogDriver, MountKind, Resources, Shares};
 use shim_wire::{EXIT_FILE, ExitStatus, Reply, Request, STARTED_FILE, STATE_DIR};
 use tokio::{
     sync::{OwnedRwLockWriteGuard, RwLock, mpsc, oneshot, watch},
@@ -34,16 +33,17 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::binary::ShimBinary;
 use crate::{
-    Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HostsEdit, Images,
-    LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
+    Claim, Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HostsEdit,
+    Images, LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
     cgroup::{self, Group, support::discard_unsupported},
-    forward::Forwarding,
+    forward::{Forwarding, backlog},
     limit_to_own_privileges,
     logs::{self, LogFiles},
     prepare::{self, RECORD_FILE},
     resolution,
     table::{Entry, Table},
     volumes::name_anonymous,
+    waits::Waits,
 };
 
 mod attach;
@@ -81,6 +81,7 @@ pub struct ShimRuntime {
     /// Locked for reading while a container is created, and for writing by [`Runtime::hold_creation`].
     creation: Arc<RwLock<()>>,
     forwarding: Forwarding,
+    waits: Waits,
     /// Locked for microseconds, while a container's `/etc/hosts` or `/etc/resolv.conf` is changed.
     editing: Arc<Mutex<()>>,
 }
@@ -103,6 +104,7 @@ impl ShimRuntime {
             durable::create_private_dir(&dir).map_err(RuntimeError::io("create", &dir))?;
         }
         let (table, events) = (Arc::<Table>::default(), Arc::<Events>::default());
+        let waits = Waits::default();
         let images = Images::open(&config, table.clone(), events.clone())?;
         let volumes = Arc::new(Volumes::open(&config, table.clone(), events.clone())?);
         Ok(Self {
@@ -116,7 +118,8 @@ impl ShimRuntime {
             arrivals: watch::Sender::default(),
             waiting: attach::Waiting::default(),
             creation: Arc::default(),
-            forwarding: Forwarding::default(),
+            forwarding: Forwarding::new(waits.clone()),
+            waits,
             editing: Arc::default(),
         })
     }
@@ -133,6 +136,10 @@ impl ShimRuntime {
             let record = durable::load_as(&dir.join(RECORD_FILE), |text| format_1::record(text, &dir));
             let record: ContainerRecord = match record {
                 Ok(Some(record)) => record,
+                Ok(None) if let Some(record) = backlog::record(&dir) => {
+                    self.forwarding.resume(dir, record).await;
+                    continue;
+                }
                 Ok(None) if let Some((id, image)) = prepare::prepared(&dir) => {
                     self.table.lock().prepared.insert(id, image);
                     continue;
@@ -227,18 +234,20 @@ impl ShimRuntime {
     async fn create_new(&self, mut config: NewContainer) -> Result<Container> {
         let _name = self.table.reserve(&config.name)?;
         let (id, is_task) = (config.id.clone(), config.task.is_some());
-        // If somebody has already accessed its files, its image was fixed at that time.
-        let fixed = self.table.lock().prepared.get(&id).cloned();
-        let image = self.images.store.resolve(fixed.as_deref().unwrap_or(&config.spec.image))?;
+        let has_files = self.table.lock().prepared.contains_key(&id);
+        let removal = self.table.removal.read().await;
+        let image = self.files.image(&id, &config.spec.image)?;
         // A container started by hand got these names when it was defined.
         if is_task {
             name_anonymous(&id, &mut config.spec.mounts, &image.document.config, "");
         }
+        let _launch = self.table.launch(&id, claim_of(&config, &image), removal);
+        self.forwarding.reclaim(&self.config.dir(id.as_str())).await;
         let launched = self.launch(config, image, None).await;
         if launched.is_err() {
-            match fixed {
-                Some(_) => _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE)),
-                None => blocking(|| prepare::discard(&self.config, id.as_str())),
+            match has_files {
+                true => _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE)),
+                false => blocking(|| prepare::discard(&self.config, id.as_str())),
             }
             // A container started by hand still exists, and others may have written to its volumes.
             if is_task {
@@ -255,11 +264,11 @@ impl ShimRuntime {
     /// Prepares a container that has ended for another run; its files are kept.
     async fn recreate(&self, config: NewContainer, old: &ContainerRecord) -> Result<Container> {
         // The image that it was created from, even if the name now stands for another one.
+        let removal = self.table.removal.read().await;
         let image = self.images.store.resolve(&old.image_id)?;
+        let _launch = self.table.launch(&old.id, claim_of(&config, &image), removal);
         let exit_file = self.config.dir(old.id.as_str()).join(EXIT_FILE);
         let last_exit = durable::load(&exit_file).ok().flatten();
-        // Finish sending the log of the last run; the new run gets its own forwarder.
-        self.forwarding.finish(&old.id).await;
         let entry = self.launch(config, image, Some(old.created_at)).await.inspect_err(|_| {
             if let Some(last_exit) = last_exit {
                 let _ = blocking(|| durable::save_reserved(&exit_file, &last_exit, durable::PUBLIC));
@@ -280,6 +289,9 @@ impl ShimRuntime {
             (config.files.clone(), config.limits, config.spec.machine.shares.clone());
         let (shim_config, images) = (Arc::clone(&self.config), Arc::clone(&self.images.store));
         let id = config.id.clone();
+        let _wait = outside_mounts(&config).map(|mounts| {
+            self.waits.begin(format!("container {} waits for its mounts: {mounts}", config.name))
+        });
         let created = async {
             self.volumes.provide(&mut config.spec.mounts).await?;
             let leased = self.volumes.leases.take(&config.id, &config.spec.mounts).await?;
@@ -337,6 +349,11 @@ impl ShimRuntime {
     /// Whether any container runs or is about to.
     pub fn is_busy(&self) -> bool {
         self.table.lock().containers.values().any(|entry| entry.state.borrow().pid().is_some())
+    }
+
+    /// What containers have long been waiting for, a line each.
+    pub fn long_waits(&self) -> Vec<String> {
+        self.waits.long()
     }
 
     /// Events of containers and images, and of whatever else the daemon publishes there.
@@ -466,8 +483,12 @@ impl ShimRuntime {
 
     /// Removes the daemon's cgroup if there is no container, and none is being created.
     fn remove_unused_groups(&self) {
-        let unused = self.table.lock().containers.is_empty();
-        if unused && let Ok(_exclusive) = self.table.creating.try_write() {
+        let Ok(_removal) = self.table.removal.try_write() else { return };
+        let is_unused = {
+            let rows = self.table.lock();
+            rows.containers.is_empty() && rows.launching.is_empty()
+        };
+        if is_unused {
             prepare::remove_empty_groups(&self.config);
         }
     }
@@ -484,19 +505,18 @@ impl ShimRuntime {
                 self.shim.reap(&self.config.dir(id.as_str())).await;
             }
         }
-        self.forwarding.finish(id).await;
         Ok(())
     }
 
-    /// Removes what is left of a container that has ended, except its volumes.
+    /// Removes what is left of a container that has ended, except its volumes and the lines that its log server has yet to get.
     async fn discard(&self, id: &ContainerId) -> Result<()> {
         let (config, name) = (Arc::clone(&self.config), id.to_string());
-        spawn_blocking(move || {
-            // Wait for the shim, which removes its own directory last.
-            prepare::await_shim(&config.run_dir(&name));
-            prepare::discard(&config, &name);
-        })
-        .await?;
+        let run_dir = config.run_dir(&name);
+        // Wait for the shim, which removes its own directory last.
+        spawn_blocking(move || prepare::await_shim(&run_dir)).await?;
+        if !self.forwarding.finish(id).await {
+            spawn_blocking(move || prepare::discard(&config, &name)).await?;
+        }
         let entry = self.table.lock().containers.remove(id);
         let entry = entry.ok_or_else(|| RuntimeError::NoSuchContainer(id.to_string()))?;
         self.emit("destroy", &entry.record);
@@ -552,16 +572,14 @@ impl Runtime for ShimRuntime {
     async fn create(&self, config: NewContainer) -> Result<Container> {
         // Runs in the background.
         drop(spawn_blocking(cgroup::expect_migration));
-        // Lock `files` before `creating`, as everywhere.
+        // Lock `files` before `removal`, as everywhere.
         let _files = self.files.locks.lock(&config.id).await;
         let _creation = self.creation.read().await;
-        let creating = self.table.creating.read().await;
         let created = match self.table.record(&config.id) {
             Ok((old, ContainerState::Exited(_))) => self.recreate(config, &old).await,
             Ok((_, state)) => Err(RuntimeError::wrong_state(&config.id, &state, "exited")),
             Err(_) => self.create_new(config).await,
         };
-        drop(creating);
         if created.is_err() {
             self.remove_unused_groups();
         }
@@ -592,6 +610,15 @@ impl Runtime for ShimRuntime {
         let (record, _) = self.table.record(id)?;
         self.ask(id, Request::Signal { signal }, Vec::new()).await?;
         self.events.publish(record.event("kill").with("signal", signal));
+        if signal == libc::SIGKILL
+            && let Ok(mut state) = self.watch(id)
+        {
+            let wait = self.waits.begin(format!("container {} was killed, and has not ended", record.name));
+            tokio::spawn(async move {
+                let _ = state.wait_for(|state| state.pid().is_none()).await;
+                drop(wait);
+            });
+        }
         // A paused process cannot react to a signal that should end it.
         if (signal == libc::SIGKILL || signal == record.stop_signal)
             && self.is_paused(id)
@@ -623,13 +650,16 @@ impl Runtime for ShimRuntime {
         self.discard(id).await
     }
 
-    fn claim_volumes(&self, id: &ContainerId, volumes: BTreeSet<String>) {
+    fn claim(&self, id: &ContainerId, claim: Option<Claim>) {
         let mut table = self.table.lock();
-        if volumes.is_empty() {
-            table.claims.remove(id);
-        } else {
-            table.claims.insert(id.clone(), volumes);
-        }
+        match claim {
+            Some(claim) => table.claims.insert(id.clone(), claim),
+            None => table.claims.remove(id),
+        };
+    }
+
+    fn image_of(&self, id: &ContainerId) -> Option<String> {
+        self.images.store.id_of(&self.table.image_of(id)?)
     }
 
     fn list(&self) -> Vec<Container> {
@@ -757,6 +787,17 @@ impl Runtime for ShimRuntime {
             }
         }
     }
+}
+
+fn claim_of(config: &NewContainer, image: &Image) -> Claim {
+    let volumes = config.spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume);
+    Claim { image: Some(image.id.clone()), volumes: volumes.map(|mount| mount.source.clone()).collect() }
+}
+
+/// The volumes and paths that a container mounts, if any.
+fn outside_mounts(config: &NewContainer) -> Option<String> {
+    let mounts = config.spec.mounts.iter().filter(|mount| mount.kind != MountKind::Tmpfs);
+    mounts.map(|mount| mount.source.clone()).reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// The state of a container according to its files, until its shim answers.

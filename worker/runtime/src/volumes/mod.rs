@@ -205,7 +205,7 @@ impl Volumes {
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
         // No container can be created meanwhile. A plugin may take too long for that; its volumes have leases instead.
         let is_local = blocking(|| local::read(&self.root, name)).is_some();
-        let exclusive = if is_local { Some(self.table.exclusive().await) } else { None };
+        let exclusive = if is_local { Some(self.table.removal.write().await) } else { None };
         in_use(name, self.table.volume_users().remove(name).unwrap_or_default())?;
         match is_local {
             true => self.remove_local(name, exclusive).await,

@@ -1,6 +1,6 @@
 //! Stops, restarts and removes the container, and decides what follows its end.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use proto::{
     error::ApiError,
@@ -185,7 +185,7 @@ impl ContainerController {
         self.release_task("its container has been removed");
         self.leave_networks();
         // Before those who wait for its removal remove its volumes too.
-        self.runtime().claim_volumes(&self.definition.id, BTreeSet::new());
+        self.runtime().claim(&self.definition.id, None);
         let (runtime, id) = (self.runtime(), &self.definition.id);
         let deleted = match self.definition.auto_remove {
             true => runtime.delete_with_volumes(id).await,
