@@ -61,11 +61,17 @@ fn text<T: Display>(value: &T) -> String {
     value.to_string()
 }
 
-/// Only the network's allocation can change, which is no event.
+/// Events of a network: changes of its spec and of its subnets. Its first allocation is part of its creation.
 pub(crate) fn network(edit: &Edit<Network>) -> Option<ClusterEvent> {
-    let happened = begin(EventKind::Network, edit, &edit.either()?.spec.name)?;
-    let changed = both(edit).is_none_or(|(old, new)| old.spec != new.spec);
-    changed.then_some(happened)
+    let mut happened = begin(EventKind::Network, edit, &edit.either()?.spec.name)?;
+    let Some((old, new)) = both(edit) else { return Some(happened) };
+    let subnets = |network: &Network| {
+        let subnets = network.allocation.iter().flat_map(|allocation| &allocation.subnets);
+        subnets.map(|subnet| subnet.subnet.to_string()).collect::<Vec<_>>().join(",")
+    };
+    let is_resized =
+        old.allocation.is_some() && happened.differs("subnets", &subnets(old), &subnets(new), text);
+    (is_resized || old.spec != new.spec).then_some(happened)
 }
 
 /// Events of a node: changes of state, availability, role, name, labels and conditions.

@@ -69,6 +69,23 @@ fn ingress_and_overlays_grow_under_load_unless_the_user_chose_the_subnet() -> Re
         Ok(())
     })?;
 
+    // What is empty goes back, also from the routes of containers that stay.
+    let (grown, routes) = (subnets(manager, "app")?, || second.exec("client", &["ip", "route"]));
+    rnctl(manager, "rm -f hand0 hand1 hand2")?;
+    rnctl(manager, "service scale -d web=0")?;
+    wait::until("the overlay is as it was", wait::LONG, || {
+        let routes = routes()?;
+        ensure!(
+            subnets(manager, "app")? == grown[..1] && !grown[1..].iter().any(|s| routes.contains(s)),
+            "{routes}"
+        );
+        Ok(())
+    })?;
+    let events = rnctl(manager, "events --since 0 --until 0s --filter type=network --filter event=update")?;
+    ensure!(events.contains(&format!("subnets.new={},", grown[0])) && events.contains(&grown[1]), "{events}");
+    rnctl(manager, "service scale -d web=1")?;
+    cluster.wait_answers_all(8080)?;
+
     for _ in 0..5 {
         rnctl(manager, &format!("run -d --network chosen {IMAGE} rn-testd"))?;
     }

@@ -1,10 +1,16 @@
 //! Adds subnets from the pools to networks that run out of IPv4 addresses: to `ingress`, and to overlays whose subnet the user has
-//! left to the managers. The addresses in use stay as they are.
+//! left to the managers. The addresses in use stay as they are. Added subnets go back to the pools when they are empty.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
-use ipnet::Ipv4Net;
-use proto::model::{IpamConfig, Level, Network, NetworkDriver, NetworkId, Subnet};
+use ipnet::{IpNet, Ipv4Net};
+use proto::{
+    model::{IpamConfig, Level, Network, NetworkDriver, NetworkId, Subnet},
+    rules::network::is_any,
+};
 
 use super::{WorkingSet, network::cut_further};
 use crate::store::{command::Command, state::State};
@@ -26,6 +32,15 @@ fn may_grow(network: &Network, level: Level) -> bool {
             true => subnets > 0 && level >= Level::GROWING_INGRESS,
             false => subnets > chosen && level >= Level::SECRETS,
         }
+}
+
+/// The networks that would have to grow for the demand.
+pub(super) fn short(state: &State, demand: &Demand, set: &WorkingSet) -> BTreeSet<NetworkId> {
+    let is_short = |(id, wanted): &(&NetworkId, &u128)| {
+        state.networks.get(*id).is_some_and(|network| may_grow(network, state.level()))
+            && set.spaces.get(*id).is_some_and(|space| space.ipv4_room().0 < **wanted)
+    };
+    demand.iter().filter(is_short).map(|(id, _)| id.clone()).collect()
 }
 
 /// The commands that make room for the demand, as far as the pools allow. Adds their subnets to `set`.
@@ -59,4 +74,37 @@ fn next_subnet(network: &Network, wanted: u128, state: &State, set: &WorkingSet)
         let config = IpamConfig { subnet: Some(any.into()), ..IpamConfig::default() };
         cut_further(network, &[config], state, set).ok()?.pop()
     })
+}
+
+/// The commands that take one empty subnet from each network that has grown, if a quarter of the rest stays free. So a service
+/// that is scaled up and down by a few tasks does not change its network each time.
+pub(super) fn shrink(state: &State, demand: &Demand) -> Vec<Command> {
+    let spare = |network: &Network| {
+        let in_use = |subnet: IpNet| state.address_owners(&network.id, subnet);
+        let size = |subnet: IpNet| 1_u128 << (subnet.max_prefix_len() - subnet.prefix_len());
+        // Each has its gateway.
+        let mut empty = added(network).into_iter().rev().filter(|subnet| in_use(*subnet).nth(1).is_none());
+        let is_spare = |empty: &IpNet| {
+            let rest = || ipv4_subnets(network).filter(|subnet| subnet != empty);
+            let taken: u128 = rest().map(|subnet| in_use(subnet).count() as u128 + 2).sum();
+            let needed = taken + demand.get(&network.id).copied().unwrap_or_default();
+            needed * 4 <= rest().map(size).sum::<u128>() * 3
+        };
+        let subnet = empty.find(is_spare)?;
+        Some(Command::RemoveSubnet { id: network.id.clone(), subnet })
+    };
+    let networks = state.networks.values().filter(|_| state.level() >= Level::SHRINKING_NETWORKS);
+    networks.filter_map(|network| spare(network)).collect()
+}
+
+fn ipv4_subnets(network: &Network) -> impl Iterator<Item = IpNet> {
+    let subnets = network.allocation.iter().flat_map(|allocation| &allocation.subnets);
+    subnets.map(|subnet| subnet.subnet).filter(|subnet| subnet.addr().is_ipv4())
+}
+
+/// The subnets that no user has asked for. One that was asked for by its size cannot be told from them, so then there are none.
+fn added(network: &Network) -> Vec<IpNet> {
+    let asked = || network.spec.ipam.iter().filter_map(|config| config.subnet).filter(|s| s.addr().is_ipv4());
+    let is_added = |subnet: &IpNet| asked().all(|asked| !is_any(&asked) && asked.trunc() != *subnet);
+    ipv4_subnets(network).skip(1).filter(is_added).collect()
 }

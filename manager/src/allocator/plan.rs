@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 
 use proto::model::{
-    ConditionCode::NotAllocated, EndpointMode, Network, NetworkId, Node, Service, Task, TaskAllocation,
-    TaskSpec, Timestamp,
+    ConditionCode::{NoSuitableNode, NotAllocated},
+    EndpointMode, Network, NetworkId, Node, Service, Task, TaskAllocation, TaskSpec, Timestamp,
 };
 
 use super::{
-    AllocateError, Demand, LastAllocated, WorkingSet, grow, mtu, network, node, places::Predecessors,
+    AllocateError, Demand, LastAllocated, WorkingSet, grow, growth, mtu, network, node, places::Predecessors,
     service, task,
 };
 use crate::{
     control_loop::Plan,
+    scheduler,
     store::{
         command::{Command, ObjectId},
         state::State,
@@ -33,8 +34,9 @@ impl Allocator {
         let Some(cluster) = &state.cluster else { return Plan::default() };
         // Before further subnets, which these commands would contradict.
         let mut plan = Plan { commands: mtu::follow(state), ..Plan::default() };
-        let waiting = Waiting::of(state);
+        let mut waiting = Waiting::of(state);
         if waiting.is_empty() {
+            plan.commands.extend(growth::shrink(state, &Demand::new()));
             return plan;
         }
         self.hints.forget_all_but(state);
@@ -46,7 +48,9 @@ impl Allocator {
                 plan.push(Command::AllocateNetwork { id: network.id.clone(), allocation });
             }
         }
-        plan.commands.extend(grow(state, &waiting.demand(state), &mut set));
+        waiting.put_off_unplaceable(state, &set, &mut plan, now);
+        let demand = waiting.demand(state);
+        plan.commands.extend(grow(state, &demand, &mut set));
         // Within this plan, the ingress network exists once it has subnets.
         let ingress = waiting.ingress.filter(|id| set.spaces.contains_key(*id));
         let mut numbers = if waiting.nodes.is_empty() { Default::default() } else { node::numbers(state) };
@@ -78,9 +82,14 @@ impl Allocator {
                 None => self.task(task, &before, ingress, state, &mut set),
             };
             let object = ObjectId::Task(task.id.clone());
+            plan.settle(object.clone(), &task.conditions, NoSuitableNode, Ok::<_, String>(()), now);
             if let Some(allocation) = plan.settle(object, &task.conditions, NotAllocated, result, now) {
                 plan.push(Command::AllocateTask { id: task.id.clone(), allocation });
             }
+        }
+        // Otherwise the plan may have taken addresses from a subnet that is empty in the state.
+        if plan.commands.is_empty() {
+            plan.commands = growth::shrink(state, &demand);
         }
         plan
     }
@@ -144,14 +153,46 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    /// Takes out the tasks that a network would have to grow for, although no node would take them. They get the scheduler's
+    /// condition, since that is what they wait for.
+    fn put_off_unplaceable(&mut self, state: &State, set: &WorkingSet, plan: &mut Plan, now: Timestamp) {
+        let short = growth::short(state, &self.demand(state), set);
+        if short.is_empty() {
+            return;
+        }
+        let mut unplaceable = scheduler::unplaceable(state, &self.tasks, now);
+        for task in std::mem::take(&mut self.tasks) {
+            let service = state.services.get(&task.service_id).map(|service| &**service);
+            let is_short = self.networks_of(&task.spec, service, state).any(|id| short.contains(id));
+            let Some(why) = unplaceable.remove(&task.id).filter(|_| is_short) else {
+                self.tasks.push(task);
+                continue;
+            };
+            let object = ObjectId::Task(task.id.clone());
+            plan.settle(object.clone(), &task.conditions, NotAllocated, Ok::<_, String>(()), now);
+            plan.settle(object, &task.conditions, NoSuitableNode, Err::<(), _>(why), now);
+        }
+    }
+
+    /// The networks on which the tasks of a spec have addresses.
+    fn networks_of<'s>(
+        &self,
+        spec: &TaskSpec,
+        service: Option<&Service>,
+        state: &'s State,
+    ) -> impl Iterator<Item = &'s NetworkId> + use<'s, 'a>
+    where
+        'a: 's,
+    {
+        let own = task::networks(spec, state).unwrap_or_default().into_iter().map(|network| &network.id);
+        own.chain(self.ingress.filter(|_| service.is_some_and(|service| service.spec.uses_ingress())))
+    }
+
     /// The addresses that they need.
     fn demand(&self, state: &State) -> Demand {
         let mut demand = Demand::new();
         let mut need = |network: &NetworkId, count| *demand.entry(network.clone()).or_default() += count;
-        let networks = |spec: &TaskSpec, service: Option<&Service>| {
-            let own = task::networks(spec, state).unwrap_or_default().into_iter().map(|network| &network.id);
-            own.chain(self.ingress.filter(|_| service.is_some_and(|service| service.spec.uses_ingress())))
-        };
+        let networks = |spec: &TaskSpec, service: Option<&Service>| self.networks_of(spec, service, state);
         for task in &self.tasks {
             networks(&task.spec, state.services.get(&task.service_id).map(|s| &**s))
                 .for_each(|id| need(id, 1));

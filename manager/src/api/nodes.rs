@@ -99,6 +99,6 @@ impl Api {
             None => None,
         };
         // Only the scheduler needs the volumes, which would be most of a list of nodes.
-        Node { manager_status, volumes: None, ..node.clone() }
+        Node { manager_status, volumes: None, claims: Vec::new(), ..node.clone() }
     }
 }

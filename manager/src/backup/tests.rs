@@ -107,6 +107,7 @@ async fn restore_leaves_one_manager_in_a_later_epoch_at_any_level() {
             assert_eq!([node.raft_id != 0, node.spec.role == Role::Manager], [is_heir; 2]);
             assert_eq!(node.keys.len(), usize::from(is_heir && level >= Level::NODE_KEYS));
             assert_eq!(node.status.state, NodeState::Unknown);
+            assert_eq!(super::stragglers::is_awaited(node), restored.workers.contains(&node.id));
         }
     }
 }

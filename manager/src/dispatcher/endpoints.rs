@@ -23,6 +23,7 @@ pub fn told(view: &View, node: &NodeId, network: &NetworkId) -> Vec<pb::Endpoint
 
 /// The started tasks with an address on `network`. Those on nodes that are down are left out: gossip would take them for alive.
 fn list(view: &View, network: &NetworkId) -> Vec<pb::Endpoint> {
+    let is_mesh = view.state.ingress_network().is_some_and(|ingress| ingress.id == *network);
     let endpoint = |task: &Arc<Task>| {
         let node =
             view.state.nodes.get(task.node_id.as_ref()?).filter(|n| n.status.state != NodeState::Down)?;
@@ -36,6 +37,7 @@ fn list(view: &View, network: &NetworkId) -> Vec<pb::Endpoint> {
             name: task.name(),
             running: task.status.state == TaskState::Running,
             node_addr: vtep.map(|a| a.to_string()).unwrap_or_default(),
+            ipv4_only: if is_mesh { task.status.ipv4_only_by_mesh } else { task.status.ipv4_only },
         })
     };
     let tasks = view.roster.holders(network).iter().filter_map(|holder| view.state.tasks.get(&holder.id));

@@ -57,6 +57,7 @@ fn settled(node: &Node) -> Node {
         status: NodeStatus::default(),
         conditions: Vec::new(),
         volumes: None,
+        claims: Vec::new(),
         ..node.clone()
     }
 }

@@ -1,5 +1,6 @@
 //! The scheduler chooses a node for each task. Filters exclude nodes and say why; the spread chooses among the rest.
 
+mod claims;
 pub mod constraint;
 mod equipment;
 mod filter;
@@ -8,8 +9,10 @@ mod plan;
 pub(crate) mod rebalance;
 mod spread;
 mod succession;
+mod trial;
 pub(crate) mod volumes;
 
 pub(crate) use filter::is_available;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use plan::plan;
+pub(crate) use trial::unplaceable;

@@ -11,12 +11,12 @@ use proto::model::{
 };
 
 use super::{
-    NodeInfo,
+    NodeInfo, claims,
     equipment::is_equipped,
     filter::{self, Refusal},
     spread,
     succession::Successions,
-    volumes::{self, LastRuns, Tie},
+    volumes::{self, Homes, Tie},
 };
 use crate::{
     control_loop::Plan,
@@ -30,6 +30,11 @@ use crate::{
 pub fn plan(state: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     nowhere(state, &mut plan, now);
+    claims::plan(state, &mut plan, now);
+    place_waiting(state, now, plan)
+}
+
+pub(super) fn place_waiting(state: &State, now: Timestamp, plan: Plan) -> Plan {
     let mut waiting: Vec<&Arc<Task>> = state.tasks.values().filter(|t| is_waiting(t)).collect();
     if waiting.is_empty() {
         return plan;
@@ -109,21 +114,22 @@ impl<'a> Pass<'a> {
     /// Places tasks of one service, each by what its own slot has: a node, a predecessor, data.
     fn place_singly(&mut self, group: &[&'a Arc<Task>]) {
         let Some(first) = group.first() else { return };
-        let last_runs = volumes::matter(first).then(|| LastRuns::of(self.state, &first.service_id));
+        let service = self.state.services.get(&first.service_id).filter(|_| volumes::matter(first));
+        let homes = service.map(|service| Homes::of(self.state, service));
         for &task in group {
             self.inherit(task, |_| true);
             let placed = match &task.node_id {
                 Some(node) => self.place_bound(task, node),
                 None => {
-                    let tie = last_runs.as_ref().and_then(|runs| runs.tie(task, &self.nodes));
+                    let tie = homes.as_ref().and_then(|homes| homes.tie(task, &self.nodes));
                     self.place_alike(&[task], tie.as_ref())
                 }
             };
             let node = placed.map(|i| self.nodes[i].node.clone());
             self.inherit(task, |id| node.as_ref().is_some_and(|node| node.id == *id));
-            if let Some((to, runs)) = node.zip(last_runs.as_ref()) {
+            if let Some((to, homes)) = node.zip(homes.as_ref()) {
                 let (object, moved) =
-                    (ObjectId::Task(task.id.clone()), runs.warning(task, &to).map_or(Ok(()), Err));
+                    (ObjectId::Task(task.id.clone()), homes.warning(task, &to).map_or(Ok(()), Err));
                 self.plan.settle(object, &task.conditions, VolumeLeftBehind, moved, self.now);
             }
         }
@@ -140,7 +146,10 @@ impl<'a> Pass<'a> {
 
     fn place_bound(&mut self, task: &Arc<Task>, node: &NodeId) -> Option<usize> {
         let result = match self.index(node) {
-            Some(i) => filter::check(task, &self.nodes[i], self.state).map(|()| i).map_err(|r| explain(&[r])),
+            Some(i) => filter::check(task, &self.nodes[i], self.state).map(|()| i).map_err(|refusal| {
+                let advice = self.advice(task, |_| Some(&refusal));
+                explain(std::slice::from_ref(&refusal)) + advice
+            }),
             None => Err("the task's node no longer exists".to_owned()),
         };
         self.place(task, result)
@@ -169,10 +178,12 @@ impl<'a> Pass<'a> {
             let candidates = if equipped.is_empty() { &suitable } else { &equipped };
             picked = spread::pick(task, &self.nodes, candidates, |i| ranks[i]);
             let explained = || {
-                let why = explain(&refusals.values().cloned().collect::<Vec<_>>());
+                let advice = self.advice(task, |node| refusals.get(&self.index(node)?));
+                let why = explain(&refusals.values().cloned().collect::<Vec<_>>()) + advice;
                 tie.map_or(why.clone(), |tie| format!("{}: {why}", tie.reason))
             };
-            self.place(task, picked.ok_or_else(|| why.get_or_insert_with(explained).clone()));
+            let result = picked.ok_or_else(|| why.get_or_insert_with(explained).clone());
+            self.place(task, result);
             let Some(i) = picked else { continue };
             ranks[i] = spread::rank(&self.nodes[i], task);
             if let Err(refusal) = filter::check(task, &self.nodes[i], self.state) {
@@ -182,6 +193,23 @@ impl<'a> Pass<'a> {
             }
         }
         picked
+    }
+
+    /// The way out for a task that is to start first, and lacks what the task that it replaces would give up.
+    fn advice<'r>(&self, task: &Task, refusal_of: impl Fn(&NodeId) -> Option<&'r Refusal>) -> &'static str {
+        let is_in_the_way = |old: &Arc<Task>| {
+            let refusal = old.node_id.as_ref().and_then(&refusal_of);
+            old.slot_id() == task.slot_id()
+                && (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
+                && matches!(
+                    refusal,
+                    Some(Refusal::HostPort(..) | Refusal::MaxReplicas | Refusal::Resources(_))
+                )
+        };
+        match !task.is_successor() && self.state.tasks_by_service(&task.service_id).any(is_in_the_way) {
+            true => "; the task that it replaces is in its way: use --update-order stop-first",
+            false => "",
+        }
     }
 
     fn place(&mut self, task: &Arc<Task>, result: Result<usize, String>) -> Option<usize> {

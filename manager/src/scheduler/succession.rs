@@ -1,7 +1,7 @@
 //! Tasks that still run, but whose replacement is decided. Counting them like the others would keep a successor from its
 //! predecessor's node, and spread a service by where it is no longer going to be.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use proto::model::{NodeId, SlotId, Task, TaskId, TaskState};
 
@@ -30,6 +30,12 @@ impl<'a> Successions<'a> {
         let open = || state.tasks.values().filter(|task| !task.status.state.is_terminal());
         let successors: Vec<_> = open().filter(|task| task.is_successor()).collect();
         let mut all = Self::default();
+        // A task that starts first inherits nothing, but the one beside it will not stay.
+        let starting = open().filter(|task| task.desired <= TaskState::Running && !task.has_run());
+        let replaced: HashSet<_> =
+            starting.filter(|task| !task.is_successor()).map(|task| task.slot_id()).collect();
+        let leaving = open().filter(|task| task.has_run() && replaced.contains(&task.slot_id()));
+        all.fates.extend(leaving.map(|task| (&task.id, Fate::Leaves)));
         if successors.is_empty() {
             return all;
         }

@@ -1,11 +1,12 @@
 //! Where the data of a slot is. A local volume stays on its node, and a task elsewhere gets an empty one of the same name.
 //!
-//! Nodes report their volumes. Several may have one of that name, so the slot's last run decides while its volume exists.
+//! Nodes report their volumes. Several may have one of that name, so the slot's claim decides (`claims`), and without one
+//! its last run.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
-    model::{Condition, ConditionCode, Node, NodeId, Service, ServiceId, Task, TaskState},
+    model::{Condition, ConditionCode, Node, NodeId, Service, Task, TaskState},
     template::Context,
 };
 
@@ -21,7 +22,7 @@ pub(super) fn matter(task: &Task) -> bool {
 }
 
 /// The names of a task's local volumes. They are the same on every node.
-fn names(task: &Task, state: &State) -> Vec<String> {
+pub(super) fn names(task: &Task, state: &State) -> Vec<String> {
     let expanded = |source: &str| {
         let labels = state.services.get(&task.service_id)?.spec.labels.clone();
         Context::of(task, state.nodes.values().next()?, labels).expand(source).ok()
@@ -32,7 +33,7 @@ fn names(task: &Task, state: &State) -> Vec<String> {
         .collect()
 }
 
-fn has(node: &Node, name: &str) -> bool {
+pub(super) fn has(node: &Node, name: &str) -> bool {
     node.volumes.as_ref().is_some_and(|volumes| volumes.contains(name))
 }
 
@@ -49,8 +50,12 @@ fn kept<'a>(old: &Task, new: &Task, state: &'a State) -> Option<(&'a Node, Vec<S
 
 /// The same, if `new` is to run on another node, and its service does not put up with that.
 pub fn left<'a>(old: &Task, new: &Task, to: &NodeId, state: &'a State) -> Option<(&'a Node, Vec<String>)> {
-    let minds = state.services.get(&new.service_id)?.spec.follows_volumes() != Some(false) && !new.job;
-    kept(old, new, state).filter(|(node, _)| minds && node.id != *to)
+    let service = state.services.get(&new.service_id)?;
+    kept(old, new, state).filter(|(node, _)| minds(service) && node.id != *to)
+}
+
+fn minds(service: &Service) -> bool {
+    service.spec.follows_volumes() != Some(false) && !service.spec.mode.is_job()
 }
 
 /// The condition of a service whose current tasks have moved away from their data.
@@ -74,25 +79,48 @@ pub(super) struct Tie {
     pub reason: String,
 }
 
-/// The last task that has run in each slot of a service.
-pub(super) struct LastRuns<'a> {
-    state: &'a State,
-    tasks: HashMap<u64, &'a Task>,
+/// The last task that has run in each numbered slot of a service.
+pub(super) fn last_runs<'a>(state: &'a State, service: &Service) -> BTreeMap<u64, &'a Task> {
+    let tasks = state.tasks_by_service(&service.id).map(|task| &**task);
+    let mut ran: Vec<&Task> = tasks.filter(|task| task.slot != 0 && task.has_run()).collect();
+    ran.sort_by_key(|task| task.meta.created_in);
+    ran.into_iter().map(|task| (task.slot, task)).collect()
 }
 
-impl<'a> LastRuns<'a> {
-    pub fn of(state: &'a State, service: &ServiceId) -> Self {
-        let mut ran: Vec<&Task> =
-            state.tasks_by_service(service).map(|t| &**t).filter(|t| t.has_run()).collect();
-        ran.sort_by_key(|task| task.meta.created_in);
-        Self { state, tasks: ran.into_iter().map(|task| (task.slot, task)).collect() }
+/// Where the slots of a service have their data.
+pub(super) struct Homes<'a> {
+    state: &'a State,
+    service: &'a Service,
+    /// By slot and volume.
+    claims: BTreeMap<(u64, &'a str), &'a Node>,
+    last_runs: BTreeMap<u64, &'a Task>,
+}
+
+impl<'a> Homes<'a> {
+    pub fn of(state: &'a State, service: &'a Service) -> Self {
+        let mut claims = BTreeMap::new();
+        for node in state.nodes.values() {
+            let own = node.claims.iter().filter(|c| c.service == service.spec.name && has(node, &c.volume));
+            claims.extend(own.map(|claim| ((claim.slot, claim.volume.as_str()), &**node)));
+        }
+        Self { state, service, claims, last_runs: last_runs(state, service) }
+    }
+
+    /// The node with the data of the task's slot, and the volumes there.
+    fn home(&self, task: &Task) -> Option<(&'a Node, Vec<String>)> {
+        let mut volumes = names(task, self.state);
+        let Some(node) = volumes.iter().find_map(|name| self.claims.get(&(task.slot, name.as_str()))) else {
+            return kept(self.last_runs.get(&task.slot)?, task, self.state);
+        };
+        let node = self.state.nodes.get(&node.id)?;
+        volumes.retain(|name| has(node, name));
+        Some((node, volumes))
     }
 
     /// Where the task has to run if its service follows its volumes; none if its slot has no data yet.
     pub fn tie(&self, task: &Task, nodes: &[NodeInfo]) -> Option<Tie> {
-        self.state.services.get(&task.service_id)?.spec.follows_volumes().filter(|follows| *follows)?;
-        let home = self.tasks.get(&task.slot).and_then(|last| kept(last, task, self.state));
-        let (holders, volumes) = match home {
+        self.service.spec.follows_volumes().filter(|follows| *follows)?;
+        let (holders, volumes) = match self.home(task) {
             Some((node, volumes)) => (vec![node], volumes),
             None => self.holders(task, nodes)?,
         };
@@ -110,7 +138,7 @@ impl<'a> LastRuns<'a> {
             let other_slots = names(&Task { slot: task.slot + 1, ..task.clone() }, self.state);
             volumes.retain(|name| !other_slots.contains(name));
         }
-        let others = self.tasks.values().filter(|other| other.slot != task.slot);
+        let others = self.last_runs.values().filter(|other| other.slot != task.slot);
         let homes: BTreeSet<&NodeId> = others.filter_map(|other| other.node_id.as_ref()).collect();
         let is_taken = |info: &NodeInfo| homes.contains(&info.node.id) || info.tasks_of(&task.service_id) > 0;
         let free = || nodes.iter().filter(|info| is_per_slot || !is_taken(info)).map(|info| &*info.node);
@@ -123,7 +151,7 @@ impl<'a> LastRuns<'a> {
 
     /// The message for a task that is placed away from its slot's data.
     pub fn warning(&self, task: &Task, to: &Node) -> Option<String> {
-        let (from, volumes) = left(self.tasks.get(&task.slot)?, task, &to.id, self.state)?;
+        let (from, volumes) = self.home(task).filter(|(node, _)| node.id != to.id && minds(self.service))?;
         let (name, slot, volumes) = (&task.service_name, task.slot, volumes.join(", "));
         Some(format!(
             "{name}.{slot} has moved to {}, and the data of volume {volumes} is on {}",

@@ -9,12 +9,13 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use ipnet::IpNet;
 use proto::model::{
     Cluster, ClusterSpec, Condition, Config, ConfigId, GenericResources, IdempotencyRecord, IpamConfig,
     Level, LocalVolumes, Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId,
     NodeKey, NodeSpec, NodeStatus, Revision, Role, RootRotation, Secret, SecretId, Service,
     ServiceAllocation, ServiceId, ServiceSpec, Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus,
-    Timestamp, UnlockKey, UpdateStatus,
+    Timestamp, UnlockKey, UpdateStatus, VolumeClaim,
 };
 
 /// The content of a Raft entry: commands that are applied in order, each with its own outcome.
@@ -97,6 +98,8 @@ pub enum Command {
     ReportNode { id: NodeId, status: Option<NodeStatus>, description: Option<Box<NodeDescription>> },
     /// dispatcher: the volumes that the node has reported.
     ReportVolumes { id: NodeId, volumes: LocalVolumes },
+    /// scheduler: whose data the node's volumes have.
+    SetClaims { id: NodeId, claims: Vec<VolumeClaim> },
     /// allocator: sets the node's addresses on the `ingress` network. Refused if one belongs to another object.
     AllocateNode { id: NodeId, ingress_addrs: Vec<IpAddr> },
 
@@ -106,9 +109,11 @@ pub enum Command {
     RemoveNetwork(NetworkId),
     /// allocator: sets VNI and subnets. Refused if another network has one of them.
     AllocateNetwork { id: NetworkId, allocation: NetworkAllocation },
-    /// control API: adds subnets to an overlay. `ipam` contains the request, `subnets` the result. Refused if another
+    /// control API, or the allocator: adds subnets to an overlay. `ipam` contains the request, `subnets` the result. Refused if another
     /// network has one of them.
     AddSubnets { id: NetworkId, ipam: Vec<IpamConfig>, subnets: Vec<Subnet> },
+    /// allocator: takes a subnet away. Refused if an address of it is in use, or if it is the network's first.
+    RemoveSubnet { id: NetworkId, subnet: IpNet },
 
     /// control API. Refused if the name or a requested port is in use.
     CreateService(Box<Service>),

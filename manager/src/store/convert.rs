@@ -117,6 +117,13 @@ impl From<Command> for pb::Command {
             Command::ReportVolumes { id, volumes } => {
                 Kind::ReportVolumes(pb::ReportVolumes { node_id: id.to_string(), names: volumes.names() })
             }
+            Command::SetClaims { id, claims } => Kind::SetClaims(pb::SetClaims {
+                node_id: id.to_string(),
+                claims: claims.into_iter().map(Into::into).collect(),
+            }),
+            Command::RemoveSubnet { id, subnet } => {
+                Kind::RemoveSubnet(pb::RemoveSubnet { id: id.to_string(), subnet: subnet.to_string() })
+            }
             Command::AllocateNode { id, ingress_addrs } => Kind::AllocateNode(pb::AllocateNode {
                 id: id.to_string(),
                 ingress_addrs: ingress_addrs.iter().map(ToString::to_string).collect(),
@@ -268,6 +275,13 @@ impl TryFrom<pb::Command> for Command {
                 id: parse("node_id", &c.node_id)?,
                 volumes: c.names.into_iter().collect(),
             },
+            Kind::SetClaims(c) => Command::SetClaims {
+                id: parse("node_id", &c.node_id)?,
+                claims: c.claims.into_iter().map(Into::into).collect(),
+            },
+            Kind::RemoveSubnet(c) => {
+                Command::RemoveSubnet { id: parse("id", &c.id)?, subnet: parse("subnet", &c.subnet)? }
+            }
             Kind::AllocateNode(c) => Command::AllocateNode {
                 id: parse("id", &c.id)?,
                 ingress_addrs: c

@@ -171,6 +171,8 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Command)> {
         container_id: "abc".into(),
         pid: 42,
         exit_code: Some(0),
+        ipv4_only: false,
+        ipv4_only_by_mesh: false,
         ports: vec![port(8080, PublishMode::Host)],
         ..TaskStatus::default()
     };

@@ -3,6 +3,7 @@
 
 use std::{fmt, net::IpAddr};
 
+use ipnet::IpNet;
 use proto::model::{
     IdempotencyKey, IdempotencyRecord, Network, NetworkId, Node, NodeId, Port, PortConfig, Protocol,
     Revision, Service, ServiceId, Task, TaskId,
@@ -76,6 +77,11 @@ impl Index {
 
     pub(super) fn address_owner(&self, network: &NetworkId, addr: IpAddr) -> Option<&Owner> {
         self.addresses.get(&(network.clone(), addr))
+    }
+
+    pub(super) fn address_owners(&self, network: &NetworkId, subnet: IpNet) -> impl Iterator<Item = &Owner> {
+        let range = (network.clone(), subnet.network())..=(network.clone(), subnet.broadcast());
+        self.addresses.range(range).map(|(_, owner)| owner)
     }
 
     pub(super) fn port_holder(

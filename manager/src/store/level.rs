@@ -85,6 +85,9 @@ fn without_extras(level: Level, mut command: Command) -> Command {
             network.spec.ipv6_by_default = false;
         }
         Command::ReportNode { description: Some(ref mut description), .. } => trim_node(level, description),
+        Command::ReportTask { ref mut status, .. } if level < Level::VOLUME_CLAIMS => {
+            (status.ipv4_only, status.ipv4_only_by_mesh) = (false, false);
+        }
         Command::SetClusterSpec { ref mut spec, .. } if level < Level::NODE_KEYS => spec.force_rotate = 0,
         Command::CreateService(ref mut service) => trim_service(level, &mut service.spec),
         Command::SetServiceSpec { ref mut spec, .. } => trim_service(level, spec),
@@ -120,6 +123,11 @@ fn trim_service(level: Level, spec: &mut ServiceSpec) {
 
 /// A feature that the command uses, in the plural, and the level that brought it.
 fn feature(command: &Command) -> Option<(&'static str, Level)> {
+    match command {
+        Command::SetClaims { .. } => return Some(("claims of volumes", Level::VOLUME_CLAIMS)),
+        Command::RemoveSubnet { .. } => return Some(("networks that shrink", Level::SHRINKING_NETWORKS)),
+        _ => {}
+    }
     let of_level_3 = match command {
         Command::CreateService(service) => of_service_at_3(&service.spec),
         Command::SetServiceSpec { spec, .. } => of_service_at_3(spec),
@@ -177,6 +185,8 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetNodeRole { .. }
         | Command::ReportNode { .. }
         | Command::ReportVolumes { .. }
+        | Command::SetClaims { .. }
+        | Command::RemoveSubnet { .. }
         | Command::AllocateNode { .. }
         | Command::RemoveNetwork(_)
         | Command::AllocateNetwork { .. }

@@ -3,6 +3,7 @@
 use std::{borrow::Borrow, cmp::Ordering, net::IpAddr, sync::Arc};
 
 use immutable_chunkmap::{map, set};
+use ipnet::IpNet;
 use proto::model::{
     Cluster, Config, GenericResources, IdempotencyRecord, Network, NetworkId, Node, NodeId, PortConfig,
     Revision, Secret, Service, ServiceId, Task,
@@ -196,6 +197,11 @@ impl State {
     /// The owner of `addr` on `network`.
     pub fn address_owner(&self, network: &NetworkId, addr: IpAddr) -> Option<&Owner> {
         self.index.address_owner(network, addr)
+    }
+
+    /// The owner of each address in use in a subnet of a network.
+    pub fn address_owners(&self, network: &NetworkId, subnet: IpNet) -> impl Iterator<Item = &Owner> {
+        self.index.address_owners(network, subnet)
     }
 
     /// A service that publishes a port which rules out this one ([`PortConfig::excludes`]), and how it publishes it.

@@ -79,6 +79,7 @@ pub(crate) fn node(name: &str) -> Node {
         keys: Vec::new(),
         drained_at: Default::default(),
         volumes: None,
+        claims: Vec::new(),
         conditions: Vec::new(),
     }
 }

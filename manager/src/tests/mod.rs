@@ -7,6 +7,7 @@ mod allocation;
 mod convergence;
 mod dry_run;
 mod eviction;
+mod growth;
 mod handover;
 mod job;
 mod live;

@@ -114,3 +114,65 @@ fn move_away_from_data_is_a_condition_unless_that_is_intended() {
         assert_eq!(condition.as_ref().map(|c| c.message.as_str()), expected, "{source} {follows:?}");
     }
 }
+
+/// The service `web` with its data on `n2`, and an empty volume of that name on the node that the scheduler likes better.
+fn with_data_on_n2(follows: Option<&str>) -> (World, ServiceId) {
+    let mut world = World::new(&["n1", "n2"]);
+    world.set_availability("n1", Drain);
+    let id = world.run_web(1, with_volume("db", follows));
+    has(&mut world, "n1", &["db"]);
+    has(&mut world, "n2", &["db"]);
+    world.set_availability("n1", Active);
+    world.run();
+    (world, id)
+}
+
+#[test]
+fn place_of_the_data_outlives_tasks_and_service() {
+    let (mut world, id) = with_data_on_n2(Some("true"));
+    scale(&mut world, &id, 0);
+    assert_eq!(world.tasks(), []);
+    scale(&mut world, &id, 1);
+    assert_eq!(nodes(&world, &id), ["n2"]);
+
+    fixture::must(&mut world.state, vec![Command::RemoveService(id)], world.now);
+    world.run();
+    let id = world.run_web(1, with_volume("db", Some("true")));
+    assert_eq!(nodes(&world, &id), ["n2"]);
+}
+
+#[test]
+fn data_that_was_left_is_reported_until_the_task_returns_or_it_is_given_up() {
+    let follow = |value: &'static str| {
+        move |world: &mut World, id: &ServiceId| {
+            edit_service(&mut world.state, id, world.now, |s| {
+                _ = s.labels.insert(FOLLOW_VOLUMES.into(), value.into())
+            });
+            world.run_out();
+        }
+    };
+    let remove = |world: &mut World, _: &ServiceId| has(world, "n2", &[]);
+    let ways: [(&dyn Fn(&mut World, &ServiceId), &str); 3] =
+        [(&follow("true"), "n2"), (&follow("false"), "n1"), (&remove, "n1")];
+    for (way, home) in ways {
+        let (mut world, id) = with_data_on_n2(None);
+        world.set_availability("n2", Drain);
+        world.run_out();
+        // Longer than the history of a slot.
+        for _ in 0..7 {
+            world.end(&world.newest(&id), TaskState::Failed);
+            world.run_out();
+        }
+        world.pass(proto::model::Millis::secs(3600));
+        world.set_availability("n2", Active);
+        let message = left_behind(&world.state, world.service(&id)).unwrap().message;
+        assert_eq!(message, "web.1 has moved to n1, and the data of volume db is on n2");
+
+        way(&mut world, &id);
+        follow("true")(&mut world, &id);
+        edit_service(&mut world.state, &id, world.now, |spec| spec.task.force_update += 1);
+        world.run_out();
+        assert_eq!(nodes(&world, &id), [home]);
+        assert_eq!(left_behind(&world.state, world.service(&id)), None);
+    }
+}

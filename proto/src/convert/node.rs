@@ -125,6 +125,18 @@ impl From<pb::LocalVolumes> for model::LocalVolumes {
     }
 }
 
+impl From<model::VolumeClaim> for pb::VolumeClaim {
+    fn from(model::VolumeClaim { service, slot, volume }: model::VolumeClaim) -> Self {
+        Self { service, slot, volume }
+    }
+}
+
+impl From<pb::VolumeClaim> for model::VolumeClaim {
+    fn from(pb::VolumeClaim { service, slot, volume }: pb::VolumeClaim) -> Self {
+        Self { service, slot, volume }
+    }
+}
+
 impl From<model::Node> for pb::Node {
     fn from(m: model::Node) -> Self {
         Self {
@@ -143,6 +155,7 @@ impl From<model::Node> for pb::Node {
             keys: m.keys.into_iter().map(|key| key.0).collect(),
             drained_at: m.drained_at.0,
             volumes: m.volumes.map(Into::into),
+            claims: into_all(m.claims),
         }
     }
 }
@@ -167,6 +180,7 @@ impl TryFrom<pb::Node> for model::Node {
             keys: p.keys.into_iter().map(model::NodeKey).collect(),
             drained_at: model::Timestamp(p.drained_at),
             volumes: p.volumes.map(Into::into),
+            claims: into_all(p.claims),
         })
     }
 }

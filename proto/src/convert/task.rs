@@ -286,6 +286,8 @@ impl From<model::TaskStatus> for pb::TaskStatus {
             container_id: m.container_id,
             pid: m.pid,
             exit_code: m.exit_code,
+            ipv4_only: m.ipv4_only,
+            ipv4_only_by_mesh: m.ipv4_only_by_mesh,
             ports: into_all(m.ports),
         }
     }
@@ -303,6 +305,8 @@ impl TryFrom<pb::TaskStatus> for model::TaskStatus {
             container_id: p.container_id,
             pid: p.pid,
             exit_code: p.exit_code,
+            ipv4_only: p.ipv4_only,
+            ipv4_only_by_mesh: p.ipv4_only_by_mesh,
             ports: try_all(p.ports)?,
         })
     }

@@ -244,6 +244,8 @@ fn a_task_survives_the_wire() {
             container_id: "c".into(),
             pid: 12,
             exit_code: Some(0),
+            ipv4_only: true,
+            ipv4_only_by_mesh: true,
             ports: vec![port()],
         },
         conditions: vec![condition()],
@@ -307,6 +309,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         spec_version: Revision(5),
         keys: vec![NodeKey(vec![4, 1, 2])],
         drained_at: Timestamp(7),
+        claims: vec![VolumeClaim { service: "db".into(), slot: 2, volume: "data".into() }],
         volumes: Some(["db".to_owned()].into_iter().collect()),
     };
     assert_eq!(Node::try_from(pb::Node::from(&node)), Ok(node));

@@ -29,8 +29,12 @@ impl Level {
     pub const GROWING_INGRESS: Self = Self::HANDOVER;
     /// The MTU of overlays follows the paths between the nodes, also below what IPv6 needs.
     pub const PATH_MTU: Self = Self(4);
+    /// The managers remember which node has the data of each slot, and on which families tasks listen.
+    pub const VOLUME_CLAIMS: Self = Self(5);
+    /// Networks that have grown give empty subnets back.
+    pub const SHRINKING_NETWORKS: Self = Self::VOLUME_CLAIMS;
     /// The highest level that this version can do.
-    pub const NEWEST: Self = Self::PATH_MTU;
+    pub const NEWEST: Self = Self::VOLUME_CLAIMS;
 
     /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
     pub fn of_engine(version: &str) -> Option<Self> {
@@ -47,7 +51,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version that this node reports: `0.1.0+level.4`. The level is part of it because managers of all releases store and
+/// The version that this node reports: `0.1.0+level.5`. The level is part of it because managers of all releases store and
 /// show this text, while they would drop a new field.
 pub fn engine_version() -> String {
     format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)

@@ -104,6 +104,6 @@ pub use task::{
 pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
-pub use volume::{LocalVolumes, Volume, plugin_name};
+pub use volume::{LocalVolumes, Volume, VolumeClaim, plugin_name};
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

@@ -203,6 +203,8 @@ pub struct Node {
     pub drained_at: Timestamp,
     /// Its volumes, as it has last reported them; none = unknown.
     pub volumes: Option<LocalVolumes>,
+    /// Whose data they have. Written by the scheduler, from [`Level::VOLUME_CLAIMS`] on.
+    pub claims: Vec<super::VolumeClaim>,
 }
 
 impl Node {
@@ -224,6 +226,7 @@ impl Node {
             keys: Vec::new(),
             drained_at: Timestamp::default(),
             volumes: None,
+            claims: Vec::new(),
         }
     }
 

@@ -293,6 +293,10 @@ pub struct TaskStatus {
     pub exit_code: Option<i32>,
     /// Host-mode ports that the node has bound.
     pub ports: Vec<PortConfig>,
+    /// On overlays, it is reached over IPv4 only. Gossip says so first; this is for the managers' list of endpoints.
+    pub ipv4_only: bool,
+    /// The same through the routing mesh.
+    pub ipv4_only_by_mesh: bool,
 }
 
 /// A place of a service: the number of a slot or, for a global service, a node.

@@ -65,6 +65,18 @@ impl FromIterator<String> for LocalVolumes {
     }
 }
 
+/// Says that a node's local volume has the data of a slot. It names the service, so that it also holds for one that is removed
+/// and created again.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct VolumeClaim {
+    /// The service's name.
+    pub service: String,
+    /// The slot's number.
+    pub slot: u64,
+    /// The volume's name.
+    pub volume: String,
+}
+
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {

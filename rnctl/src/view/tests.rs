@@ -54,6 +54,7 @@ fn node() -> Node {
         keys: Vec::new(),
         drained_at: Default::default(),
         volumes: None,
+        claims: Vec::new(),
     }
 }
 

@@ -87,6 +87,11 @@ fn check_conditions(swarm: &SwarmFacts, service: &Service, tasks: &[&Task], find
                     .because(format!("{name} waits: {}", condition.message))
                     .repair(None, "rnctl network update --subnet-add {} {}", &[&subnet, &network]);
             }
+            VolumeLeftBehind => {
+                findings
+                    .about(VolumeLeftBehind, format!("service {name}"), condition.message.clone())
+                    .repair(None, "rnctl service update --follow-volumes --force {}", &[name]);
+            }
             code => _ = findings.about(code, format!("service {name}"), condition.message.clone()),
         }
     }

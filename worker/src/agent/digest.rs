@@ -125,7 +125,7 @@ pub(super) fn records(
             state: if e.running { EndpointState::Ready } else { EndpointState::Starting },
             seq: 0,
             as_of: Default::default(),
-            ipv4_only: false,
+            ipv4_only: e.ipv4_only,
         };
         Some(ListedEndpoint { record, vtep: e.node_addr.parse().ok() })
     };

@@ -162,6 +162,7 @@ impl Dispatcher for FakeManager {
             name: "web.1.far".into(),
             running: true,
             node_addr: "10.77.0.26".into(),
+            ipv4_only: true,
         };
         Ok(Response::new(pb::ListEndpointsReply { endpoints: vec![endpoint] }))
     }
@@ -455,7 +456,7 @@ async fn what_gossip_has_lost_comes_from_the_managers() {
     let key = (network, far);
     reaches(&mut view, |v: &Arc<PeerView>| v.endpoints.contains_key(&key)).await;
     let view = view.borrow().clone();
-    assert_eq!(view.endpoints[&key].state, EndpointState::Ready);
+    assert_eq!((view.endpoints[&key].state, view.endpoints[&key].ipv4_only), (EndpointState::Ready, true));
     let node: NodeId = "z".parse().unwrap();
     assert_eq!(view.nodes[&node].vtep.to_string(), "10.77.0.26");
     assert!(view.is_alive(&node));

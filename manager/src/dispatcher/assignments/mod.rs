@@ -107,7 +107,7 @@ impl AssignmentSet {
 
     /// The node knows its volumes itself.
     fn node(&self) -> pb::Node {
-        Node { volumes: None, ..Node::clone(&self.node) }.into()
+        Node { volumes: None, claims: Vec::new(), ..Node::clone(&self.node) }.into()
     }
 
     /// The complete set, as the first message of a stream. `members_digest`: of those that the node knows.

@@ -94,11 +94,13 @@ impl Applying<'_> {
                 self.report_node(id, status.as_ref(), description.as_deref())
             }
             Command::ReportVolumes { id, volumes } => self.report_volumes(id, volumes),
+            Command::SetClaims { id, claims } => self.set_claims(id, claims),
             Command::AllocateNode { id, ingress_addrs } => self.allocate_node(id, ingress_addrs),
             Command::CreateNetwork(network) => self.create_network(network),
             Command::RemoveNetwork(id) => self.remove_network(id),
             Command::AllocateNetwork { id, allocation } => self.allocate_network(id, allocation),
             Command::AddSubnets { id, ipam, subnets } => self.add_subnets(id, ipam, subnets),
+            Command::RemoveSubnet { id, subnet } => self.remove_subnet(id, *subnet),
             Command::CreateService(service) => self.create_service(service),
             Command::SetServiceSpec { id, expect, spec } => self.set_service_spec(id, *expect, spec),
             Command::RollbackService { id, expect, automatic, message } => {

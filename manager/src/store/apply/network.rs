@@ -1,5 +1,6 @@
 //! Commands for networks.
 
+use ipnet::IpNet;
 use proto::{
     model::{IpamConfig, Network, NetworkAllocation, NetworkDriver, NetworkId, Subnet, Vni},
     rules::network::overlap,
@@ -8,7 +9,7 @@ use proto::{
 use super::{Applying, address::is_host, refuse};
 use crate::store::{
     command::{Outcome, Rejected},
-    index::holds_resources,
+    index::{Owner, holds_resources},
 };
 
 impl Applying<'_> {
@@ -96,6 +97,21 @@ impl Applying<'_> {
         self.update(network, |n| {
             n.spec.ipam.extend_from_slice(ipam);
             n.allocation = Some(wider);
+        });
+        Ok(())
+    }
+
+    pub(super) fn remove_subnet(&mut self, id: &NetworkId, subnet: IpNet) -> Outcome {
+        let network = self.found::<Network>(id)?;
+        let object = format!("subnet {subnet} of network {}", network.spec.name);
+        if !network.allocation.iter().flat_map(|a| &a.subnets).skip(1).any(|s| s.subnet == subnet) {
+            return refuse(format!("{object} was not added to it"));
+        }
+        if let Some(holder) = self.state.address_owners(id, subnet).find(|owner| **owner != Owner::Gateway) {
+            return Err(Rejected::InUse { object, holder: holder.to_string() });
+        }
+        self.update(network, |n| {
+            n.allocation.iter_mut().for_each(|a| a.subnets.retain(|s| s.subnet != subnet))
         });
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use proto::model::{
     Availability, Level, LocalVolumes, Node, NodeDescription, NodeId, NodeKey, NodeSpec, NodeStatus,
-    Revision, Role, TaskState, Timestamp,
+    Revision, Role, TaskState, Timestamp, VolumeClaim,
 };
 
 use super::{Applying, in_sequence, refuse};
@@ -153,6 +153,12 @@ impl Applying<'_> {
     pub(super) fn report_volumes(&mut self, id: &NodeId, volumes: &LocalVolumes) -> Outcome {
         let node = self.found::<Node>(id)?;
         self.update(node, |n| n.volumes = Some(volumes.clone()));
+        Ok(())
+    }
+
+    pub(super) fn set_claims(&mut self, id: &NodeId, claims: &[VolumeClaim]) -> Outcome {
+        let node = self.found::<Node>(id)?;
+        self.update(node, |n| n.claims = claims.to_vec());
         Ok(())
     }
 

@@ -245,3 +245,31 @@ fn frozen_fields_of_level_3_are_read_and_kept_from_level_2() {
     let read = snapshot::decode(&frozen("snapshot_at_level_3", &snapshot::encode(&state))).unwrap();
     assert_eq!(state.diff(&read), []);
 }
+
+#[test]
+fn frozen_fields_of_level_5_are_read_and_kept_from_level_4() {
+    use proto::model::{TaskStatus, VolumeClaim};
+
+    let claims = vec![VolumeClaim { service: "db".into(), slot: 2, volume: "data".into() }];
+    let report = |ipv4_only| {
+        let status = TaskStatus { ipv4_only, ipv4_only_by_mesh: ipv4_only, ..TaskStatus::default() };
+        Command::ReportTask { id: id("task", 1), status }
+    };
+    let subnet = "10.0.2.0/24".parse().unwrap();
+    for (name, command, at_level_4) in [
+        ("set_claims", Command::SetClaims { id: id("node", 1), claims: claims.clone() }, None),
+        ("remove_subnet", Command::RemoveSubnet { id: id("network", 1), subnet }, None),
+        ("report_task_with_families", report(true), Some(report(false))),
+    ] {
+        assert_eq!(crate::store::level::fit(Level::PATH_MTU, command.clone()).ok(), at_level_4, "{name}");
+        let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+        let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+        assert_eq!(decode_proposal(&frozen(name, &bytes)), Ok(proposal), "{name}");
+    }
+
+    let mut state = State::default();
+    state.put(Cluster { level: Level(5), ..cluster() });
+    state.put(proto::model::Node { claims, ..node(1) });
+    let read = snapshot::decode(&frozen("snapshot_at_level_5", &snapshot::encode(&state))).unwrap();
+    assert_eq!(state.diff(&read), []);
+}

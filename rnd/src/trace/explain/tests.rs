@@ -56,6 +56,7 @@ fn traced(to_b: Outcome, to_c: Outcome) -> Trace {
         ingress_addrs: Vec::new(),
         drained_at: Timestamp(0),
         volumes: None,
+        claims: Vec::new(),
         raft_id: 0,
         raft_addr: None,
         spec_version: Default::default(),

@@ -479,7 +479,19 @@ impl Actor {
             for record in self.records(EndpointState::Ready) {
                 self.deps.gossip.publish(record).await;
             }
+            if self.note_families() {
+                self.report_with(self.status.state, &self.status.message.clone());
+            }
         }
+    }
+
+    /// Puts the families into its status, and returns whether that has changed.
+    fn note_families(&mut self) -> bool {
+        let (status, now) =
+            (&mut self.status, [false, true].map(|by_mesh| self.families.is_ipv4_only(by_mesh)));
+        let before = [status.ipv4_only, status.ipv4_only_by_mesh];
+        [status.ipv4_only, status.ipv4_only_by_mesh] = now;
+        before != now
     }
 
     fn has_host_ports(&self) -> bool {
@@ -503,6 +515,7 @@ impl Actor {
             tracing::warn!(workload = %self.workload.id, missing = ?confirmed.missing, "not all nodes have confirmed the endpoint yet");
         }
         self.advertised = Advertised::Ready;
+        self.note_families();
         if let Some(pid) = self.state.as_ref().and_then(|s| s.borrow().pid()) {
             self.status.pid = u32::try_from(pid).unwrap_or(0);
         }
