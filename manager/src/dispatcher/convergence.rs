@@ -75,6 +75,9 @@ fn may_run_tasks(node: &Node) -> bool {
 }
 
 fn of_service(state: &State, service: &Service) -> Option<String> {
+    if let Some(stall) = orchestrator::stall(state, service) {
+        return Some(stall.message);
+    }
     if service.update_status.as_ref().is_some_and(|u| u.state.is_in_progress()) {
         return Some("is being updated".to_owned());
     }

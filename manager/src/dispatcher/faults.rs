@@ -74,7 +74,7 @@ pub fn plan(state: &State, said: impl Fn(&NodeId) -> Option<Vec<Fault>>, now: Ti
 }
 
 /// The service with additional conditions that are computed on demand and not stored: problems with its ports on the nodes,
-/// options that cannot take effect, and data that its tasks have left behind.
+/// options that cannot take effect, data that its tasks have left behind, and an update that does not get on.
 pub fn shown(state: &State, service: &Service) -> Service {
     let ports = service.allocation.iter().flat_map(|a| &a.ports).filter(|p| p.mode == PublishMode::Ingress);
     let mut shown = service.clone();
@@ -92,6 +92,7 @@ pub fn shown(state: &State, service: &Service) -> Service {
     }
     shown.conditions.extend(super::reach::gaps(state, service));
     shown.conditions.extend(crate::scheduler::volumes::left_behind(state, service));
+    shown.conditions.extend(crate::orchestrator::stall(state, service));
     shown
 }
 

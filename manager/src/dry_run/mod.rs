@@ -77,6 +77,8 @@ impl<'a> DryRun<'a> {
         slots.retain(|key, slot| {
             changed.contains(slot.task().service_id.as_str())
                 || unrelated.get(key).is_none_or(|other| other.shown(before) != slot.shown(before))
+                // An update that only succeeds here would have made the same move.
+                || slot.leaves(&changed) && problems::failing_replacement(slot, before, &changed).is_some()
         });
         let mut problems = match with_moves {
             // Halfway, tasks wait for what others are about to give up.
@@ -85,6 +87,8 @@ impl<'a> DryRun<'a> {
         };
         problems.extend(problems::shared_names(&after, &changed));
         problems.extend(slots.values().filter_map(|slot| problems::volumes_left(slot, before, &after)));
+        problems
+            .extend(slots.values().filter_map(|slot| problems::failing_replacement(slot, before, &changed)));
         let tasks = slots.values().map(|slot| slot.shown(before)).collect();
         Forecast { state: after, changed, refusals, tasks, problems }
     }

@@ -9,7 +9,12 @@ use proto::{
 };
 
 use super::slots::{SlotChange, placed_on};
-use crate::{dispatcher::faults, orchestrator::is_outdated, scheduler::volumes, store::state::State};
+use crate::{
+    dispatcher::faults,
+    orchestrator::{is_outdated, stall},
+    scheduler::volumes,
+    store::state::State,
+};
 
 fn warning(code: &str, object: String, message: String, help: &str) -> DryRunProblem {
     DryRunProblem {
@@ -115,8 +120,25 @@ pub(super) fn shared_names(state: &State, changed: &BTreeSet<String>) -> Vec<Dry
 /// A task that moves to another node, away from its data.
 pub(super) fn volumes_left(slot: &SlotChange<'_>, state: &State, after: &State) -> Option<DryRunProblem> {
     let SlotChange::Replace { old, new } = slot else { return None };
+    // The scheduler knows whether it moves away from its slot's data, or back to it.
+    new.conditions.iter().find(|c| c.kind.code() == ConditionCode::VolumeLeftBehind)?;
     let left = volumes::left(old, new, placed_on(new)?, after)?.1.join(", ");
     let DryRunTask { service, name, from, to, .. } = slot.shown(state);
     let message = format!("{name} would move to {to}, and the data of volume {left} would stay on {from}");
     Some(condition(ConditionCode::VolumeLeftBehind, format!("service {service}"), message))
+}
+
+/// A task that has to make way for one of a spec that is known to fail. Here, all tasks are taken to start.
+pub(super) fn failing_replacement(
+    slot: &SlotChange<'_>,
+    state: &State,
+    changed: &BTreeSet<String>,
+) -> Option<DryRunProblem> {
+    let SlotChange::Replace { old, .. } = slot else { return None };
+    let service =
+        state.services.get(&old.service_id).filter(|service| !changed.contains(service.id.as_str()))?;
+    let why = stall(state, service)?.message;
+    let DryRunTask { service, name, .. } = slot.shown(state);
+    let message = format!("{name} would be replaced by a task of the update that has failed ({why})");
+    Some(condition(ConditionCode::UpdateStalled, format!("service {service}"), message))
 }

@@ -1,6 +1,6 @@
 //! Compares the tasks of two states, slot by slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
     model::{NodeId, Task, TaskState},
@@ -24,6 +24,11 @@ impl SlotChange<'_> {
         match self {
             Self::Start(task) | Self::Replace { new: task, .. } | Self::Stop(task) => task,
         }
+    }
+
+    /// Whether it replaces a task on one of these nodes.
+    pub fn leaves(&self, nodes: &BTreeSet<String>) -> bool {
+        matches!(self, Self::Replace { old, .. } if placed_on(old).is_some_and(|id| nodes.contains(id.as_str())))
     }
 
     pub fn shown(&self, state: &State) -> pb::DryRunTask {
@@ -55,13 +60,13 @@ fn key(task: &Task) -> SlotKey<'_> {
     (&task.service_name, task.slot, task.node_id.as_ref().filter(|_| task.slot == 0))
 }
 
-/// The newest task of each slot that runs or is to run.
+/// The task of each slot that runs, or else the newest that is to run.
 fn occupied(state: &State) -> BTreeMap<SlotKey<'_>, &Task> {
     let is_wanted = |task: &&Task| {
         task.attached_container.is_none() && task.desired <= TaskState::Running && !task.is_complete()
     };
     let mut tasks: Vec<&Task> = state.tasks.values().map(|task| &**task).filter(is_wanted).collect();
-    tasks.sort_by_key(|task| task.meta.created_in);
+    tasks.sort_by_key(|task| (task.status.state == TaskState::Running, task.meta.created_in));
     tasks.into_iter().map(|task| (key(task), task)).collect()
 }
 
@@ -73,7 +78,7 @@ pub(super) fn changes<'a>(before: &'a State, after: &'a State) -> BTreeMap<SlotK
         let change = match left.remove(&key) {
             Some(old) if stays && old.id == new.id => continue,
             // An update that starts first is taken back before its task has taken over.
-            Some(old) if stays => SlotChange::Stop(old),
+            Some(old) if stays && new.meta.created_in < old.meta.created_in => SlotChange::Stop(old),
             Some(old) if placed_on(old).is_some() => SlotChange::Replace { old, new },
             _ => SlotChange::Start(new),
         };

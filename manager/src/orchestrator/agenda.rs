@@ -65,5 +65,8 @@ fn concerned(before: &State, state: &State) -> Option<BTreeSet<ServiceId>> {
     }
     let services = state.services.edits_since(&before.services);
     let services = services.iter().filter_map(|edit| edit.either()).map(|service| &service.id);
-    Some(services.chain(tasks().map(|task| &task.service_id)).cloned().collect())
+    // A service that was removed and created again may wait for the tasks of the first.
+    let namesakes =
+        tasks().filter_map(|task| state.services.named(&task.service_name)).map(|service| &service.id);
+    Some(services.chain(namesakes).chain(tasks().map(|task| &task.service_id)).cloned().collect())
 }

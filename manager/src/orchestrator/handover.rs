@@ -4,7 +4,7 @@
 use proto::model::{Level, PublishMode, Task, TaskState, UpdateOrder};
 
 use super::{
-    Pass, restart,
+    Pass, restart, rolling,
     slot::{self, Slot},
 };
 
@@ -39,6 +39,12 @@ pub(super) fn advance(pass: &mut Pass<'_>, slot: &Slot<'_>, keeper: &Task) {
         if !ports.any(|port| port.mode == PublishMode::Host) {
             pass.desire(keeper, TaskState::Ready);
         }
+    }
+    // It was to start first and has found no place, and the user has changed the order since.
+    let is_older = keeper.spec_version < pass.service.spec_version;
+    if is_older && slot::is_stuck(keeper) && rolling::order(pass.service) == UpdateOrder::StopFirst {
+        let outdated: Vec<_> = slot.live().filter(|task| !rolling::is_current(pass, task)).collect();
+        outdated.into_iter().for_each(|task| pass.desire(task, TaskState::Shutdown));
     }
 }
 

@@ -5,7 +5,8 @@
 //!
 //! * `replicated`, `global`, `job`: the service modes. `slot`: a slot with its current and former tasks.
 //! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `eviction`: drains and rebalancing.
-//! * `handover`: how both of these replace a running task. `reap`: deletes old tasks.
+//! * `handover`: how both of these replace a running task. `predecessors`: what a new task waits for.
+//! * `stall`: updates that do not get on. `reap`: deletes old tasks.
 //! * `agenda`: which services a pass can leave out.
 
 mod agenda;
@@ -13,13 +14,15 @@ mod eviction;
 mod global;
 mod handover;
 mod job;
+mod predecessors;
 pub mod reap;
 mod replicated;
 mod restart;
 mod rolling;
 mod slot;
+mod stall;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::OnceCell, collections::BTreeMap, sync::Arc};
 
 use proto::model::{Meta, Millis, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -29,8 +32,10 @@ use crate::{
 };
 pub use agenda::Agenda;
 pub use eviction::is_leaving;
+use predecessors::Predecessors;
 pub use rolling::is_outdated;
 use slot::{Key, Slot};
+pub use stall::stall;
 
 /// Creates and stops tasks so that every service approaches its spec. `new_id` generates ids for new tasks.
 pub fn plan(state: &State, now: Timestamp, new_id: &mut dyn FnMut() -> TaskId) -> Plan {
@@ -44,11 +49,15 @@ pub fn plan_by(
     now: Timestamp,
     new_id: &mut dyn FnMut() -> TaskId,
 ) -> Plan {
+    let remnants = OnceCell::new();
     agenda.plan(state, now, |service| {
         let mut plan = Plan::default();
         let tasks = state.tasks_by_service(&service.id).map(Arc::as_ref);
         let slots = slot::group(tasks);
-        let mut pass = Pass { state, now, service, new_id, plan: &mut plan, raised: BTreeMap::new() };
+        let predecessors =
+            Predecessors::of(state, service, || remnants.get_or_init(|| predecessors::remnants(state)));
+        let mut pass =
+            Pass { state, now, service, predecessors, new_id, plan: &mut plan, raised: BTreeMap::new() };
         match service.spec.mode {
             ServiceMode::Replicated(replicas) => replicated::reconcile(&mut pass, replicas, &slots),
             ServiceMode::Global => global::reconcile(&mut pass, &slots),
@@ -83,6 +92,7 @@ struct Pass<'a> {
     state: &'a State,
     now: Timestamp,
     service: &'a Service,
+    predecessors: Predecessors,
     new_id: &'a mut dyn FnMut() -> TaskId,
     plan: &'a mut Plan,
     /// The desired states in the plan.
@@ -145,17 +155,20 @@ impl Pass<'_> {
         self.plan.push(Command::CreateTask(Box::new(task)));
     }
 
-    /// Creates a task in a slot without a live one, or beside one that it will replace. Started at `at`.
+    /// Creates a task in a slot without a live one, or beside one that it will replace. Started at `at`, or when its
+    /// predecessors have stopped.
     fn fill(&mut self, key: &Key, at: Timestamp) {
-        let desired = if at <= self.now { TaskState::Running } else { TaskState::Ready };
+        let is_due = at <= self.now && !self.predecessors.hold_up(key);
+        let desired = if is_due { TaskState::Running } else { TaskState::Ready };
         self.create(key, desired, at);
     }
 
     /// Creates a task to replace those of `slot` that were just told to stop. It is prepared at once, and started at `at`
     /// but not before they have stopped.
     fn replace(&mut self, slot: &Slot<'_>, at: Timestamp) {
-        let free = !slot.tasks.iter().any(|t| slot::is_holding(t, self.state));
-        let desired = if free && at <= self.now { TaskState::Running } else { TaskState::Ready };
-        self.create(&slot.key, desired, at);
+        match slot.tasks.iter().any(|t| slot::is_holding(t, self.state)) {
+            true => self.create(&slot.key, TaskState::Ready, at),
+            false => self.fill(&slot.key, at),
+        }
     }
 }

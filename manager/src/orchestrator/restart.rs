@@ -1,14 +1,11 @@
 //! Replaces tasks that have ended or lost their node.
 
-use proto::model::{Millis, RestartCondition, RestartPolicy, Service, Task, TaskState, Timestamp};
+use proto::model::{RestartCondition, RestartPolicy, Service, Task, TaskState, Timestamp};
 
 use super::{
     Pass, eviction, rolling,
     slot::{self, Slot, TaskCondition},
 };
-
-/// How long a replacement waits for its predecessor to stop (swarmkit `restart/restart.go`).
-const MAX_STOP_WAIT: Millis = Millis::secs(60);
 
 /// Replaces ended tasks of a slot according to the restart policy. Returns whether it did, in which case an update skips the
 /// slot in this pass.
@@ -61,16 +58,7 @@ pub(super) fn promote(pass: &mut Pass<'_>, slot: &Slot<'_>) {
         if task.is_successor() && slot.live().any(|other| other.id != task.id) {
             continue;
         }
-        let state = pass.state;
-        let mut stopping = slot.tasks.iter().filter(|t| !slot::is_live(t) && slot::is_holding(t, state));
-        let is_awaited = |old: &&Task| {
-            // Its last change was the order to stop.
-            let since = task.start_after.max(task.meta.created_at).max(old.meta.updated_at);
-            // A successor cannot have the old task's ports before its end.
-            let grace = old.spec.container.stop_grace_period.filter(|_| task.is_successor());
-            pass.lasts(since, Millis(MAX_STOP_WAIT.0.saturating_add(grace.unwrap_or_default().0)))
-        };
-        if !stopping.any(is_awaited) {
+        if !pass.predecessors.hold_back(task) {
             pass.desire(task, TaskState::Running);
         }
     }

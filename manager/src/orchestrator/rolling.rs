@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 
 use proto::model::{
     Availability, ContainerSpec, FailureAction, Millis, NetworkAttachmentConfig, Node, PortConfig,
-    PublishMode, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
+    PublishMode, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 
 use super::{
@@ -99,6 +99,7 @@ fn needs_other_ports(task: &Task, service: &Service) -> bool {
 pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'_>]) {
     let mut outdated: Vec<&Slot<'_>> = Vec::new();
     let mut current: Vec<(&Slot<'_>, &Task)> = Vec::new();
+    let mut given_up: Vec<&Slot<'_>> = Vec::new();
     for slot in quiet.iter().filter(|s| s.has_live()) {
         match slot.keeper(pass) {
             Some(task) => {
@@ -106,7 +107,7 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
                 current.push((slot, task));
             }
             // The restart policy allows no task of the new spec, so the old one continues.
-            None if restart::is_given_up(slot, pass.service) => {}
+            None if restart::is_given_up(slot, pass.service) => given_up.push(slot),
             // A paused node gets no new task, so it keeps the old one.
             None if !accepts_tasks(&slot.key, pass.state) => {}
             None => outdated.push(slot),
@@ -120,7 +121,10 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
         return;
     }
     if outdated.is_empty() && slots.len() == quiet.len() {
-        return complete(pass, &config, status, &current);
+        if is_over(pass, &config, &current) {
+            conclude(pass, status, &given_up);
+        }
+        return;
     }
     replace_some(pass, &config, outdated, &current, slots.len() - quiet.len());
 }
@@ -140,6 +144,12 @@ fn accepts_tasks(key: &Key, state: &State) -> bool {
 fn config(service: &Service, state: UpdateState) -> UpdateConfig {
     let config = if state.is_rollback() { &service.spec.rollback } else { &service.spec.update };
     config.clone().unwrap_or_default()
+}
+
+/// The order in which the service's tasks are replaced now.
+pub(super) fn order(service: &Service) -> UpdateOrder {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    config(service, state.filter(|state| *state != UpdateState::RollbackCompleted).unwrap_or_default()).order
 }
 
 /// The update in progress. Starts one if there are outdated slots. None if there is nothing to do, or the update is paused.
@@ -207,51 +217,59 @@ fn failure<'a>(
 }
 
 /// Whether a task of the current spec has ended by itself.
-fn has_ended(task: &Task, service: &Service) -> bool {
+pub(super) fn has_ended(task: &Task, service: &Service) -> bool {
     restart::has_ended(task) && task.spec_version == service.spec_version
 }
 
 /// Pauses or rolls back a failed update, as configured; false if it continues.
 fn give_up(pass: &mut Pass<'_>, config: &UpdateConfig, status: &UpdateStatus, failed: &Task) -> bool {
-    let why = if failed.status.err.is_empty() { &failed.status.message } else { &failed.status.err };
-    let because = format!("due to failure or early termination of task {}: {why}", failed.id);
     let (id, expect) = (pass.service.id.clone(), pass.service.spec_version);
     let rolling_back = status.state.is_rollback();
     match config.failure_action {
         FailureAction::Continue => return false,
         // A rollback is never rolled back.
         FailureAction::Rollback if !rolling_back && pass.service.previous_spec.is_some() => {
-            let message = format!("update rolled back {because}");
+            let message = format!("update rolled back {}", because(failed));
             pass.plan.push(Command::RollbackService { id, expect, automatic: true, message });
         }
-        FailureAction::Rollback | FailureAction::Pause => {
-            let (state, what) = match rolling_back {
-                true => (UpdateState::RollbackPaused, "rollback"),
-                false => (UpdateState::Paused, "update"),
-            };
-            say(pass, UpdateStatus { state, message: format!("{what} paused {because}"), ..status.clone() });
-        }
+        FailureAction::Rollback | FailureAction::Pause => pause(pass, status.clone(), failed),
     }
     true
 }
 
-/// All slots are up to date: the update is complete once the last task's monitor period has passed.
-fn complete(
-    pass: &mut Pass<'_>,
-    config: &UpdateConfig,
-    status: UpdateStatus,
-    current: &[(&Slot<'_>, &Task)],
-) {
-    for (slot, task) in current {
-        if !is_first(pass, slot, task) || slot::condition_of(task, pass.state) != TaskCondition::Running {
-            continue;
+fn pause(pass: &mut Pass<'_>, status: UpdateStatus, failed: &Task) {
+    let (state, what) = match status.state.is_rollback() {
+        true => (UpdateState::RollbackPaused, "rollback"),
+        false => (UpdateState::Paused, "update"),
+    };
+    say(pass, UpdateStatus { state, message: format!("{what} paused {}", because(failed)), ..status });
+}
+
+fn because(failed: &Task) -> String {
+    format!("due to failure or early termination of task {}: {}", failed.id, cause(failed))
+}
+
+/// Why a task has ended.
+pub(super) fn cause(task: &Task) -> &str {
+    if task.status.err.is_empty() { &task.status.message } else { &task.status.err }
+}
+
+/// Whether the new tasks have taken over from the old ones, and the last one's monitor period has passed.
+fn is_over(pass: &mut Pass<'_>, config: &UpdateConfig, current: &[(&Slot<'_>, &Task)]) -> bool {
+    current.iter().all(|(slot, task)| {
+        if slot.live().any(|other| !is_current(pass, other)) {
+            return false;
         }
-        if task.status.state < TaskState::Running {
-            return;
-        }
-        if pass.lasts(task.running_at, watched(config)) {
-            return;
-        }
+        !is_first(pass, slot, task)
+            || slot::condition_of(task, pass.state) != TaskCondition::Running
+            || task.status.state >= TaskState::Running && !pass.lasts(task.running_at, watched(config))
+    })
+}
+
+/// Ends an update that has nothing left to try. It is not complete while slots that were given up keep their old tasks.
+fn conclude(pass: &mut Pass<'_>, status: UpdateStatus, given_up: &[&Slot<'_>]) {
+    if let Some(failed) = given_up.iter().flat_map(|slot| &slot.tasks).find(|t| has_ended(t, pass.service)) {
+        return pause(pass, status, failed);
     }
     let (state, message) = match status.state.is_rollback() {
         true => (UpdateState::RollbackCompleted, "rollback completed"),

@@ -19,6 +19,15 @@ pub(super) enum Key {
     Node(NodeId),
 }
 
+impl Key {
+    pub fn of(task: &Task) -> Self {
+        match (task.slot, &task.node_id) {
+            (0, Some(node)) => Self::Node(node.clone()),
+            (slot, _) => Self::Slot(slot),
+        }
+    }
+}
+
 /// A slot of a service with its tasks.
 #[derive(Debug, Clone)]
 pub(super) struct Slot<'a> {
@@ -53,11 +62,7 @@ impl<'a> Slot<'a> {
 pub(super) fn group<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<Slot<'a>> {
     let mut slots: BTreeMap<Key, Vec<&Task>> = BTreeMap::new();
     for task in tasks {
-        let key = match (task.slot, &task.node_id) {
-            (0, Some(node)) => Key::Node(node.clone()),
-            (slot, _) => Key::Slot(slot),
-        };
-        slots.entry(key).or_default().push(task);
+        slots.entry(Key::of(task)).or_default().push(task);
     }
     let newest_first = |(key, mut tasks): (Key, Vec<&'a Task>)| {
         tasks.sort_by(|a, b| (b.meta.created_in, &b.id).cmp(&(a.meta.created_in, &a.id)));

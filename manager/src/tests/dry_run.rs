@@ -110,3 +110,35 @@ fn run_without_time_says_so() {
     run.change(|_| Ok(drain(&world, "a")));
     assert_eq!(codes(&run.finish()), ["not-checked"]);
 }
+
+#[test]
+fn drain_into_a_failed_update_is_foretold() {
+    let mut world = World::new(&["a", "b"]);
+    let web = world.run_web(1, |_| {});
+    fixture::edit_service(&mut world.state, &web, world.now, |spec| {
+        spec.task.container.image = "imgae:2".into()
+    });
+    world.settle();
+    world.end(&world.newest(&web), proto::model::TaskState::Rejected);
+    world.run_out();
+    assert_eq!(codes(&forecast(&world, drain(&world, "a"))), ["update-stalled"]);
+    assert!(forecast(&world, drain(&world, "b")).problems.is_empty());
+}
+
+#[test]
+fn drain_into_an_update_that_keeps_trying_is_foretold() {
+    let mut world = World::new(&["a", "b"]);
+    let failure_action = proto::model::FailureAction::Continue;
+    let update = proto::model::UpdateConfig { failure_action, ..Default::default() };
+    let web = world.run_web(1, |spec| spec.update = Some(update));
+    fixture::edit_service(&mut world.state, &web, world.now, |spec| {
+        spec.task.container.image = "imgae:2".into()
+    });
+    world.settle();
+    world.end(&world.newest(&web), proto::model::TaskState::Rejected);
+    for _ in 0..3 {
+        world.settle();
+        assert_eq!(codes(&forecast(&world, drain(&world, "a"))), ["update-stalled"]);
+        world.pass(proto::model::Millis::secs(3));
+    }
+}

@@ -14,6 +14,7 @@ mod live;
 mod mtu;
 mod orchestration;
 mod placement;
+mod predecessors;
 mod secrets;
 mod update;
 mod volumes;

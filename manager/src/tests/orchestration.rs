@@ -377,10 +377,11 @@ fn a_replacement_waits_for_its_predecessor_to_stop() {
         n.availability = Availability::Drain
     });
     // The agent has not stopped the old task yet.
-    let next = world.settle();
+    world.settle();
+    world.pass(Millis::secs(3600));
+    world.settle();
     assert_eq!(world.live(&id)[0].desired, TaskState::Ready);
-    assert_eq!(next, Some(world.now.after(Millis::secs(60))), "but not for ever");
-    world.now = next.unwrap();
+    report_node(&mut world.state, old.node_id.as_ref().unwrap().as_str(), NodeState::Down);
     world.settle();
     assert_eq!(world.live(&id)[0].desired, TaskState::Running);
 }

@@ -369,7 +369,7 @@ fn a_rollback_to_what_is_no_longer_possible_pauses() {
 }
 
 #[test]
-fn an_update_that_goes_on_over_failures_comes_to_its_end() {
+fn an_update_that_goes_on_over_failures_reaches_every_slot() {
     let update = UpdateConfig { failure_action: FailureAction::Continue, ..UpdateConfig::default() };
     let mut world = World::new(&["n1"]);
     let id = start(&mut world, 3, update);
@@ -389,7 +389,7 @@ fn an_update_that_goes_on_over_failures_comes_to_its_end() {
         world.pass(Millis::secs(6));
     }
     assert_eq!(on_image(&world, &id, "image:broken"), 3);
-    assert_eq!(state_of(&world, &id), Some(UpdateState::Completed));
+    assert_eq!(state_of(&world, &id), Some(UpdateState::Updating), "the old tasks still run");
 }
 
 /// For the duration `span`, lets every task with the new image fail as soon as it starts. Returns the times of these
@@ -456,7 +456,7 @@ fn an_update_beside_the_old_task_ends_when_the_restart_policy_does() {
         let starts = failing(&mut world, &id, Millis::secs(60));
         assert_eq!(starts.len(), 2 * tries, "{policy:?}: {starts:?}");
         assert_eq!(on_image(&world, &id, "image:1"), 2, "{policy:?}");
-        assert_eq!(state_of(&world, &id), Some(UpdateState::Completed), "{policy:?}");
+        assert_eq!(state_of(&world, &id), Some(UpdateState::Paused), "{policy:?}");
         // A new spec is tried again.
         to_image(&mut world, &id, "image:3");
         world.run_out();
@@ -506,4 +506,59 @@ fn a_global_service_is_updated_node_by_node_and_scaling_goes_beside() {
     assert_eq!(on_image(&world, &web, "image:2"), 4);
     edit_node(&mut world.state, "n1", |n| drop(n.labels.insert("a".into(), "b".into())));
     assert_eq!(world.orchestrate().commands, []);
+}
+
+#[test]
+fn update_that_goes_on_over_a_mistyped_tag_is_stalled_until_the_image_is_there() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let update =
+            UpdateConfig { failure_action: FailureAction::Continue, order, ..UpdateConfig::default() };
+        let mut world = World::new(&["n1"]);
+        let id = start(&mut world, 1, update);
+        let stall =
+            |world: &World| crate::orchestrator::stall(&world.state, world.service(&id)).map(|c| c.message);
+        to_image(&mut world, &id, "imgae:2");
+        for _ in 0..5 {
+            world.settle();
+            world.end(&world.newest(&id), TaskState::Rejected);
+            world.pass(Millis::secs(10));
+        }
+        world.settle();
+        assert_eq!(state_of(&world, &id), Some(UpdateState::Updating), "{order:?}");
+        assert_eq!(stall(&world).unwrap(), "1 task still runs an earlier spec: exit 1");
+        world.run_out();
+        assert_eq!((state_of(&world, &id), stall(&world)), (Some(UpdateState::Completed), None));
+    }
+}
+
+#[test]
+fn start_first_update_keeps_the_spread() {
+    for (nodes, replicas, parallelism) in [(2, 2, 1), (2, 2, 0), (3, 3, 1), (3, 6, 2)] {
+        let mut world = World::new(&["n1", "n2", "n3"][..nodes]);
+        let update = UpdateConfig { order: UpdateOrder::StartFirst, parallelism, ..UpdateConfig::default() };
+        let id = start(&mut world, replicas, update);
+        let even = world.spread(&id);
+        for version in 2..5 {
+            to_image(&mut world, &id, &format!("image:{version}"));
+            world.run_out();
+            assert_eq!(world.spread(&id), even, "{nodes} nodes, {parallelism} at a time");
+        }
+    }
+}
+
+#[test]
+fn start_first_update_without_room_advises_stop_first() {
+    let mut world = World::new(&["n1"]);
+    let id = world.run_web(1, |spec| {
+        spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
+        spec.endpoint.ports =
+            vec![proto::model::PortConfig { mode: proto::model::PublishMode::Host, ..port(80, 80) }];
+    });
+    to_image(&mut world, &id, "image:2");
+    world.run();
+    let waiting = world.newest(&id);
+    assert!(waiting.reason().ends_with("use --update-order stop-first"), "{}", waiting.reason());
+    edit_service(&mut world.state, &id, world.now, |spec| spec.update = None);
+    world.run_out();
+    assert_eq!((on_image(&world, &id, "image:2"), world.live(&id).len(), world.serving(&id)), (1, 1, 1));
 }

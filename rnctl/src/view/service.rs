@@ -6,7 +6,7 @@ use docker_api::service::{
     reach,
     spec::{Mode, TaskSpec},
 };
-use proto::error::ApiError;
+use proto::{error::ApiError, model::ConditionCode};
 
 use super::{Object, label_list, port};
 use crate::output::{
@@ -80,6 +80,15 @@ pub fn row(service: &Service, whole_id: bool) -> Result<Row, ApiError> {
         (Some(total), _) => replicas += &format!(" ({}/{total} completed)", status.completed_tasks),
         (None, 0) => {}
         (None, most) => replicas += &format!(" (max {most} per node)"),
+    }
+    // The tasks that run are not of the image that the row shows.
+    if service
+        .rn
+        .iter()
+        .flat_map(|rn| &rn.conditions)
+        .any(|c| c.code == ConditionCode::UpdateStalled.as_str())
+    {
+        replicas += " (update stalled)";
     }
     Ok(Object::default()
         .with("ID", if whole_id { &service.id } else { short_id(&service.id) })

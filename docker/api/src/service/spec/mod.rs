@@ -399,7 +399,7 @@ pub fn with_defaults(mut spec: ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Warnings about settings that have no effect.
+/// Warnings about settings that have no effect, or that endanger data.
 pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
     let idle = |text: &&String| {
         let name = text.strip_prefix("spread=").unwrap_or_default();
@@ -428,7 +428,18 @@ pub fn warnings(spec: &model::ServiceSpec) -> Vec<String> {
          tasks in their node's own network"
             .to_owned()
     });
-    preferences.chain(host).chain(of_networks).chain(named).chain(log_driver).chain(of_mounts).collect()
+    let starts_first = spec.update.iter().any(|update| update.order == model::UpdateOrder::StartFirst);
+    let data =
+        spec.task.container.mounts.iter().filter(|m| starts_first && m.is_local_data() && !m.read_only);
+    let two_writers = data.map(|mount| {
+        format!(
+            "with update order start-first, two tasks can write to volume {} at the same time: unless the program is \
+             made for that, use stop-first",
+            mount.source
+        )
+    });
+    let all = preferences.chain(host).chain(of_networks).chain(named).chain(log_driver).chain(of_mounts);
+    all.chain(two_writers).collect()
 }
 
 /// Default time limit for stopping a task.

@@ -1,0 +1,91 @@
+//! Tests of what a new task waits for.
+
+use proto::model::{
+    Availability, Millis, Mount, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec, TaskState,
+};
+
+use super::{
+    fixture::{self, edit_service},
+    world::World,
+};
+use crate::store::command::Command;
+
+fn with_volume(spec: &mut ServiceSpec) {
+    spec.task.container.mounts =
+        vec![Mount { source: "db".into(), target: "/db".into(), ..Mount::default() }];
+}
+
+fn edit(world: &mut World, id: &ServiceId, edit: impl FnOnce(&mut ServiceSpec)) {
+    edit_service(&mut world.state, id, world.now, edit);
+    world.settle_with_images();
+}
+
+/// No agent has stopped a task since the change.
+fn assert_waits(world: &mut World, id: &ServiceId) {
+    world.pass(Millis::secs(3600));
+    world.settle();
+    let wanted = world.live(id);
+    assert!(!wanted.is_empty() && wanted.iter().all(|task| task.desired < TaskState::Running), "{wanted:?}");
+    world.run();
+    assert_eq!(world.serving(id), wanted.len());
+}
+
+#[test]
+fn update_waits_for_the_old_task_however_long() {
+    let mut world = World::new(&["n1"]);
+    let id = world.run_web(1, |_| {});
+    edit(&mut world, &id, |spec| spec.task.force_update += 1);
+    assert_waits(&mut world, &id);
+}
+
+#[test]
+fn run_of_a_job_waits_for_the_one_before() {
+    for mode in
+        [ServiceMode::ReplicatedJob(ReplicatedJob { total: 3, concurrent: 1 }), ServiceMode::GlobalJob]
+    {
+        let mut world = World::new(&["n1"]);
+        let id = world.run_web(0, |spec| spec.mode = mode);
+        if !mode.is_global() {
+            // The next run begins with another slot than the one that runs.
+            world.end(&world.newest(&id), TaskState::Complete);
+            world.run();
+        }
+        edit(&mut world, &id, |_| {});
+        assert_waits(&mut world, &id);
+    }
+}
+
+#[test]
+fn slot_that_is_filled_again_waits_only_if_it_has_data() {
+    for has_data in [true, false] {
+        let mut world = World::new(&["n1"]);
+        let id = world.run_web(1, if has_data { with_volume } else { |_: &mut ServiceSpec| {} });
+        edit(&mut world, &id, |spec| spec.mode = ServiceMode::Replicated(0));
+        edit(&mut world, &id, |spec| spec.mode = ServiceMode::Replicated(1));
+        match has_data {
+            true => assert_waits(&mut world, &id),
+            false => assert_eq!(world.newest(&id).desired, TaskState::Running),
+        }
+    }
+}
+
+#[test]
+fn service_that_is_created_again_waits_for_the_tasks_of_the_first() {
+    let mut world = World::new(&["n1"]);
+    let first = world.run_web(1, with_volume);
+    let second = proto::model::Service::new(ServiceId::random(), world.service(&first).spec.clone());
+    fixture::must(&mut world.state, vec![Command::RemoveService(first)], world.now);
+    let second = fixture::add_service(&mut world.state, second, world.now);
+    assert_waits(&mut world, &second);
+}
+
+#[test]
+fn global_task_waits_when_its_node_is_drained_and_active_again() {
+    let mut world = World::new(&["n1"]);
+    let id = world.run_web(0, |spec| spec.mode = ServiceMode::Global);
+    for availability in [Availability::Drain, Availability::Active] {
+        world.set_availability("n1", availability);
+        world.settle();
+    }
+    assert_waits(&mut world, &id);
+}
