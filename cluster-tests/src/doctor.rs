@@ -164,6 +164,15 @@ pub fn finds(host: &Host, code: &str, words: &[&str]) -> Result<String> {
     })
 }
 
+/// Like [`finds`], for a swarm that has other findings too.
+pub fn finds_among_others(host: &Host, code: &str, words: &[&str]) -> Result<String> {
+    wait::until(&format!("doctor finds {code}, with {words:?}"), wait::LONG, || {
+        let text = String::from_utf8(host.try_rnctl(&["doctor"])?.stdout)?;
+        ensure!(text.contains(code) && words.iter().all(|word| text.contains(word)), "{text}");
+        Ok(text)
+    })
+}
+
 /// The repairs in what `doctor` has printed: where, and the command.
 pub fn repairs(printed: &str) -> Result<Vec<(&str, &str)>> {
     let all: Vec<_> = printed

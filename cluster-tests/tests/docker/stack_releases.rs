@@ -1,6 +1,10 @@
 //! Releases of a stack: `depends_on` orders them, and changed secrets and configs get new versions.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    process::{Child, Stdio},
+    time::Duration,
+};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{
@@ -24,17 +28,18 @@ impl Stack {
         Ok(fs::write(self.dir.path().join(name), text)?)
     }
 
-    /// Deploys `stack.yml` with these variables. Returns everything that was printed.
-    fn deploy(&self, variables: &str, flags: &str, succeeds: bool) -> Result<String> {
+    /// Begins to deploy `stack.yml` with these variables.
+    fn begin(&self, variables: &str, flags: &str) -> Result<Child> {
         self.write("release.env", &variables.replace(' ', "\n"))?;
         let line =
             format!("stack deploy -c stack.yml --env-file release.env --resolve-image never {flags} s");
         let mut command = self.cluster.manager().rnctl_command(&Vec::from_iter(line.split_whitespace()))?;
-        let output = command.current_dir(&self.dir).output()?;
-        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
-        println!("$ {variables} rnctl {line}\n{said}");
-        ensure!(output.status.success() == succeeds, "{said}");
-        Ok(said)
+        println!("$ {variables} rnctl {line}");
+        Ok(command.current_dir(&self.dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
+    }
+
+    fn deploy(&self, variables: &str, flags: &str, succeeds: bool) -> Result<String> {
+        end(self.begin(variables, flags)?, succeeds)
     }
 
     fn rnctl(&self, line: &str) -> Result<String> {
@@ -51,6 +56,15 @@ impl Stack {
     fn tasks(&self, service: &str) -> Result<String> {
         self.rnctl(&format!("service ps -q -f desired-state=running {service}"))
     }
+}
+
+/// Waits for a deployment, and returns everything that it has printed.
+fn end(deployment: Child, succeeds: bool) -> Result<String> {
+    let output = deployment.wait_with_output()?;
+    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    println!("{said}");
+    ensure!(output.status.success() == succeeds, "{said}");
+    Ok(said)
 }
 
 fn in_order(said: &str, parts: &[&str]) -> Result<()> {
@@ -247,5 +261,52 @@ configs: {page: {file: page}}",
 
     stack.rnctl("stack rm s")?;
     ensure!(stack.names("secret")?.is_empty() && stack.names("config")?.is_empty());
+    Ok(())
+}
+
+/// Release 3 migrates at once. The others go on until they are stopped, and take a while to end.
+const SLOW_MIGRATION: &str = r#"
+services:
+  web:
+    image: testweb:1
+    command: rn-testd
+    environment: [RELEASE=$RELEASE]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate:
+    image: testweb:1
+    volumes: [./state:/state]
+    stop_grace_period: 1m
+    command:
+      - sh
+      - -c
+      - |
+        trap 'sleep 1; echo end $RELEASE >>/state/log; exit 1' TERM
+        echo begin $RELEASE >>/state/log
+        while [ $RELEASE != 3 ]; do sleep 0.1; done
+"#;
+
+#[test]
+fn interrupted_and_overtaken_deployments_say_so_and_migrations_never_overlap() -> Result<()> {
+    let stack = Stack::new(1)?;
+    fs::create_dir(stack.dir.path().join("state"))?;
+    stack.write("stack.yml", SLOW_MIGRATION)?;
+    let log = || Ok::<_, anyhow::Error>(fs::read_to_string(stack.dir.path().join("state/log"))?);
+    let migrating = |release: u8| -> Result<Child> {
+        let deployment = stack.begin(&format!("RELEASE={release}"), "")?;
+        cluster_tests::wait::until("it migrates", cluster_tests::wait::LONG, || {
+            ensure!(log()?.contains(&format!("begin {release}")));
+            Ok(())
+        })?;
+        Ok(deployment)
+    };
+    let first = migrating(1)?;
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(first.id().cast_signed()), nix::sys::signal::SIGINT)?;
+    in_order(&end(first, false)?, &["interrupted", "not deployed: s_web", "created service s_migrate"])?;
+
+    let second = migrating(2)?;
+    stack.deploy("RELEASE=3", "", true)?;
+    in_order(&end(second, false)?, &["overtaken", "s_migrate", "not deployed: s_web"])?;
+    ensure!(stack.cluster.inspect("s_web", "{{.Spec.TaskTemplate.ContainerSpec.Env}}")? == "[RELEASE=3]");
+    ensure!(log()? == "begin 1\nend 1\nbegin 2\nend 2\nbegin 3\n", "{}", log()?);
     Ok(())
 }

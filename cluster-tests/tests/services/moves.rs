@@ -144,7 +144,7 @@ fn tasks_stay_with_their_data_or_say_that_they_have_not() -> Result<()> {
     let cluster = Cluster::with_image(3)?;
     let (manager, home) = (cluster.manager(), cluster.host("host3")?);
     home.rnctl(&["run", "--rm", "-v", "pg:/data", IMAGE, "sh", "-c", "echo rows >/data/table"])?;
-    serve(&cluster, "--name cache --mount src=tmp,dst=/data")?;
+    serve(&cluster, "--name cache --constraint node.hostname!=host3 --mount src=tmp,dst=/data")?;
     let create = "--name db --follow-volumes --mount src=pg,dst=/data";
     serve(&cluster, create)?;
     let has_rows = || {
@@ -177,4 +177,44 @@ fn tasks_stay_with_their_data_or_say_that_they_have_not() -> Result<()> {
     cluster.update(&words("--follow-volumes=false cache"))?;
     ensure!(!conditions()?.contains("volume-left-behind") && cluster.running("cache")?.0 == before);
     manager.says(&words("service update --label-add rn.follow-volumes=yes db"), &["true or false"])
+}
+
+#[test]
+fn failing_update_is_no_success_of_a_wait_or_a_drain() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let manager = cluster.manager();
+    serve(&cluster, "--name web --restart-delay 1s --update-failure-action continue")?;
+    let node = nodes(&cluster, "web")?.remove(0);
+    manager.rnctl(&words("service update -d --no-resolve-image --image localhost:1/web:tpyo web"))?;
+    wait::until("the list tells", wait::LONG, || {
+        let replicas = manager.rnctl(&words("service ls --format {{.Replicas}}"))?;
+        ensure!(replicas == "1/1 (update stalled)", "{replicas}");
+        Ok(())
+    })?;
+    manager.says(&words("wait --converged --timeout 2s"), &["1 task still runs an earlier spec"])?;
+    manager.says(
+        &["node", "drain", "--deadline", "1s", &node],
+        &["update that has failed", "replacements fail: web.1"],
+    )
+}
+
+#[test]
+fn repair_of_a_volume_left_behind_leads_back_to_the_data() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    let manager = cluster.manager();
+    serve(&cluster, "--name db --mount src=pg,dst=/data")?;
+    let home = cluster.host(&nodes(&cluster, "db")?.remove(0))?;
+    home.exec(&cluster.container(home, "db")?, &["sh", "-c", "echo rows >/data/table"])?;
+    printed(manager, &format!("node drain {}", home.name))?;
+    manager.rnctl(&["node", "update", "--availability", "active", &home.name])?;
+    let found = cluster_tests::doctor::finds_among_others(manager, "volume-left-behind", &[])?;
+    let repair = found.lines().find_map(|line| line.split_once("on a manager, rnctl "));
+    printed(manager, repair.map_or("", |(_, command)| command))?;
+    for replicas in ["db=0", "db=1"] {
+        ensure!(replicas == "db=1" || nodes(&cluster, "db")? == [home.name.clone()]);
+        manager.rnctl(&["service", "scale", replicas])?;
+        manager.rnctl(&words("wait --converged"))?;
+    }
+    ensure!(home.exec(&cluster.container(home, "db")?, &["cat", "/data/table"])? == "rows");
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use docker_api::{dry_run::Forecast, node::DockerNode};
 use proto::{
-    model::{DRAIN_DEADLINE, TaskState},
+    model::{ConditionCode, DRAIN_DEADLINE, Millis, TaskState},
     parse::duration,
 };
 
@@ -47,27 +47,37 @@ pub async fn run(rn: &Client, args: DrainArgs) -> Result<(), Failure> {
     if args.dry_run {
         return dry_run::run(rn, &changes(&node)).await;
     }
-    warn(rn, &node).await;
+    // A deadline of 0 asks to stop the tasks whatever becomes of them, but nobody expects them to run into a failed update.
+    let is_at_once = node
+        .spec
+        .labels
+        .get(DRAIN_DEADLINE)
+        .is_some_and(|text| matches!(duration::millis(text), Ok(Millis(0))));
+    let may_fail =
+        !warn(rn, &node).await.iter().any(|code| code == ConditionCode::UpdateStalled.as_str()) && is_at_once;
     change(rn, &node).await?;
     if args.wait.detach {
         output::line(&args.node);
         return Ok(());
     }
-    interruptible(follow(rn, node, args.wait.quiet)).await
+    interruptible(follow(rn, node, may_fail, args.wait.quiet)).await
 }
 
-/// Tells what a drain will leave behind or without a place. Without an answer it goes ahead all the same.
-pub(super) async fn warn(rn: &Client, node: &DockerNode) {
+/// Tells what a drain will leave behind or without a place, and returns the codes. Without an answer it goes ahead all the same.
+pub(super) async fn warn(rn: &Client, node: &DockerNode) -> Vec<String> {
+    let mut codes = Vec::new();
     let forecast = rn.post(&["rn", "dry-run"]).body(&changes(node)).json::<Forecast>().await;
     for problem in
         forecast.into_iter().flat_map(|forecast| forecast.problems).filter(|p| p.code != "not-checked")
     {
         error_line(&format!("WARNING: {}: {}", problem.object, problem.message));
         error_line(&format!("    {}", problem.help));
+        codes.push(problem.code);
     }
+    codes
 }
 
-async fn follow(rn: &Client, mut node: DockerNode, quiet: bool) -> Result<(), Failure> {
+async fn follow(rn: &Client, mut node: DockerNode, may_fail: bool, quiet: bool) -> Result<(), Failure> {
     let name = node.description.hostname.clone();
     let mut leaving = tasks(rn, &Filters::default().with("node", &node.id)).await?;
     leaving.retain(|task| (TaskState::Assigned..=TaskState::Running).contains(&task.state()));
@@ -88,6 +98,16 @@ async fn follow(rn: &Client, mut node: DockerNode, quiet: bool) -> Result<(), Fa
         node = fetch(rn, &node.id).await?;
     }
     moves.warn_of_stranded();
+    if let [first, ..] = moves.failed().as_slice()
+        && !may_fail
+    {
+        let service = first.rsplit_once('.').map_or(first.as_str(), |(service, _)| service);
+        let error =
+            format!("{name} has no tasks left, but their replacements fail: {}", moves.failed().join(", "));
+        return Err(
+            Failure::local(error).with_help(format!("see why: rnctl service ps --no-trunc {service}"))
+        );
+    }
     output::line(&format!("{name} is drained"));
     Ok(())
 }

@@ -207,7 +207,7 @@ pub async fn run(
     if wait.detach {
         return Ok(());
     }
-    progress::wait(rn, &made.id, wait.quiet).await
+    progress::wait(rn, &super::read_back(rn, &made.id, None).await?, wait.quiet).await
 }
 
 #[cfg(test)]

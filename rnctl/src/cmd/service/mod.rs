@@ -18,6 +18,7 @@ pub mod references;
 pub mod scale;
 pub mod stats;
 pub mod update;
+pub mod written;
 
 use std::collections::BTreeMap;
 
@@ -123,7 +124,10 @@ pub async fn run(host: &Endpoint, command: Command) -> Result<(), Failure> {
 }
 
 /// Reads a service as it is stored, without default values.
-async fn fetch(rn: &Client, key: &str) -> Result<Service, Failure> {
+///
+/// # Errors
+/// It does not exist, or the daemon is not a manager.
+pub async fn fetch(rn: &Client, key: &str) -> Result<Service, Failure> {
     rn.get(&["services", key]).json().await
 }
 
@@ -204,6 +208,11 @@ async fn change(
             Err(failure) => return Err(failure),
         }
     }
+}
+
+/// Reads back a service that was just created, or changed from what it was `before`.
+async fn read_back(rn: &Client, id: &str, before: Option<Service>) -> Result<written::Written, Failure> {
+    Ok(written::Written { before, after: fetch(rn, id).await? })
 }
 
 async fn inspect(rn: &Client, args: PrettyInspectArgs) -> Result<(), Failure> {

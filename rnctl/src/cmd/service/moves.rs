@@ -27,8 +27,10 @@ enum Stage {
     Moving(String),
     /// It has ended, and what became of its slot.
     Gone(String),
-    /// It has ended, and its replacement does not run, for this reason.
+    /// It has ended, and its replacement has no place, for this reason.
     Stranded(String),
+    /// It has ended, and its replacement has failed with this error.
+    Failed(String),
     /// It is no longer asked to leave, perhaps because of this error.
     Stays(String),
 }
@@ -42,7 +44,9 @@ impl Stage {
         let later = || all.iter().filter(is_later);
         let next = later().filter(|t| t.desired() <= TaskState::Running).max_by_key(|t| t.age());
         let failed = later().filter(|t| !t.status.err.is_empty());
-        let error = failed.max_by_key(|t| t.age()).map(|t| t.status.err.clone());
+        let failed = failed.max_by_key(|t| t.age());
+        let (error, has_failed) =
+            (failed.map(|t| t.status.err.clone()), failed.is_some_and(|t| t.state().is_terminal()));
         let node = |task: &Task| names.nodes.get(&task.node_id).unwrap_or(&task.node_id).clone();
         let now = all.iter().find(|task| task.id == old.id).filter(|task| !task.state().is_terminal());
         match (now, next, error) {
@@ -53,6 +57,7 @@ impl Stage {
             (None, Some(next), _) if next.state() == TaskState::Running => {
                 Self::Gone(format!("runs on {}", node(next)))
             }
+            (None, _, Some(error)) if has_failed => Self::Failed(error),
             (None, _, Some(error)) => Self::Stranded(error),
             (None, None, None) => Self::Gone("stopped".into()),
             (Some(_), _, Some(error)) => {
@@ -75,7 +80,7 @@ impl Stage {
         match self {
             Self::Queued => "waiting",
             Self::Stays(_) => "stays",
-            Self::Moving(text) | Self::Gone(text) | Self::Stranded(text) => text,
+            Self::Moving(text) | Self::Gone(text) | Self::Stranded(text) | Self::Failed(text) => text,
         }
     }
 }
@@ -132,10 +137,19 @@ impl Moves {
     /// Warns of the slots that are left without a running task, and returns how many there are.
     pub fn warn_of_stranded(&self) -> usize {
         let stranded = self.leaving.iter().zip(&self.stages).filter_map(|(task, stage)| match stage {
-            Stage::Stranded(why) => Some(format!("WARNING: {} does not run: {why}", self.name(task))),
+            Stage::Stranded(why) | Stage::Failed(why) => {
+                Some(format!("WARNING: {} does not run: {why}", self.name(task)))
+            }
             _ => None,
         });
         stranded.inspect(|warning| error_line(warning)).count()
+    }
+
+    /// The slots that are left without a running task because their replacements fail.
+    pub fn failed(&self) -> Vec<String> {
+        let failed =
+            self.leaving.iter().zip(&self.stages).filter(|(_, stage)| matches!(stage, Stage::Failed(_)));
+        failed.map(|(task, _)| self.name(task)).collect()
     }
 
     /// If some tasks have stayed: the error that has caused it, or else nothing.

@@ -3,7 +3,7 @@
 use clap::Args;
 use docker_api::service::spec::{Mode, Replicated, ReplicatedJob, ServiceSpec};
 
-use super::{Edit, WaitFlags, change, progress};
+use super::{Edit, WaitFlags, change, progress, read_back};
 use crate::{api::Client, exit::Failure, output};
 
 /// Flags of `service scale`.
@@ -50,18 +50,18 @@ pub async fn run(rn: &Client, args: ScaleArgs) -> Result<(), Failure> {
         match changed.await {
             Ok(service) => {
                 output::line(&format!("{key} scaled to {replicas}"));
-                scaled.push(service);
+                if !args.wait.detach {
+                    scaled.push(read_back(rn, &service.id.clone(), Some(service)).await?);
+                }
             }
             Err(failure) => failures.push(failure),
         }
     }
-    if !args.wait.detach {
-        for service in &scaled {
-            if scaled.len() > 1 && !args.wait.quiet {
-                output::line(&service.spec.name);
-            }
-            progress::wait(rn, &service.id, args.wait.quiet).await?;
+    for service in &scaled {
+        if scaled.len() > 1 && !args.wait.quiet {
+            output::line(&service.after.spec.name);
         }
+        progress::wait(rn, service, args.wait.quiet).await?;
     }
     Failure::all(failures)
 }

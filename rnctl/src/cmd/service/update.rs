@@ -17,7 +17,7 @@ use super::{
     image::{ImageFlags, Pinned},
     list_changes::ListChanges,
     log_driver::LogDriverFlags,
-    own_flags, progress,
+    own_flags, progress, read_back,
 };
 use crate::{api::Client, cmd::dry_run, exit::Failure, output, parse::shell, view::service::image_of};
 
@@ -239,7 +239,7 @@ pub async fn run(rn: &Client, mut args: UpdateArgs) -> Result<(), Failure> {
         return dry_run::of_service(rn, change).await;
     }
     let service = change(rn, &args.service, pinned.auth.as_deref(), |s| args.edit(s, &removed)).await?;
-    follow(rn, &service, &args.service, args.wait).await
+    follow(rn, service, &args.service, args.wait).await
 }
 
 /// Flags of `service rollback`.
@@ -254,10 +254,13 @@ pub struct RollbackArgs {
 /// Runs `service rollback`.
 pub async fn rollback(rn: &Client, args: RollbackArgs) -> Result<(), Failure> {
     let service = change(rn, &args.service, None, roll_back).await?;
-    follow(rn, &service, &args.service, args.wait).await
+    follow(rn, service, &args.service, args.wait).await
 }
 
-async fn follow(rn: &Client, service: &Service, key: &str, wait: WaitFlags) -> Result<(), Failure> {
+async fn follow(rn: &Client, before: Service, key: &str, wait: WaitFlags) -> Result<(), Failure> {
     output::line(key);
-    if wait.detach { Ok(()) } else { progress::wait(rn, &service.id, wait.quiet).await }
+    if wait.detach {
+        return Ok(());
+    }
+    progress::wait(rn, &read_back(rn, &before.id.clone(), Some(before)).await?, wait.quiet).await
 }

@@ -9,7 +9,7 @@ use crate::{
     api::Client,
     cmd::service::{
         progress::{self, Standing},
-        tasks,
+        tasks, written,
     },
     exit::Failure,
     output::{display::Display, filter::Filters},
@@ -26,6 +26,8 @@ pub(super) struct Deployed {
     pub name: String,
     /// What it was before.
     pub before: Option<Service>,
+    /// What the deployment has made of it.
+    pub after: Service,
 }
 
 impl Deployed {
@@ -35,10 +37,8 @@ impl Deployed {
     }
 
     /// Whether this deployment has changed what its tasks are. Only the daemon's forms of the two specs can be compared.
-    pub(super) async fn has_other_tasks(&self, rn: &Client) -> Result<bool, Failure> {
-        let Some(before) = &self.before else { return Ok(true) };
-        let now: Service = rn.get(&["services", &self.id]).json().await?;
-        Ok(now.spec.task_template != before.spec.task_template)
+    pub(super) fn has_other_tasks(&self) -> bool {
+        self.before.as_ref().is_none_or(|before| self.after.spec.task_template != before.spec.task_template)
     }
 
     async fn standing(&self, rn: &Client) -> Result<Standing, Failure> {
@@ -52,6 +52,9 @@ impl Deployed {
         {
             let failure = Failure::local(format!("service {} is rolled back: {}", self.name, update.message));
             standing.end = Some(Err(failure.with_help(self.help())));
+        }
+        if let Err(overtaken) = written::check_unchanged(&self.after, &service) {
+            standing.end = Some(Err(overtaken));
         }
         Ok(standing)
     }

@@ -28,7 +28,11 @@ use crate::{
     api::Client,
     cmd::{
         dry_run,
-        service::image::{self, AUTH},
+        service::{
+            self,
+            image::{self, AUTH},
+            written,
+        },
     },
     exit::Failure,
     output::{self, error_line, filter::Filters},
@@ -55,17 +59,26 @@ pub(super) async fn run(rn: &Client, stack: Stack, args: &DeployArgs) -> Result<
         changed: Vec::new(),
         deployed: BTreeMap::new(),
         awaited: BTreeMap::new(),
+        found: there.clone(),
+        left: Vec::new(),
     };
     if args.dry_run {
         rn.needs_rnd("--dry-run")?;
         return dry_run::run(rn, &deploy.changes(there, &mut versions).await?).await;
     }
-    if let Err(failure) = deploy.all(there, &mut versions).await {
-        return Err(deploy.give_up(&failure).await);
+    deploy.left = deploy.stack.plan.services.values().map(|spec| spec.name.clone()).collect();
+    let ended = tokio::select! {
+        ended = deploy.all(there, &mut versions) => Some(ended),
+        _ = tokio::signal::ctrl_c() => None,
+    };
+    match ended {
+        Some(Ok(())) => {}
+        Some(Err(failure)) => return Err(deploy.give_up(&failure).await),
+        None => return Err(deploy.interrupted()),
     }
     if !args.detach.unwrap_or(true) {
-        let services = deploy.deployed.values().map(|s| (s.id.clone(), s.last_update().map(str::to_owned)));
-        wait::until_running(rn, &deploy.stack.namespace, &services.collect(), args.quiet).await?;
+        let services = deploy.deployed.values().map(|service| (service.id.as_str(), service)).collect();
+        wait::until_running(rn, &deploy.stack.namespace, &services, args.quiet).await?;
     }
     versions.remove_superseded().await;
     Ok(())
@@ -83,6 +96,10 @@ struct Deploy<'a> {
     deployed: BTreeMap<String, Deployed>,
     /// Those that have been waited for, each with the reason if that was in vain.
     awaited: BTreeMap<String, Result<(), String>>,
+    /// The stack's services when the deployment began.
+    found: Vec<Service>,
+    /// The names of the services that are not deployed yet.
+    left: Vec<String>,
 }
 
 /// What happens to the services.
@@ -108,16 +125,52 @@ impl Deploy<'_> {
                 done.insert(0, format!("created {kind} {name}"));
             }
         }
-        done.extend(self.changed);
-        let failed = Failure::local(failure.to_string());
+        done.extend(self.changed.iter().cloned());
         if done.is_empty() {
-            return failed.with_help("nothing was changed");
+            return Failure::local(failure.to_string()).with_help("nothing was changed");
         }
+        let failed = Failure::local(format!("{failure}{}", self.not_deployed()));
         failed.with_help(format!(
             "already done: {}; fix the cause and deploy the stack again, or remove it: rnctl stack rm {}",
             done.join(", "),
             self.stack.namespace.name()
         ))
+    }
+
+    /// Says how far it has come. Nothing is undone, and what the managers have accepted goes on.
+    fn interrupted(&self) -> Failure {
+        let created = self.created.iter().map(|(kind, name, _)| format!("created {kind} {name}"));
+        let done: Vec<String> = created.chain(self.changed.iter().cloned()).collect();
+        error_line(&format!("\nThe deployment was interrupted.{}", self.not_deployed()));
+        if !done.is_empty() {
+            error_line(&format!("already done, and going on in the background: {}", done.join(", ")));
+        }
+        error_line("to complete it, deploy the stack again");
+        Failure::Code(130)
+    }
+
+    /// A further line, if there are such services.
+    fn not_deployed(&self) -> String {
+        if self.left.is_empty() { String::new() } else { format!("\nnot deployed: {}", self.left.join(", ")) }
+    }
+
+    /// Reads the stack's services again after a wait.
+    ///
+    /// # Errors
+    /// Another command has changed or created one of them. Going on would put an older release in the place of a newer one.
+    async fn refresh(&mut self) -> Result<(), Failure> {
+        let members = members(&self.stack.namespace)?;
+        let all: Vec<Service> = self.rn.get(&["services"]).filters(&members).json().await?;
+        for now in all {
+            let deployed = self.deployed.values().map(|deployed| &deployed.after);
+            match deployed.chain(&self.found).find(|known| known.id == now.id) {
+                Some(known) => written::check_unchanged(known, &now)?,
+                None => return Err(written::overtaken(&now)),
+            }
+            // An update needs the latest version, and is refused if there is yet another by then.
+            self.found.iter_mut().filter(|known| known.id == now.id).for_each(|known| known.clone_from(&now));
+        }
+        Ok(())
     }
 
     async fn all(&mut self, there: Vec<Service>, versions: &mut Versions<'_>) -> Result<(), Failure> {
@@ -214,34 +267,29 @@ impl Deploy<'_> {
         if steps.iter().all(|(step, _)| step.awaited().next().is_none()) {
             self.prune(take(&mut removed)).await?;
         }
-        let names: Vec<String> = steps.iter().map(|(_, spec)| spec.name.clone()).collect();
-        for (k, (step, mut spec)) in steps.into_iter().enumerate() {
-            if let Err(why) = self.wait_for_dependencies(&step).await {
-                return Err(Failure::local(format!(
-                    "{why}
-not deployed: {}",
-                    names[k..].join(", ")
-                )));
+        self.left = steps.iter().map(|(_, spec)| spec.name.clone()).collect();
+        for (step, mut spec) in steps {
+            let ready = self.wait_for_dependencies(&step).await;
+            if !self.awaited.is_empty() {
+                self.refresh().await?;
             }
+            ready.map_err(Failure::local)?;
             let is_in_the_way =
                 |other: &mut Service| other.spec.name == spec.name || ports::takes_from(&spec, other);
             self.prune(removed.extract_if(.., is_in_the_way).collect()).await?;
             if there.iter().any(|other| ports::takes_from(&spec, other)) {
                 self.ports_released(&spec).await?;
             }
-            let before = match there.iter().find(|s| s.spec.name == spec.name) {
-                // Its version may be out of date by now.
-                Some(old) if !self.awaited.is_empty() => {
-                    Some(self.rn.get(&["services", &old.id]).json().await?)
-                }
-                old => old.cloned(),
-            };
-            if before.is_some() && self.follows_a_change(&step).await? {
+            let old = there.iter().find(|service| service.spec.name == spec.name);
+            let before = old.and_then(|old| self.found.iter().find(|found| found.id == old.id)).cloned();
+            if before.is_some() && self.follows_a_change(&step) {
                 spec.task_template.force_update = 1;
             }
             let name = spec.name.clone();
             let id = self.put_service(spec, before.as_ref()).await?;
-            self.deployed.insert(step.service, Deployed { id, name, before });
+            self.left.retain(|left| *left != name);
+            let after = service::fetch(self.rn, &id).await?;
+            self.deployed.insert(step.service, Deployed { id, name, before, after });
         }
         self.prune(removed).await
     }
@@ -266,14 +314,9 @@ not deployed: {}",
     }
 
     /// Whether a dependency with `restart: true` has got other tasks.
-    async fn follows_a_change(&self, step: &Step) -> Result<bool, Failure> {
+    fn follows_a_change(&self, step: &Step) -> bool {
         let followed = step.after.iter().filter(|(_, dependency)| dependency.restart);
-        for other in followed.filter_map(|(key, _)| self.deployed.get(key)) {
-            if other.has_other_tasks(self.rn).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        followed.filter_map(|(key, _)| self.deployed.get(key)).any(Deployed::has_other_tasks)
     }
 
     /// Waits until the ports of a service that others have given up are free. If that takes too long, the managers say who

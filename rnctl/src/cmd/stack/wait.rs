@@ -11,12 +11,12 @@ use docker_api::{
     task::Task,
 };
 
-use super::members;
+use super::{dependency::Deployed, members};
 use crate::{
     api::Client,
-    cmd::service::{progress::ended, tasks},
+    cmd::service::{progress::ended, tasks, written},
     exit::Failure,
-    output::{display::Display, filter::Filters},
+    output::{display::Display, error_line, filter::Filters},
     view::service::job_total,
 };
 
@@ -54,24 +54,26 @@ fn progress(service: &Service, last_update: Option<&str>) -> (String, bool, Opti
     }
 }
 
-/// Waits until the services' tasks are running and have been stable for a while. `deployed` has their ids, each with the start
-/// of its last update before the deployment.
+/// Waits until the services' tasks are running and have been stable for a while. `deployed` has them by their ids.
 pub(super) async fn until_running(
     rn: &Client,
     stack: &Namespace,
-    deployed: &BTreeMap<String, Option<String>>,
+    deployed: &BTreeMap<&str, &Deployed>,
     quiet: bool,
 ) -> Result<(), Failure> {
     tokio::select! {
         result = converge(rn, stack, deployed, quiet) => result,
-        _ = tokio::signal::ctrl_c() => Err(Failure::Code(130)),
+        _ = tokio::signal::ctrl_c() => {
+            error_line("\nAll services are deployed. Their tasks go on starting in the background.");
+            Err(Failure::Code(130))
+        }
     }
 }
 
 async fn converge(
     rn: &Client,
     stack: &Namespace,
-    deployed: &BTreeMap<String, Option<String>>,
+    deployed: &BTreeMap<&str, &Deployed>,
     quiet: bool,
 ) -> Result<(), Failure> {
     let members = members(stack)?;
@@ -81,9 +83,15 @@ async fn converge(
     loop {
         let mut services: Vec<Service> =
             rn.get(&["services"]).filters(&members).query("status", true).json().await?;
-        services.retain(|service| deployed.contains_key(&service.id));
+        services.retain(|service| deployed.contains_key(service.id.as_str()));
+        for ours in deployed.values() {
+            let now = services.iter().find(|service| service.id == ours.id);
+            let now =
+                now.ok_or_else(|| Failure::local(format!("service {} was removed meanwhile", ours.name)))?;
+            written::check_unchanged(&ours.after, now)?;
+        }
         services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let last_update = |s: &Service| deployed.get(&s.id).and_then(Option::as_deref);
+        let last_update = |s: &Service| deployed.get(s.id.as_str()).and_then(|ours| ours.last_update());
         let states: Vec<_> = services.iter().map(|s| progress(s, last_update(s))).collect();
         let mut lines: Vec<String> = states.iter().map(|(line, _, _)| line.trim_end().to_owned()).collect();
         if let Some(why) = states.iter().find_map(|(_, _, why)| why.clone()) {

@@ -140,10 +140,16 @@ pub(super) fn standing(service: &Service, tasks: &[Task]) -> Standing {
 }
 
 /// Shows a job's progress until it has completed.
-pub(super) async fn follow(rn: &Client, id: &str, mut display: Display) -> Result<(), Failure> {
+pub(super) async fn follow(
+    rn: &Client,
+    written: &super::Written,
+    mut display: Display,
+) -> Result<(), Failure> {
+    let id = &written.after.id;
     let its = Filters::default().with("service", id);
     loop {
         let service = super::super::fetch(rn, id).await?;
+        written.check(&service)?;
         let job = Job::of(&service, &tasks(rn, &its).await?);
         let mut lines = job.lines(display.bar_width());
         let end = job.end(&service);

@@ -21,7 +21,7 @@ use docker_api::{
 };
 use proto::model::{ConditionCode, TaskState, UpdateState};
 
-use super::tasks;
+use super::{tasks, written::Written};
 use crate::{
     api::Client,
     exit::Failure,
@@ -310,9 +310,10 @@ pub fn standing(service: &Service, tasks: &[Task]) -> Standing {
 
 /// Waits until the service has converged and has been stable for its monitor time (5 s by default). Ctrl-C ends only the
 /// waiting.
-pub async fn wait(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {
+pub async fn wait(rn: &Client, written: &Written, quiet: bool) -> Result<(), Failure> {
+    let id = &written.after.id;
     tokio::select! {
-        result = converge(rn, id, quiet) => result,
+        result = converge(rn, written, quiet) => result,
         _ = tokio::signal::ctrl_c() => {
             if !quiet {
                 output::line(&format!(
@@ -324,7 +325,8 @@ pub async fn wait(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {
     }
 }
 
-async fn converge(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {
+async fn converge(rn: &Client, written: &Written, quiet: bool) -> Result<(), Failure> {
+    let id = &written.after.id;
     let mut display = Display::new(quiet);
     let mut stable: Option<Instant> = None;
     let began = Instant::now();
@@ -332,8 +334,9 @@ async fn converge(rn: &Client, id: &str, quiet: bool) -> Result<(), Failure> {
     loop {
         let service = super::fetch(rn, id).await?;
         if service.job_status.is_some() {
-            return job::follow(rn, id, display).await;
+            return job::follow(rn, written, display).await;
         }
+        written.check(&service)?;
         stopped(&service)?;
         let progress = Progress::of(&service, &tasks(rn, &its).await?);
         if progress.places.is_empty() && service.spec.mode.global.is_some() && began.elapsed() < FIRST_TASKS {
