@@ -97,6 +97,8 @@ pub struct WorkerConfig {
     pub gossip_bind: SocketAddr,
     /// Address at which other nodes reach this node's gossip.
     pub gossip_advertise: SocketAddr,
+    /// Intervals and limits of gossip.
+    pub gossip_timing: Timing,
     /// Address at which other nodes send VXLAN.
     pub data_path_addr: IpAddr,
     /// Whether an interface should have that address.
@@ -170,7 +172,7 @@ impl Worker {
             host_addrs: facts.global().map(|(_, addr)| addr).collect(),
             seeds,
             generation: dir.next_generation().map_err(|e| internal(&e))?,
-            timing: Timing::default(),
+            timing: config.gossip_timing,
         };
         let gossip = Gossip::start(gossip, agent.keys()).await.map_err(|e| {
             ApiError::precondition(e.to_string()).help("the port is in use by another program or another rnd")

@@ -48,7 +48,7 @@ impl Detectors {
         let (mut rng, now, timing) = (StdRng::seed_from_u64(0), Instant::now(), Timing::default());
         let ids = (0..count).map(|n| format!("node{n:05}").parse()).collect::<Result<Vec<NodeId>, _>>()?;
         let ring = Arc::new(ids.iter().cloned().collect::<BTreeSet<_>>());
-        let limits = Limits { dead_after: timing.dead_after, forget_after: timing.forget_after };
+        let limits = Limits::from(timing);
         let mut start = || now + Duration::from_secs(1).mul_f64(rng.random());
         let all: Vec<_> =
             ids.iter().map(|id| Liveness::new(id.clone(), ring.clone(), limits, start())).collect();

@@ -3,7 +3,9 @@
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Host, external_ca::ExternalCa, lan::run, probe::Load, pty::Terminal, wait};
+use cluster_tests::{
+    Cluster, Host, doctor, external_ca::ExternalCa, image::IMAGE, lan::run, probe::Load, pty::Terminal, wait,
+};
 use nix::sys::signal::Signal;
 
 /// A swarm with the test image, and a machine beside it that is in none.
@@ -214,6 +216,91 @@ fn restore_takes_back_old_managers_and_workers_with_other_keys() -> Result<()> {
     wait_changed_runs(&cluster, &cluster.hosts[3])?;
     cluster.wait_answers(8080)?;
     ensure!(processes(&cluster.hosts[3], "web")? == before, "the task was never restarted");
+    Ok(())
+}
+
+fn address_on(host: &Host, container: &str, network: &str) -> Result<String> {
+    let template = format!("{{{{.NetworkSettings.Networks.{network}.IPAddress}}}}");
+    host.rnctl(&["container", "inspect", "--format", &template, container])
+}
+
+fn run_on(host: &Host, container: &str, network: &str) -> Result<String> {
+    host.rnctl(&["run", "-d", "--name", container, "--network", network, IMAGE, "sleep", "600"])?;
+    address_on(host, container, network)
+}
+
+#[test]
+fn restore_adopts_or_removes_what_is_newer_than_the_backup() -> Result<()> {
+    let mut cluster = Cluster::daemons(4)?;
+    cluster.import()?;
+    let (spare, late) = cluster.hosts.pop().zip(cluster.hosts.pop()).context("no hosts")?;
+    cluster.form(1)?;
+    let (manager, worker) = (cluster.manager(), &cluster.hosts[1]);
+    manager.rnctl(&["swarm", "update", "--dispatcher-heartbeat", "3s"])?;
+    manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
+    cluster.service(&["--name", "web", "--replicas", "2", "--publish", "8080:80"])?;
+    cluster.wait_running("web", 2)?;
+    let file = path(&spare, "swarm.backup");
+    said(manager, &["swarm", "backup", &file])?;
+
+    let had = run_on(worker, "kept", "app")?;
+    let taken = run_on(worker, "moved", "app")?;
+    manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "newer"])?;
+    run_on(worker, "cut", "newer")?;
+    cluster.join(&late, "worker")?;
+    cluster.service(&["--name", "later", "--constraint", "node.hostname==host3"])?;
+    wait::until("the late node has a task", wait::LONG, || cluster.container(&late, "later"))?;
+
+    cluster.hosts[0].stop(Signal::SIGKILL)?;
+    let worker = &cluster.hosts[1];
+    block_summons(worker, &spare)?;
+    ensure!(restore(&spare, &file, &["--detach"])?.contains("join-token --rotate"));
+    ensure!(![&had, &taken].contains(&&run_on(&spare, "first", "app")?));
+    spare.rnctl(&["run", "-d", "--network", "app", "--ip", &taken, IMAGE, "sleep", "600"])?;
+    run(worker.ns.command("nft").arg("delete table inet deaf"))?;
+    for name in ["kept", "moved"] {
+        wait::until("it is on its network again", wait::LONG, || {
+            spare.exec("first", &["ping", "-c1", "-W1", name])
+        })?;
+    }
+    ensure!(address_on(worker, "kept", "app")? == had && address_on(worker, "moved", "app")? != taken);
+    wait::until("both losses are told", wait::LONG, || {
+        let events =
+            worker.rnctl(&["events", "--since", "1h", "--until", "0s", "--filter", "type=network"])?;
+        ensure!(events.contains("already in use") && events.contains("disconnect newer"), "{events}");
+        Ok(())
+    })?;
+    wait::until("the late node has ended its task, and says why", wait::LONG, || {
+        let error = late.rnctl(&["info", "--format", "{{.Swarm.Error}}"])?;
+        ensure!(late.containers()?.is_empty() && error.contains("restored"), "{error}");
+        Ok(())
+    })?;
+    doctor::finds_among_others(&spare, "stale-epoch", &["host3 has joined after the backup"])?;
+    late.rnctl(&["swarm", "leave", "--force"])?;
+
+    // The old manager is a majority by itself.
+    let mut old = cluster.hosts.remove(0);
+    cluster.hosts.push(spare);
+    cluster.ask(1);
+    cluster.wait_running("web", 2)?;
+    cluster.manager().rnctl(&["wait", "--converged"])?;
+    cluster.wait_answers_all(8080)?;
+    let targets = cluster.hosts.iter().flat_map(|host| host.in_mesh(8080)).collect();
+    let load = Load::start(cluster.client.path(), targets, 4, Duration::from_millis(20));
+    old.start()?;
+    let follow = format!("rnctl swarm follow {}", cluster.manager().manager_addr());
+    doctor::finds_among_others(cluster.manager(), "stale-epoch", &["host1", &follow])?;
+    wait::until("it has replaced the others' tasks", wait::LONG, || {
+        ensure!(processes(&old, "web")?.len() == 2);
+        Ok(())
+    })?;
+    cluster.manager().rnctl(&["node", "rm", "--force", "host1"])?;
+    old.stop(Signal::SIGTERM)?;
+    old.start()?;
+    let printed = doctor::finds_among_others(&old, "stale-epoch", &["rnctl swarm follow"])?;
+    ensure!(!printed.contains("-blocked"), "{printed}");
+    let report = load.stop();
+    ensure!(report.failures.is_empty(), "{:#?}", &report.failures[..report.failures.len().min(5)]);
     Ok(())
 }
 

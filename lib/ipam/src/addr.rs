@@ -10,6 +10,9 @@ use crate::{
     range::{AddressRange, address, is_v6, number},
 };
 
+/// MACs are made of an address's last bytes, which half of an IPv6 subnet would leave as they are.
+const MAX_SKIP: u128 = 4096;
+
 /// The addresses of one subnet: those in use, those just freed, and where the next search starts.
 #[derive(Debug, Clone)]
 pub struct SubnetSpace {
@@ -84,6 +87,13 @@ impl SubnetSpace {
     pub fn start_after(&mut self, addr: IpAddr) {
         if self.span.contains(addr) {
             self.next = self.successor(number(addr));
+        }
+    }
+
+    /// Moves the start of the next search on by half of the subnet, or by [`MAX_SKIP`] addresses.
+    pub fn skip_ahead(&mut self) {
+        for _ in 0..(self.capacity() / 2).min(MAX_SKIP) {
+            self.next = self.successor(self.next);
         }
     }
 
@@ -204,6 +214,11 @@ impl NetworkSpace {
     /// Starts the next search in this address's subnet after it.
     pub fn start_after(&mut self, addr: IpAddr) {
         self.subnets.iter_mut().for_each(|s| s.start_after(addr));
+    }
+
+    /// [`SubnetSpace::skip_ahead`] in each subnet.
+    pub fn skip_ahead(&mut self) {
+        self.subnets.iter_mut().for_each(SubnetSpace::skip_ahead);
     }
 
     /// Whether `addrs` are exactly one address per family of this network, in use or not.

@@ -1,15 +1,17 @@
 //! What is in use: derived from the state once per plan, plus what the plan has allocated since.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::IpAddr,
 };
 
 use ipam::{AllocatedSubnet, NetworkSpace};
-use proto::model::{Network, NetworkId, Revision, ServiceAllocation, ServiceId, Subnet, Vni};
+use proto::model::{
+    Meta, Network, NetworkId, Revision, ServiceAllocation, ServiceId, Subnet, Timestamp, Vni,
+};
 
 use super::PublishedPorts;
-use crate::store::state::State;
+use crate::{backup::stragglers, store::state::State};
 
 /// The last allocated address of each subnet, where the next-fit search continues. Only a hint: a new leader starts from the
 /// newest task of each network, and any value is safe.
@@ -106,7 +108,15 @@ impl WorkingSet {
 
     /// Addresses of tasks that have not ended are in use. Those of ended tasks, kept as history, are assigned last. The
     /// newest task of a network determines where the next-fit search starts.
+    ///
+    /// After a restore, the addresses that follow may have been given out since the backup, to containers whose nodes have yet
+    /// to say so. The search then starts far from them.
     fn hold_tasks(&mut self, state: &State, ingress: Option<&NetworkId>) {
+        let epoch = Timestamp(state.cluster.as_ref().map_or(0, |cluster| cluster.epoch.saturating_mul(1000)));
+        let is_inherited = |meta: &Meta| meta.created_at < epoch;
+        let is_waiting = epoch.0 != 0 && state.nodes.values().any(|node| stragglers::is_awaited(node));
+        let inherited = state.networks.values().filter(|network| is_inherited(&network.meta));
+        let mut skipping: BTreeSet<&NetworkId> = inherited.map(|network| &network.id).collect();
         let mut youngest: HashMap<(&NetworkId, bool), (Revision, IpAddr)> = HashMap::new();
         for task in state.tasks.values() {
             let Some(allocation) = &task.allocation else { continue };
@@ -121,6 +131,12 @@ impl WorkingSet {
                 } else {
                     space.hold(addr);
                 }
+                if !is_inherited(&task.meta) {
+                    if is_waiting {
+                        continue;
+                    }
+                    skipping.remove(network);
+                }
                 let age = (task.meta.created_in, addr);
                 let last = youngest.entry((network, addr.is_ipv6())).or_insert(age);
                 *last = age.max(*last);
@@ -131,5 +147,9 @@ impl WorkingSet {
                 space.start_after(addr);
             }
         }
+        self.spaces
+            .iter_mut()
+            .filter(|(id, _)| skipping.contains(id))
+            .for_each(|(_, space)| space.skip_ahead());
     }
 }

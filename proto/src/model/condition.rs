@@ -153,6 +153,8 @@ codes! {
         "check that the manager runs at this address, and open its port for TCP";
     NodeDown: "node-down", "node-down", Error,
         "start the machine and its rnd; if it is gone for good: rnctl node rm";
+    StaleEpoch: "stale-epoch", "stale-epoch", Error,
+        "on that node: rnctl swarm follow MANAGER; if the restored swarm does not have it: rnctl swarm leave --force, and join again";
     NoLeader: "no-leader", "no-leader", Error,
         "bring back most of the managers; docs/guides/recovery.md says what to do if they are lost";
     MembershipFailed: "membership-failed", "membership-failed", Error,

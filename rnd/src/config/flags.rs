@@ -111,6 +111,9 @@ pub struct Flags {
     /// Minimum --cert-expiry; below an hour only for tests
     #[arg(long, value_name = "DURATION", hide = true, default_value = "1h")]
     pub min_cert_expiry: String,
+    /// Number of nodes beyond which gossip works as in a large cluster; only for tests
+    #[arg(long, value_name = "NODES", hide = true)]
+    pub gossip_threshold: Option<usize>,
     /// Registry that may be used without TLS, in addition to loopback addresses; may be repeated
     #[arg(long = "insecure-registry", value_name = "HOST[:PORT]|SUBNET")]
     pub insecure_registries: Vec<String>,

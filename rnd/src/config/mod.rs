@@ -117,6 +117,8 @@ pub struct Config {
     pub network_key_rotation: Millis,
     /// Shortest certificate lifetime that users may configure.
     pub min_cert_expiry: Millis,
+    /// [`gossip::Timing::threshold`].
+    pub gossip_threshold: usize,
     /// Limit for unpacking a layer, image archive or import.
     pub unpack_limit: UnpackLimit,
     /// Address for metrics.
@@ -359,6 +361,7 @@ impl Config {
                 Some(text) => duration("network-key-rotation", &text)?,
                 None => ROTATION,
             },
+            gossip_threshold: flags.gossip_threshold.unwrap_or(gossip::Timing::default().threshold),
             min_cert_expiry: match flags.min_cert_expiry.as_str() {
                 "" => Limits::default().min_cert_expiry,
                 text => duration("min-cert-expiry", text)?,

@@ -180,7 +180,13 @@ fn membership(member: &Member, tried: Vec<(SocketAddr, Option<String>)>) -> Memb
     let leadership = member.local_manager.store().map(|store| store.metrics().leadership);
     let is_heard =
         |node: &&NodeId| view.nodes.get(*node).is_some_and(|fact| fact.alive && fact.generation != 0);
+    let own = view.nodes.get(&member.node_id());
+    let peers = || view.nodes.values().chain(view.foreign.values());
+    let behind = peers().filter(|fact| fact.alive && own.is_some_and(|own| fact.is_behind(own)));
+    let ahead = peers().filter(|fact| own.is_some_and(|own| own.is_behind(fact)));
     Membership {
+        behind: behind.map(|fact| (fact.node.clone(), fact.hostname.clone())).collect(),
+        ahead: ahead.map(|fact| fact.hostname.clone()).collect(),
         failure: member.local_manager.error().map(|error| error.to_string()),
         is_clone: false,
         disconnected: status.lost_at.filter(|at| at.elapsed() >= DISCONNECTED).map(|_| status.error),

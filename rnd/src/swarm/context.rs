@@ -451,6 +451,7 @@ impl NodeContext {
     ) -> Result<Worker, ApiError> {
         let advertise = membership.advertise_addr.ip();
         Worker::start(WorkerConfig {
+            gossip_timing: gossip::Timing { threshold: self.config.gossip_threshold, ..Default::default() },
             data_root: self.paths.data_root.clone(),
             identity: identity.clone(),
             description: self.describe(membership),

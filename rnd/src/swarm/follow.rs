@@ -2,13 +2,15 @@
 
 use std::{
     net::SocketAddr,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use certs::{Summons, issue::StateVersion};
+use certs::{Identity, Summons, issue::StateVersion};
+use gossip::NodeFact;
 use network::assigned::Assigned;
 use proto::{
-    error::ApiError,
+    error::{ApiError, Kind},
     model::{Node, NodeState, Role, Timestamp},
 };
 use worker::agent::WorkerDir;
@@ -34,7 +36,8 @@ impl Swarm {
     /// # Errors
     /// The manager is of another swarm or an earlier epoch, does not know this node, or does not answer.
     pub async fn follow(&self, manager: &str) -> Result<(), ApiError> {
-        self.turn_to(concurrency::blocking(|| manager_addr(manager))?, 0).await?;
+        let addr = concurrency::blocking(|| manager_addr(manager))?;
+        self.turn_to(addr, 0, self.renewed_by(addr).await?).await?;
         let mut status = member_of(&*self.state.read().await)?.worker.watch_status();
         let session = async { status.wait_for(|status| status.synced).await.is_ok() };
         if tokio::time::timeout(FIRST_SESSION, session).await == Ok(true) {
@@ -47,6 +50,20 @@ impl Swarm {
         .help("the node keeps trying: rnctl info shows its state"))
     }
 
+    /// Summons the nodes that are missing, if this manager has restored the swarm. Once none is, all know where it is. Any
+    /// manager summons those that gossip in an earlier epoch, since the backup may lack them.
+    pub(super) async fn summon_missing(&self) {
+        if self.with_member(Member::summon).await != Some(Summoning::Complete) {
+            return;
+        }
+        if let SwarmState::Active(member) = &mut *self.state.write().await {
+            member.membership.has_restored = false;
+            if let Err(error) = self.context.save_membership(&member.membership) {
+                tracing::warn!(%error, "cannot note that all nodes have followed");
+            }
+        }
+    }
+
     /// Follows a manager that has summoned this node.
     pub(super) async fn heed_summons(&self) {
         let known = self.context.engine.assigned().epoch;
@@ -54,7 +71,16 @@ impl Swarm {
         let Some(Summons { epoch, manager }) = summons.filter(|summons| follows(summons.epoch, known)) else {
             return;
         };
-        if let Err(error) = self.turn_to(manager, epoch).await {
+        let turned = match self.renewed_by(manager).await {
+            Ok(renewed) => self.turn_to(manager, epoch, renewed).await,
+            // Its sessions there are refused too. That ends its tasks, which the new swarm has replaced, and says why.
+            Err(error) if error.kind == Kind::Removed => {
+                let Some(own) = self.with_member(|member| member.identity.current()).await else { return };
+                self.turn_to(manager, epoch, own).await
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = turned {
             tracing::warn!(%manager, %error, "cannot follow a restored manager");
         }
     }
@@ -69,14 +95,17 @@ impl Swarm {
             && self.with_member(is_unprepared).await == Some(true)
     }
 
-    /// Restarts the member with this manager as the only one that it knows. `epoch` is the manager's, as far as it is known.
-    async fn turn_to(&self, manager: SocketAddr, epoch: u64) -> Result<(), ApiError> {
+    /// Before anything changes, a new certificate proves that the manager is of this swarm and knows the node. It also brings
+    /// the node's role there, and replaces one that has expired meanwhile.
+    async fn renewed_by(&self, manager: SocketAddr) -> Result<Arc<Identity>, ApiError> {
         let identity = member_of(&*self.state.read().await)?.identity.clone();
-        // Before anything changes, this proves that the manager is of this swarm and knows the node. It also brings the node's
-        // role there, and replaces a certificate that has expired meanwhile.
-        let renewed = role::ask(manager, &identity).await?;
+        Ok(Arc::new(role::ask(manager, &identity).await?))
+    }
+
+    /// Restarts the member with this manager as the only one that it knows. `epoch` is the manager's, as far as it is known.
+    async fn turn_to(&self, manager: SocketAddr, epoch: u64, renewed: Arc<Identity>) -> Result<(), ApiError> {
         let (offered, known) = (renewed.peer().version, self.context.engine.assigned().epoch);
-        let is_lower = offered != StateVersion::default() && offered.epoch < known;
+        let is_lower = offered != StateVersion::default() && offered.epoch.max(epoch) < known;
         if is_lower && !follows(offered.epoch, known) {
             return Err(ApiError::precondition(format!(
                 "manager {manager} is in epoch {}, and this node has followed one in epoch {known}",
@@ -116,19 +145,39 @@ impl Swarm {
     }
 }
 
+#[derive(PartialEq, Eq)]
+enum Summoning {
+    /// This is no restored manager, or not yet a working one.
+    Idle,
+    Ongoing,
+    Complete,
+}
+
 impl Member {
-    /// Summons the nodes that are missing, if this manager has restored the swarm.
-    pub(super) fn summon(&self) {
-        let Some(store) = self.local_manager.store().filter(|_| self.membership.has_restored) else { return };
-        let state = store.read();
-        let missing = state.nodes.values().filter(|node| node.status.state != NodeState::Ready);
-        let missing: Vec<_> = missing.filter_map(|node| gossip_addr(node)).collect();
-        let Some(cluster) = state.cluster.as_ref().filter(|_| !missing.is_empty()) else { return };
-        let summons = Summons { epoch: cluster.epoch, manager: self.membership.advertise_addr };
-        match summons.signed_by(&self.identity.current()) {
-            Ok(signed) => self.worker.gossip().summon(missing, signed),
-            Err(error) => tracing::warn!(%error, "cannot summon the missing nodes"),
+    fn summon(&self) -> Summoning {
+        let Some(state) = self.local_manager.store().map(|store| store.read()) else {
+            return Summoning::Idle;
+        };
+        let Some(cluster) = &state.cluster else { return Summoning::Idle };
+        let nodes = state.nodes.values().filter(|_| self.membership.has_restored);
+        let missing = nodes.filter(|node| node.status.state != NodeState::Ready);
+        let mut missing: Vec<_> = missing.filter_map(|node| gossip_addr(node)).collect();
+        let progress = match (self.membership.has_restored, missing.is_empty()) {
+            (false, _) => Summoning::Idle,
+            (true, false) => Summoning::Ongoing,
+            (true, true) => Summoning::Complete,
+        };
+        let view = self.worker.gossip().view().borrow().clone();
+        let is_behind = |fact: &&Arc<NodeFact>| fact.epoch.is_some_and(|epoch| epoch < cluster.epoch);
+        missing.extend(view.foreign.values().filter(is_behind).map(|fact| fact.gossip_addr));
+        if !missing.is_empty() {
+            let summons = Summons { epoch: cluster.epoch, manager: self.membership.advertise_addr };
+            match summons.signed_by(&self.identity.current()) {
+                Ok(signed) => self.worker.gossip().summon(missing, signed),
+                Err(error) => tracing::warn!(%error, "cannot summon the missing nodes"),
+            }
         }
+        progress
     }
 
     /// A genuine and new summons that has just arrived, if this node has lost its managers.

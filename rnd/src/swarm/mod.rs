@@ -315,7 +315,7 @@ impl Swarm {
         let mut assigned = self.context.engine.assigned();
         loop {
             tokio::time::sleep(ADDRESS_INTERVAL).await;
-            self.with_member(Member::summon).await;
+            self.summon_missing().await;
             self.heed_summons().await;
             let before = std::mem::replace(&mut assigned, self.context.engine.assigned());
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };

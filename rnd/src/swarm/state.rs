@@ -138,6 +138,11 @@ impl SwarmStateCell {
         self.now.read().await
     }
 
+    /// Locks the state for an edit that takes no time. Must not be held across an `await`.
+    pub(super) async fn write(&self) -> tokio::sync::RwLockWriteGuard<'_, SwarmState> {
+        self.now.write().await
+    }
+
     /// Starts a change if `may` accepts the current state. `work` gets that state and returns the new one. Dropping the
     /// future does not stop it.
     ///

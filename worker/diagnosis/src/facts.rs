@@ -52,6 +52,10 @@ pub struct Membership {
     pub managers: Vec<ManagerLink>,
     /// Nodes that are down for the managers, but answer its gossip.
     pub hears_down: Vec<NodeId>,
+    /// Nodes that gossip in an earlier epoch than its own, with their names.
+    pub behind: Vec<(NodeId, String)>,
+    /// The names of those in a later one.
+    pub ahead: Vec<String>,
 }
 
 /// A TCP connection to a manager.

@@ -29,9 +29,12 @@ use proto::model::ConditionCode;
 pub fn diagnose(nodes: &[NodeFacts], swarm: Option<&SwarmFacts>) -> Vec<Finding> {
     let mut findings = Findings::default();
     for node in nodes {
-        paths::check_inbound(node, &mut findings);
-        paths::check_gossip(node, swarm.map(|_| nodes), &mut findings);
-        nat::check(node, &mut findings);
+        // A restored swarm is silent towards nodes that it has removed.
+        if node.membership.ahead.is_empty() {
+            paths::check_inbound(node, &mut findings);
+            paths::check_gossip(node, swarm.map(|_| nodes), &mut findings);
+            nat::check(node, &mut findings);
+        }
         host::check(node, &mut findings);
         membership::check_node(node, &mut findings);
     }

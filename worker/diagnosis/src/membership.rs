@@ -1,5 +1,7 @@
 //! Checks of how nodes stand with the managers.
 
+use std::collections::BTreeMap;
+
 use proto::model::{ConditionCode::*, Node, NodeState};
 
 use super::{
@@ -7,10 +9,18 @@ use super::{
     finding::{Findings, list},
 };
 
+const STALE: &str = "it belongs to the swarm as it was before a restore";
+
 pub(crate) fn check_node(NodeFacts { name, membership, .. }: &NodeFacts, findings: &mut Findings) {
     if let Some(failure) = &membership.failure {
         let code = if membership.is_clone { NodeCloned } else { MembershipFailed };
         findings.saying(code, failure.clone()).on(name);
+        return;
+    }
+    if !membership.ahead.is_empty() {
+        let evidence =
+            format!("{} follow the new managers; rnctl info there lists those", list(&membership.ahead));
+        findings.saying(StaleEpoch, STALE.into()).on(name).because(evidence);
         return;
     }
     let links = &membership.managers;
@@ -43,7 +53,20 @@ pub(crate) fn check_node(NodeFacts { name, membership, .. }: &NodeFacts, finding
 }
 
 pub(crate) fn check_swarm(swarm: &SwarmFacts, answered: &[NodeFacts], findings: &mut Findings) {
-    for node in &swarm.nodes {
+    // Whatever else these managers know is about a swarm that has gone on without them.
+    if !answered.is_empty() && answered.iter().all(|facts| !facts.membership.ahead.is_empty()) {
+        return;
+    }
+    let behind: BTreeMap<_, _> = answered.iter().flat_map(|facts| facts.membership.behind.clone()).collect();
+    let manager = swarm.nodes.iter().find_map(|node| node.raft_addr);
+    for (id, name) in &behind {
+        let evidence = match manager.filter(|_| swarm.nodes.iter().any(|node| node.id == *id)) {
+            Some(manager) => format!("{name} has not followed; run there: rnctl swarm follow {manager}"),
+            None => format!("{name} has joined after the backup, and is no member any more"),
+        };
+        findings.saying(StaleEpoch, STALE.into()).on(name).because(evidence);
+    }
+    for node in swarm.nodes.iter().filter(|node| !behind.contains_key(&node.id)) {
         let has_answered = answered.iter().any(|facts| facts.id.as_ref() == Some(&node.id));
         match node.status.state {
             NodeState::Down | NodeState::Disconnected if !has_answered => {

@@ -1,7 +1,7 @@
 //! Background gossip by chitchat: one instance for all nodes, and one for each network that this node is on. It finds nodes without
 //! the managers, and relays what a node cannot tell another itself.
 //!
-//! Each of chitchat's messages lists all members, so there is no instance for more than [`SPAN`]. Beyond that, nodes are found by
+//! Each of chitchat's messages lists all members, so there is no instance for more than [`Timing::threshold`](crate::Timing::threshold). Beyond that, nodes are found by
 //! the roster, and each repairs by itself what others have missed of its records.
 
 use std::{
@@ -23,8 +23,6 @@ use super::{
     transport::Mux,
 };
 
-/// The most nodes that an instance spans, unless there are nodes of earlier releases, which depend on it.
-const SPAN: usize = 32;
 /// Seeds contacted per round.
 const SEEDS_PER_ROUND: usize = 3;
 
@@ -74,13 +72,15 @@ impl Background {
 
     /// Opens and closes instances. `seq` is this node's last change.
     pub(super) async fn adjust(&mut self, own: &NodeFact, seq: Seq, peers: &PeerTable) {
+        // Nodes of earlier releases depend on the instances, however many there are.
+        let span = self.config.timing.threshold;
         let is_needed = peers.others().any(|fact| !fact.pings);
         let others = |scope: &Scope| match scope {
             None => peers.others().count().max(peers.members_listed().saturating_sub(1)),
-            Some(network) => peers.others().filter(|fact| fact.networks.contains(network)).take(SPAN).count(),
+            Some(network) => peers.others().filter(|fact| fact.networks.contains(network)).take(span).count(),
         };
         let scopes = own.networks.iter().cloned().map(Some).chain([None]);
-        let wanted: BTreeSet<Scope> = scopes.filter(|scope| is_needed || others(scope) < SPAN).collect();
+        let wanted: BTreeSet<Scope> = scopes.filter(|scope| is_needed || others(scope) < span).collect();
         let over = self.instances.extract_if(.., |scope, chat| chat.has_ended() || !wanted.contains(scope));
         for (scope, chat) in over.collect::<Vec<_>>() {
             if chat.has_ended() {

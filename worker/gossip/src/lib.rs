@@ -1,7 +1,7 @@
 //! Gossip: nodes tell each other directly where endpoints are and which nodes are alive, without involving the managers.
 //!
 //! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
-//!   received. `roster`: the managers' word, which outranks it.
+//!   received. `roster`: the managers' word, which outranks it. `epochs`: who belongs to a swarm from before a restore.
 //! * `notice`: changes sent directly to each member, and acknowledged (`outbox`, `inbox`). [`liveness`]: detects dead nodes.
 //!   `strangers`: finds new ones. `reachability`: finds NAT. `actor`: the task that runs everything.
 //! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket.
@@ -13,6 +13,7 @@
 mod actor;
 mod background;
 mod codec;
+mod epochs;
 #[cfg(test)]
 mod frozen;
 #[cfg(any(test, fuzzing))]
@@ -107,6 +108,8 @@ pub struct Timing {
     /// How long records from before a node's restart stay valid, unless it reports earlier that it has settled. A busy
     /// node may take many seconds to adopt its containers, which are unreachable once their records have expired.
     pub settle: Duration,
+    /// Beyond so many nodes there is no background gossip, and fewer probes. Only tests lower it.
+    pub threshold: usize,
 }
 
 impl Default for Timing {
@@ -118,6 +121,7 @@ impl Default for Timing {
             retry: (Duration::from_millis(50), Duration::from_millis(200)),
             give_up: Duration::from_secs(3),
             settle: Duration::from_secs(60),
+            threshold: 32,
         }
     }
 }
@@ -290,6 +294,11 @@ impl Gossip {
     /// Sets what the managers say about tasks and nodes; none if they are too old to say it.
     pub fn set_roster(&self, roster: Option<Roster>) {
         self.send(Command::Roster(roster));
+    }
+
+    /// The managers of the roster's epoch have just answered.
+    pub fn confirm_roster(&self) {
+        self.send(Command::RosterConfirmed);
     }
 
     /// Adds the managers' list of a network's running endpoints, which is used until their nodes report about them.

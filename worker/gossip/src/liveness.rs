@@ -23,8 +23,6 @@ use proto::model::NodeId;
 const WATCHED: usize = 2;
 /// Live nodes that a round probes in all, and dead ones.
 const PER_ROUND: usize = 4;
-/// In a cluster of up to so many, each node probes a new one.
-const FEW: usize = 32;
 /// How often a suspicion is told, since it is not acknowledged.
 const TELLINGS: u8 = 2;
 /// After so many wrong suspicions, none is told. Each round forgives one.
@@ -45,6 +43,14 @@ pub struct Limits {
     pub dead_after: Duration,
     /// Time without a sign of life after which a dead node is forgotten.
     pub forget_after: Duration,
+    /// In a cluster of up to so many, each node probes a new one.
+    pub few: usize,
+}
+
+impl From<crate::Timing> for Limits {
+    fn from(timing: crate::Timing) -> Self {
+        Self { dead_after: timing.dead_after, forget_after: timing.forget_after, few: timing.threshold }
+    }
 }
 
 impl Limits {
@@ -177,7 +183,7 @@ impl Liveness {
     pub fn add(&mut self, node: &NodeId, now: Instant) {
         Arc::make_mut(&mut self.nodes).insert(node.clone());
         // It is meeting all other nodes too. In a large cluster, those that watch it are enough.
-        if self.nodes.len() <= FEW {
+        if self.nodes.len() <= self.limits.few {
             self.probe(node, now + self.limits.round(), self.limits.patience(), 0);
         }
     }
@@ -362,7 +368,7 @@ impl Liveness {
         // In a small cluster, all probe all.
         let tellings = if self.nodes.len() > PER_ROUND { TELLINGS } else { 0 };
         for (n, node) in chosen.iter().enumerate() {
-            let is_seldom = n >= WATCHED && self.nodes.len() > FEW;
+            let is_seldom = n >= WATCHED && self.nodes.len() > self.limits.few;
             self.probe(
                 node,
                 now,
@@ -413,7 +419,8 @@ mod tests {
 
     impl Watcher {
         fn among(nodes: usize) -> Self {
-            let (now, limits) = (Instant::now(), Limits { dead_after: 3000 * MS, forget_after: 60_000 * MS });
+            let (now, limits) =
+                (Instant::now(), Limits { dead_after: 3000 * MS, forget_after: 60_000 * MS, few: 32 });
             let liveness = Liveness::new(node(0), Arc::new((1..nodes).map(node).collect()), limits, now);
             let (asked, suspects, died, expired) = Default::default();
             Self { liveness, began: now, now, asked, suspects, died, expired }

@@ -130,6 +130,12 @@ pub struct NodeFact {
     /// It answers pings, and needs no background gossip to find nodes and to repair its view. Earlier releases do neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pings: bool,
+    /// The epoch of its roster; none without one, and from earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
+    /// Its managers have answered after it had heard of a later epoch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
     /// It is leaving the cluster for good.
     #[serde(default)]
     pub left: bool,

@@ -23,6 +23,8 @@ pub struct PeerView {
     pub endpoints: BTreeMap<(NetworkId, TaskId), Arc<EndpointRecord>>,
     /// Nodes that are down according to the managers.
     pub down: Arc<BTreeSet<NodeId>>,
+    /// Nodes that belong to this swarm as it was before a restore, or after one. Neither they nor their endpoints are above.
+    pub foreign: BTreeMap<NodeId, Arc<NodeFact>>,
 }
 
 impl PeerView {

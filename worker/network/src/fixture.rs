@@ -251,6 +251,8 @@ impl World {
             settled: true,
             probes: false,
             pings: true,
+            epoch: None,
+            superseded: false,
             left: false,
             alive: true,
         };

@@ -6,7 +6,10 @@ use std::{
     future::pending,
     net::SocketAddr,
     panic::AssertUnwindSafe,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -286,11 +289,12 @@ impl Sessions {
             Err(SessionError::Ended("session"))
         };
         let _linked = self.image_link.connect(channel.clone());
+        let is_assigned = AtomicBool::new(false);
         // If one of them fails, the whole session ends and the next one starts afresh.
         let (never, ..) = tokio::try_join!(
             news,
-            self.heartbeats(client.clone(), &session, self.progress.clone()),
-            self.assignments(client.clone(), &session),
+            self.heartbeats(client.clone(), &session, self.progress.clone(), &is_assigned),
+            self.assignments(client.clone(), &session, &is_assigned),
             self.report(client.clone(), &session),
             async { Ok(attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL).await?) },
             async { Ok(self.leave_notice.serve(client.clone(), &session, CALL).await?) },
@@ -343,6 +347,7 @@ impl Sessions {
         &self,
         mut client: DispatcherClient<Channel>,
         session: &str,
+        is_assigned: &AtomicBool,
     ) -> Result<Infallible, SessionError> {
         let mut fold = Fold::new(Assigned::clone(&self.assigned.borrow()));
         let members_digest = fold.assigned().roster.as_ref().map(|roster| members_digest(&*roster.members));
@@ -386,6 +391,7 @@ impl Sessions {
             }
             // Before any task starts, whose records refer to it.
             self.gossip.set_roster(assigned.roster.clone());
+            is_assigned.store(true, Ordering::Relaxed);
             let fence = assigned.fence();
             // Tasks are stored before anyone acts on them: at the next start there must be no container whose task is not on
             // disk. Services can wait.
@@ -438,6 +444,7 @@ impl Sessions {
         mut client: DispatcherClient<Channel>,
         session: &str,
         mut progress: watch::Receiver<Progress>,
+        is_assigned: &AtomicBool,
     ) -> Result<Infallible, SessionError> {
         let (mut told, mut messages) = (None, self.session.subscribe());
         let challenge_in =
@@ -468,6 +475,10 @@ impl Sessions {
             let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
             let reply =
                 within(&self.pace, limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
+            // Until then the roster may be that of other managers.
+            if is_assigned.load(Ordering::Relaxed) {
+                self.gossip.confirm_roster();
+            }
             let period = Duration::from_millis(reply.period.max(10));
             self.pace.set(period);
             self.pace.answered(sent.elapsed());

@@ -67,6 +67,10 @@ impl CertificateClaim {
         let newer = *theirs > version(state);
         match state.nodes.get(id) {
             None if newer => member(self.role),
+            None if theirs.epoch < cluster.epoch => Err(ApiError::removed(format!(
+                "node {id} has joined after the state that the swarm was restored to, and was removed with that"
+            ))
+            .help("rnctl swarm leave --force on that node, then join again with a token")),
             None => Err(ApiError::denied(format!("node {id} is not a node of this swarm"))
                 .help("rnctl swarm leave --force on that node, then join again with a token")),
             Some(node) => {

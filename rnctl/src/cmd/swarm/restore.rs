@@ -110,6 +110,10 @@ pub async fn run(rn: &Client, args: Args) -> Result<(), Failure> {
     if !key.is_empty() {
         output::line(&format!("{}\n", unlock_hint(&key)));
     }
+    output::line(
+        "Join tokens and removed nodes are as at the backup. If you have rotated a token or removed a node since, do it again:\n\n    \
+         rnctl swarm join-token --rotate worker\n    rnctl swarm join-token --rotate manager\n",
+    );
     let deadline = Instant::now() + if args.detach { Duration::ZERO } else { BY_THEMSELVES };
     advise(&restored, &stragglers(rn, &restored.workers, deadline).await?);
     Ok(())

@@ -60,6 +60,7 @@ pub(super) enum Command {
     Applied(u64, BTreeSet<NetworkId>),
     Seeds(Vec<SocketAddr>),
     Roster(Option<Roster>),
+    RosterConfirmed,
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
     TellProber(NodeId, serde_json::Value),
     Prober(mpsc::Sender<(NodeId, serde_json::Value)>),
@@ -120,12 +121,14 @@ impl Actor {
             settled: false,
             probes: true,
             pings: true,
+            epoch: None,
+            superseded: false,
             left: false,
             alive: true,
         };
         let mut peers = PeerTable::new(me.clone());
         peers.fact(fact.clone());
-        let limits = Limits { dead_after: timing.dead_after, forget_after: timing.forget_after };
+        let limits = Limits::from(timing);
         let retry = Retry { first: timing.retry.0, max: timing.retry.1, give_up: timing.give_up };
         Self {
             background: Background::new(config.clone(), mux.clone()),
@@ -260,6 +263,10 @@ impl Actor {
             }
             Command::Seeds(seeds) => self.background.set_seeds(seeds),
             Command::Roster(roster) => self.set_roster(roster).await,
+            Command::RosterConfirmed => {
+                let is_superseded = self.peers.others().any(|other| self.fact.is_behind(other));
+                self.change_fact(|fact| fact.superseded = is_superseded).await;
+            }
             Command::ManagerListed(network, endpoints) => self.peers.listed(&network, endpoints),
             Command::TellProber(node, body) => self.tell(&node, &Message::Probe { body }).await,
             Command::Prober(inbox) => self.prober = Some(inbox),

@@ -23,7 +23,7 @@ impl Actor {
     pub(super) async fn receive(&mut self, direct: DirectMessage) {
         let DirectMessage { from, node, generation, message } = direct;
         if self.peers.is_removed(&node) {
-            return;
+            return self.answer_removed(from, &message).await;
         }
         if message == OUTDATED {
             return self.send(from, &Message::Outranked { generation }).await;
@@ -84,6 +84,15 @@ impl Actor {
             Message::Notice(notice) => self.receive_notice(*notice, from).await,
         }
         self.heard_directly(&node, generation);
+    }
+
+    /// A removed node hears nothing, unless it is in an earlier epoch. It would take the silence for a firewall.
+    async fn answer_removed(&self, from: SocketAddr, message: &[u8]) {
+        if let Ok(Message::Notice(notice)) = serde_json::from_slice(message)
+            && notice.fact.is_behind(&self.fact)
+        {
+            self.send(from, &Message::Notice(Box::new(Notice::of(&self.fact)))).await;
+        }
     }
 
     async fn receive_notice(&mut self, notice: Notice, from: SocketAddr) {
@@ -207,9 +216,13 @@ impl Actor {
     pub(super) async fn set_roster(&mut self, roster: Option<Roster>) {
         let (before, after) =
             (self.peers.roster().cloned().unwrap_or_default(), roster.clone().unwrap_or_default());
+        let epoch = roster.as_ref().map(|roster| roster.as_of.epoch);
         for node in self.peers.set_roster(roster) {
             tracing::info!(%node, "node was removed from the swarm");
             self.drop_node(&node);
+        }
+        if epoch != self.fact.epoch {
+            self.change_fact(|fact| (fact.epoch, fact.superseded) = (epoch, false)).await;
         }
         // In case nobody has told of them. Nodes without endpoints get no traffic, and can wait for their turn.
         let down = after.down.difference(&before.down).filter(|node| self.peers.has_records(node));

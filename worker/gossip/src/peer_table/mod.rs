@@ -17,7 +17,7 @@ use std::{
 use proto::model::{NetworkId, NodeId, TaskId};
 
 use super::{
-    GOSSIP_PORT, ListedEndpoint,
+    GOSSIP_PORT, ListedEndpoint, epochs,
     notice::Coverage,
     record::{EndpointRecord, Generation, NodeFact, Seq, first_seq},
     roster::{Fence, Roster},
@@ -37,6 +37,7 @@ struct Peer {
     alive: bool,
     /// A datagram of its own has arrived, not only word of it from others.
     met: bool,
+    is_foreign: bool,
     /// Changes up to this number are invalid, because the node has restarted since.
     floor: Seq,
     networks: BTreeMap<NetworkId, NetworkRecords>,
@@ -146,7 +147,28 @@ impl PeerTable {
         if settled {
             self.raise_min_seq(&node, generation);
         }
+        self.find_foreign(Some(&node).filter(|node| **node != self.me));
         FactChanges { newer: true, new_start, joined }
+    }
+
+    /// Decides anew whether this node is [foreign](epochs::is_foreign), or each.
+    fn find_foreign(&mut self, only: Option<&NodeId>) {
+        let Some(own) = self.fact_of(&self.me).cloned() else { return };
+        let members = self.roster.as_ref().map(|roster| &roster.members).filter(|all| !all.is_empty());
+        let peers = match only {
+            Some(node) => self.peers.range_mut::<NodeId, _>(node..=node),
+            None => self.peers.range_mut::<NodeId, _>(..),
+        };
+        let mut is_changed = false;
+        for (node, peer) in peers {
+            let is_member = || members.is_none_or(|all| all.contains_key(node));
+            let is_foreign = peer.fact.as_ref().is_some_and(|fact| epochs::is_foreign(&own, fact, is_member));
+            is_changed |= std::mem::replace(&mut peer.is_foreign, is_foreign) != is_foreign;
+        }
+        if is_changed {
+            self.revision += 1;
+            self.joined.clone().iter().for_each(|network| self.touch(network));
+        }
     }
 
     /// Invalidates the node's records from earlier starts.
@@ -312,6 +334,10 @@ impl PeerTable {
         let peers = self.peers.keys().take_while(|_| lists[0] != lists[1]);
         let removed: Vec<_> = peers.filter(|node| self.is_removed(node)).cloned().collect();
         removed.iter().for_each(|node| self.forget(node));
+        let members = [&before, &self.roster].map(|roster| roster.as_ref().map(|r| Arc::as_ptr(&r.members)));
+        if members[0] != members[1] {
+            self.find_foreign(None);
+        }
         // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
         let changed = self.joined.iter().filter(|network| match (&before, &self.roster) {
             (None, None) => false,
@@ -456,16 +482,18 @@ impl PeerTable {
             }
             Some((node.clone(), fact))
         };
+        let peers = |foreign: bool| self.peers.iter().filter(move |(_, peer)| peer.is_foreign == foreign);
         let slots =
-            self.peers.values().flat_map(Peer::current).flat_map(|(_, records)| records.slots.values());
+            peers(false).flat_map(|(_, peer)| peer.current()).flat_map(|(_, records)| records.slots.values());
         let records: Vec<_> =
             slots.filter_map(|slot| slot.record.as_ref()).filter(|record| admits(record)).collect();
         let entry =
             |record: &Arc<EndpointRecord>| ((record.network.clone(), record.task.clone()), record.clone());
         // Collecting is several times as fast as inserting one by one.
         let (nodes, endpoints) =
-            (self.peers.iter().filter_map(fact).collect(), records.iter().copied().map(entry).collect());
-        let mut view = PeerView { revision: self.revision, nodes, endpoints, down };
+            (peers(false).filter_map(fact).collect(), records.iter().copied().map(entry).collect());
+        let foreign = peers(true).filter_map(fact).collect();
+        let mut view = PeerView { revision: self.revision, nodes, endpoints, down, foreign };
         for (network, tasks) in &self.listed {
             for (task, (record, vtep)) in tasks {
                 let owner = self.peers.get(&record.node);
@@ -473,6 +501,7 @@ impl PeerTable {
                     owner.and_then(|peer| peer.current().find(|(id, _)| *id == network)?.1.slots.get(task));
                 if !admits(record)
                     || view.down.contains(&record.node)
+                    || view.foreign.contains_key(&record.node)
                     || slot.is_some_and(|slot| slot.record.is_none())
                 {
                     continue;
@@ -530,6 +559,8 @@ fn fact_from_managers(node: &NodeId, vtep: IpAddr) -> Arc<NodeFact> {
         settled: true,
         probes: false,
         pings: false,
+        epoch: None,
+        superseded: false,
         left: false,
         alive: true,
     })

@@ -23,6 +23,8 @@ fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
         settled,
         probes: false,
         pings: false,
+        epoch: None,
+        superseded: false,
         left: false,
         alive: true,
     }
@@ -280,4 +282,32 @@ fn a_node_that_is_down_is_dead_until_it_is_heard_itself() {
     assert!(!book.view().is_alive(&a));
     book.met(&a);
     assert!(book.view().is_alive(&a));
+}
+
+#[test]
+fn nodes_of_another_epoch_are_left_out_once_they_are_another_swarm() {
+    let at = |node, version, epoch, superseded| NodeFact {
+        epoch: Some(epoch),
+        superseded,
+        ..fact(node, 1, version, true)
+    };
+    let foreign = |book: &PeerTable| book.view().foreign.keys().map(ToString::to_string).collect::<Vec<_>>();
+    let mut book = book();
+    book.fact(at("me", 1, 7, false));
+    for (node, epoch) in [("orphan", 0), ("late", 0), ("later", 9)] {
+        book.fact(at(node, 1, epoch, false));
+        put(&mut book, node, node, first_seq(1) + 1);
+    }
+    assert_eq!(tasks(&book), ["late", "later", "orphan"]);
+    book.fact(at("orphan", 2, 0, true));
+    assert_eq!(tasks(&book), ["late", "later"], "its old managers are back");
+    book.fact(at("orphan", 3, 7, false));
+    book.fact(at("me", 2, 7, true));
+    assert_eq!(tasks(&book), ["late", "orphan"], "this node's are");
+
+    let members =
+        ["me", "orphan", "later"].map(|node| (node.parse().unwrap(), fact(node, 1, 1, true).gossip_addr));
+    book.set_roster(Some(Roster { members: Arc::new(members.into()), ..Roster::default() }));
+    assert_eq!(foreign(&book), ["late", "later"]);
+    assert_eq!(book.view().nodes.len(), 2);
 }

@@ -67,7 +67,7 @@ impl Containers {
     }
 
     /// Makes one change of the container's networks at a time. One that meets a start or an end is repeated after it.
-    async fn change_networks<F: Future<Output = Result<(), ApiError>>>(
+    pub(super) async fn change_networks<F: Future<Output = Result<(), ApiError>>>(
         &self,
         id: &ContainerId,
         change: impl Fn() -> F,

@@ -52,16 +52,18 @@ pub(super) enum SwarmAccess {
 }
 
 impl Containers {
-    /// The workloads of running containers that are on local networks or on none, or whose attachments are
-    /// among `assigned`. Their sandboxes are kept when a membership begins or when there is none.
+    /// The workloads of running containers that are on local networks or on none, or that have an attachment,
+    /// with its endpoints if it is among `assigned`. Their sandboxes are kept when a membership begins or when there is none.
     pub fn returning(&self, assigned: &Assigned) -> Vec<Arc<Workload>> {
         let alive = self.0.runtime.list().into_iter().filter(|c| is_alive(&c.state));
         let known = alive.filter_map(|container| {
             let seen = self.watch(&container.record.id)?.borrow().clone();
             let task = seen.definition.task.as_ref().and_then(|task| assigned.tasks.get(task));
             let workload = run::running(&seen.definition, task.map(|task| &**task), &container.record);
-            (!workload.endpoints.is_empty() || seen.definition.networks.is_empty())
-                .then(|| Arc::new(workload))
+            (!workload.endpoints.is_empty()
+                || seen.definition.networks.is_empty()
+                || seen.definition.task.is_some())
+            .then(|| Arc::new(workload))
         });
         known.chain(self.0.cni.returning(assigned)).collect()
     }
@@ -69,13 +71,18 @@ impl Containers {
     /// A membership has begun: adopts the running containers. `settling` is held until their endpoints have
     /// been published again.
     pub async fn enter(&self, swarm: SwarmServices, settling: mpsc::Sender<()>) {
-        let sweeper = sweep(self.clone(), swarm.clone());
         let swarm = Arc::new(swarm);
         self.0.cni.enter(swarm.clone(), &settling);
         *self.settling() = Some(settling);
-        self.0.access.send_replace(SwarmAccess::Member(swarm));
-        tokio::spawn(sweeper);
+        self.0.access.send_replace(SwarmAccess::Member(swarm.clone()));
         self.settled().await;
+        let containers = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sweep(&containers, &swarm) => {}
+                never = containers.keep_attached(&swarm) => match never {},
+            }
+        });
         *self.settling() = None;
     }
 
@@ -122,7 +129,7 @@ impl Containers {
 
 /// Releases attachments that no container uses, for instance because the daemon was killed before it stored
 /// the id.
-async fn sweep(containers: Containers, swarm: SwarmServices) {
+async fn sweep(containers: &Containers, swarm: &SwarmServices) {
     let mut access = containers.0.access.subscribe();
     let mut suspects: Vec<TaskId> = Vec::new();
     loop {
@@ -134,9 +141,10 @@ async fn sweep(containers: Containers, swarm: SwarmServices) {
             swarm.reports.report(id.clone(), run::released("its container no longer exists"));
         }
         suspects = strays;
-        tokio::select! {
-            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
-            _ = access.changed() => if !matches!(&*access.borrow_and_update(), SwarmAccess::Member(f) if f.reports.same(&swarm.reports)) { return },
+        let is_over =
+            |now: &SwarmAccess| !matches!(now, SwarmAccess::Member(now) if now.reports.same(&swarm.reports));
+        if timeout(SWEEP_INTERVAL, access.wait_for(is_over)).await.is_ok() {
+            return;
         }
     }
 }

@@ -6,7 +6,7 @@
 //! * `store`: definitions on disk. `controller`: the life of one container, which it publishes as its
 //!   `status`. `run`: a single start of it.
 //! * `of_task`: the operations on a task's container.
-//! * `attach`: the swarm's networks. `shared_network`: that of another container. `links`: `--link`.
+//! * `attach`: the swarm's networks, and `reattachment` after a restore. `shared_network`: that of another container. `links`: `--link`.
 //! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a
 //!   task in the managers' state, which is deleted once this node reports it as ended.
 //! * [`cni`]: containers of other runtimes, for which we only provide networks.
@@ -24,6 +24,7 @@ mod names;
 mod naming;
 mod of_task;
 mod own_network;
+mod reattachment;
 mod run;
 mod shared_network;
 mod status;
@@ -41,7 +42,7 @@ use std::{
 
 use proto::{
     error::ApiError,
-    model::{ContainerId, Definition, PortConfig, Resources, Shares},
+    model::{ContainerId, Definition, PortConfig, Resources, Shares, Workload},
 };
 use runtime::{Container, ContainerState, Runtime, ShimRuntime};
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
@@ -86,6 +87,8 @@ struct Handle {
     /// Held while its networks are being changed, since the request to the managers depends on the existing
     /// ones.
     changing: Arc<AsyncMutex<()>>,
+    /// What it had before the managers lost its attachment.
+    last_attached: Option<Arc<Workload>>,
     console_size: Option<(u16, u16)>,
 }
 
@@ -174,7 +177,8 @@ impl Containers {
         let id = definition.id.clone();
         let (commands, inbox) = mpsc::channel(16);
         let (controller, seen) = ContainerController::new(self.clone(), definition, inbox);
-        self.table().insert(id, Handle { commands, seen, changing: Arc::default(), console_size });
+        let handle = Handle { commands, seen, changing: Arc::default(), last_attached: None, console_size };
+        self.table().insert(id, handle);
         tokio::spawn(controller.run(found));
     }
 

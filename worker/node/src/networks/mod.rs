@@ -382,6 +382,11 @@ impl LocalNetworks {
         removed
     }
 
+    /// Where events about networks are published.
+    pub(crate) fn events(&self) -> &Events {
+        &self.0.events
+    }
+
     /// Publishes an event about a network, and the container that joins or leaves it.
     fn publish(&self, action: &str, network: &Network, container: Option<&ContainerId>) {
         let event = Event::local(EventKind::Network, action, network.id.as_str())

@@ -51,6 +51,14 @@ impl CniContainers {
         }
     }
 
+    /// Takes the swarm's networks from containers whose attachments the managers no longer have, and may give to others.
+    pub(in crate::containers) fn unplug_detached(&self) {
+        let is_detached = |task: &TaskId| self.member().is_some() && self.task_of(task).is_none();
+        for container in self.list().into_iter().filter(|c| c.task.as_ref().is_some_and(is_detached)) {
+            tokio::spawn(self.clone().take_up(container.id.clone()));
+        }
+    }
+
     /// Continues with a container after a restart of the daemon, or in a new membership. Without its task it loses the
     /// swarm's networks.
     pub(super) async fn take_up(self, id: ContainerId) {

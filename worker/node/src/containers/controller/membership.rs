@@ -40,6 +40,8 @@ impl ContainerController {
                         let workload = running(&self.definition, Some(&task), &container.record);
                         self.supervise(Arc::new(workload), Some(swarm), Some(container));
                     }
+                    // It is attached again once the managers answer.
+                    (Some(container), None) if self.definition.task.is_some() => self.adopt_here(container),
                     (Some(container), None) => self.unplug(Some(container)).await,
                     (None, _) => self.release_task("its container has ended"),
                 }

@@ -128,7 +128,10 @@ impl ContainerController {
         let task = attachment.as_ref().map(|task| task.id.clone());
         let after = Definition { networks, interfaces, task, ..self.definition.clone() };
         let workload = running(&after, attachment.as_deref(), &container.record);
-        let stays = |e: &Endpoint| workload.endpoints.iter().any(|new| new.network == e.network);
+        // Records are published under the task's id.
+        let is_same_task = after.task == self.definition.task;
+        let stays =
+            |e: &Endpoint| is_same_task && workload.endpoints.iter().any(|new| new.network == e.network);
         let left = old.endpoints.iter().filter(|e| !stays(e)).map(|e| e.network.clone());
         let left: Vec<NetworkId> = left.collect();
         self.change(after, workload).await?;

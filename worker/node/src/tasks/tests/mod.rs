@@ -228,7 +228,8 @@ async fn a_container_started_by_hand_is_told_to_stop_at_once() {
     let node = NodeName { id: id("a"), hostname: "alpha".into() };
     let (defaults, assigned) = (watch::channel(Arc::default()).1, watch::channel(Arc::default()).1);
     let (sink, mut statuses) = mpsc::unbounded_channel::<(TaskStatus, _)>();
-    let deps = Deps::new(node, defaults, runtime, network.clone(), Gossip::silent(), Arc::new(sink), assigned);
+    let deps =
+        Deps::new(node, defaults, runtime, network.clone(), Gossip::silent(), Arc::new(sink), assigned);
     let (desired, changes) = watch::channel(Some(workload.clone()));
     let actor = supervise(deps, workload, changes, None, None);
     while statuses.recv().await.unwrap().0.state != TaskState::Running {}
