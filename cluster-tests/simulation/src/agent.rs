@@ -25,7 +25,7 @@ use rand::Rng;
 use tokio::{sync::watch, time::timeout};
 use worker::agent::Progress;
 
-use crate::{secrets, trace::Trace};
+use crate::{secrets, trace::Trace, users::MISSING_IMAGE};
 
 /// The state of each task on a host. Like real containers, it outlives the agent.
 pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
@@ -69,6 +69,7 @@ fn next(task: &Task, assigned: &Assigned, now: TaskState, fails: bool) -> Option
         Running => task.job.then_some(Complete),
         Assigned => Some(Accepted),
         Accepted => Some(Preparing),
+        Preparing if task.spec.container.image == MISSING_IMAGE => Some(TaskState::Rejected),
         // A successor only gets its image.
         Preparing => (task.is_successor() || secrets::have_arrived(task, assigned)).then_some(Ready),
         Ready => secrets::have_arrived(task, assigned).then_some(Starting),

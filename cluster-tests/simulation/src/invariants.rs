@@ -16,6 +16,7 @@ use crate::{
     digests::Digests,
     effects::{self, Effects},
     placement::Placements,
+    updates::Updates,
     users::{LedgerEntries, NUMBER, Told},
 };
 
@@ -52,6 +53,7 @@ pub struct Invariants {
     nodes: BTreeMap<NodeId, (u64, bool)>,
     effects: Effects,
     placements: Placements,
+    updates: Updates,
     digests: Digests,
     /// Number of states checked.
     pub looked: u64,
@@ -112,6 +114,7 @@ impl Invariants {
         kept(state, book)?;
         self.effects.look(state, book)?;
         self.placements.look(state)?;
+        self.updates.look(state)?;
         Ok(digest)
     }
 

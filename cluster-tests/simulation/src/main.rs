@@ -4,7 +4,7 @@
 //! * [`host`], [`processes`]: machines and their processes. [`agent`]: containers.
 //! * [`net`], [`tcp`], [`udp`], [`disk`], [`clock_and_random`]: network, connections, datagrams, disk, clock and random numbers.
 //! * [`link`] gives each host its bandwidth.
-//! * [`invariants`], [`effects`], [`secrets`], [`endpoints`]: what must hold. [`trace`]: a log of all events.
+//! * [`invariants`], [`effects`], [`secrets`], [`endpoints`], [`updates`]: what must hold. [`trace`]: a log of all events.
 //! * [`many`]: runs many seeds.
 //!
 //! Each seed runs in its own process, so that no state carries over.
@@ -28,6 +28,7 @@ mod secrets;
 mod tcp;
 mod trace;
 mod udp;
+mod updates;
 mod users;
 mod world;
 

@@ -185,6 +185,8 @@ pub struct AgentProcess {
     pub failures: f64,
     /// What users have been told.
     pub ledger: Ledger,
+    /// The settings of its gossip.
+    pub timing: Timing,
 }
 
 /// An agent, until it ends.
@@ -195,7 +197,7 @@ pub async fn worker(process: AgentProcess, window: Window, ops: mpsc::UnboundedR
 }
 
 async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedReceiver<Op>) -> Result<()> {
-    let AgentProcess { host, dir, containers, net, over, joins: (manager, token), failures, ledger } =
+    let AgentProcess { host, dir, containers, net, over, joins: (manager, token), failures, ledger, timing } =
         process;
     let identity = joined(&dir, manager, &token, host).await?;
     let description = NodeDescription {
@@ -237,7 +239,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
             .flat_map(|s| s.parse())
             .collect(),
         generation,
-        timing: Timing::default(),
+        timing,
     };
     let gossip = Gossip::start_on(Arc::new(udp::Socket::bind(net, host)), config, agent.keys());
     gossip.set_roster(agent.assigned().borrow().roster.clone());

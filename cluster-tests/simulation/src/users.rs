@@ -10,7 +10,9 @@ use manager::api::forward::LeaderProxy;
 use node::managers::{AttachmentRequest, Attachments};
 use proto::{
     error::{ApiError, Kind},
-    model::{ContainerId, EndpointSettings, FOLLOW_VOLUMES, NetworkSpec, UpdateConfig, UpdateOrder},
+    model::{
+        ContainerId, EndpointSettings, FOLLOW_VOLUMES, FailureAction, NetworkSpec, UpdateConfig, UpdateOrder,
+    },
     pb::{self, control_client::ControlClient, service_mode::Mode},
 };
 use tokio::time::timeout;
@@ -19,6 +21,8 @@ use crate::{secrets, trace::Trace};
 
 /// The label with the number of a service's last update.
 pub const NUMBER: &str = "number";
+/// An image that no node can pull.
+pub const MISSING_IMAGE: &str = "mistyped:1";
 /// How long a user waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Between the requests of a sequence: long enough for tasks to start.
@@ -126,6 +130,8 @@ pub enum Change {
     Replicas(u64),
     /// The image.
     Image,
+    /// The image, to [`MISSING_IMAGE`], and what is to happen when that fails.
+    Mistyped(FailureAction),
     /// The secrets.
     Secrets(Vec<String>),
 }
@@ -362,6 +368,13 @@ async fn carry_out(
                     spec.mode = Some(mode(is_job, *n));
                 }
                 (Change::Image, Some(container)) => container.image = format!("image:{number}"),
+                (Change::Mistyped(failure_action), Some(container)) => {
+                    container.image = MISSING_IMAGE.into();
+                    let before = spec.update.clone().and_then(|update| UpdateConfig::try_from(update).ok());
+                    spec.update = Some(
+                        UpdateConfig { failure_action: *failure_action, ..before.unwrap_or_default() }.into(),
+                    );
+                }
                 (Change::Secrets(secrets), Some(container)) => container.secrets = references(secrets),
                 (_, None) => {}
             }

@@ -34,7 +34,7 @@ pub enum Value {
 }
 
 /// The values that each key may have.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Ledger(BTreeMap<Key, BTreeSet<Value>>);
 
 impl Ledger {
@@ -58,6 +58,24 @@ impl Ledger {
             let is_attached = matches!(key, Key::Container { host, overlay: Some(_), .. } if *host == of);
             if is_attached && possible.contains(&Value::Running) {
                 possible.extend([Value::Detached, Value::Stopped]);
+            }
+        }
+    }
+
+    /// The swarm's objects are as they were `then`. Containers stay, and keep those overlays that existed.
+    pub fn go_back_to(&mut self, then: Self) {
+        let is_container = |key: &Key| matches!(key, Key::Container { .. });
+        for (key, possible) in &mut self.0 {
+            match key {
+                Key::Container { overlay: Some(name), .. }
+                    if !then.0.contains_key(&Key::Network(name.clone())) =>
+                {
+                    if possible.remove(&Value::Running) {
+                        possible.insert(Value::Detached);
+                    }
+                }
+                key if is_container(key) => {}
+                key => *possible = then.0.get(key).cloned().unwrap_or_else(|| [Value::Absent].into()),
             }
         }
     }

@@ -19,8 +19,10 @@ pub enum Move {
 impl Move {
     /// One attempt. An earlier one may have taken effect although it failed.
     pub fn attempt(self, world: &mut World, host: HostId) -> Result<()> {
-        if matches!(self, Self::Drain | Self::Leave | Self::Remove) {
-            world.ledger.release_overlays(host);
+        match self {
+            Self::Drain => world.ledger.release_overlays(host),
+            Self::Leave | Self::Remove => world.note_departure(host),
+            _ => {}
         }
         let manage = |line: String| world.rnctl(world.any_manager()?, &line);
         let is = |state: &str| -> Result<bool> {

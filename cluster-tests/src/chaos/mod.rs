@@ -2,7 +2,8 @@
 //!
 //! * Pure: `plan` turns a seed into steps, with `dice`, `workload` and `chores` (users' commands) and `roster` (who is in
 //!   the swarm). `ledger` has what was acknowledged.
-//! * `run` carries the steps out in a `world` of five hosts, each with a `disk`: commands, `membership`, `fault`s.
+//! * `run` carries the steps out in a `world` of five hosts, each with a `disk`: commands, `operation`s, `membership`,
+//!   `fault`s, and in the end a `restore`. `records` is a service with data.
 //! * `judges` compare a `survey` with ledger and roster, and send packets. `evidence` is what is kept of a failure.
 //!
 //! A seed determines the steps but not their timing, so a failure may need several runs to show again.
@@ -15,7 +16,10 @@ mod fault;
 mod judges;
 mod ledger;
 mod membership;
+mod operation;
 mod plan;
+mod records;
+mod restore;
 mod roster;
 mod run;
 mod survey;

@@ -7,6 +7,8 @@ use super::{
     dice::Dice,
     fault::{Blow, Damage, Outage, Process},
     membership::Move,
+    operation::Operation,
+    records,
     roster::{HostId, MANAGERS, Roster, Seat},
     workload::{Change, Reach, Workload},
 };
@@ -22,6 +24,7 @@ const PAUSES: [u64; 6] = [100, 300, 1000, 2000, 4000, 9000];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Change(Change),
+    Operate(Operation),
     Move(HostId, Move),
     /// A backup that this manager hands out has to be intact.
     BackUp(HostId),
@@ -38,7 +41,8 @@ pub(super) enum Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Change(Change { host, line, .. }) => write!(f, "{host}: rnctl {line}"),
+            Self::Change(change) => change.fmt(f),
+            Self::Operate(operation) => operation.fmt(f),
             Self::Move(host, what) => write!(f, "{host}: {what:?}"),
             Self::BackUp(host) => write!(f, "{host}: rnctl swarm backup"),
             Self::Overreach(host, line) => write!(f, "{host}, read-only: rnctl {line}"),
@@ -58,6 +62,10 @@ pub struct Plan {
     pub(super) rounds: usize,
     /// Where it runs. Consecutive seeds take the sites in turn.
     pub site: Site,
+    /// Every second seed gossips like a large cluster.
+    pub(super) gossip_threshold: Option<usize>,
+    /// Every third seed ends with a restore of the state after the opening, and another verdict.
+    pub restores: bool,
     /// These come before any fault, so they have to succeed.
     pub(super) opening: Vec<Change>,
     pub(super) steps: Vec<Step>,
@@ -66,27 +74,36 @@ pub struct Plan {
 impl Plan {
     /// The plan of a seed. With more rounds it begins the same.
     pub fn new(seed: u64, rounds: usize) -> Self {
+        let has_records = seed / 2 % 2 == 1;
         let mut planner = Planner {
             dice: Dice::new(seed),
             workload: Workload::default(),
-            chores: Chores::new(seed),
+            chores: Chores::new(seed, has_records),
             roster: Roster::default(),
             outages: BTreeMap::new(),
             steps: Vec::new(),
         };
         let reach = planner.reach();
-        let opening =
-            reach.map(|reach| planner.workload.opening(&mut planner.dice, &reach)).unwrap_or_default();
+        let mut opening = Vec::new();
+        if let Some(reach) = reach {
+            opening = planner.workload.opening(&mut planner.dice, &reach);
+            opening.extend(records::creation(&reach).into_iter().filter(|_| has_records));
+        }
         (0..rounds).for_each(|_| planner.round());
         let site = Site::ALL[(seed % Site::ALL.len() as u64) as usize];
-        Self { seed, rounds, site, opening, steps: planner.steps }
+        let (gossip_threshold, restores) = ((seed % 2 == 1).then_some(2), seed % 3 == 2);
+        Self { seed, rounds, site, gossip_threshold, restores, opening, steps: planner.steps }
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let opening = self.opening.iter().cloned().map(Step::Change);
-        opening.chain(self.steps.iter().cloned()).try_for_each(|step| writeln!(f, "{step}"))
+        opening.chain(self.steps.iter().cloned()).try_for_each(|step| writeln!(f, "{step}"))?;
+        if self.restores {
+            writeln!(f, "restore the state after the opening\njudge")?;
+        }
+        Ok(())
     }
 }
 
@@ -110,7 +127,8 @@ impl Planner {
                 self.reseat();
             }
             while self.choose().is_none() {}
-            self.steps.extend(self.chores.next(self.reaches(), self.workload.replicated_services()));
+            let (services, is_calm) = (self.workload.replicated_services(), self.outages.is_empty());
+            self.steps.extend(self.chores.next(self.reaches(), services, is_calm));
         }
         while self.end_outage().is_some() {}
         self.steps.extend(self.spared().map(|host| Step::Move(host, Move::Activate)));

@@ -7,7 +7,9 @@ use anyhow::{Context, Result, anyhow};
 use super::{
     evidence, judges,
     membership::Move,
+    operation,
     plan::{Plan, Step},
+    restore::Backup,
     roster::{HostId, Roster},
     workload::Change,
     world::World,
@@ -57,16 +59,23 @@ impl<'a> Run<'a> {
     }
 
     fn steps(&mut self) -> Result<()> {
-        self.world.form_swarm()?;
+        self.world.form_swarm(self.plan.gossip_threshold)?;
         for change in &self.plan.opening {
             let step = Step::Change(change.clone());
             self.change(change).with_context(|| format!("before any fault, {step}"))?;
             self.note(&step, "");
         }
+        let backup = self.plan.restores.then(|| Backup::take(&self.world)).transpose()?;
         for step in &self.plan.steps {
             interrupt::check()?;
             let remark = self.step(step).with_context(|| step.to_string())?;
             self.note(step, &remark);
+        }
+        if let Some(backup) = backup {
+            backup.restore(&mut self.world, &self.roster).context("the restore")?;
+            let verdict = Step::Judge(self.roster.clone());
+            self.step(&verdict).context("after the restore")?;
+            self.note(&verdict, "after the restore");
         }
         judges::doctor_finds_nothing(&self.world)?;
         judges::nothing_is_left(&self.world, &self.roster)
@@ -78,6 +87,10 @@ impl<'a> Run<'a> {
         match step {
             Step::Change(change) => {
                 return Ok(self.change(change).err().map(|e| remark("failed", e)).unwrap_or_default());
+            }
+            Step::Operate(operation) => {
+                let answer = operation.carry_out(&mut self.world)?;
+                return Ok(answer.err().map(|e| remark("failed", e)).unwrap_or_default());
             }
             Step::Move(host, what) => {
                 self.postponed.push_back((*host, *what));
@@ -103,7 +116,9 @@ impl<'a> Run<'a> {
             Step::Judge(roster) => {
                 self.roster = roster.clone();
                 wait::until("the membership can be changed", wait::LONG, || self.catch_up())?;
+                wait::until("mistakes can be repaired", wait::LONG, || operation::repair(&mut self.world))?;
                 judges::all_is_right(&self.world, roster)?;
+                judges::records_are_whole(&mut self.world)?;
             }
         }
         Ok(String::new())

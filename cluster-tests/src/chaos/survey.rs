@@ -89,7 +89,7 @@ pub enum Owner {
 /// The name of the judges' own containers.
 pub const VISITOR: &str = "visitor";
 
-fn items(list: &Json) -> impl Iterator<Item = &Json> {
+pub fn items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 

@@ -1,6 +1,6 @@
 //! The users' commands of a plan, chosen as if all earlier ones had succeeded. Pure.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeSet, fmt, ops::Range};
 
 use super::{
     dice::Dice,
@@ -26,6 +26,12 @@ pub struct Change {
     pub line: String,
     pub input: String,
     pub writes: Vec<(Key, Value)>,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: rnctl {}", self.host, self.line)
+    }
 }
 
 /// The hosts that can take a command now.

@@ -1,7 +1,7 @@
 //! The hosts of a run, and ways to ask them that end even if a daemon hangs.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::Write,
     process::Stdio,
     sync::atomic::{AtomicUsize, Ordering},
@@ -16,6 +16,7 @@ use super::{
     disk::Disk,
     fault::Outage,
     ledger::Ledger,
+    operation::Repair,
     roster::{HOSTS, HostId, MANAGERS},
 };
 use crate::{Host, Site, doctor::Healthy, host, http, image::IMAGE, inventory::Inventory, wait};
@@ -30,6 +31,11 @@ pub struct World {
     pub ledger: Ledger,
     /// What each host had before it joined.
     pub pristine: Vec<Inventory>,
+    pub repairs: Vec<Repair>,
+    /// Hosts that have ceased to be the node that they were, which ends the claims to their volumes.
+    pub departed: BTreeSet<HostId>,
+    /// The number of records on each host at the last verdict.
+    pub records: [usize; HOSTS],
     turn: AtomicUsize,
 }
 
@@ -44,12 +50,16 @@ impl World {
             outages: BTreeMap::new(),
             ledger: Ledger::default(),
             pristine: Vec::new(),
+            repairs: Vec::new(),
+            departed: BTreeSet::new(),
+            records: [0; HOSTS],
             turn: AtomicUsize::new(0),
         })
     }
 
-    pub fn form_swarm(&mut self) -> Result<()> {
+    pub fn form_swarm(&mut self, gossip_threshold: Option<usize>) -> Result<()> {
         for host in &mut self.cluster.hosts {
+            host.flags.extend(gossip_threshold.map(|nodes| format!("--gossip-threshold={nodes}")));
             host.flags.push(format!("--allow-service-device={DEVICE}"));
             host.start()?;
         }
@@ -65,6 +75,11 @@ impl World {
         self.cluster.form(MANAGERS)?;
         // So that the longer outages get a node declared down.
         self.rnctl(HostId(0), "swarm update --dispatcher-heartbeat 2s").map(drop)
+    }
+
+    pub fn note_departure(&mut self, host: HostId) {
+        self.ledger.release_overlays(host);
+        self.departed.insert(host);
     }
 
     pub fn host(&self, id: HostId) -> &Host {
@@ -86,18 +101,24 @@ impl World {
 
     /// The same, with a standard input.
     pub fn rnctl_with(&self, id: HostId, line: &str, input: &str) -> Result<String> {
-        self.rnctl_at(id, &self.host(id).socket(), line, input)
+        self.rnctl_interrupted(id, line, input, ANSWER * wait::patience())
+    }
+
+    /// The same, with Ctrl-C after this time.
+    pub fn rnctl_interrupted(&self, id: HostId, line: &str, input: &str, after: Duration) -> Result<String> {
+        self.rnctl_at(id, &self.host(id).socket(), line, input, after)
     }
 
     /// The same, on the read-only socket.
     pub fn rnctl_as_reader(&self, id: HostId, line: &str) -> Result<String> {
-        self.rnctl_at(id, &self.host(id).read_only_socket(), line, "")
+        self.rnctl_at(id, &self.host(id).read_only_socket(), line, "", ANSWER * wait::patience())
     }
 
-    fn rnctl_at(&self, id: HostId, socket: &str, line: &str, input: &str) -> Result<String> {
+    fn rnctl_at(&self, id: HostId, socket: &str, line: &str, input: &str, limit: Duration) -> Result<String> {
         let host = self.answering(id)?;
         let mut command = host.ns.command("timeout");
-        command.arg((ANSWER * wait::patience()).as_secs().to_string()).arg(host::binary("rnctl")?);
+        command.args(["--preserve-status", "--signal=INT", "--kill-after=10"]);
+        command.arg(limit.as_secs_f32().to_string()).arg(host::binary("rnctl")?);
         command.args(["-H", socket]).args(line.split_whitespace());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use certs::transport::stack::use_stack;
+use gossip::Timing;
 use manager::{
     bootstrap::{Bootstrap, InitOptions},
     store::{Leadership, State, Store},
@@ -35,7 +36,7 @@ use crate::{
     secrets,
     tcp::Hosts,
     trace::Trace,
-    users::Ledger,
+    users::{Ledger, MISSING_IMAGE},
 };
 
 /// Length of a step in microseconds.
@@ -81,6 +82,7 @@ pub struct World {
     over: Ends,
     joins: Option<(String, String)>,
     failures: f64,
+    gossip: Timing,
     now: u64,
     named: Named,
 }
@@ -108,6 +110,11 @@ impl World {
         let climate = if rng.random_bool(0.25) { FaultLevel::Mild } else { FaultLevel::Rough };
         let failures = if climate == FaultLevel::Rough && rng.random_bool(0.5) { 0.02 } else { 0.0 };
         trace.count(if climate == FaultLevel::Mild { "mild seeds" } else { "rough seeds" }, 1);
+        let mut gossip = Timing::default();
+        if plan.seed % 2 == 1 {
+            gossip.threshold = 2;
+            trace.count("seeds that gossip like a large cluster", 1);
+        }
         Ok(Self {
             net,
             ledger: Ledger::new(trace.clone()),
@@ -125,6 +132,7 @@ impl World {
             over: Ends::default(),
             joins: None,
             failures,
+            gossip,
             now: 0,
             named: Named::default(),
             rng,
@@ -312,6 +320,7 @@ impl World {
             over: self.over.clone(),
             joins: (addr(0), token),
             failures: self.failures,
+            timing: self.gossip,
             ledger: self.ledger.clone(),
         };
         host.start(&self.net, self.now, |window, ops| processes::worker(process, window, ops))?;
@@ -421,7 +430,8 @@ fn served(state: &State) -> bool {
             };
             let live: Vec<_> =
                 state.tasks_by_service(&service.id).filter(|t| t.desired <= TaskState::Running).collect();
-            let excused = service.conditions.iter().any(|c| !c.message.is_empty())
+            let excused = service.spec.task.container.image == MISSING_IMAGE
+                || service.conditions.iter().any(|c| !c.message.is_empty())
                 || live.iter().any(|t| t.conditions.iter().any(|c| !c.message.is_empty()));
             let running = live.iter().filter(|t| t.status.state == TaskState::Running).count();
             // If a node was wrongly declared down, its tasks may have completed on it and also on their new node.

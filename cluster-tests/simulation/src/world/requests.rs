@@ -1,5 +1,6 @@
 //! What users ask for, chosen at random.
 
+use proto::model::FailureAction;
 use rand::{
     Rng,
     rngs::StdRng,
@@ -107,7 +108,11 @@ impl World {
                     .cloned(),
             },
             (40..80, Some(name), _) => {
-                let change = match rng.random_range(0..4) {
+                let change = match rng.random_range(0..5) {
+                    4 => Change::Mistyped(
+                        [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback]
+                            [rng.random_range(0..3)],
+                    ),
                     0 => Change::Image,
                     1 => Change::Secrets(some(rng, &named.secrets)),
                     _ => Change::Replicas(rng.random_range(0..6)),

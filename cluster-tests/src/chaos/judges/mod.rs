@@ -1,15 +1,17 @@
 //! The judges. They use what a user has: the API, packets, `/proc` and the daemons' logs.
 
 mod leftovers;
+mod promises;
 mod state;
 mod traffic;
 
 use std::{fs, thread, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
-pub use self::leftovers::nothing_is_left;
+pub use self::{leftovers::nothing_is_left, promises::command_has_done_what_it_says};
 use super::{
+    records,
     roster::{HostId, Roster},
     survey::{Survey, VISITOR},
     world::World,
@@ -60,6 +62,20 @@ pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
     }
     hold(world, roster, &[NAMES])?;
     visited.into_iter().try_for_each(|host| dismiss(world, host))
+}
+
+/// No record is lost, no two tasks have written at once, and all are in one volume unless its node has gone.
+pub fn records_are_whole(world: &mut World) -> Result<()> {
+    let mut holders = Vec::new();
+    for host in HostId::all() {
+        let rule = || format!("violated: one writer, and no record lost\n  {host}");
+        let count = records::count(world.host(host)).with_context(rule)?;
+        let before = std::mem::replace(&mut world.records[host.0], count);
+        ensure!(count >= before, "{}: {count} of {before} records are left", rule());
+        holders.extend((count > 0 && !world.departed.contains(&host)).then_some(host.to_string()));
+    }
+    ensure!(holders.len() <= 1, "violated: a task stays with its data\n  records are on {holders:?}");
+    Ok(())
 }
 
 fn dismiss(world: &World, host: HostId) -> Result<()> {

@@ -20,6 +20,8 @@ use super::{
 /// The order in which hosts change their version: a manager, the worker, the other managers.
 const ORDER: [usize; 4] = [0, 3, 1, 2];
 const MANAGERS: usize = 3;
+/// Under a new leader, this build gossips as it does beyond 32 nodes.
+const LARGE_CLUSTER: &str = "--gossip-threshold=2";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
@@ -131,6 +133,10 @@ impl Journey {
         let host = &mut self.swarm.cluster.hosts[k];
         host.stop(Signal::SIGTERM)?;
         host.release = (to == Version::Released).then_some(programs);
+        host.flags.retain(|flag| flag != LARGE_CLUSTER);
+        if to == Version::ThisBuild && self.leader == Version::ThisBuild {
+            host.flags.push(LARGE_CLUSTER.into());
+        }
         host.start()?;
         if k < MANAGERS {
             self.swarm.cluster.ask(k);
@@ -226,6 +232,7 @@ impl Journey {
             rnd.arg("--data-root").arg(host.data_root()).arg("--exec-root").arg(host.exec_root());
             run(rnd.arg("--revert-to-format-1"))?;
             host.release = Some(programs);
+            host.flags.retain(|flag| flag != LARGE_CLUSTER);
             host.reboot()?;
             self.swarm.settle()?;
             self.update()?;

@@ -1,0 +1,77 @@
+//! Invariant 21: an update that is called completed has left no old task running, and with stop-first a new task does not start
+//! beside the one that it replaces.
+
+use std::collections::BTreeSet;
+
+use manager::store::State;
+use proto::model::{NodeState, Service, Task, TaskId, TaskState, UpdateState};
+
+use crate::{invariants::Broken, users::MISSING_IMAGE};
+
+/// What earlier states have shown.
+#[derive(Default)]
+pub struct Updates {
+    revision: u64,
+    /// The tasks that were told to run in the last state.
+    released: BTreeSet<TaskId>,
+}
+
+impl Updates {
+    /// Checks a state.
+    ///
+    /// # Errors
+    /// An update's status is false, or a slot has two tasks.
+    pub fn look(&mut self, state: &State) -> Result<(), Broken> {
+        state.services.values().try_for_each(|service| check_status(service, state))?;
+        if state.revision.0 <= self.revision {
+            return Ok(());
+        }
+        self.revision = state.revision.0;
+        let released = || state.tasks.values().filter(|task| task.desired == TaskState::Running);
+        for task in released().filter(|task| !self.released.contains(&task.id)) {
+            if let Some(old) = running_predecessor(task, state) {
+                return Err(format!(
+                    "two tasks in a slot (invariant 21): {} beside {}",
+                    task.name(),
+                    old.name()
+                ));
+            }
+        }
+        self.released = released().map(|task| task.id.clone()).collect();
+        Ok(())
+    }
+}
+
+fn check_status(service: &Service, state: &State) -> Result<(), Broken> {
+    let is_completed =
+        service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Completed);
+    let mut tasks = state.tasks_by_service(&service.id).filter(|task| task.desired == TaskState::Running);
+    let is_mistyped = service.spec.task.container.image == MISSING_IMAGE;
+    match tasks
+        .find(|task| task.spec.container.image != MISSING_IMAGE)
+        .filter(|_| is_completed && is_mistyped)
+    {
+        Some(old) => {
+            Err(format!("an update is not completed (invariant 21): {} has the old image", old.name()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// A task of the same slot that was told to stop, and still runs on a node that is up. Only services with a volume are checked, since
+/// none of them ever starts first. A node that was down meanwhile excuses it.
+fn running_predecessor<'a>(task: &Task, state: &'a State) -> Option<&'a Task> {
+    let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true))?;
+    let is_up = |old: &Task| {
+        let node = old.node_id.as_ref().and_then(|id| state.nodes.get(id));
+        node.is_some_and(|node| {
+            node.status.state == NodeState::Ready && node.meta.version < task.meta.created_in
+        })
+    };
+    state.tasks_by_service(&service.id).map(|old| &**old).find(|old| {
+        old.slot_id() == task.slot_id()
+            && old.desired > TaskState::Running
+            && old.status.state == TaskState::Running
+            && is_up(old)
+    })
+}
