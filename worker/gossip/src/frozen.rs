@@ -72,3 +72,12 @@ fn probes_and_suspicions_keep_their_form() {
         assert_eq!(serde_json::from_str::<Message>(frozen).unwrap(), message);
     }
 }
+
+#[test]
+fn epoch_of_a_node_keeps_its_form() {
+    let frozen =
+        r#"{"node":"a","vtep":"192.0.2.1","gossip_addr":"192.0.2.1:7946","epoch":7,"superseded":true}"#;
+    let fact: super::NodeFact = serde_json::from_str(frozen).unwrap();
+    assert_eq!((fact.epoch, fact.superseded), (Some(7), true));
+    assert!(serde_json::to_string(&fact).unwrap().contains(r#""epoch":7,"superseded":true"#));
+}
