@@ -370,7 +370,7 @@ async fn carry_out(
                 (Change::Image, Some(container)) => container.image = format!("image:{number}"),
                 (Change::Mistyped(failure_action), Some(container)) => {
                     container.image = MISSING_IMAGE.into();
-                    let before = spec.update.clone().and_then(|update| UpdateConfig::try_from(update).ok());
+                    let before = spec.update.and_then(|update| UpdateConfig::try_from(update).ok());
                     spec.update = Some(
                         UpdateConfig { failure_action: *failure_action, ..before.unwrap_or_default() }.into(),
                     );
