@@ -38,7 +38,9 @@ impl Effects {
                 return twice(&format!("{name} was {first} and is {id}"));
             }
         }
-        for service in state.services.values() {
+        // A rollback brings an earlier update's number back.
+        let is_rolled_back = |s: &Service| s.update_status.as_ref().is_some_and(|s| s.state.is_rollback());
+        for service in state.services.values().filter(|service| !is_rolled_back(service)) {
             let (number, version) = (number(service), service.spec_version.0);
             // Services are all created with the number 0.
             let first = *self.updated.entry(number).or_insert(version);

@@ -249,8 +249,9 @@ fn owners(state: &State) -> Result<(), Broken> {
         if let Some(ingress) = &ingress {
             endpoint(ingress, &allocation.ingress_addrs, owner())?;
         }
-        // A successor takes its ports when its predecessor has given them up.
-        let placed = task.status.state >= TaskState::Assigned && !task.is_successor();
+        // A successor takes its ports when its predecessor has given them up, and never if it is called off before.
+        let is_called_off = task.desired > TaskState::Running && task.status.state < TaskState::Starting;
+        let placed = task.status.state >= TaskState::Assigned && !task.is_successor() && !is_called_off;
         let Some(node) = task.node_id.as_ref().filter(|_| placed) else { continue };
         for port in allocation.ports.iter().filter(|p| p.mode == PublishMode::Host && p.published != 0) {
             host.take((node.clone(), port.protocol, port.published), owner())?;
