@@ -56,3 +56,14 @@ fn changed_description_keeps_its_form() {
     let request = pb::DescribeRequest { session_id: "s".into(), description: Some(Default::default()) };
     assert_eq!(request.encode_to_vec(), b"\x0a\x01s\x12\x00");
 }
+
+#[test]
+fn endpoint_without_ipv6_keeps_its_form() {
+    assert_eq!(pb::Endpoint { ipv4_only: true, ..Default::default() }.encode_to_vec(), b"\x40\x01");
+}
+
+#[test]
+fn image_of_a_container_keeps_its_form() {
+    let definition = pb::ContainerDefinition { image_id: "i".into(), ..Default::default() };
+    assert_eq!(definition.encode_to_vec(), b"\x8a\x01\x01i");
+}
