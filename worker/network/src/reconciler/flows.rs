@@ -48,6 +48,7 @@ pub(super) fn to_forget(
             filters.entry(Ns::Host).or_default().extend(reached.map(|addr| to(*addr, protocol)));
         }
     }
+    filters.entry(Ns::Host).or_default().extend(taken_down(before, old, desired));
     let changed = changed_udp_ports(before, desired);
     let families = [IpFamily::V4, IpFamily::V6].map(ConntrackFilter::family);
     filters.entry(Ns::Host).or_default().extend(changed.into_iter().flat_map(|ports| {
@@ -79,6 +80,23 @@ fn lost<'a>(before: &'a PeerView, now: &'a PeerView) -> impl Iterator<Item = (&'
         let tcp = (died || gone && record.state == EndpointState::Ready).then_some(Protocol::Tcp);
         udp.into_iter().chain(tcp).map(|protocol| (&**record, protocol))
     })
+}
+
+/// The mesh's flows to tasks whose sandbox on this node has gone before gossip shows them as withdrawn. Once it does, their addresses
+/// on the gateway bridge are no longer known.
+fn taken_down(before: &NodeDesired, view: &PeerView, now: &NodeDesired) -> Vec<ConntrackFilter> {
+    let (Some(mesh), Some(next)) = (&before.mesh, &now.mesh) else { return Vec::new() };
+    let gone = |addr: &IpAddr| mesh.local_tasks.get(addr).filter(|_| !next.local_tasks.contains_key(addr));
+    if !mesh.local_tasks.keys().any(|addr| gone(addr).is_some()) {
+        return Vec::new();
+    }
+    let of_task = |record: &EndpointRecord| {
+        let undrained = (record.state == EndpointState::Ready).then_some(Protocol::Tcp);
+        let protocols = [Protocol::Udp].into_iter().chain(undrained);
+        let flows = |protocol| record.addrs.iter().filter_map(gone).map(move |addr| to(*addr, protocol));
+        protocols.filter(|protocol| publishes(before, record, *protocol)).flat_map(flows).collect::<Vec<_>>()
+    };
+    view.endpoints_of(&mesh.id).flat_map(|record| of_task(record)).collect()
 }
 
 /// Whether the task's service publishes a port of this protocol through the mesh.
@@ -213,6 +231,17 @@ mod tests {
             _ => None,
         });
         here.unwrap_or_default()
+    }
+
+    #[test]
+    fn flows_to_a_task_here_are_forgotten_if_its_sandbox_goes_before_its_record() {
+        let mut w = World::new();
+        w.service("web", &["10.0.1.2"], 8080, &[]);
+        w.task("web", 1, "a", 11, EndpointState::Draining);
+        let mut taken_down = w.clone();
+        taken_down.local.sandboxes.clear();
+        let flows = ["172.18.0.11", "fd18::b"].map(|addr| to(addr.parse().unwrap(), Protocol::Udp));
+        assert_eq!(forgotten(&w, &taken_down), flows);
     }
 
     #[test]
