@@ -118,6 +118,8 @@ impl Drop for Namespace {
 pub fn command(path: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", path.display())).arg("--").arg(program);
+    // Cargo names ten directories there, and searching them takes as long as running `ip` or `nft`.
+    command.env_remove("LD_LIBRARY_PATH");
     command
 }
 
