@@ -14,7 +14,7 @@ mod eviction;
 mod global;
 mod handover;
 mod job;
-mod predecessors;
+pub(crate) mod predecessors;
 pub mod reap;
 mod replicated;
 mod restart;

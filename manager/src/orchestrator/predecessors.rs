@@ -1,8 +1,11 @@
 //! Tasks that still stop, and that new ones wait for: however long that takes, unless their node is down.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use proto::model::{Mount, MountKind, Service, Task, TaskState, UpdateOrder};
+use proto::model::{Mount, MountKind, Service, ServiceId, Task, TaskState, UpdateOrder};
 
 use super::{
     is_present, rolling,
@@ -68,6 +71,18 @@ impl Predecessors {
     pub fn hold_back(&self, task: &Task) -> bool {
         let key = Key::of(task);
         self.hold_up(&key) || task.is_successor() && self.slots.contains(&key)
+    }
+}
+
+/// Tells whether a task that was told to run has to wait nevertheless: it was told so while its predecessor's node was down, and
+/// that node is back before the task has got one.
+pub(crate) fn has_returned(state: &State) -> impl FnMut(&Task) -> bool {
+    let (all_remnants, mut by_service) = (OnceCell::new(), BTreeMap::<ServiceId, Predecessors>::new());
+    move |task| {
+        let Some(service) = state.services.get(&task.service_id) else { return false };
+        let find = || Predecessors::of(state, service, || all_remnants.get_or_init(|| remnants(state)));
+        task.desired == TaskState::Running
+            && by_service.entry(service.id.clone()).or_insert_with(find).hold_up(&Key::of(task))
     }
 }
 

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     control_loop::Plan,
+    orchestrator::predecessors,
     store::{
         command::{Command, ObjectId},
         state::State,
@@ -34,8 +35,14 @@ pub fn plan(state: &State, now: Timestamp) -> Plan {
     place_waiting(state, now, plan)
 }
 
-pub(super) fn place_waiting(state: &State, now: Timestamp, plan: Plan) -> Plan {
-    let mut waiting: Vec<&Arc<Task>> = state.tasks.values().filter(|t| is_waiting(t)).collect();
+pub(super) fn place_waiting(state: &State, now: Timestamp, mut plan: Plan) -> Plan {
+    let mut has_predecessor = predecessors::has_returned(state);
+    let (held, mut waiting): (Vec<&Arc<Task>>, Vec<_>) =
+        state.tasks.values().filter(|t| is_waiting(t)).partition(|task| has_predecessor(task));
+    for task in held {
+        let why = Err::<(), _>("waiting for the previous task to stop: its node is back");
+        plan.settle(ObjectId::Task(task.id.clone()), &task.conditions, NoSuitableNode, why, now);
+    }
     if waiting.is_empty() {
         return plan;
     }

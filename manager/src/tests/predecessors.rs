@@ -1,11 +1,11 @@
 //! Tests of what a new task waits for.
 
 use proto::model::{
-    Availability, Millis, Mount, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec, TaskState,
+    Availability, Millis, Mount, NodeState, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec, TaskState,
 };
 
 use super::{
-    fixture::{self, edit_service},
+    fixture::{self, edit_service, report_node},
     world::World,
 };
 use crate::store::command::Command;
@@ -88,4 +88,19 @@ fn global_task_waits_when_its_node_is_drained_and_active_again() {
         world.settle();
     }
     assert_waits(&mut world, &id);
+}
+
+#[test]
+fn replacement_without_a_node_waits_when_the_old_tasks_node_returns() {
+    let mut world = World::new(&["n1"]);
+    let id = world.run_web(1, with_volume);
+    for state in [NodeState::Down, NodeState::Ready] {
+        report_node(&mut world.state, "n1", state);
+        world.settle();
+    }
+    let next = world.newest(&id);
+    assert_eq!((next.node_id.as_ref(), next.status.state), (None, TaskState::Pending));
+    assert!(next.reason().starts_with("waiting for the previous task to stop"), "{}", next.reason());
+    world.run();
+    assert_eq!(world.serving(&id), 1);
 }

@@ -2,7 +2,7 @@
 //!
 //! * [`lifecycle`]: decides the next step. Pure. `actor`: carries it out and reports. [`Supervisor`]: starts an actor for
 //!   each task.
-//! * [`StartLimiter`]: limits how many tasks start at the same time.
+//! * [`StartLimiter`]: limits how many tasks start at the same time. `unassigned`: containers that a new task waits for.
 //! * `pull`: progress of pulls. `health`, [`listening`]: detect when a task is ready. `advertise`: publishes its endpoints by
 //!   gossip. [`logs`]: output of tasks. `access`: the privileges and devices that this node allows.
 
@@ -20,6 +20,7 @@ mod start_limit;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod unassigned;
 
 use std::{
     collections::BTreeSet,

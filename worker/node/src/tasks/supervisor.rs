@@ -17,7 +17,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Network, NodeName, actor::Actor, start_limit::StartLimiter};
+use super::{Network, NodeName, actor::Actor, start_limit::StartLimiter, unassigned};
 use crate::{defaults::CurrentDefaults, managers::AgentStatus, managers::Reports, tasks::StatusSink};
 
 /// How long adopted tasks have to publish their endpoints again. Meanwhile other nodes also keep those of tasks that have ended
@@ -212,6 +212,7 @@ impl Supervisor {
             BTreeMap::new()
         };
         let missing: Vec<_> = missing.cloned().collect();
+        let unassigned: Arc<[_]> = unassigned::running(found.values(), &assigned).into();
         for task in missing {
             let workload = Arc::new(Workload::of_task(&task));
             let (tx, rx) = watch::channel(Some(workload.clone()));
@@ -219,7 +220,8 @@ impl Supervisor {
             let found = found.get(&task.id).cloned();
             let lives = found.as_ref().is_some_and(|c| !matches!(c.state, ContainerState::Exited(_)));
             let settling = settling.filter(|_| lives).cloned();
-            self.actors.spawn(Actor::new(self.deps.clone(), workload, rx, found, settling).run());
+            let actor = Actor::new(self.deps.clone(), workload, rx, found, settling);
+            self.actors.spawn(actor.after(unassigned.clone()).run());
         }
         for (id, desired) in &self.desired {
             let task = assigned.tasks.get(id);

@@ -354,6 +354,20 @@ async fn containers_that_outlived_the_daemon_are_adopted_from_the_disk_alone() {
 }
 
 #[tokio::test]
+async fn task_waits_for_an_unassigned_container_in_its_slot() {
+    let runtime = FakeRuntime::default();
+    runtime.put(&task("t9", "web"), ContainerState::Running { pid: 8, started_at: 1 });
+    let other_slot = Task { slot: 2, ..task("t2", "web") };
+    let host = Host::start(with(&[task("t1", "web"), other_slot]), false, runtime).await;
+    host.state("t2", TaskState::Running).await;
+    host.until("it waits", |h| h.reported("t1").message == "waiting for web.1.t9 to stop").await;
+    assert_eq!(host.runtime.log(), ["create", "start"]);
+    host.status.send_modify(|s| s.synced = true);
+    host.state("t1", TaskState::Running).await;
+    assert_eq!(host.runtime.log()[2], "signal 15");
+}
+
+#[tokio::test]
 async fn after_a_reboot_without_a_manager_tasks_run_again() {
     let mut was_running = task("t1", "web");
     was_running.status.state = TaskState::Running;
