@@ -6,6 +6,7 @@
 //! * `replicated`, `global`, `job`: the service modes. `slot`: a slot with its current and former tasks.
 //! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `eviction`: drains and rebalancing.
 //! * `handover`: how both of these replace a running task. `predecessors`: what a new task waits for.
+//! * `vacancy`: how an update gets past slots for which there is no room.
 //! * `stall`: updates that do not get on. `reap`: deletes old tasks.
 //! * `agenda`: which services a pass can leave out.
 
@@ -21,6 +22,7 @@ mod restart;
 mod rolling;
 mod slot;
 mod stall;
+mod vacancy;
 
 use std::{cell::OnceCell, collections::BTreeMap, sync::Arc};
 
@@ -128,13 +130,18 @@ impl Pass<'_> {
 
     /// Creates a task from the service's current spec.
     fn create(&mut self, key: &Key, desired: TaskState, start_after: Timestamp) {
+        let task = self.draft(key, desired, start_after);
+        self.plan.push(Command::CreateTask(Box::new(task)));
+    }
+
+    fn draft(&mut self, key: &Key, desired: TaskState, start_after: Timestamp) -> Task {
         let (slot, node_id) = match key {
             Key::Slot(slot) => (*slot, None),
             Key::Node(node) => (0, Some(node.clone())),
         };
         let service = self.service;
         let usual = self.state.cluster.as_ref().and_then(|cluster| cluster.spec.log_driver.clone());
-        let task = Task {
+        Task {
             meta: Meta { created_at: self.now, updated_at: self.now, ..Meta::default() },
             slot,
             spec: service.spec.task.clone(),
@@ -151,8 +158,7 @@ impl Pass<'_> {
             job: service.spec.mode.is_job(),
             log_driver: usual.filter(|_| service.spec.task.container.log_driver.is_none()),
             ..Task::new((self.new_id)(), service.id.clone(), service.spec.name.clone())
-        };
-        self.plan.push(Command::CreateTask(Box::new(task)));
+        }
     }
 
     /// Creates a task in a slot without a live one, or beside one that it will replace. Started at `at`, or when its

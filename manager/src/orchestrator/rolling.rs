@@ -15,6 +15,7 @@ use proto::model::{
 use super::{
     Pass, handover, restart,
     slot::{self, Key, Slot, TaskCondition},
+    vacancy,
 };
 use crate::{
     scheduler::constraint,
@@ -113,7 +114,7 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
             None => outdated.push(slot),
         }
     }
-    let Some(status) = under_way(pass, outdated.len()) else { return };
+    let Some(status) = under_way(pass, outdated.len(), &current) else { return };
     let config = config(pass.service, status.state);
     if let Some(failed) = failure(pass.service, &config, &status, slots)
         && give_up(pass, &config, &status, failed)
@@ -121,12 +122,12 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
         return;
     }
     if outdated.is_empty() && slots.len() == quiet.len() {
-        if is_over(pass, &config, &current) {
+        if is_over(pass, &config, &status, &current) {
             conclude(pass, status, &given_up);
         }
         return;
     }
-    replace_some(pass, &config, outdated, &current, slots.len() - quiet.len());
+    replace_some(pass, (&config, &status), outdated, &current, slots.len() - quiet.len());
 }
 
 /// Whether a slot can get a new task: that of a replicated service on some node, that of a global one only on its own. A node
@@ -153,7 +154,7 @@ pub(super) fn order(service: &Service) -> UpdateOrder {
 }
 
 /// The update in progress. Starts one if there are outdated slots. None if there is nothing to do, or the update is paused.
-fn under_way(pass: &mut Pass<'_>, outdated: usize) -> Option<UpdateStatus> {
+fn under_way(pass: &mut Pass<'_>, outdated: usize, current: &[(&Slot<'_>, &Task)]) -> Option<UpdateStatus> {
     let slots = u64::try_from(outdated).unwrap_or(u64::MAX);
     let status = match &pass.service.update_status {
         Some(status) if status.state.is_paused() => return None,
@@ -168,7 +169,7 @@ fn under_way(pass: &mut Pass<'_>, outdated: usize) -> Option<UpdateStatus> {
             say(pass, UpdateStatus { state, started_at: pass.now, completed_at: pass.now, message, slots });
             return None;
         }
-        _ if slots == 0 => return None,
+        _ if slots == 0 && !is_resumed(pass, current) => return None,
         _ => UpdateStatus {
             state: UpdateState::Updating,
             started_at: pass.now,
@@ -179,6 +180,24 @@ fn under_way(pass: &mut Pass<'_>, outdated: usize) -> Option<UpdateStatus> {
     };
     say(pass, status.clone());
     Some(status)
+}
+
+/// Whether a paused update was resumed that has no slot left to replace, and new tasks that still fail. It begins with 0 slots, and
+/// only watches them.
+fn is_resumed(pass: &Pass<'_>, current: &[(&Slot<'_>, &Task)]) -> bool {
+    let service = pass.service;
+    let has_failed_before = |task: &&Task| {
+        restart::has_ended(task) && task.spec_version < service.spec_version && is_current(pass, task)
+    };
+    let is_failing = |(slot, next): &(&Slot<'_>, &Task)| {
+        next.spec_version < service.spec_version
+            && slot.running().is_none()
+            && slot.tasks.iter().any(has_failed_before)
+    };
+    service.update_status.is_none()
+        && config(service, UpdateState::Updating).failure_action != FailureAction::Continue
+        && service.previous_spec.as_ref().is_some_and(|previous| previous.task != service.spec.task)
+        && current.iter().any(is_failing)
 }
 
 /// Whether the last update has changed how the service is reached, and the allocator has followed it.
@@ -255,12 +274,18 @@ pub(super) fn cause(task: &Task) -> &str {
 }
 
 /// Whether the new tasks have taken over from the old ones, and the last one's monitor period has passed.
-fn is_over(pass: &mut Pass<'_>, config: &UpdateConfig, current: &[(&Slot<'_>, &Task)]) -> bool {
+fn is_over(
+    pass: &mut Pass<'_>,
+    config: &UpdateConfig,
+    status: &UpdateStatus,
+    current: &[(&Slot<'_>, &Task)],
+) -> bool {
+    let watches_restarts = status.state == UpdateState::Updating && status.slots == 0;
     current.iter().all(|(slot, task)| {
         if slot.live().any(|other| !is_current(pass, other)) {
             return false;
         }
-        !is_first(pass, slot, task)
+        !(watches_restarts || is_first(pass, slot, task))
             || slot::condition_of(task, pass.state) != TaskCondition::Running
             || task.status.state >= TaskState::Running && !pass.lasts(task.running_at, watched(config))
     })
@@ -288,14 +313,22 @@ fn is_first(pass: &Pass<'_>, slot: &Slot<'_>, task: &Task) -> bool {
 /// Replaces as many outdated slots as `parallelism` allows.
 fn replace_some(
     pass: &mut Pass<'_>,
-    config: &UpdateConfig,
+    (config, status): (&UpdateConfig, &UpdateStatus),
     mut outdated: Vec<&Slot<'_>>,
     current: &[(&Slot<'_>, &Task)],
     restarting: usize,
 ) {
-    let mut busy = restarting;
+    let (mut busy, mut vacant) = (restarting, 0);
     for (slot, task) in current {
-        busy += usize::from(is_in_progress(pass, slot, task, config));
+        match vacancy::is_vacant(pass, slot, task, status) {
+            true => vacant += 1,
+            false => busy += usize::from(is_in_progress(pass, slot, task, config)),
+        }
+    }
+    if config.room(busy + vacant) == 0 && config.room(busy) > 0 {
+        vacancy::retain_replaceable(pass, &mut outdated, config.order);
+    } else {
+        busy += vacant;
     }
     // Slots without a running task first.
     outdated.sort_by_key(|s| s.running().is_some());

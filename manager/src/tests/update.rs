@@ -562,3 +562,55 @@ fn start_first_update_without_room_advises_stop_first() {
     world.run_out();
     assert_eq!((on_image(&world, &id, "image:2"), world.live(&id).len(), world.serving(&id)), (1, 1, 1));
 }
+
+#[test]
+fn update_gets_past_replicas_that_have_no_room() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    let id = world.run_web(6, |spec| spec.task.placement.max_replicas = 2);
+    edit_node(&mut world.state, "n3", |node| node.availability = Availability::Drain);
+    world.run_out();
+    world.pass(Millis::secs(1));
+    to_image(&mut world, &id, "image:2");
+    let (fewest, _) = world.run_watching(&id);
+    assert_eq!((on_image(&world, &id, "image:2"), world.serving(&id), fewest), (6, 4, 3));
+}
+
+#[test]
+fn update_that_no_node_fits_stops_nothing_beyond_a_slot_without_room() {
+    let mut world = World::new(&["n1"]);
+    let id = world.run_web(3, |spec| spec.task.placement.max_replicas = 2);
+    edit_service(&mut world.state, &id, world.now, |s| {
+        s.task.placement.constraints = vec!["node.labels.a==b".into()]
+    });
+    world.run_out();
+    assert_eq!(world.serving(&id), 2);
+}
+
+#[test]
+fn resumed_update_of_a_single_task_pauses_again_or_completes() {
+    let mut world = World::new(&["n1"]);
+    let id = start(&mut world, 1, UpdateConfig::default());
+    let state = |world: &World| world.service(&id).update_status.as_ref().map(|status| status.state);
+    let fail = |world: &mut World| {
+        world.end(&world.newest(&id), TaskState::Failed);
+        world.run();
+    };
+    to_image(&mut world, &id, "image:2");
+    world.run();
+    fail(&mut world);
+    assert_eq!(state(&world), Some(UpdateState::Paused));
+
+    edit_service(&mut world.state, &id, world.now, |_| {});
+    world.run();
+    assert_eq!(state(&world), Some(UpdateState::Updating));
+    while state(&world) == Some(UpdateState::Updating) {
+        world.pass(Millis::secs(5));
+        world.run();
+        fail(&mut world);
+    }
+    assert_eq!(state(&world), Some(UpdateState::Paused));
+
+    edit_service(&mut world.state, &id, world.now, |_| {});
+    world.run_out();
+    assert_eq!(state(&world), Some(UpdateState::Completed));
+}
