@@ -8,7 +8,6 @@ use std::{
 
 use certs::{Identity, Summons, issue::StateVersion};
 use gossip::NodeFact;
-use network::assigned::Assigned;
 use proto::{
     error::{ApiError, Kind},
     model::{Node, NodeState, Role, Timestamp},
@@ -83,16 +82,6 @@ impl Swarm {
         if let Err(error) = turned {
             tracing::warn!(%manager, %error, "cannot follow a restored manager");
         }
-    }
-
-    /// Whether this worker has got into a new epoch by itself, at an address that it knew. The managers may then have older
-    /// states of its tasks than it has reported, which only a new member reports again.
-    pub(super) async fn is_set_back(&self, before: &Assigned, now: &Assigned) -> bool {
-        let is_unprepared =
-            |member: &Member| !member.is_manager() && member.membership.followed_epoch < now.epoch;
-        before.generation != 0
-            && now.epoch > before.epoch
-            && self.with_member(is_unprepared).await == Some(true)
     }
 
     /// Before anything changes, a new certificate proves that the manager is of this swarm and knows the node. It also brings

@@ -309,21 +309,17 @@ impl Swarm {
         let _ = self.state.change(Change::Resuming, may, resume).await;
     }
 
-    /// Restarts the member when the machine's addresses change, or its managers were restored. For containers this is like
-    /// a restart of the daemon.
+    /// Restarts the member when the machine's addresses change, or a restored manager summons it. For containers this is
+    /// like a restart of the daemon.
     pub async fn follow_addresses(self) {
-        let mut assigned = self.context.engine.assigned();
         loop {
             tokio::time::sleep(ADDRESS_INTERVAL).await;
             self.summon_missing().await;
             self.heed_summons().await;
-            let before = std::mem::replace(&mut assigned, self.context.engine.assigned());
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };
-            let change = match here.moved() {
-                Some(_) => Change::Moving,
-                None if self.is_set_back(&before, &assigned).await => Change::Following,
-                None => continue,
-            };
+            if here.moved().is_none() {
+                continue;
+            }
             let context = self.context.clone();
             let restart = async move |state| match state {
                 SwarmState::Active(member) => {
@@ -334,9 +330,7 @@ impl Swarm {
                 other => (other, Ok(())),
             };
             // Fails while another change is in progress; tried again in a second.
-            if self.state.change(change, |_| Ok(()), restart).await.is_err() {
-                assigned = before;
-            }
+            let _ = self.state.change(Change::Moving, |_| Ok(()), restart).await;
         }
     }
 

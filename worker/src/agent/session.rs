@@ -392,6 +392,10 @@ impl Sessions {
             // Before any task starts, whose records refer to it.
             self.gossip.set_roster(assigned.roster.clone());
             is_assigned.store(true, Ordering::Relaxed);
+            if stored.is_none() {
+                self.reports.repeat_lost(&self.assigned.borrow(), &assigned);
+            }
+            self.reports.retain(&assigned);
             let fence = assigned.fence();
             // Tasks are stored before anyone acts on them: at the next start there must be no container whose task is not on
             // disk. Services can wait.

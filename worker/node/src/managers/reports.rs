@@ -5,7 +5,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use proto::model::{TaskId, TaskStatus};
+use network::assigned::Assigned;
+use proto::model::{TaskId, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
 use crate::locked;
@@ -17,6 +18,8 @@ pub struct Reports(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     pending: Mutex<BTreeMap<TaskId, TaskStatus>>,
+    /// The last status of each assigned task that a manager has received.
+    received: Mutex<BTreeMap<TaskId, TaskStatus>>,
     bell: Notify,
     /// Notified when a manager has received statuses.
     taken: Notify,
@@ -80,19 +83,60 @@ impl Reports {
                 }
             }
         }
+        locked(&self.0.received).extend(batch.iter().cloned());
         self.0.taken.notify_waiters();
+    }
+
+    /// Reports again what the managers have lost, as after a restore: they would wait for ever for a task that runs, or count on
+    /// one that has ended. `now` begins a session; `before` is what the last one has left.
+    pub fn repeat_lost(&self, before: &Assigned, now: &Assigned) {
+        let received = locked(&self.0.received).clone();
+        for (id, task) in &now.tasks {
+            let known = before.tasks.get(id).map(|task| &task.status).into_iter().chain(received.get(id));
+            // Earlier states are the managers' own.
+            let reached = task.status.state.max(TaskState::Assigned);
+            if let Some(status) =
+                known.filter(|status| status.state > reached).max_by_key(|status| status.state)
+            {
+                self.report(id.clone(), status.clone());
+            }
+        }
+    }
+
+    /// Forgets the tasks that are no longer assigned.
+    pub fn retain(&self, assigned: &Assigned) {
+        locked(&self.0.received).retain(|id, _| assigned.tasks.contains_key(id));
     }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
-    use proto::model::TaskState;
+    use network::fixture::id;
+    use proto::model::Task;
 
     use super::*;
 
     fn status(state: TaskState) -> TaskStatus {
         TaskStatus { state, ..TaskStatus::default() }
+    }
+
+    #[test]
+    fn statuses_that_restored_managers_lack_are_sent_again() {
+        use TaskState::{Complete, Ready, Running, Shutdown};
+        let assigned = |states: [TaskState; 3]| {
+            let task =
+                |(name, state)| Task { status: status(state), ..Task::new(id(name), id("s"), "web".into()) };
+            let tasks = ["t1", "t2", "t3"].into_iter().zip(states).map(task);
+            Assigned {
+                tasks: tasks.map(|task| (task.id.clone(), Arc::new(task))).collect(),
+                ..Assigned::default()
+            }
+        };
+        let reports = Reports::default();
+        reports.taken(&[(id("t1"), status(Shutdown)), (id("t3"), status(Running))]);
+        reports.repeat_lost(&assigned([Running, Complete, Ready]), &assigned([Running; 3]));
+        assert_eq!(reports.pending(), [(id("t1"), status(Shutdown)), (id("t2"), status(Complete))]);
     }
 
     #[tokio::test]
