@@ -9,7 +9,10 @@ use std::{
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Client, Cluster, Host, host::binary, image::IMAGE, wait};
-use nix::sys::signal::Signal;
+use nix::{
+    mount::{MsFlags, mount, umount},
+    sys::signal::Signal,
+};
 use serde_json::{Value, json};
 
 fn run(host: &Host, line: &str) -> Result<String> {
@@ -368,4 +371,21 @@ fn filling_that_fails_leaves_nothing_and_a_later_start_overwrites_nothing() -> R
     refused(run(host, "start late"), "permission denied")?;
     ensure!(host.exec("other", &["sh", "-c", "ls -A /data; cat /data/sh"])? == "sh\nrows");
     Ok(())
+}
+
+#[test]
+fn removal_spares_a_file_system_that_is_mounted_in_the_volume() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    run(host, "volume create outer")?;
+    run(host, "volume create plain")?;
+    let (disk, point) = (host.dir().join("disk"), host.data_root().join("volumes/outer/_data/a disk"));
+    [&disk, &point].into_iter().try_for_each(fs::create_dir)?;
+    fs::write(disk.join("rows"), "1")?;
+    mount(Some(&disk), &point, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    let (removed, pruned) = (run(host, "volume rm outer"), run(host, "volume prune -af"));
+    umount(&point)?;
+    refused(removed, "unmount it first")?;
+    ensure!(pruned?.contains("plain") && disk.join("rows").exists());
+    run(host, "volume rm outer").map(drop)
 }

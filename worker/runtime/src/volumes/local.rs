@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     time::UNIX_EPOCH,
 };
@@ -47,8 +47,21 @@ pub fn sweep(root: &Path) -> Result<()> {
     let entries = fs::read_dir(root).map_err(RuntimeError::io("read", root))?;
     let is_removed = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(REMOVED);
     let left: Vec<PathBuf> = entries.flatten().filter(is_removed).map(|entry| entry.path()).collect();
-    std::thread::spawn(move || left.iter().for_each(|dir| _ = fs::remove_dir_all(dir)));
+    let is_free = |dir: &&PathBuf| mount_within(dir).is_ok_and(|mount| mount.is_none());
+    std::thread::spawn(move || left.iter().filter(is_free).for_each(|dir| _ = fs::remove_dir_all(dir)));
     Ok(())
+}
+
+/// A mount point in this directory or below, as the kernel prints it. Deleting the directory would delete that file system's files.
+fn mount_within(dir: &Path) -> io::Result<Option<String>> {
+    let mut escaped = format!("{}/", dir.canonicalize()?.display());
+    for special in ['\\', ' ', '\t', '\n'] {
+        escaped = escaped.replace(special, &format!("\\{:03o}", u32::from(special)));
+    }
+    let mounts = fs::read("/proc/thread-self/mounts")?;
+    let mounts = String::from_utf8_lossy(&mounts);
+    let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    Ok(points.find(|point| format!("{point}/").starts_with(&escaped)).map(str::to_owned))
 }
 
 /// The names of the volumes. Blocks.
@@ -96,6 +109,17 @@ pub fn create(
 /// Removes a volume with all its files. `guard` is dropped as soon as the name is free, since deleting may take long.
 pub async fn remove(root: &Path, name: &str, guard: impl Send) -> Result<()> {
     let (dir, away) = (root.join(name), root.join(format!("{REMOVED}{}", ContainerId::random())));
+    match blocking(|| mount_within(&dir)) {
+        Ok(None) => {}
+        Ok(Some(point)) => {
+            let why = format!(
+                "remove {name}: volume is in use: a file system is mounted at {point}; unmount it first"
+            );
+            return Err(RuntimeError::Conflict(why));
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(no_such(name)),
+        Err(error) => return Err(RuntimeError::io("look for mounts in", &dir)(error)),
+    }
     let (moved, _guard) = match blocking(|| durable::rename(&dir, &away)) {
         Ok(()) => {
             drop(guard);
@@ -103,7 +127,7 @@ pub async fn remove(root: &Path, name: &str, guard: impl Send) -> Result<()> {
         }
         // A full disk may have no room even for the new name.
         Err(error) if durable::is_full(&error) => (dir, Some(guard)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(no_such(name)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(no_such(name)),
         Err(error) => return Err(RuntimeError::io("remove", &dir)(error)),
     };
     spawn_blocking(move || fs::remove_dir_all(&moved).map_err(RuntimeError::io("remove", &moved))).await?
