@@ -60,6 +60,16 @@ impl Generation {
         }
     }
 
+    /// Goes back to the start if the file has become shorter than what was read, as by logrotate's `copytruncate`.
+    pub fn rewind_if_truncated(&mut self) -> io::Result<bool> {
+        let Reader::Plain(file) = &mut self.reader else { return Ok(false) };
+        let is_truncated = file.metadata()?.len() < file.stream_position()?;
+        if is_truncated {
+            file.rewind()?;
+        }
+        Ok(is_truncated)
+    }
+
     /// The position of this file in a list, newest first. An old file's inode may have been reused since it was compressed.
     pub fn position(&self, files: &[Self]) -> Option<usize> {
         files.iter().position(|file| file.inode == self.inode || file.before == Some(self.inode))

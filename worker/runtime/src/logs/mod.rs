@@ -245,6 +245,9 @@ impl<'a> Reader<'a> {
 
     fn read_file(&mut self) -> io::Result<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
+        if file.rewind_if_truncated()? {
+            self.rest.clear();
+        }
         let mut chunk = vec![0; 64 * 1024];
         let mut complete = Vec::new();
         loop {
@@ -363,6 +366,20 @@ mod tests {
         assert_eq!(collect(dir.path(), LogOptions { tail: Some(4), ..LogOptions::default() }), [4, 5, 6, 7]);
         assert_eq!(collect(dir.path(), LogOptions { since: 7, ..LogOptions::default() }), [7]);
         assert!(collect(dir.path(), LogOptions { tail: Some(0), ..LogOptions::default() }).is_empty());
+    }
+
+    #[test]
+    fn following_goes_on_after_a_truncation() {
+        let dir = tempfile::tempdir().unwrap();
+        append(dir.path(), "log.json", 0..3);
+        let (log, (send, mut receive)) = (compact(dir.path()), mpsc::channel(10));
+        let mut reader = Reader::new(&log, Position::default(), &LogOptions::default(), &send).unwrap();
+        reader.read_on().unwrap();
+        File::create(dir.path().join("log.json")).unwrap();
+        append(dir.path(), "log.json", 3..4);
+        reader.read_on().unwrap();
+        let lines = std::iter::from_fn(|| receive.try_recv().ok());
+        assert_eq!(lines.map(|line| line.unwrap().at).collect::<Vec<_>>(), [0, 1, 2, 3]);
     }
 
     #[test]
