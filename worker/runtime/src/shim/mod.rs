@@ -9,7 +9,7 @@
 //! `record.json` is written last and deleted first. So a directory without it was not completed, or is being deleted.
 
 use std::{
-    fs, io,
+    fs,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -23,7 +23,7 @@ use futures::{
     stream::{BoxStream, StreamExt},
 };
 use image::{Credentials, Image, ImagePin, Progress};
-use proto::model::{ContainerId, ContainerUsage, HealthReport, LogDriver, MountKind, Resources, Shares};
+use proto::model::{ContainerId, HealthReport, LogDriver, Resources, Shares};
 use shim_wire::{EXIT_FILE, ExitStatus, Reply, Request, STARTED_FILE, STATE_DIR};
 use tokio::{
     sync::{OwnedRwLockWriteGuard, RwLock, mpsc, oneshot, watch},
@@ -37,20 +37,20 @@ use crate::{
     Images, LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
     cgroup::{self, Group, support::discard_unsupported},
     forward::{Forwarding, backlog},
-    limit_to_own_privileges,
     logs::{self, LogFiles},
     prepare::{self, RECORD_FILE},
     resolution,
     table::{Entry, Table},
-    volumes::name_anonymous,
     waits::Waits,
 };
 
 mod attach;
 mod binary;
 mod client;
+mod creation;
 mod exec;
 mod format_1;
+mod groups;
 
 pub use attach::{AttachOptions, Attached, AttachedInput, AttachedOutput, Output};
 pub use exec::{ExecConfig, ExecIo, ExecSession};
@@ -231,95 +231,6 @@ impl ShimRuntime {
         Entry { record, state, health: None, paused: false }
     }
 
-    async fn create_new(&self, mut config: NewContainer) -> Result<Container> {
-        let _name = self.table.reserve(&config.name)?;
-        let (id, is_task) = (config.id.clone(), config.task.is_some());
-        let has_files = self.table.lock().prepared.contains_key(&id);
-        let removal = self.table.removal.read().await;
-        let image = self.files.image(&id, &config.spec.image)?;
-        // A container started by hand got these names when it was defined.
-        if is_task {
-            name_anonymous(&id, &mut config.spec.mounts, &image.document.config, "");
-        }
-        let _launch = self.table.launch(&id, claim_of(&config, &image), removal);
-        self.forwarding.reclaim(&self.config.dir(id.as_str())).await;
-        let launched = self.launch(config, image, None).await;
-        if launched.is_err() {
-            match has_files {
-                true => _ = fs::remove_file(self.config.dir(id.as_str()).join(EXIT_FILE)),
-                false => blocking(|| prepare::discard(&self.config, id.as_str())),
-            }
-            // A container started by hand still exists, and others may have written to its volumes.
-            if is_task {
-                self.volumes.remove_anonymous(&id, &[]).await;
-            }
-        }
-        let entry = launched?;
-        self.emit("create", &entry.record);
-        let container = self.table.insert(entry);
-        self.arrivals.send_modify(|count| *count += 1);
-        Ok(container)
-    }
-
-    /// Prepares a container that has ended for another run; its files are kept.
-    async fn recreate(&self, config: NewContainer, old: &ContainerRecord) -> Result<Container> {
-        // The image that it was created from, even if the name now stands for another one.
-        let removal = self.table.removal.read().await;
-        let image = self.images.store.resolve(&old.image_id)?;
-        let _launch = self.table.launch(&old.id, claim_of(&config, &image), removal);
-        let exit_file = self.config.dir(old.id.as_str()).join(EXIT_FILE);
-        let last_exit = durable::load(&exit_file).ok().flatten();
-        let entry = self.launch(config, image, Some(old.created_at)).await.inspect_err(|_| {
-            if let Some(last_exit) = last_exit {
-                let _ = blocking(|| durable::save_reserved(&exit_file, &last_exit, durable::PUBLIC));
-            }
-        })?;
-        Ok(self.table.insert(entry))
-    }
-
-    /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
-    async fn launch(&self, mut config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
-        let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
-        let discarded = discard_unsupported(&mut config.limits, &mut config.spec.machine.shares);
-        for warning in discarded.into_iter().chain(limit_to_own_privileges(&mut config.spec)) {
-            tracing::warn!(container = %config.name, "{warning}");
-        }
-        let joined = self.table.joined(&config.spec.machine)?;
-        let (files, limits, shares) =
-            (config.files.clone(), config.limits, config.spec.machine.shares.clone());
-        let (shim_config, images) = (Arc::clone(&self.config), Arc::clone(&self.images.store));
-        let id = config.id.clone();
-        let _wait = outside_mounts(&config).map(|mounts| {
-            self.waits.begin(format!("container {} waits for its mounts: {mounts}", config.name))
-        });
-        let created = async {
-            self.volumes.provide(&mut config.spec.mounts).await?;
-            let leased = self.volumes.leases.take(&config.id, &config.spec.mounts).await?;
-            let prepare = move || prepare::prepare(&shim_config, &images, &image, &config, &leased, &joined);
-            let mut record = spawn_blocking(prepare).await??;
-            record.created_at = created_at.unwrap_or(record.created_at);
-            self.shim.run(&dir, &files).await?;
-            // With a memory limit, there is one for swap too. In a user namespace the runtime has set none.
-            let is_unset = userns::current().is_some() && limits != Resources::default();
-            if shares != Shares::default() || limits.memory_bytes > 0 || is_unset {
-                // Now its cgroup exists, and its program has not started yet.
-                self.with_group("limit", &record, move |group| group.limit(&limits, &shares)).await?;
-            }
-            prepare::save_record(&dir, &record).map(|()| record)
-        };
-        let launched = match created.await {
-            Ok(record) => Ok(self.follow(record, client::Watch::open(run_dir).await).await),
-            Err(error) => {
-                self.shim.reap(&dir).await;
-                Err(error)
-            }
-        };
-        if !launched.as_ref().is_ok_and(|entry| entry.state.borrow().pid().is_some()) {
-            self.volumes.leases.release(&id).await;
-        }
-        launched
-    }
-
     /// Finds a container by name, id, or unique prefix of an id.
     pub fn find(&self, key: &str) -> Result<ContainerId> {
         self.table.find(key)
@@ -409,67 +320,6 @@ impl ShimRuntime {
         }
     }
 
-    /// Pauses all its processes until [`ShimRuntime::unpause`]. The processes cannot notice it.
-    ///
-    /// # Errors
-    /// It does not run, is already paused, or cannot be paused.
-    pub async fn pause(&self, id: &ContainerId) -> Result<()> {
-        let (record, state) = self.table.record(id)?;
-        if !matches!(state, ContainerState::Running { .. }) {
-            return Err(RuntimeError::Conflict(format!("Container {id} is not running")));
-        }
-        if self.is_paused(id) {
-            return Err(RuntimeError::Conflict(format!("Container {id} is already paused")));
-        }
-        self.set_paused(&record, true).await
-    }
-
-    /// Resumes a paused container.
-    pub async fn unpause(&self, id: &ContainerId) -> Result<()> {
-        let (record, _) = self.table.record(id)?;
-        if !self.is_paused(id) {
-            return Err(RuntimeError::Conflict(format!("Container {id} is not paused")));
-        }
-        self.set_paused(&record, false).await
-    }
-
-    async fn set_paused(&self, record: &ContainerRecord, paused: bool) -> Result<()> {
-        let action = if paused { "pause" } else { "unpause" };
-        self.with_group(action, record, if paused { Group::freeze } else { Group::thaw }).await?;
-        let before = self.table.with(&record.id, |entry| std::mem::replace(&mut entry.paused, paused));
-        if before.is_ok_and(|before| before != paused) {
-            self.emit(action, record);
-        }
-        Ok(())
-    }
-
-    /// Its resource usage so far; `None` if it does not run.
-    pub async fn usage(&self, id: &ContainerId) -> Result<Option<ContainerUsage>> {
-        let (record, state) = self.table.record(id)?;
-        let ContainerState::Running { pid, .. } = state else { return Ok(None) };
-        let own_network = record.netns.is_some();
-        self.with_group("measure", &record, move |group| Ok(Some(group.usage(pid, own_network)))).await
-    }
-
-    /// The processes in its cgroup and below, by the host's ids; none once it has ended.
-    pub async fn processes(&self, id: &ContainerId) -> Result<Vec<u32>> {
-        let (record, _) = self.table.record(id)?;
-        self.with_group("list", &record, |group| Ok(group.processes())).await
-    }
-
-    /// Runs blocking work with the container's cgroup; `verb` names it in an error.
-    async fn with_group<T: Send + 'static>(
-        &self,
-        verb: &str,
-        record: &ContainerRecord,
-        work: impl FnOnce(&Group) -> io::Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let cgroup = self.config.cgroup(record.id.as_str());
-        let result = spawn_blocking(move || work(&Group::of(&cgroup))).await?;
-        result
-            .map_err(|error| RuntimeError::failed(format!("Cannot {verb} container {}", record.name), error))
-    }
-
     /// Publishes an event about a container, with further details.
     pub fn container_event(&self, id: &ContainerId, action: &str, more: &[(&str, &str)]) {
         let Ok((record, _)) = self.table.record(id) else { return };
@@ -479,18 +329,6 @@ impl ShimRuntime {
 
     fn emit(&self, action: &str, record: &ContainerRecord) {
         self.events.publish(record.event(action));
-    }
-
-    /// Removes the daemon's cgroup if there is no container, and none is being created.
-    fn remove_unused_groups(&self) {
-        let Ok(_removal) = self.table.removal.try_write() else { return };
-        let is_unused = {
-            let rows = self.table.lock();
-            rows.containers.is_empty() && rows.launching.is_empty()
-        };
-        if is_unused {
-            prepare::remove_empty_groups(&self.config);
-        }
     }
 
     /// Makes sure that a container has ended: kills it if `force` is set.
@@ -787,17 +625,6 @@ impl Runtime for ShimRuntime {
             }
         }
     }
-}
-
-fn claim_of(config: &NewContainer, image: &Image) -> Claim {
-    let volumes = config.spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume);
-    Claim { image: Some(image.id.clone()), volumes: volumes.map(|mount| mount.source.clone()).collect() }
-}
-
-/// The volumes and paths that a container mounts, if any.
-fn outside_mounts(config: &NewContainer) -> Option<String> {
-    let mounts = config.spec.mounts.iter().filter(|mount| mount.kind != MountKind::Tmpfs);
-    mounts.map(|mount| mount.source.clone()).reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// The state of a container according to its files, until its shim answers.
