@@ -18,11 +18,12 @@ pub async fn take(store: Store, gate: LeaderProxy, identity: Identity, ledger: L
 }
 
 fn check(taken: &Backup, ledger: &Ledger, acknowledged: usize) -> Result<()> {
-    let read =
-        taken.seal(None).and_then(|file| Backup::open(&*file, None)).map_err(|e| anyhow!(e.message))?;
+    let file = taken.seal(None).map_err(|e| anyhow!(e.message))?;
+    let read = Backup::open(&*file, None).map_err(|e| anyhow!(e.message))?;
     let mut digests = Digests::default();
     ensure!(digests.of(&read.state) == digests.of(&taken.state), "the file has another state");
-    let book = ledger.book();
+    let mut book = ledger.book();
+    book.backups.push(file);
     let mut promised = book.told.iter().take(if read.is_current { acknowledged } else { 0 });
     promised.try_for_each(|told| there(&read.state, told, &book)).map_err(anyhow::Error::msg)
 }

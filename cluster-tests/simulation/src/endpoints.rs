@@ -50,6 +50,11 @@ impl Ends {
         }
     }
 
+    /// Forgets everything, since the managers have gone back to an earlier state.
+    pub fn clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Records::default();
+    }
+
     /// Invariant 16: the view has nothing that was over at `revision`.
     fn check(&self, view: &PeerView, revision: u64) -> Result<(), Broken> {
         let records = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -260,8 +260,19 @@ fn owners(state: &State) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Invariant 15: the secrets that a service uses exist.
+/// Invariant 15: the secrets that a service uses exist. Invariant 4: so do the networks on which a task has addresses, whose subnets
+/// would be given out again.
 fn references(state: &State) -> Result<(), Broken> {
+    for task in state.tasks.values().filter(|task| holds(task) && task.desired <= TaskState::Running) {
+        let mut attachments = task.allocation.iter().flat_map(|allocation| &allocation.attachments);
+        if let Some(lost) = attachments.find(|a| state.networks.get(&a.network).is_none()) {
+            return Err(format!(
+                "a network in use is lost (invariant 4): {} of {}",
+                lost.network,
+                task.name()
+            ));
+        }
+    }
     for service in state.services.values() {
         let exists = |id: &SecretId| state.secrets.get(id).is_some();
         let mut secrets = service.spec.task.container.secrets.iter();
@@ -305,10 +316,8 @@ pub fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Bro
         ))
     };
     if told.kind == "network" {
-        return match state.networks.get(told.id.as_str()) {
-            Some(_) => Ok(()),
-            None => lost("absent"),
-        };
+        let is_there = state.networks.get(told.id.as_str()).is_some();
+        return if is_there || book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };
     }
     if told.kind == "config" {
         return state.configs.get(told.id.as_str()).map_or_else(|| lost("absent"), |_| Ok(()));

@@ -7,11 +7,12 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use certs::{CertificateDir, Identity, JoinToken, SharedIdentity, join::join, transport::DialOptions};
 use gossip::{Gossip, GossipConfig, Timing};
 use manager::{
     api::validate::cluster::Limits,
+    backup::{Backup, Heir},
     bootstrap::Bootstrap,
     loops::LoopSettings,
     raft::no_hints,
@@ -19,7 +20,7 @@ use manager::{
     store::database::{Database, OpenDatabase},
 };
 use proto::{
-    model::{Grants, NodeDescription},
+    model::{Availability, Grants, NodeDescription},
     pb,
 };
 use tokio::sync::{mpsc, watch};
@@ -47,6 +48,8 @@ const STATE: &str = "raft/db/CURRENT";
 pub enum Origin {
     /// It creates the cluster.
     First(Box<Bootstrap>),
+    /// It goes on with the cluster of this backup.
+    Restores(Box<Backup>),
     /// It joins through a manager.
     Joins(SocketAddr, String),
 }
@@ -125,6 +128,16 @@ async fn manage(
         Some(Origin::First(bootstrap)) => {
             files.save(&bootstrap.identity)?;
             Start::First(bootstrap)
+        }
+        Some(Origin::Restores(backup)) => {
+            let heir = Heir { addr: net::addr(host), availability: Availability::Active, description: None };
+            let restored = backup.restore(heir).await.map_err(|e| anyhow!(e.message))?;
+            files.save(&restored.identity)?;
+            restored
+                .install(&dir.join("raft"), database(disk.clone()))
+                .await
+                .map_err(|e| anyhow!(e.message))?;
+            Start::Restored
         }
         Some(Origin::Joins(at, token)) => {
             joined(&dir, at, &token, host).await?;

@@ -33,6 +33,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub enum Op {
     /// Create a network with this name.
     Network(String),
+    /// Remove the network with this name if nothing uses it, as a prune does.
+    RemoveNetwork(String),
     /// Create a secret with this name.
     Secret(String),
     /// Create a config.
@@ -160,10 +162,12 @@ pub struct Ledger(Arc<Mutex<LedgerEntries>>, Trace);
 pub struct LedgerEntries {
     /// Acknowledged requests.
     pub told: Vec<Told>,
-    /// Services and secrets that somebody tried to remove, whether it succeeded or not.
+    /// Objects that somebody tried to remove, whether it succeeded or not.
     pub removing: BTreeSet<String>,
     /// Refused requests: the name of the object, and for an update its number.
     pub refused: Vec<(String, Option<u64>)>,
+    /// The files of all backups, in the order in which they were taken.
+    pub backups: Vec<Vec<u8>>,
 }
 
 impl Ledger {
@@ -202,6 +206,7 @@ impl Ledger {
             }
             Op::Update { name, number, .. } => (name.clone(), Some(*number)),
             Op::Remove(_)
+            | Op::RemoveNetwork(_)
             | Op::RemoveSecret(_)
             | Op::Rebalance(_)
             | Op::Sequence(_)
@@ -282,7 +287,7 @@ pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
         }
         return;
     }
-    if let Op::Remove(name) | Op::RemoveSecret(name) = &op {
+    if let Op::Remove(name) | Op::RemoveNetwork(name) | Op::RemoveSecret(name) = &op {
         ledger.book().removing.insert(name.clone());
     }
     let patience = if matches!(op, Op::Config { .. }) { PATIENCE * 4 } else { PATIENCE };
@@ -328,6 +333,11 @@ async fn carry_out(
             let made = control.create_network(request).await?.into_inner();
             let version = version(made.meta.as_ref());
             ledger.tell("network", name, made.id, version, None);
+        }
+        Op::RemoveNetwork(name) => {
+            control.remove_network(pb::RemoveRequest { key: name.clone(), force: false }).await?;
+            ledger.1.line(format_args!("acknowledged removal of {name}"));
+            ledger.1.count("networks pruned", 1);
         }
         Op::Secret(name) => {
             let spec =

@@ -34,6 +34,9 @@ fn ten_seeds_keep_the_rules() {
         "backups with all changes",
         "tasks evicted by a rebalance",
         "images fetched before the old task stopped",
+        "networks pruned",
+        "overlapping deploys",
+        "restores of an older state",
     ];
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");

@@ -4,6 +4,7 @@
 mod fault_injection;
 mod replacement;
 mod requests;
+mod restore;
 mod thin_lines;
 mod turnover;
 
@@ -80,6 +81,8 @@ pub struct World {
     replacement: Option<Replacement>,
     turnover: Turnover,
     over: Ends,
+    /// Some agents may still count in the revisions of the lost managers.
+    is_restoring: bool,
     joins: Option<(String, String)>,
     failures: f64,
     gossip: Timing,
@@ -130,6 +133,7 @@ impl World {
             replacement: None,
             turnover: Turnover::default(),
             over: Ends::default(),
+            is_restoring: false,
             joins: None,
             failures,
             gossip,
@@ -158,7 +162,11 @@ impl World {
             self.end_faults()?;
             self.step()?;
         }
-        self.come_to_rest()
+        self.come_to_rest()?;
+        if self.climate == FaultLevel::Rough && plan.seed % 3 == 2 {
+            self.restore()?;
+        }
+        Ok(())
     }
 
     fn step(&mut self) -> Result<()> {
@@ -212,7 +220,9 @@ impl World {
                 leads_us: leads_since.map(|since| self.now - since),
                 mild: self.climate == FaultLevel::Mild,
             };
-            self.over.note(&state);
+            if !self.is_restoring {
+                self.over.note(&state);
+            }
             let digest = self.invariants.look(host.n, &state, &self.ledger.book(), around);
             let digest = digest.map_err(anyhow::Error::msg)?;
             self.trace.numbers(&[9, host.n as u64, state.revision.0, digest]);
@@ -270,9 +280,21 @@ impl World {
         let options = InitOptions { spec, ..InitOptions::default() };
         let first = Bootstrap::new(options).map_err(|e| anyhow::anyhow!("{}", e.message))?;
         self.start_manager(0, Some(Origin::First(Box::new(first))))?;
+        self.await_first_manager()?;
+        self.add_managers()?;
+        for n in self.managers..self.hosts.len() {
+            self.start_agent(n)?;
+        }
+        self.until("all agents are in session", Self::all_in_session)
+    }
+
+    fn await_first_manager(&mut self) -> Result<()> {
         self.until("the first manager leads", |w| {
             w.stores().iter().any(|s| s.leadership().borrow().is_leader() && s.read().cluster.is_some())
-        })?;
+        })
+    }
+
+    fn add_managers(&mut self) -> Result<()> {
         let state = self.stores().first().context("a manager")?.read();
         let ca = &state.cluster.as_ref().context("a cluster")?.root_ca;
         let (worker, manager) = (ca.worker_token.clone(), ca.manager_token.clone());
@@ -284,10 +306,7 @@ impl World {
                 w.stores().len() == n + 1 && w.stores().iter().all(|s| voters(s) == n + 1)
             })?;
         }
-        for n in self.managers..self.hosts.len() {
-            self.start_agent(n)?;
-        }
-        self.until("all agents are in session", Self::all_in_session)
+        Ok(())
     }
 
     fn all_in_session(&self) -> bool {
@@ -361,6 +380,7 @@ impl World {
             let stores = w.stores();
             agreed(&stores) && stores.iter().all(|s| served(&s.read()))
         })?;
+        self.is_restoring = false;
         self.converge()?;
         if self.net.is_thin() {
             self.write_large_configs()?;

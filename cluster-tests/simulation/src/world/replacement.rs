@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Erases a host's disk, or only the state of its manager.
-    fn wipe(&mut self, host: usize, lost: bool) -> Result<()> {
+    pub(super) fn wipe(&mut self, host: usize, lost: bool) -> Result<()> {
         let host = &mut self.hosts[host];
         host.kill(&self.net);
         host.disk.set_full(false);

@@ -62,12 +62,29 @@ impl World {
         if self.rng.random_bool(0.05) {
             self.hosts[n].ask(Op::Backup);
         }
+        if self.climate == FaultLevel::Rough && self.rng.random_bool(0.03) {
+            self.deploy_twice();
+        }
         if self.rng.random_bool(0.1)
             && let Some(network) = self.named.networks.choose(&mut self.rng)
         {
             let n = self.rng.random_range(self.managers..self.hosts.len());
             self.hosts[n].ask(Op::Run(network.clone()));
         }
+    }
+
+    /// Two users update the same services, one after the other, at the same time. A manager that ends interrupts its user's deploy.
+    fn deploy_twice(&mut self) {
+        let stack = some(&mut self.rng, &self.named.services);
+        for _ in 0..2 {
+            let update = |name: &String| {
+                self.named.last += 1;
+                Op::Update { name: name.clone(), number: self.named.last, change: Change::Image }
+            };
+            let deploy = Op::Sequence(stack.iter().map(update).collect());
+            self.hosts[self.rng.random_range(0..self.managers)].ask(deploy);
+        }
+        self.trace.count("overlapping deploys", 1);
     }
 
     /// A config that takes seconds on a thin line, and a service whose nodes need it.
@@ -92,7 +109,7 @@ impl World {
         let number = named.last;
         let (service, secret) = (named.services.choose(rng).cloned(), named.secrets.choose(rng).cloned());
         // In a mild simulation, users do nothing that replaces tasks.
-        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..128 };
+        let kinds = if self.climate == FaultLevel::Mild { 0..40 } else { 0..133 };
         match (rng.random_range(kinds), service, secret) {
             (0..18, ..) => Op::Network(add(&mut named.networks, "net", number)),
             (18..25, ..) => Op::Secret(add(&mut named.secrets, "secret", number)),
@@ -134,8 +151,11 @@ impl World {
             },
             // The name stays, so that removals race with services that begin to use it.
             (110..120, _, Some(name)) => Op::RemoveSecret(name),
+            (128.., ..) => {
+                Op::Sequence(some(rng, &named.networks).into_iter().map(Op::RemoveNetwork).collect())
+            }
             // A service that begins while a node is away is uneven afterwards.
-            (120.., ..) => {
+            (120..128, ..) => {
                 let node = format!("host{}", rng.random_range(self.managers..self.hosts.len()));
                 let (name, quirk) = (
                     add(&mut named.services, "svc", number),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
+use manager::store::State;
 use proto::model::NodeId;
 use rand::Rng;
 
@@ -51,6 +52,17 @@ impl World {
         std::fs::remove_dir_all(dir).with_context(|| format!("removing {}", dir.display()))?;
         std::fs::create_dir_all(dir)?;
         self.restart(host)
+    }
+
+    /// Has the nodes of all managers so far removed. Returns the machines of the workers that `state` does not have.
+    pub(super) fn go_back_to(&mut self, state: &State) -> Vec<usize> {
+        self.note_nodes();
+        let Turnover { workers, managers, gone, going, .. } = &mut self.turnover;
+        gone.append(managers);
+        going.extend(
+            workers.iter().filter(|(_, node)| state.nodes.get(*node).is_none()).map(|(host, _)| host),
+        );
+        going.iter().copied().collect()
     }
 
     fn note_nodes(&mut self) {
