@@ -17,6 +17,9 @@ const CROWD: usize = 64;
 const SLOWEST: usize = 4;
 /// While more notices are open, those that nobody waits for are not repeated: they are more likely queued than lost.
 const BACKLOG: usize = 64;
+/// While more notices are open, one is only repeated on a sign that it was lost. Repeating them all would fill a thin line many
+/// times over, just when its queue makes the answers late.
+const BURST: usize = 8;
 /// A receiver that has seen a notice gets one in so many repetitions, in case its acknowledgement was lost.
 const REMINDER: u32 = 4;
 /// So many missed notices of a node are remembered, in case it is only slow and answers them after all.
@@ -56,6 +59,22 @@ impl Pending {
     }
 }
 
+/// How far a receiver has come.
+#[derive(Default)]
+struct Progress {
+    /// The last notice for it that somebody waits for.
+    posted: NoticeId,
+    /// The last one that it has answered.
+    answered: NoticeId,
+}
+
+impl Progress {
+    /// Whether a later notice has overtaken this one. Nothing can overtake the last, whose repetitions tell about all before it.
+    fn may_have_lost(&self, id: NoticeId) -> bool {
+        id <= self.answered || id >= self.posted
+    }
+}
+
 /// What has to be done now.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Due {
@@ -75,12 +94,13 @@ pub(super) struct Outbox {
     behind: BTreeMap<NodeId, BTreeSet<NoticeId>>,
     /// The networks on which a node was waited for in vain. It is not waited for there until it acknowledges again.
     stalled: BTreeMap<NodeId, BTreeSet<NetworkId>>,
+    progress: BTreeMap<NodeId, Progress>,
 }
 
 impl Outbox {
     pub(super) fn new(me: NodeId, retry: Retry) -> Self {
-        let (pending, timers, behind, stalled) = Default::default();
-        Self { me, retry, pending, timers, last_id: UNNUMBERED, behind, stalled }
+        let (pending, timers, behind, stalled, progress) = Default::default();
+        Self { me, retry, pending, timers, last_id: UNNUMBERED, behind, stalled, progress }
     }
 
     /// The id for the next notice.
@@ -99,6 +119,9 @@ impl Outbox {
     ) -> ChangeHandle {
         let receivers: BTreeMap<_, _> =
             awaited.iter().cloned().chain(others).map(|node| (node, false)).collect();
+        for node in &awaited {
+            self.progress.entry(node.clone()).or_default().posted = id;
+        }
         let is_stalled = |node: &NodeId| {
             self.stalled.get(node).zip(network.as_ref()).is_some_and(|(on, id)| on.contains(id))
         };
@@ -122,6 +145,7 @@ impl Outbox {
 
     /// Records an acknowledgement, even a late one.
     pub(super) fn acked(&mut self, node: &NodeId, id: NoticeId) {
+        self.note_answer(node, id);
         let Some(pending) = self.pending.get_mut(&id) else {
             self.stalled.remove(node);
             return self.seen(node, id);
@@ -138,6 +162,7 @@ impl Outbox {
 
     /// Records that a notice has arrived.
     pub(super) fn seen(&mut self, node: &NodeId, id: NoticeId) {
+        self.note_answer(node, id);
         if let Some(seen) = self.pending.get_mut(&id).and_then(|pending| pending.receivers.get_mut(node)) {
             *seen = true;
         }
@@ -146,8 +171,15 @@ impl Outbox {
         }
     }
 
+    fn note_answer(&mut self, node: &NodeId, id: NoticeId) {
+        if let Some(progress) = self.progress.get_mut(node).filter(|_| id <= self.last_id) {
+            progress.answered = progress.answered.max(id);
+        }
+    }
+
     /// Stops sending to a node that is dead.
     pub(super) fn drop_node(&mut self, node: &NodeId) {
+        self.progress.remove(node);
         self.stalled.remove(node);
         let unseen =
             self.pending.iter_mut().filter_map(|(id, pending)| (!pending.settle(node)?).then_some(*id));
@@ -195,6 +227,9 @@ impl Outbox {
             let reminds = pending.sent.is_multiple_of(REMINDER);
             let to =
                 pending.receivers.iter().filter(|(node, seen)| **node != self.me && (reminds || !**seen));
+            let is_selective = pending.sent > 0 && pending.is_awaited && self.pending.len() >= BURST;
+            let may_be_lost = |node| self.progress.get(node).is_none_or(|at| at.may_have_lost(id));
+            let to = to.filter(|(node, _)| !is_selective || may_be_lost(*node));
             if pending.sent == 0 || pending.is_awaited || self.pending.len() < BACKLOG {
                 due.messages.extend(to.map(|(node, _)| (node.clone(), pending.message.clone())));
             }
@@ -299,6 +334,18 @@ mod tests {
         assert_eq!(receivers(outbox.due(t0 + 1000 * MS)), [node("a"), node("b")]);
         outbox.due(t0 + 3000 * MS);
         assert_eq!(outbox.behind().count(), 202);
+    }
+
+    #[test]
+    fn burst_repeats_only_its_last_notice_and_those_that_were_overtaken() {
+        let (mut outbox, t0) = (outbox(), Instant::now());
+        let ids: Vec<_> = (0..100).map(|_| post(&mut outbox, t0).0).collect();
+        assert_eq!(outbox.due(t0).messages.len(), 200);
+        assert_eq!(receivers(outbox.due(t0 + 50 * MS)), [node("a"), node("b")]);
+        outbox.acked(&node("a"), ids[2]);
+        assert_eq!(receivers(outbox.due(t0 + 150 * MS)), ["a", "a", "a", "b"].map(node));
+        outbox.acked(&node("b"), ids[99]);
+        assert_eq!(receivers(outbox.due(t0 + 350 * MS)).iter().filter(|to| **to == node("b")).count(), 99);
     }
 
     #[test]
