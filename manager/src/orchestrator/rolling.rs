@@ -123,6 +123,9 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
     }
     if outdated.is_empty() && slots.len() == quiet.len() {
         if is_over(pass, &config, &status, &current) {
+            // Without a live task, nothing is left to watch.
+            let is_exhausted = |slot: &&&Slot<'_>| is_watching(&status) && !slot.has_live();
+            given_up.extend(slots.iter().filter(is_exhausted));
             conclude(pass, status, &given_up);
         }
         return;
@@ -280,20 +283,30 @@ fn is_over(
     status: &UpdateStatus,
     current: &[(&Slot<'_>, &Task)],
 ) -> bool {
-    let watches_restarts = status.state == UpdateState::Updating && status.slots == 0;
     current.iter().all(|(slot, task)| {
         if slot.live().any(|other| !is_current(pass, other)) {
             return false;
         }
-        !(watches_restarts || is_first(pass, slot, task))
-            || slot::condition_of(task, pass.state) != TaskCondition::Running
-            || task.status.state >= TaskState::Running && !pass.lasts(task.running_at, watched(config))
+        let is_up = slot::condition_of(task, pass.state) == TaskCondition::Running;
+        let has_lasted = |pass: &mut Pass<'_>| {
+            task.status.state >= TaskState::Running && !pass.lasts(task.running_at, watched(config))
+        };
+        match is_watching(status) {
+            true => is_up && has_lasted(pass),
+            false => !is_first(pass, slot, task) || !is_up || has_lasted(pass),
+        }
     })
+}
+
+/// Whether it is an update that [`is_resumed`] has begun.
+fn is_watching(status: &UpdateStatus) -> bool {
+    status.state == UpdateState::Updating && status.slots == 0
 }
 
 /// Ends an update that has nothing left to try. It is not complete while slots that were given up keep their old tasks.
 fn conclude(pass: &mut Pass<'_>, status: UpdateStatus, given_up: &[&Slot<'_>]) {
-    if let Some(failed) = given_up.iter().flat_map(|slot| &slot.tasks).find(|t| has_ended(t, pass.service)) {
+    let has_failed = |task: &&&Task| restart::has_ended(task) && !is_task_spec_changed(task, pass.service);
+    if let Some(failed) = given_up.iter().flat_map(|slot| &slot.tasks).find(has_failed) {
         return pause(pass, status, failed);
     }
     let (state, message) = match status.state.is_rollback() {

@@ -598,6 +598,8 @@ fn resumed_update_of_a_single_task_pauses_again_or_completes() {
     to_image(&mut world, &id, "image:2");
     world.run();
     fail(&mut world);
+    // The next one is rejected while it waits for the restart delay.
+    world.end(&world.newest(&id), TaskState::Rejected);
     assert_eq!(state(&world), Some(UpdateState::Paused));
 
     edit_service(&mut world.state, &id, world.now, |_| {});
