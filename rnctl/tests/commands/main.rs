@@ -424,3 +424,21 @@ fn node_flag_sends_nothing_to_a_daemon_that_would_ignore_it() {
     }
     assert_eq!(bench.fake.state().services.len(), 1);
 }
+
+#[test]
+fn deploy_tries_again_when_the_service_has_only_a_newer_version() {
+    let bench = Bench::new();
+    let deploy = |image: &str| {
+        let file = format!(
+            "services:\n  web:\n    image: {image}\nnetworks:\n  default: {{external: true, name: host}}\n"
+        );
+        bench
+            .run_with(&["stack", "deploy", "-d", "--resolve-image", "never", "-c", "-", "s"], file.as_bytes())
+    };
+    let ran = deploy("hello:1");
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    bench.fake.state().races = 2;
+    let ran = deploy("hello:2");
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    assert!(bench.out(&["service", "ls"]).contains("hello:2"));
+}

@@ -167,7 +167,7 @@ pub async fn names(rn: &Client, tasks: &[Task]) -> Result<Names, Failure> {
 }
 
 /// How often a change is repeated if somebody else changed the service at the same time.
-const ATTEMPTS: usize = 5;
+pub(super) const ATTEMPTS: usize = 5;
 
 /// The requested change.
 enum Edit {

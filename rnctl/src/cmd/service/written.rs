@@ -37,13 +37,14 @@ impl Written {
     }
 }
 
-/// For a command that says all of a service's spec. Scaling is no other version.
+/// For a command that says all of a service's spec. Scaling and a forced restart are no other version.
 ///
 /// # Errors
 /// It has changed in another way since it was `known`.
 pub fn check_unchanged(known: &Service, now: &Service) -> Result<(), Failure> {
-    let is_same = ServiceSpec { mode: known.spec.mode.clone(), ..now.spec.clone() } == known.spec;
-    match is_another_run(known, now) || !(is_same || is_rolled_back(now)) {
+    let mut spec = ServiceSpec { mode: known.spec.mode.clone(), ..now.spec.clone() };
+    spec.task_template.force_update = known.spec.task_template.force_update;
+    match is_another_run(known, now) || !(spec == known.spec || is_rolled_back(now)) {
         true => Err(overtaken(now)),
         false => Ok(()),
     }

@@ -211,6 +211,7 @@ impl Deploy<'_> {
             }
             let before = there.iter().find(|s| s.spec.name == spec.name);
             self.complete(&mut spec, before).await;
+            let spec = before.map_or_else(|| spec.clone(), |before| with_forced_updates(&spec, before));
             changes.services.push(ServiceChange::of(before, spec));
         }
         changes.removed_services = removed.into_iter().map(|service| service.id).collect();
@@ -446,8 +447,7 @@ impl Deploy<'_> {
         Ok(found.into_iter().map(|file| (file.spec.name, file.id)).collect())
     }
 
-    /// Adds what the file does not say: the image's digest and platforms, and the forced updates so far. Returns the
-    /// image as the file names it.
+    /// Adds what the file does not say: the image's digest and platforms. Returns the image as the file names it.
     async fn complete(&self, spec: &mut ServiceSpec, before: Option<&Service>) -> String {
         let container = spec.task_template.container_spec.get_or_insert_default();
         let image = container.image.clone();
@@ -472,10 +472,6 @@ impl Deploy<'_> {
         let platforms = noted.map_or(platforms, |placement| placement.platforms.clone());
         if !platforms.is_empty() {
             spec.task_template.placement.get_or_insert_default().platforms = platforms;
-        }
-        if let Some(before) = before {
-            let forced = &mut spec.task_template.force_update;
-            *forced = forced.wrapping_add(before.spec.task_template.force_update);
         }
         image
     }
@@ -502,23 +498,51 @@ impl Deploy<'_> {
             return Ok(made.id);
         };
         output::line(&format!("Updating service {name} (id: {})", before.id));
-        let mut request = self.rn.post(&["services", &before.id, "update"]);
-        request = request.query("version", before.meta.version.index).body(&spec);
-        if let Some(auth) = &auth {
-            request = request.header(AUTH, auth);
-        } else {
-            request = request.query("registryAuthFrom", "spec");
-        }
-        let updated = request.json::<ServiceUpdateResponse>().await;
+        let updated = self.update_service(&spec, before, auth.as_deref()).await;
         let updated = updated.map_err(|e| Failure::local(format!("failed to update service {name}: {e}")))?;
         updated.warnings.iter().flatten().for_each(|text| error_line(text));
         self.changed.push(format!("updated service {name}"));
         Ok(before.id.clone())
     }
+
+    /// Tries again if the service has a newer version that is no other release, as after a scale or a step of its update.
+    async fn update_service(
+        &self,
+        spec: &ServiceSpec,
+        before: &Service,
+        auth: Option<&str>,
+    ) -> Result<ServiceUpdateResponse, Failure> {
+        let (mut now, mut attempt) = (before.clone(), 1);
+        loop {
+            let request = self.rn.post(&["services", &now.id, "update"]);
+            let request =
+                request.query("version", now.meta.version.index).body(&with_forced_updates(spec, &now));
+            let request = match auth {
+                Some(auth) => request.header(AUTH, auth),
+                None => request.query("registryAuthFrom", "spec"),
+            };
+            match request.json().await {
+                Err(Failure::Daemon(e)) if e.kind == Kind::OutOfSequence && attempt < service::ATTEMPTS => {
+                    attempt += 1
+                }
+                result => return result,
+            }
+            now = service::fetch(self.rn, &before.id).await?;
+            written::check_unchanged(before, &now)?;
+        }
+    }
 }
 
 fn is_job(spec: &ServiceSpec) -> bool {
     spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
+}
+
+/// Adds the service's forced updates so far, which the file does not say. Another number would replace the tasks.
+fn with_forced_updates(spec: &ServiceSpec, service: &Service) -> ServiceSpec {
+    let mut spec = spec.clone();
+    let forced = &mut spec.task_template.force_update;
+    *forced = forced.wrapping_add(service.spec.task_template.force_update);
+    spec
 }
 
 /// The image to use if its digest was not asked for or cannot be determined. `before` is the service's image, if the file
