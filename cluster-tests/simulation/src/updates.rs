@@ -12,10 +12,8 @@ use crate::{invariants::Broken, users::MISSING_IMAGE};
 #[derive(Default)]
 pub struct Updates {
     revision: u64,
-    /// The tasks that were told to run in the last state.
+    /// The tasks that had a node and were told to run in the last state.
     released: BTreeSet<TaskId>,
-    /// Those of them that had a node.
-    placed: BTreeSet<TaskId>,
 }
 
 impl Updates {
@@ -29,7 +27,8 @@ impl Updates {
             return Ok(());
         }
         self.revision = state.revision.0;
-        let released = || state.tasks.values().filter(|task| task.desired == TaskState::Running);
+        let placed = || state.tasks.values().filter(|task| task.status.state >= TaskState::Assigned);
+        let released = || placed().filter(|task| task.desired == TaskState::Running);
         for task in released().filter(|task| !self.released.contains(&task.id)) {
             if let Some(old) = running_predecessor(task, state) {
                 return Err(format!(
@@ -39,13 +38,6 @@ impl Updates {
                 ));
             }
         }
-        let placed = || released().filter(|task| task.status.state >= TaskState::Assigned);
-        for task in placed().filter(|task| !self.placed.contains(&task.id)) {
-            if let Some(old) = neighbouring_predecessor(task, state) {
-                return Err(format!("two writers (invariant 22): {} beside {}", task.name(), old.name()));
-            }
-        }
-        self.placed = placed().map(|task| task.id.clone()).collect();
         self.released = released().map(|task| task.id.clone()).collect();
         Ok(())
     }
@@ -68,28 +60,19 @@ fn check_status(service: &Service, state: &State) -> Result<(), Broken> {
 }
 
 /// A task of the same slot that was told to stop, and still runs on a node that is up. Only services with a volume are checked, since
-/// none of them ever starts first. A node that was down meanwhile excuses it.
-fn running_predecessor<'a>(task: &'a Task, state: &'a State) -> Option<&'a Task> {
+/// none of them ever starts first. That its node was down meanwhile excuses it, unless the new task is on that very node.
+fn running_predecessor<'a>(task: &Task, state: &'a State) -> Option<&'a Task> {
+    let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true))?;
     let is_up = |old: &Task| {
         let node = old.node_id.as_ref().and_then(|id| state.nodes.get(id));
         node.is_some_and(|node| {
             node.status.state == NodeState::Ready && node.meta.version < task.meta.created_in
         })
     };
-    stopping(task, state).find(|old| is_up(old))
-}
-
-/// The same for a task that has just got a node. No absence excuses a predecessor on that very node.
-fn neighbouring_predecessor<'a>(task: &'a Task, state: &'a State) -> Option<&'a Task> {
-    stopping(task, state).find(|old| old.node_id == task.node_id)
-}
-
-fn stopping<'a>(task: &'a Task, state: &'a State) -> impl Iterator<Item = &'a Task> {
-    let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true));
-    let all = service.into_iter().flat_map(|service| state.tasks_by_service(&service.id)).map(|old| &**old);
-    all.filter(|old| {
+    state.tasks_by_service(&service.id).map(|old| &**old).find(|old| {
         old.slot_id() == task.slot_id()
             && old.desired > TaskState::Running
             && old.status.state == TaskState::Running
+            && (is_up(old) || old.node_id == task.node_id)
     })
 }

@@ -224,7 +224,7 @@ impl World {
                 self.over.note(&state);
             }
             let digest = self.invariants.look(host.n, &state, &self.ledger.book(), around);
-            let digest = digest.map_err(anyhow::Error::msg)?;
+            let digest = digest.inspect_err(|_| self.describe_state(&state)).map_err(anyhow::Error::msg)?;
             self.trace.numbers(&[9, host.n as u64, state.revision.0, digest]);
             self.trace.count("states checked", 1);
         }
@@ -252,7 +252,12 @@ impl World {
             let raft = host.store().map(|s| (s.leadership().borrow().clone(), s.metrics()));
             self.trace.line(format_args!("host {}: {ended:?} {raft:?}", host.n));
         }
-        let Some(state) = self.stores().first().map(Store::read) else { return };
+        if let Some(store) = self.stores().first() {
+            self.describe_state(&store.read());
+        }
+    }
+
+    fn describe_state(&self, state: &State) {
         for node in state.nodes.values() {
             let (state, drain) = (node.status.state, node.spec.availability);
             self.trace.line(format_args!("node {} {state:?} {drain:?} {:?}", node.id, node.status.addr));
