@@ -5,6 +5,8 @@
 //! **The old managers become workers.** If they come back, they are not believed as managers, and can follow like the others.
 //!
 //! **A new epoch begins**, as with `--force-new-cluster`, since workers have seen later revisions than the backup's.
+//!
+//! **Tasks that did not run yet are replaced.** One may run by now with other addresses than it would get, or have passed its own on.
 
 use std::{
     net::SocketAddr,
@@ -15,7 +17,9 @@ use std::{
 use certs::{Identity, Subject, UnlockKey, new_csr, possession};
 use proto::{
     error::ApiError,
-    model::{Availability, Node, NodeDescription, NodeId, NodeState, Revision, Role, Timestamp},
+    model::{
+        Availability, Node, NodeDescription, NodeId, NodeState, Revision, Role, Task, TaskState, Timestamp,
+    },
 };
 
 use super::{Backup, stragglers};
@@ -122,6 +126,13 @@ fn manages(node: &Node) -> bool {
     node.raft_id != 0 || node.role == Role::Manager || node.spec.role == Role::Manager
 }
 
+/// Whether a service's task had yet to run.
+fn is_starting(task: &Task) -> bool {
+    task.attached_container.is_none()
+        && task.desired <= TaskState::Running
+        && task.status.state < TaskState::Running
+}
+
 /// The backup's state one revision later, with `heir` as the only manager. Pure.
 fn inherited(backup: &Backup, heir: &Node, now: Timestamp) -> Result<State, CommandError> {
     let Backup { state: before, cluster, .. } = backup;
@@ -146,11 +157,18 @@ fn inherited(backup: &Backup, heir: &Node, now: Timestamp) -> Result<State, Comm
     let epoch = next_epoch(cluster.epoch, now);
     // Nodes tell network keys apart by this clock, and may know later ones than the backup does.
     let clock = epoch.max(cluster.key_clock.saturating_add(1));
-    let commands = vec![
+    let mut commands = vec![
         Command::BeginEpoch(epoch),
         Command::SetNetworkKeys { keys: cluster.network_keys.clone(), clock },
         level::fit(before.level(), Command::CreateNode(Box::new(heir.clone())))?,
     ];
+    commands.extend(before.tasks.values().filter(|task| is_starting(task)).map(|task| {
+        Command::SetTaskDesired {
+            id: task.id.clone(),
+            desired: TaskState::Shutdown,
+            start_after: task.start_after,
+        }
+    }));
     let proposal = Proposal { commands, at: now, rules: level::rules(before.level()) };
     for outcome in apply(&mut state, revision, &proposal).outcomes {
         outcome?;
