@@ -262,6 +262,11 @@ impl World {
             let (state, drain) = (node.status.state, node.spec.availability);
             self.trace.line(format_args!("node {} {state:?} {drain:?} {:?}", node.id, node.status.addr));
         }
+        for service in state.services.values() {
+            let (spec, status) = (&service.spec, &service.update_status);
+            let image = &spec.task.container.image;
+            self.trace.line(format_args!("service {} {:?} {image} {status:?}", spec.name, spec.mode));
+        }
         for task in
             state.tasks.values().filter(|t| !t.status.state.is_terminal() || t.desired <= TaskState::Running)
         {
