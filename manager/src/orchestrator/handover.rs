@@ -48,6 +48,13 @@ pub(super) fn advance(pass: &mut Pass<'_>, slot: &Slot<'_>, keeper: &Task) {
     }
 }
 
+/// Leaves one of the tasks that run in a slot without a keeper: a start-first update was overtaken by the next.
+pub(super) fn stop_superseded(pass: &mut Pass<'_>, slot: &Slot<'_>) {
+    for task in slot.live().filter(|task| task.status.state == TaskState::Running).skip(1) {
+        pass.desire(task, TaskState::Shutdown);
+    }
+}
+
 fn stop_others(pass: &mut Pass<'_>, slot: &Slot<'_>, keeper: &Task) {
     for task in slot.live().filter(|task| task.id != keeper.id) {
         pass.desire(task, TaskState::Shutdown);

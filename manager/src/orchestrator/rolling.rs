@@ -102,7 +102,11 @@ pub(super) fn advance(pass: &mut Pass<'_>, slots: &[&Slot<'_>], quiet: &[&Slot<'
     let mut current: Vec<(&Slot<'_>, &Task)> = Vec::new();
     let mut given_up: Vec<&Slot<'_>> = Vec::new();
     for slot in quiet.iter().filter(|s| s.has_live()) {
-        match slot.keeper(pass) {
+        let keeper = slot.keeper(pass);
+        if keeper.is_none() {
+            handover::stop_superseded(pass, slot);
+        }
+        match keeper {
             Some(task) => {
                 handover::advance(pass, slot, task);
                 current.push((slot, task));

@@ -616,3 +616,21 @@ fn resumed_update_of_a_single_task_pauses_again_or_completes() {
     world.run_out();
     assert_eq!(state(&world), Some(UpdateState::Completed));
 }
+
+#[test]
+fn overtaken_start_first_update_leaves_one_task_in_the_slot() {
+    let mut world = World::new(&["n1"]);
+    let update = UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() };
+    let id = start(&mut world, 1, update);
+    to_image(&mut world, &id, "image:2");
+    world.settle();
+    // The second task comes to run only after the third was asked for, which then fails.
+    let second = world.newest(&id);
+    to_image(&mut world, &id, "image:3");
+    world.settle();
+    world.end(&world.newest(&id), TaskState::Failed);
+    world.settle();
+    world.end(&second, TaskState::Running);
+    world.run();
+    assert_eq!(world.serving(&id), 1);
+}
