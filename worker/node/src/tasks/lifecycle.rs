@@ -83,6 +83,9 @@ pub struct Observed {
     pub reported: TaskState,
     /// The container existed when the daemon started, and has not been touched yet.
     pub found: bool,
+    /// The managers think that it has started, but its container is gone. After a restore, it has ended since the backup, and its
+    /// addresses and data may be another task's.
+    pub deleted: bool,
 }
 
 /// A step.
@@ -133,6 +136,7 @@ pub fn next(o: &Observed) -> Action {
         };
     }
     match (o.goal.is_up_wanted(), o.held) {
+        (true, ContainerPhase::Nothing) if o.deleted => Action::Finish(TaskState::Failed),
         (true, ContainerPhase::Nothing) if o.goal == Goal::Fetch => {
             if o.reported < TaskState::Ready {
                 Action::Fetch
@@ -186,6 +190,7 @@ mod tests {
             health: Health::Healthy,
             reported: TaskState::Assigned,
             found: false,
+            deleted: false,
         }
     }
 
@@ -393,6 +398,7 @@ mod tests {
                 health,
                 reported,
                 found,
+                deleted: false,
             },
         )
     }

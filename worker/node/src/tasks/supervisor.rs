@@ -213,6 +213,8 @@ impl Supervisor {
         };
         let missing: Vec<_> = missing.cloned().collect();
         let unassigned: Arc<[_]> = unassigned::running(found.values(), &assigned).into();
+        // After a reboot there may be no manager to replace a task, so this node runs again whatever it has stored.
+        let is_from_disk = settling.is_some() && !status.synced;
         for task in missing {
             let workload = Arc::new(Workload::of_task(&task));
             let (tx, rx) = watch::channel(Some(workload.clone()));
@@ -220,8 +222,10 @@ impl Supervisor {
             let found = found.get(&task.id).cloned();
             let lives = found.as_ref().is_some_and(|c| !matches!(c.state, ContainerState::Exited(_)));
             let settling = settling.filter(|_| lives).cloned();
-            let actor = Actor::new(self.deps.clone(), workload, rx, found, settling);
-            self.actors.spawn(actor.after(unassigned.clone()).run());
+            let actor =
+                Actor::new(self.deps.clone(), workload, rx, found, settling).after(unassigned.clone());
+            let actor = if is_from_disk { actor } else { actor.at_most_once() };
+            self.actors.spawn(actor.run());
         }
         for (id, desired) in &self.desired {
             let task = assigned.tasks.get(id);

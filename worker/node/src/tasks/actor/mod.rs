@@ -65,6 +65,8 @@ pub(super) struct Actor {
     /// Why its image may not be the one that its user expects.
     image_note: Option<String>,
     found: bool,
+    /// See [`Observed::deleted`].
+    deleted: bool,
     /// Held until the task has settled for the first time.
     settling: Option<mpsc::Sender<()>>,
     /// Containers without a task that ran when this one was assigned.
@@ -84,6 +86,7 @@ impl Actor {
             status: workload.status.clone(),
             maybe_network: found.is_some(),
             found: found.is_some(),
+            deleted: false,
             container: found.map(|c| c.record),
             state,
             network: None,
@@ -106,6 +109,11 @@ impl Actor {
     /// Lets it wait for those of these containers whose place it takes.
     pub(super) fn after(self, unassigned: Arc<[ContainerRecord]>) -> Self {
         Self { unassigned, ..self }
+    }
+
+    /// Lets the task fail if it has started before and has no container, instead of running it a second time.
+    pub(super) fn at_most_once(self) -> Self {
+        Self { deleted: !self.found && self.status.state >= TaskState::Starting, ..self }
     }
 
     /// Runs until the workload is deleted, or has ended while the machine goes down.
@@ -167,6 +175,7 @@ impl Actor {
             },
             reported: self.status.state,
             found: self.found,
+            deleted: self.deleted,
         }
     }
 

@@ -126,7 +126,8 @@ impl Actor {
                 true => end.error.clone(),
                 false => reason(end, unhealthy.as_ref()),
             };
-            self.status.err = end.as_ref().map(why).unwrap_or_default();
+            self.status.err =
+                end.as_ref().map_or_else(|| "its container is no longer on this node".into(), why);
         }
         self.health = None;
         self.report(state);

@@ -368,6 +368,18 @@ async fn task_waits_for_an_unassigned_container_in_its_slot() {
 }
 
 #[tokio::test]
+async fn task_of_a_restored_state_does_not_run_a_second_time() {
+    let host = Host::start(with(&[task("t2", "web")]), true, FakeRuntime::default()).await;
+    host.state("t2", TaskState::Running).await;
+    let mut at_the_backup = Task { slot: 2, ..task("t1", "web") };
+    at_the_backup.status.state = TaskState::Running;
+    host.change(|a| _ = a.tasks.insert(id("t1"), Arc::new(at_the_backup)));
+    host.state("t1", TaskState::Failed).await;
+    assert_eq!(host.reported("t1").err, "its container is no longer on this node");
+    assert_eq!(host.runtime.log(), ["create", "start"]);
+}
+
+#[tokio::test]
 async fn after_a_reboot_without_a_manager_tasks_run_again() {
     let mut was_running = task("t1", "web");
     was_running.status.state = TaskState::Running;
