@@ -8,7 +8,7 @@ use std::{
 
 use proto::model::{NetworkId, SlotId, Task};
 
-use crate::store::state::State;
+use crate::{backup::stragglers, store::state::State};
 
 /// Ended tasks that had the same slots as the waiting tasks.
 pub(super) struct Predecessors<'a>(HashMap<SlotId<'a>, Vec<&'a Task>>);
@@ -21,6 +21,9 @@ impl<'a> Predecessors<'a> {
         if !places.is_empty() {
             // A task on a lost node may still run, so its address is not free until it is known to have ended.
             let over = state.tasks.values().filter(|task| task.status.state.is_terminal());
+            // One from before a restore may have passed its address on to a task that this state does not know.
+            let epoch = stragglers::epoch_start(state);
+            let over = over.filter(|task| task.meta.created_at >= epoch);
             for task in over.filter(|task| task.allocation.is_some() && places.contains(&task.slot_id())) {
                 found.entry(task.slot_id()).or_default().push(task);
             }

@@ -6,9 +6,7 @@ use std::{
 };
 
 use ipam::{AllocatedSubnet, NetworkSpace};
-use proto::model::{
-    Meta, Network, NetworkId, Revision, ServiceAllocation, ServiceId, Subnet, Timestamp, Vni,
-};
+use proto::model::{Meta, Network, NetworkId, Revision, ServiceAllocation, ServiceId, Subnet, Vni};
 
 use super::PublishedPorts;
 use crate::{backup::stragglers, store::state::State};
@@ -112,7 +110,7 @@ impl WorkingSet {
     /// After a restore, the addresses that follow may have been given out since the backup, to containers whose nodes have yet
     /// to say so. The search then starts far from them.
     fn hold_tasks(&mut self, state: &State, ingress: Option<&NetworkId>) {
-        let epoch = Timestamp(state.cluster.as_ref().map_or(0, |cluster| cluster.epoch.saturating_mul(1000)));
+        let epoch = stragglers::epoch_start(state);
         let is_inherited = |meta: &Meta| meta.created_at < epoch;
         let is_waiting = epoch.0 != 0 && state.nodes.values().any(|node| stragglers::is_awaited(node));
         let inherited = state.networks.values().filter(|network| is_inherited(&network.meta));

@@ -3,19 +3,38 @@
 
 use std::time::Duration;
 
-use proto::model::{Node, NodeState};
+use proto::model::{Node, NodeState, Timestamp};
 use tokio::time::timeout;
 
-use crate::store::Store;
+use crate::store::{State, Store};
 
 /// How long they have, from the start of a term.
 pub const PATIENCE: Duration = Duration::from_secs(5 * 60);
 
 /// The status message of such a worker. It is stored, and never changes.
-pub(super) const AWAITED: &str = "waiting for the node to follow the restored manager";
+pub(crate) const AWAITED: &str = "waiting for the node to follow the restored manager";
 
 pub(crate) fn is_awaited(node: &Node) -> bool {
     node.status.state == NodeState::Unknown && node.status.message == AWAITED
+}
+
+/// When the swarm last went on from a state that may be older than its nodes'; zero if it never has.
+pub(crate) fn epoch_start(state: &State) -> Timestamp {
+    Timestamp(state.cluster.as_ref().map_or(0, |cluster| cluster.epoch.saturating_mul(1000)))
+}
+
+/// When the last node has followed into this epoch: `now` while one is awaited. The state does not say what has changed in a node, so
+/// each change in the epoch's first minutes counts.
+pub(crate) fn last_arrival(state: &State, now: Timestamp) -> Option<Timestamp> {
+    let start = epoch_start(state);
+    if start == Timestamp::default() {
+        return None;
+    }
+    if state.nodes.values().any(|node| is_awaited(node)) {
+        return Some(now);
+    }
+    let first_minutes = start..=start.after(PATIENCE.into()).min(now);
+    state.nodes.values().map(|node| node.meta.updated_at).filter(|at| first_minutes.contains(at)).max()
 }
 
 /// Waits until each has registered or was removed, or their time is up.

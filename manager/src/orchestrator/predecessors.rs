@@ -5,13 +5,18 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use proto::model::{Mount, MountKind, Service, ServiceId, Task, TaskState, UpdateOrder};
+use proto::model::{Millis, Mount, MountKind, Service, ServiceId, Task, TaskState, UpdateOrder};
 
 use super::{
     is_present, rolling,
     slot::{self, Key},
 };
 use crate::store::state::State;
+
+/// The grace period of a service that names none, unless its node has a default of its own.
+const DEFAULT_GRACE_PERIOD: Millis = Millis::secs(10);
+/// The longest that a node drains a task before it sends the stop signal.
+const MAX_DRAIN_TIME: Millis = Millis::secs(10);
 
 /// The tasks of removed services that still stop, by the names that those had.
 pub(super) type Remnants<'a> = BTreeMap<&'a str, Vec<&'a Task>>;
@@ -84,6 +89,22 @@ pub(crate) fn has_returned(state: &State) -> impl FnMut(&Task) -> bool {
         task.desired == TaskState::Running
             && by_service.entry(service.id.clone()).or_insert_with(find).hold_up(&Key::of(task))
     }
+}
+
+/// After a restore, any node may still run this task's predecessor, which is newer than the backup. Returns how long that may take to
+/// end once its node has followed, or none if the two do each other no harm. On one node, the node itself keeps them apart.
+pub(crate) fn unknown_stop_time(state: &State, task: &Task) -> Option<Millis> {
+    let service = state.services.get(&task.service_id)?;
+    let container = &task.spec.container;
+    let stays_on_its_node = service.spec.mode.is_global() || service.spec.follows_volumes() == Some(true);
+    let writes_alone =
+        container.mounts.iter().any(is_written) && rolling::order(service) == UpdateOrder::StopFirst;
+    // A successor replaces a task that runs, so the slot has no newer one.
+    if stays_on_its_node || task.is_successor() || !(task.job || writes_alone) {
+        return None;
+    }
+    let grace_period = container.stop_grace_period.unwrap_or(DEFAULT_GRACE_PERIOD);
+    Some(Millis(grace_period.0.saturating_add(MAX_DRAIN_TIME.0)))
 }
 
 /// Whether a task can leave data there for the next one.

@@ -19,6 +19,7 @@ use super::{
     volumes::{self, Homes, Tie},
 };
 use crate::{
+    backup::stragglers,
     control_loop::Plan,
     orchestrator::predecessors,
     store::{
@@ -37,11 +38,27 @@ pub fn plan(state: &State, now: Timestamp) -> Plan {
 
 pub(super) fn place_waiting(state: &State, now: Timestamp, mut plan: Plan) -> Plan {
     let mut has_predecessor = predecessors::has_returned(state);
-    let (held, mut waiting): (Vec<&Arc<Task>>, Vec<_>) =
-        state.tasks.values().filter(|t| is_waiting(t)).partition(|task| has_predecessor(task));
-    for task in held {
-        let why = Err::<(), _>("waiting for the previous task to stop: its node is back");
-        plan.settle(ObjectId::Task(task.id.clone()), &task.conditions, NoSuitableNode, why, now);
+    let last_arrival = stragglers::last_arrival(state, now);
+    let mut waiting = Vec::new();
+    for task in state.tasks.values().filter(|task| is_waiting(task)) {
+        let unknown_end =
+            last_arrival.and_then(|at| Some(at.after(predecessors::unknown_stop_time(state, task)?)));
+        let why = if has_predecessor(task) {
+            "waiting for the previous task to stop: its node is back"
+        } else if let Some(end) = unknown_end.filter(|end| now < *end) {
+            plan.wake(end);
+            "waiting for all nodes to follow the restored manager, and to stop the tasks that it does not know"
+        } else {
+            waiting.push(task);
+            continue;
+        };
+        plan.settle(
+            ObjectId::Task(task.id.clone()),
+            &task.conditions,
+            NoSuitableNode,
+            Err::<(), _>(why),
+            now,
+        );
     }
     if waiting.is_empty() {
         return plan;

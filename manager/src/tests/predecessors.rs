@@ -1,14 +1,15 @@
 //! Tests of what a new task waits for.
 
 use proto::model::{
-    Availability, Millis, Mount, NodeState, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec, TaskState,
+    Availability, Millis, Mount, NodeState, NodeStatus, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec,
+    TaskState,
 };
 
 use super::{
     fixture::{self, edit_service, report_node},
     world::World,
 };
-use crate::store::command::Command;
+use crate::{backup::stragglers, store::command::Command};
 
 fn with_volume(spec: &mut ServiceSpec) {
     spec.task.container.mounts =
@@ -103,4 +104,50 @@ fn replacement_without_a_node_waits_when_the_old_tasks_node_returns() {
     assert!(next.reason().starts_with("waiting for the previous task to stop"), "{}", next.reason());
     world.run();
     assert_eq!(world.serving(&id), 1);
+}
+
+/// A restore a second from now, which `n2` has not followed. The service's task turns out to have ended since the backup.
+fn restore_without_n2(world: &mut World, id: &ServiceId) {
+    world.pass(Millis::secs(1));
+    fixture::must(&mut world.state, vec![Command::BeginEpoch(world.now.0 / 1000)], world.now);
+    report_n2(world, NodeState::Unknown, stragglers::AWAITED);
+    world.end(&world.newest(id), TaskState::Shutdown);
+    world.run();
+    world.pass(Millis::secs(60));
+    world.run();
+}
+
+fn report_n2(world: &mut World, state: NodeState, message: &str) {
+    let status = Some(NodeStatus { state, message: message.into(), ..NodeStatus::default() });
+    let report = Command::ReportNode { id: fixture::node_id("n2"), status, description: None };
+    fixture::must(&mut world.state, vec![report], world.now);
+}
+
+#[test]
+fn writer_waits_after_a_restore_until_all_nodes_have_had_its_grace_period() {
+    let mut world = World::new(&["n1", "n2"]);
+    let id = world.run_web(1, |spec| {
+        with_volume(spec);
+        spec.task.container.stop_grace_period = Some(Millis::secs(80));
+    });
+    restore_without_n2(&mut world, &id);
+    assert!(world.newest(&id).reason().starts_with("waiting for all nodes to follow"));
+    report_n2(&mut world, NodeState::Ready, "");
+    world.pass(Millis::secs(80));
+    let due = world.run().unwrap();
+    assert_eq!(world.serving(&id), 0);
+    world.now = due;
+    world.run();
+    assert_eq!(world.serving(&id), 1);
+}
+
+#[test]
+fn replacement_after_a_restore_starts_at_once_with_another_address() {
+    let mut world = World::new(&["n1", "n2"]);
+    let id = world.run_web(1, |_| {});
+    let addrs = |world: &World| world.newest(&id).allocation.as_ref().unwrap().attachments[0].addrs.clone();
+    let before = addrs(&world);
+    restore_without_n2(&mut world, &id);
+    assert_eq!(world.serving(&id), 1);
+    assert!(addrs(&world).iter().all(|addr| !before.contains(addr)), "{before:?}");
 }
