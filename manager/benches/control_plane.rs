@@ -24,7 +24,8 @@ use tokio::{runtime::Runtime, task::JoinSet};
 use tonic::transport::{Channel, Endpoint, Server, server::TcpIncoming};
 
 mod etcd;
-#[path = "../tests/support/mod.rs"]
+#[path = "../tests/managers/support.rs"]
+#[allow(dead_code)] // The rest is for the tests.
 mod support;
 
 use etcd::Etcd;

@@ -1,5 +1,4 @@
 //! A manager with real TLS on the loopback interface, and a simulated worker.
-#![allow(dead_code)] // each test file uses a part
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -1,7 +1,4 @@
 //! Tests of a manager with a simulated worker, from `service create` to the tasks' statuses.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +8,8 @@ use proto::{
     model::{ClusterSpec, ContainerId, Millis, NetworkSpec},
     pb::{self, control_client::ControlClient, logs_client::LogsClient},
 };
-use support::{Host, Worker, eventually, service};
+
+use crate::support::{Host, Worker, eventually, join_as, service};
 
 fn remove(key: &str) -> pb::RemoveRequest {
     pb::RemoveRequest { key: key.into(), force: false }
@@ -136,7 +134,7 @@ async fn a_silent_node_is_down_and_comes_back() {
     let spec = ClusterSpec { dispatcher_heartbeat: Millis::secs(1), ..ClusterSpec::default() };
     let mut host = Host::init(InitOptions { spec, ..InitOptions::default() }).await;
     let token = host.tokens().await.0;
-    let identity = support::join_as(host.addr(), &token).await.unwrap();
+    let identity = join_as(host.addr(), &token).await.unwrap();
     let shared = certs::SharedIdentity::new(identity);
     let again = shared.current().with_roots(shared.current().root_pem()).unwrap();
     let mut worker = Worker::register(host.addr(), again, "w1").await;

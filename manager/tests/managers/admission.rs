@@ -1,7 +1,4 @@
 //! Tests of join tokens, certificates and roles.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use certs::{CertificateDir, Connector, SharedIdentity, Target, join::renew};
 use manager::bootstrap::InitOptions;
@@ -10,10 +7,11 @@ use proto::{
     model::Role,
     pb::{self, control_client::ControlClient, dispatcher_client::DispatcherClient, raft_client::RaftClient},
 };
-use support::{Host, Worker, channel, join_as};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+
+use crate::support::{Host, Worker, channel, eventually, join_as};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_decide_the_role_and_die_when_rotated() {
@@ -123,7 +121,7 @@ async fn a_removed_node_is_out_at_once() {
 async fn a_further_manager_joins_and_passes_requests_to_the_leader() {
     let mut first = Host::init(InitOptions::default()).await;
     let mut second = Host::join(&mut first).await;
-    support::eventually("the second manager knows the leader", || {
+    eventually("the second manager knows the leader", || {
         let mut control = second.control.clone();
         async move {
             control.list_nodes(pb::ListNodesRequest {}).await.is_ok_and(|r| r.get_ref().nodes.len() == 2)

@@ -1,7 +1,4 @@
 //! Tests with an external CA: a simulated CFSSL server with real TLS.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use std::{
     sync::{
@@ -19,7 +16,6 @@ use proto::{
     pb,
 };
 use serde_json::{Value, json};
-use support::{Host, join_as};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -27,6 +23,8 @@ use tokio::{
     task::JoinHandle,
 };
 use tokio_rustls::TlsAcceptor;
+
+use crate::support::{Host, join_as};
 
 struct Signer {
     url: String,

@@ -1,7 +1,4 @@
 //! Managers notice that their states differ.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use std::path::Path;
 
@@ -14,6 +11,8 @@ use proto::{
     model::NetworkSpec,
     pb::{self, control_client::ControlClient},
 };
+
+use crate::support::{eventually, join_as};
 
 async fn start(dir: &Path, identity: &SharedIdentity, start: Start) -> Manager {
     let any = "127.0.0.1:0".parse().unwrap();
@@ -39,7 +38,7 @@ async fn lose_network(dir: &Path, id: &str) {
         let db = rocksdb::DB::open_cf(&options, &path, &families)?;
         db.delete_cf(&db.cf_handle("network").unwrap(), id)
     };
-    support::eventually("the database is closed", || std::future::ready(delete().is_ok())).await;
+    eventually("the database is closed", || std::future::ready(delete().is_ok())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,10 +54,10 @@ async fn a_lost_row_becomes_a_condition() {
     lose_network(dirs[0].path(), &network.unwrap().get_ref().id).await;
 
     let first = start(dirs[0].path(), &identity, Start::Again).await;
-    let joined = SharedIdentity::new(support::join_as(first.listening(), &token).await.unwrap());
+    let joined = SharedIdentity::new(join_as(first.listening(), &token).await.unwrap());
     let second = start(dirs[1].path(), &joined, Start::Joining(vec![first.listening()])).await;
     let warnings = || manager::divergence::warnings(&first.store().read()).collect::<Vec<_>>();
-    support::eventually("a condition", || std::future::ready(!warnings().is_empty())).await;
+    eventually("a condition", || std::future::ready(!warnings().is_empty())).await;
     assert!(matches!(&warnings()[..], [only] if only.contains("(network)")), "{:?}", warnings());
     second.shutdown().await;
     first.shutdown().await;

@@ -1,7 +1,4 @@
 //! Tests of what the cluster level decides about joining and renewing nodes.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +9,8 @@ use proto::{
     model::{ClusterSpec, HOLD_LEVEL, Level},
     pb::{self, ca_client::CaClient},
 };
-use support::{Host, channel, join_as};
+
+use crate::support::{Host, channel, join_as};
 
 /// Joins as the releases before level 2 do.
 async fn join_without_level(host: &mut Host) -> Result<(), ApiError> {

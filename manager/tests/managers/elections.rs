@@ -1,7 +1,4 @@
 //! Tests of users' requests while there is no leader.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
-mod support;
 
 use std::{
     sync::{
@@ -13,7 +10,8 @@ use std::{
 
 use manager::bootstrap::InitOptions;
 use proto::pb;
-use support::Host;
+
+use crate::support::Host;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_asked_for_between_two_leaders_are_carried_out_once() {
