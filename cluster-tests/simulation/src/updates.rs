@@ -60,19 +60,20 @@ fn check_status(service: &Service, state: &State) -> Result<(), Broken> {
 }
 
 /// A task of the same slot that was told to stop, and still runs on a node that is up. Only services with a volume are checked, since
-/// none of them ever starts first. That its node was down meanwhile excuses it, unless the new task is on that very node.
+/// none of them ever starts first. That its node was down meanwhile excuses it, unless that is back and has the new task.
 fn running_predecessor<'a>(task: &Task, state: &'a State) -> Option<&'a Task> {
     let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true))?;
     let is_up = |old: &Task| {
         let node = old.node_id.as_ref().and_then(|id| state.nodes.get(id));
         node.is_some_and(|node| {
-            node.status.state == NodeState::Ready && node.meta.version < task.meta.created_in
+            let has_stayed = node.meta.version < task.meta.created_in;
+            node.status.state == NodeState::Ready && (has_stayed || old.node_id == task.node_id)
         })
     };
     state.tasks_by_service(&service.id).map(|old| &**old).find(|old| {
         old.slot_id() == task.slot_id()
             && old.desired > TaskState::Running
             && old.status.state == TaskState::Running
-            && (is_up(old) || old.node_id == task.node_id)
+            && is_up(old)
     })
 }

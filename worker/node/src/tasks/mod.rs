@@ -15,12 +15,12 @@ mod health;
 pub mod lifecycle;
 pub mod listening;
 pub mod logs;
+mod predecessors;
 mod pull;
 mod start_limit;
 mod supervisor;
 #[cfg(test)]
 mod tests;
-mod unassigned;
 
 use std::{
     collections::BTreeSet,

@@ -17,7 +17,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Network, NodeName, actor::Actor, start_limit::StartLimiter, unassigned};
+use super::{Network, NodeName, actor::Actor, predecessors, start_limit::StartLimiter};
 use crate::{defaults::CurrentDefaults, managers::AgentStatus, managers::Reports, tasks::StatusSink};
 
 /// How long adopted tasks have to publish their endpoints again. Meanwhile other nodes also keep those of tasks that have ended
@@ -212,7 +212,7 @@ impl Supervisor {
             BTreeMap::new()
         };
         let missing: Vec<_> = missing.cloned().collect();
-        let unassigned: Arc<[_]> = unassigned::running(found.values(), &assigned).into();
+        let unassigned: Arc<[_]> = predecessors::unassigned(found.values(), &assigned).into();
         // After a reboot there may be no manager to replace a task, so this node runs again whatever it has stored.
         let is_from_disk = settling.is_some() && !status.synced;
         for task in missing {

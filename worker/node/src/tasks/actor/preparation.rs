@@ -9,7 +9,9 @@ use proto::{
     model::{ContainerId, ContainerSpec, Health, MountKind, NetworkDriver, Owner, TaskState},
     parse::Reference,
 };
-use runtime::{Container, ContainerFile, ContainerState, Freshness, NewContainer, RuntimeError, TaskRef};
+use runtime::{
+    Container, ContainerFile, ContainerRecord, ContainerState, Freshness, NewContainer, RuntimeError, TaskRef,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{Actor, Failure, Step, rejected, unwanted};
@@ -18,9 +20,9 @@ use crate::{
     tasks::{
         access, expanded_spec, files,
         lifecycle::Advertised,
+        predecessors,
         pull::{self, PullProgress},
         start_limit::{OUTSIDE_AFTER, Permit},
-        unassigned,
     },
 };
 
@@ -90,17 +92,34 @@ impl Actor {
     async fn await_unassigned(&mut self) -> Step {
         for old in std::mem::take(&mut self.unassigned).iter() {
             let spec = expanded_spec(&self.workload, &self.deps.assigned.borrow()).map_err(rejected)?;
-            let state =
-                unassigned::precedes(old, &self.workload, &spec).then(|| self.deps.runtime.watch(&old.id));
-            // An error, here and below, means that the container was deleted.
-            let Some(Ok(mut state)) = state else { continue };
-            self.report_with(TaskState::Preparing, &format!("waiting for {} to stop", old.name));
-            tokio::select! {
-                _ = state.wait_for(|state| matches!(state, ContainerState::Exited(_))) => {}
-                () = unwanted(&mut self.desired) => return Err(Failure::Unwanted),
+            if predecessors::precedes(old, &self.workload, &spec) {
+                self.await_exit(old, TaskState::Preparing).await?;
             }
         }
         Ok(())
+    }
+
+    async fn await_stopping(&mut self) -> Step {
+        let assigned = self.deps.assigned.borrow().clone();
+        let Some(task) = self.workload.task().cloned() else { return Ok(()) };
+        for old in predecessors::stopping(&task, &assigned) {
+            let mut records = self.deps.runtime.list().into_iter().map(|container| container.record);
+            if let Some(old) = records.find(|record| record.task.as_ref().is_some_and(|of| of.task == *old)) {
+                self.await_exit(&old, TaskState::Ready).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of another task's container. `step`: the state in which this task reports that.
+    async fn await_exit(&mut self, old: &ContainerRecord, step: TaskState) -> Step {
+        // An error, here and below, means that the container was deleted.
+        let Ok(mut state) = self.deps.runtime.watch(&old.id) else { return Ok(()) };
+        self.report_with(step, &format!("waiting for {} to stop", old.name));
+        tokio::select! {
+            _ = state.wait_for(|state| matches!(state, ContainerState::Exited(_))) => Ok(()),
+            () = unwanted(&mut self.desired) => Err(Failure::Unwanted),
+        }
     }
 
     /// Creates the container; none if the task has ended meanwhile. A mount may hang for good, and cannot be called off. A task
@@ -255,7 +274,8 @@ impl Actor {
     pub(super) async fn start(&mut self) -> Step {
         let Some(container) = &self.container else { return Ok(()) };
         let id = container.id.clone();
-        // Not wanted any more; the next call of `next` decides what to do instead.
+        // If it is not wanted any more, the next call of `next` decides what to do instead.
+        let Ok(()) = self.await_stopping().await else { return Ok(()) };
         let Some(_permit) = self.permit(TaskState::Starting).await else { return Ok(()) };
         self.report(TaskState::Starting);
         self.deps.runtime.start(&id).await.map_err(|error| {

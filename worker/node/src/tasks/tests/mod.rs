@@ -368,6 +368,23 @@ async fn task_waits_for_an_unassigned_container_in_its_slot() {
 }
 
 #[tokio::test]
+async fn writer_starts_after_its_stopping_predecessor_has_ended() {
+    let writer = |name| {
+        let mut task = task(name, "db");
+        let volume = proto::model::Mount { source: "db".into(), target: "/db".into(), ..Default::default() };
+        task.spec.container.mounts.push(volume);
+        task
+    };
+    let runtime = FakeRuntime { ignores_term: true, ..FakeRuntime::default() };
+    let host = Host::start(with(&[writer("t1")]), true, runtime).await;
+    host.state("t1", TaskState::Running).await;
+    let old = Task { desired: TaskState::Shutdown, ..writer("t1") };
+    host.change(|a| *a = with(&[old, writer("t2")]));
+    host.state("t2", TaskState::Running).await;
+    assert_eq!(host.runtime.log()[4..], ["signal 9", "start"]);
+}
+
+#[tokio::test]
 async fn task_of_a_restored_state_does_not_run_a_second_time() {
     let host = Host::start(with(&[task("t2", "web")]), true, FakeRuntime::default()).await;
     host.state("t2", TaskState::Running).await;
