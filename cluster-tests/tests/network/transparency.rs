@@ -15,6 +15,7 @@ use cluster_tests::{
     lan::{self, Namespace},
     probe, wait,
 };
+use nix::sys::signal::Signal;
 use skip::Need;
 
 const DIG: Need = Need::Tool { program: "dig", package: "bind9-dnsutils" };
@@ -102,6 +103,44 @@ fn udp_sockets_keep_their_task_and_follow_it_through_an_update() -> Result<()> {
     let task = host.rnctl(&["inspect", "--format", "{{.NetworkSettings.SandboxKey}}", &task])?;
     for vip in scene.vips()? {
         lan::enter(Path::new(&task), || probe::udp(vip))?.with_context(|| format!("its own {vip}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn udp_flows_leave_a_task_that_went_while_their_daemon_was_stopped() -> Result<()> {
+    if skip::unless(&[DIG]) {
+        return Ok(());
+    }
+    let mut cluster = Cluster::with_image(2)?;
+    let (manager, worker) = (cluster.manager(), &cluster.hosts[1]);
+    manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
+    let place = ["--constraint", "node.role==manager", "--update-order", "start-first"];
+    cluster.service(
+        &[&["--name", "web", "--network", "app", "--publish", "8080:80/udp"], &place[..]].concat(),
+    )?;
+    worker.rnctl(&["run", "-d", "--name", "caller", "--network", "app", IMAGE, "sleep", "1000"])?;
+    manager.rnctl(&["wait", "--converged"])?;
+    let caller = worker.rnctl(&["inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "caller"])?;
+    let vip: IpAddr = nsenter(Path::new(&caller), "dig +short +tries=1 @127.0.0.11 web A")?.parse()?;
+    let mut sockets = vec![lan::enter(Path::new(&caller), || probe::udp_from(0, (vip, 80).into()))??];
+    for port in worker.in_mesh(8080) {
+        sockets.push(lan::enter(&cluster.client.path(), || probe::udp_from(0, port))??);
+    }
+    let ask = |socket| anyhow::Ok(probe::Answer::parse(&probe::ask(socket)?)?.task);
+    let before = sockets.iter().map(ask).collect::<Result<Vec<_>>>()?;
+    sockets.iter().try_for_each(|socket| socket.set_read_timeout(Some(Duration::from_millis(200))))?;
+
+    cluster.hosts[1].stop(Signal::SIGTERM)?;
+    cluster.update(&["--force", "web"])?;
+    wait::until("the old task has ended", wait::LONG, || {
+        ensure!(sockets.iter().all(|socket| probe::ask(socket).is_err()), "it answers");
+        Ok(())
+    })?;
+    cluster.hosts[1].start()?;
+    for (socket, before) in sockets.iter().zip(before) {
+        let what = format!("the new task answers for {:?}", socket.peer_addr());
+        ensure!(wait::until(&what, wait::LONG, || ask(socket))? != before);
     }
     Ok(())
 }

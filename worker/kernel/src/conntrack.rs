@@ -1,6 +1,9 @@
 //! Connection tracking: deletes entries, so that the connection's next packet goes through NAT again.
 
-use std::{collections::HashSet, net::IpAddr};
+use std::{
+    collections::{BTreeSet, HashSet},
+    net::IpAddr,
+};
 
 use super::{
     error::{Cause, unless},
@@ -51,6 +54,7 @@ impl Tuple {
 pub(super) fn read_any(payload: &[u8]) {
     let filter = ConntrackFilter::family(IpFamily::V4);
     let _ = matching(payload, &[&filter], &HashSet::new());
+    let _ = udp_backend(payload);
 }
 
 /// Deletes all connections that match one of the filters.
@@ -65,6 +69,22 @@ pub(super) fn flush(ns: &Namespace, filters: &[ConntrackFilter]) -> Result<(), C
         }
     }
     if to_list.is_empty() { Ok(()) } else { Listed::read(ns, &to_list)?.delete() }
+}
+
+/// The destinations of UDP flows after their translation.
+pub(super) fn udp_backends(ns: &Namespace) -> Result<BTreeSet<IpAddr>, Cause> {
+    if is_empty(ns)? {
+        return Ok(BTreeSet::new());
+    }
+    let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[0; 4]);
+    Ok(ns.netfilter().dump(all, |m| Ok(udp_backend(m.payload)))?.into_iter().collect())
+}
+
+fn udp_backend(payload: &[u8]) -> Option<IpAddr> {
+    let tuple = |wanted| attrs(payload, 4).find(|(kind, _)| *kind == wanted).map(|(_, raw)| Tuple::read(raw));
+    let (orig, reply) = (tuple(CTA_TUPLE_ORIG)?, tuple(CTA_TUPLE_REPLY)?);
+    let is_udp = orig.proto.map(i32::from) == Some(libc::IPPROTO_UDP);
+    reply.src.filter(|_| is_udp && reply.src != orig.dst)
 }
 
 /// Whether a namespace has no connections. All namespaces share one table, so finding that out by a list takes milliseconds.

@@ -63,7 +63,10 @@ mod sub_interface;
 mod sysctl;
 mod wireguard;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 pub use changes::Changes;
 pub use error::{Cause, KernelError};
@@ -87,6 +90,11 @@ pub trait Kernel: Send + Sync + 'static {
     /// Where something may have changed since the last call, among the namespaces that were observed or changed before.
     fn changes(&self) -> BTreeMap<Ns, Changes> {
         BTreeMap::new()
+    }
+
+    /// The addresses to which a namespace has translated the UDP flows that it tracks.
+    fn udp_backends(&self, _: &Ns) -> Result<BTreeSet<IpAddr>, KernelError> {
+        Ok(BTreeSet::new())
     }
 
     /// Makes one change.

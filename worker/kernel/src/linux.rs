@@ -1,9 +1,10 @@
 //! The real kernel: executes steps over netlink.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fs::File,
     io,
+    net::IpAddr,
     os::fd::AsRawFd,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -340,6 +341,11 @@ impl Kernel for LinuxKernel {
         let open = lock(&self.open).clone();
         let all = open.into_iter().map(|(ns, open)| (open.changes(&ns), ns));
         all.filter(|(changes, _)| *changes != Changes::NONE).map(|(changes, ns)| (ns, changes)).collect()
+    }
+
+    fn udp_backends(&self, ns: &Ns) -> Result<BTreeSet<IpAddr>, KernelError> {
+        let listed = self.namespace(ns).and_then(|ns| conntrack::udp_backends(&ns));
+        listed.map_err(|cause| cause.of("conntrack -L -p udp --dst-nat"))
     }
 
     fn execute(&self, step: &Step) -> Result<(), KernelError> {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use gossip::{EndpointRecord, EndpointState, PeerView};
+use ipnet::IpNet;
 use kernel::{ConntrackFilter, IpFamily, Ns, Step};
 use proto::model::{NetworkId, Port, Protocol, WorkloadId};
 
@@ -162,6 +163,51 @@ pub(super) fn orphans(old: &PeerView, (desired, now): (&NodeDesired, &PeerView))
         }
     });
     found.filter(|orphans: &Orphans| !orphans.gone.is_empty()).collect()
+}
+
+/// Tells which addresses belonged to tasks that went while the daemon was not running. No view of this process has shown them, so
+/// they are known only as destinations of flows.
+pub(super) struct Vacant {
+    subnets: Vec<IpNet>,
+    used: BTreeSet<IpAddr>,
+}
+
+impl Vacant {
+    pub(super) fn of(desired: &NodeDesired, view: &PeerView) -> Self {
+        let gateways = desired.networks.values().flat_map(|network| &network.gateways);
+        let mut subnets: Vec<IpNet> = gateways.map(|gateway| gateway.subnet()).collect();
+        if let Some(mesh) = &desired.mesh {
+            subnets.extend(mesh.subnets.iter().copied().chain(desired.gateway.nets()));
+        }
+        let announced = view.endpoints.values().filter(|record| view.is_alive(&record.node));
+        let mut used: BTreeSet<IpAddr> = announced.flat_map(|record| record.addrs.iter().copied()).collect();
+        // A task of this node may not have been announced again yet.
+        let own = desired.sandboxes.values().flat_map(|s| s.interfaces.iter().chain(&s.gateway));
+        used.extend(own.flat_map(|interface| &interface.addrs).map(|addr| addr.addr));
+        Self { subnets, used }
+    }
+
+    pub(super) fn contains(&self, addr: &IpAddr) -> bool {
+        !self.used.contains(addr) && self.subnets.iter().any(|subnet| subnet.contains(addr))
+    }
+
+    /// Deletes the UDP flows to these addresses. `backends`: where those of a namespace lead.
+    pub(super) fn to_forget(
+        &self,
+        desired: &NodeDesired,
+        backends: impl Fn(&Ns) -> BTreeSet<IpAddr>,
+    ) -> Vec<Step> {
+        let mut namespaces: BTreeSet<Ns> = desired.mesh.iter().map(|_| Ns::Host).collect();
+        namespaces.extend(desired.networks.values().filter(|n| balancer::exists(n)).map(|n| n.ns.clone()));
+        let tracked = desired.sandboxes.values().filter(|s| s.translation == Translation::Table);
+        namespaces.extend(tracked.map(|sandbox| Ns::Path(sandbox.netns.clone())));
+        let step = |ns: Ns| {
+            let gone = backends(&ns).into_iter().filter(|addr| self.contains(addr));
+            let filters: Vec<_> = gone.map(|addr| to(addr, Protocol::Udp)).collect();
+            (!filters.is_empty()).then_some(Step::FlushConntrack { ns, filters })
+        };
+        namespaces.into_iter().filter_map(step).collect()
+    }
 }
 
 /// Deletes entries of connections to an address that it has not answered.

@@ -20,7 +20,7 @@ use kernel::{
 
 use proto::model::{NetworkId, WorkloadId};
 
-use super::flows::{self, Orphans};
+use super::flows::{self, Orphans, Vacant};
 use crate::{
     desired::{NodeDesired, Translation},
     plan::{
@@ -222,6 +222,19 @@ impl AtSockets {
                 tracing::warn!(sandbox = %of.workload, %error, "cannot close sockets that lead to a stopped task");
             }
         }
+    }
+
+    /// The same for tasks that went while the daemon was not running.
+    pub(super) fn close_to_vacant(&self, desired: &NodeDesired, vacant: &Vacant) {
+        let Translator::Sockets(sockets) = &self.translator else { return };
+        let backends = sockets.connected().unwrap_or_default().into_iter().map(|socket| socket.backend);
+        let gone: BTreeSet<IpAddr> = backends.filter(|backend| vacant.contains(backend)).collect();
+        let of = |workload: &WorkloadId| Orphans {
+            workload: workload.clone(),
+            gone: gone.clone(),
+            died: BTreeSet::new(),
+        };
+        self.close_orphans(desired, &desired.sandboxes.keys().map(of).collect::<Vec<_>>());
     }
 
     /// Redirects connections that are not established yet, if their task has gone without a drain or its node has died.

@@ -83,7 +83,8 @@ impl State {
         let earlier = self.last.as_ref().map(|(desired, _)| desired);
         let desired = NodeDesired::following(earlier, swarm, &self.local, Arc::clone(&table));
 
-        self.warm_up.take_if(|warm_up| swarm.is_some_and(|swarm| warm_up.is_over(swarm, Instant::now())));
+        let warmed_up =
+            self.warm_up.take_if(|warm_up| swarm.is_some_and(|swarm| warm_up.is_over(swarm, Instant::now())));
         let may_remove = !self.undecided && self.warm_up.is_none();
         self.collector.before_pass(&desired);
         self.apply(&desired, depth, may_remove);
@@ -100,6 +101,9 @@ impl State {
         }
 
         self.release_connections(&desired, view);
+        if warmed_up.is_some() {
+            self.release_inherited_flows(&desired, view);
+        }
         self.pairs.expect(view, Instant::now());
         self.send_probes(&desired);
         self.guard_connections(&desired);
@@ -218,14 +222,26 @@ impl State {
     /// Releases connections whose task has gone, or whose node has died, since the last pass.
     fn release_connections(&mut self, desired: &NodeDesired, view: &PeerView) {
         let Some((last, before)) = self.last.as_ref().filter(|_| !self.undecided) else { return };
-        for step in flows::to_forget((last, before), (desired, view)) {
-            if let Err(error) = self.kernel.execute(&step) {
-                tracing::debug!(%error, "cannot delete old conntrack entries; they stay until they time out");
-            }
-        }
+        self.forget_flows(&flows::to_forget((last, before), (desired, view)));
         let orphans = flows::orphans(before, (desired, view));
         self.at_sockets.close_orphans(desired, &orphans);
         self.at_sockets.redirect(self.kernel.as_ref(), (last, desired), &orphans);
+    }
+
+    /// Releases UDP flows whose task went while the daemon was not running.
+    fn release_inherited_flows(&self, desired: &NodeDesired, view: &PeerView) {
+        let vacant = flows::Vacant::of(desired, view);
+        self.forget_flows(&vacant.to_forget(desired, |ns| {
+            let listed = self.kernel.udp_backends(ns);
+            listed.inspect_err(|error| tracing::debug!(%error, "cannot list UDP flows")).unwrap_or_default()
+        }));
+        self.at_sockets.close_to_vacant(desired, &vacant);
+    }
+
+    fn forget_flows(&self, steps: &[Step]) {
+        for error in steps.iter().filter_map(|step| self.kernel.execute(step).err()) {
+            tracing::debug!(%error, "cannot delete old conntrack entries; they stay until they time out");
+        }
     }
 
     /// Sends test packets to nodes for which frames are encrypted.
