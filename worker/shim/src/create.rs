@@ -89,19 +89,41 @@ pub fn create(
         };
         builder = builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr);
     }
-    let container = builder
-        .as_init(&bundle)
-        .with_systemd(false)
-        .with_detach(true)
-        .as_sibling(true)
-        .build()
-        .map_err(|error| anyhow!(error_log::readable(&error, causes)))?;
+    let container =
+        builder.as_init(&bundle).with_systemd(false).with_detach(true).as_sibling(true).build().map_err(
+            |error| {
+                let message = error_log::readable(&error, causes);
+                match mismatched_mount(spec) {
+                    Some(mount) => anyhow!("{message}: {mount}"),
+                    None => anyhow!(message),
+                }
+            },
+        )?;
     let _ = fs::remove_dir_all(bundle);
     let pid = container.pid().ok_or_else(|| anyhow!("the container has no process"))?.as_raw();
     if spec.has_dev || spec.shm_of.is_some() || !originals.is_empty() {
         finish_mounts(spec, pid, &originals)?;
     }
     Ok(pid)
+}
+
+/// Describes a mount whose target cannot take it. libcontainer's error names neither.
+fn mismatched_mount(spec: &ShimSpec) -> Option<String> {
+    let (config, root) = (bundle::load(&spec.bundle).ok()?, open_directory(&spec.rootfs.target).ok()?);
+    config.mounts().iter().flatten().find_map(|mount| {
+        let source = mount.source().as_deref().filter(|_| mount.typ().as_deref() == Some("bind"))?;
+        let target = mount.destination();
+        let found = open_in_root(&root, target, libc::O_PATH).and_then(|fd| fs::File::from(fd).metadata());
+        let why = match (fs::metadata(source).ok()?.is_dir(), found) {
+            (true, Ok(found)) if !found.is_dir() => {
+                "a directory cannot replace the image's file; note that -v creates one if the source is missing"
+            }
+            (false, Ok(found)) if found.is_dir() => "a file cannot replace the image's directory; name a file in that as the target",
+            (_, Err(error)) if error.raw_os_error() == Some(libc::ENOTDIR) => "a part of that path is a file in the image",
+            _ => return None,
+        };
+        Some(format!("cannot mount {} on {}: {why}", source.display(), target.display()))
+    })
 }
 
 /// Does what libcontainer cannot do in the container's mount namespace. Afterwards this process stays in that namespace.

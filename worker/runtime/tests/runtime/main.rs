@@ -329,9 +329,15 @@ async fn why_a_container_cannot_be_made_is_told() {
     sysctl.spec.sysctls.insert("kernel.shmmax".to_owned(), "many".to_owned());
     let mut mount_point = lab.sh("true");
     mount_point.spec.mounts = vec![mount("tmpfs", "", "/proc/self/status")];
-    for (config, words) in
-        [(sysctl, ["kernel.shmmax", "Invalid argument"]), (mount_point, ["rootfs", "Not a directory"])]
-    {
+    let (mut on_file, mut on_directory) = (lab.sh("true"), lab.sh("true"));
+    on_file.spec.mounts = vec![mount("bind", "/etc", "/bin/busybox")];
+    on_directory.spec.mounts = vec![mount("bind", "/etc/passwd", "/bin")];
+    for (config, words) in [
+        (sysctl, ["kernel.shmmax", "Invalid argument"]),
+        (mount_point, ["rootfs", "Not a directory"]),
+        (on_file, ["cannot mount /etc on /bin/busybox", "the image's file"]),
+        (on_directory, ["cannot mount /etc/passwd on /bin", "the image's directory"]),
+    ] {
         let error = lab.runtime.create(config).await.unwrap_err().to_string();
         println!("{error}");
         assert!(words.iter().all(|word| error.contains(word)), "{error}");
