@@ -346,7 +346,7 @@ impl Nodes {
         description: Option<NodeDescription>,
     ) -> Result<(SessionId, CancellationToken), ApiError> {
         // Includes every acknowledged write, so that a node admitted by an earlier leader is known.
-        let state = self.store.read_index().await?;
+        let state = self.keeping_alive(node, self.store.read_index()).await?;
         let Some(known) = state.nodes.get(node) else { return Err(gone(node)) };
         self.challenge(known, claimant, remote, description.as_ref().map_or("", |d| &d.hostname)).await?;
         let description = description.map(|d| with_address(d, remote));
@@ -365,13 +365,27 @@ impl Nodes {
         if news {
             let description = description.map(Box::new);
             let report = Command::ReportNode { id: node.clone(), status: Some(status), description };
-            if let Err(error) = self.store.propose_one(report).await {
+            if let Err(error) = self.keeping_alive(node, self.store.propose_one(report)).await {
                 self.sessions().withdraw(node, &begun.0);
                 return Err(error.into());
             }
         }
         tracing::info!(%node, remote = ?remote, "node registered");
         Ok(begun)
+    }
+
+    /// Waits for raft on behalf of a node that registers. It sends no heartbeats until it has an answer, which may be behind large entries
+    /// on a thin line, so this time does not count as its silence.
+    async fn keeping_alive<T>(&self, node: &NodeId, raft: impl Future<Output = T>) -> T {
+        tokio::pin!(raft);
+        loop {
+            let interval = grace(&self.store.read(), 1) / 4;
+            if let Ok(done) = tokio::time::timeout(interval, &mut raft).await {
+                return done;
+            }
+            let deadline = Instant::now() + grace(&self.store.read(), GRACE_PERIODS);
+            self.sessions().postpone(node, deadline);
+        }
     }
 
     /// During a root rotation, records that the node has a certificate from the new root.

@@ -172,6 +172,13 @@ impl Sessions {
         self.deadlines.entry(node.clone()).or_insert(deadline);
     }
 
+    /// Moves the deadline of `node` to a later time, unless it has been declared down.
+    pub fn postpone(&mut self, node: &NodeId, deadline: Instant) {
+        if let Some(current) = self.deadlines.get_mut(node) {
+            *current = deadline.max(*current);
+        }
+    }
+
     /// Notes whether a sign of life is late. To be called before it moves the deadline.
     pub fn hear(&mut self, node: &NodeId, now: Instant, grace: Duration) {
         let is_late = self.deadlines.get(node).is_some_and(|deadline| *deadline < now + grace / 2);

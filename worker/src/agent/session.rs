@@ -477,8 +477,12 @@ impl Sessions {
             };
             told = volumes;
             let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
-            let reply =
-                within(&self.pace, limit, "a heartbeat", client.heartbeat(request)).await?.into_inner();
+            let repetitions = repeat_heartbeat(client.clone(), request.clone(), self.pace.period());
+            let reply = tokio::select! {
+                biased;
+                reply = within(&self.pace, limit, "a heartbeat", client.heartbeat(request)) => reply?.into_inner(),
+                never = repetitions => match never {},
+            };
             // Until then the roster may be that of other managers.
             if is_assigned.load(Ordering::Relaxed) {
                 self.gossip.confirm_roster();
@@ -562,6 +566,21 @@ async fn within<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {
     Ok(pace.within(limit, call).await.map_err(|_| SessionError::Timeout(what))??)
+}
+
+/// Sends an unanswered heartbeat again in each period. Its answer may wait behind what the leader sends to all nodes, and the leader must
+/// not take that time for this node's silence.
+async fn repeat_heartbeat(
+    mut client: DispatcherClient<Channel>,
+    request: pb::HeartbeatRequest,
+    period: Duration,
+) -> Infallible {
+    sleep(period).await;
+    loop {
+        let again = pb::HeartbeatRequest { now: Timestamp::now().0, ..request.clone() };
+        // The answer to the first one decides about the session.
+        let _ = futures::future::join(timeout(period, client.heartbeat(again)), sleep(period)).await;
+    }
 }
 
 #[cfg(test)]

@@ -37,6 +37,8 @@ type Out<T> = ReceiverStream<Result<T, Status>>;
 struct Heard {
     sessions: Vec<pb::SessionRequest>,
     beats: usize,
+    /// Heartbeats after the first are not answered.
+    withholds_replies: bool,
     descriptions: Vec<pb::DescribeRequest>,
     is_of_an_earlier_release: bool,
     reports: Vec<(String, i32)>,
@@ -80,10 +82,16 @@ impl Dispatcher for FakeManager {
         &self,
         _: Request<pb::HeartbeatRequest>,
     ) -> Result<Response<pb::HeartbeatReply>, Status> {
-        let mut heard = self.0.lock().unwrap();
-        heard.beats += 1;
+        let (beats, withholds_replies) = {
+            let mut heard = self.0.lock().unwrap();
+            heard.beats += 1;
+            (heard.beats, heard.withholds_replies)
+        };
+        if withholds_replies && beats > 1 {
+            std::future::pending::<()>().await;
+        }
         // With the short period, the agent waits at most a second for an answer, and then begins a new session.
-        Ok(Response::new(pb::HeartbeatReply { period: if heard.beats < 3 { 20 } else { 5000 } }))
+        Ok(Response::new(pb::HeartbeatReply { period: if beats < 3 { 20 } else { 5000 } }))
     }
 
     async fn describe(
@@ -379,6 +387,15 @@ async fn a_session_brings_assignments_and_carries_statuses_and_logs() {
     assert_eq!(chunks.iter().map(|c| c.lines.len()).sum::<usize>(), 2);
     assert!(chunks.iter().any(|c| c.task_id == "t2" && c.error.contains("no container")));
     assert!(heard.chunks.last().unwrap().done);
+}
+
+#[tokio::test]
+async fn heartbeats_go_on_while_one_is_unanswered() {
+    let bed = Bed::new().await;
+    bed.manager.0.lock().unwrap().withholds_replies = true;
+    let _agent = bed.agent().await;
+    // Otherwise each session would send one, and the first session two.
+    bed.until("more heartbeats than sessions explain", |h| h.beats > h.sessions.len() + 2).await;
 }
 
 #[tokio::test]

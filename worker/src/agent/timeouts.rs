@@ -86,7 +86,7 @@ impl RequestTimeouts {
         }
     }
 
-    fn period(&self) -> Duration {
+    pub(super) fn period(&self) -> Duration {
         Duration::from_millis(self.period_ms.load(Relaxed))
     }
 
