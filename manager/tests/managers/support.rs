@@ -280,6 +280,7 @@ impl Assigned {
     }
 
     /// Reads messages for at most this time.
+    #[allow(dead_code)] // Only the benchmark does.
     pub async fn soon(&mut self, time: Duration) {
         let _ = tokio::time::timeout(time, self.next()).await;
     }
