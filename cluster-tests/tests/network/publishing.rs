@@ -56,7 +56,11 @@ fn a_long_range_costs_one_element() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let ports = ["--publish", "7000-7999:7000-7999"];
     let head = ["service", "create", "-d", "--name", "range", "--replicas", "2"];
-    cluster.manager().rnctl(&[&head[..], &ports, &[IMAGE, "/bin/rn-testd", "7042"]].concat())?;
+    // No node waits for a task to listen on a long range, so only a health check keeps clients from one that is still starting.
+    let check = ["--health-cmd", "/bin/rn-testd get 127.0.0.1:7042"];
+    let often = ["--health-interval", "200ms", "--health-retries", "1000"];
+    let command = [IMAGE, "/bin/rn-testd", "7042"];
+    cluster.manager().rnctl(&[&head[..], &ports, &check, &often, &command].concat())?;
     asked(&cluster, &cluster.everywhere(7042), 20)?;
     let shown = cluster.manager().rnctl(&["service", "ls", "--format", "{{.Ports}}"])?;
     ensure!(shown == "*:7000-7999->7000-7999/tcp", "{shown}");
