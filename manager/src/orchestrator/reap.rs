@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     control_loop::Plan,
+    scheduler::volumes,
     store::{command::Command, state::State},
 };
 
@@ -76,21 +77,24 @@ fn limit(history: i64, service: &Service) -> Option<usize> {
 
 /// The oldest ended tasks of a slot beyond `limit`, not counting those that [`is_to_go`] selects, or live ones of an older
 /// spec, since the last task beside them shows how the update is going. Completed tasks of a job stay, because they would be
-/// run again. So does the last task that ran, while it says where the slot's data is or that a move is under way.
+/// run again. So does the last task that ran or may have, while it says where the slot's data is or that a move is under way.
 fn beyond<'a>(slot: &Slot<'a>, limit: usize, service: &Service, state: &State) -> Vec<&'a Task> {
     let kept: Vec<&Task> = slot.tasks.iter().copied().filter(|t| !is_to_go(t, state)).collect();
     let current = |t: &&&Task| slot::is_live(t) && !rolling::is_task_spec_changed(t, service);
     let live = kept.iter().filter(current).count();
     let is_done = |t: &&Task| t.is_complete() && super::is_present(service, t);
     let last_run = slot.tasks.iter().find(|t| t.has_run());
-    let is_needed = |t: &&&Task| {
-        let is_moving = || super::is_leaving(t, state) && slot.has_live();
-        service.spec.follows_volumes() == Some(true) || t.slot != 0 && is_moving()
-    };
-    let needed = last_run.filter(is_needed).map(|t| &t.id);
+    let follows_volumes = service.spec.follows_volumes() == Some(true);
+    let is_needed =
+        |t: &&&Task| follows_volumes || t.slot != 0 && super::is_leaving(t, state) && slot.has_live();
+    let unreported = slot
+        .tasks
+        .iter()
+        .find(|t| follows_volumes && !slot::is_live(t) && volumes::is_end_unreported(t, state));
+    let needed = [last_run.filter(is_needed), unreported].map(|t| t.map(|t| &t.id));
     kept.into_iter()
         .filter(|t| !slot::is_live(t) && t.desired != TaskState::Remove)
         .skip(limit.saturating_sub(live))
-        .filter(|t| is_over(t, state) && !is_done(t) && needed != Some(&t.id))
+        .filter(|t| is_over(t, state) && !is_done(t) && !needed.contains(&Some(&t.id)))
         .collect()
 }

@@ -139,13 +139,16 @@ impl<'a> Pass<'a> {
     fn place_singly(&mut self, group: &[&'a Arc<Task>]) {
         let Some(first) = group.first() else { return };
         let service = self.state.services.get(&first.service_id).filter(|_| volumes::matter(first));
-        let homes = service.map(|service| Homes::of(self.state, service));
+        let homes = service.map(|service| Homes::of(self.state, service, self.now));
         for &task in group {
             self.inherit(task, |_| true);
             let placed = match &task.node_id {
                 Some(node) => self.place_bound(task, node),
                 None => {
                     let tie = homes.as_ref().and_then(|homes| homes.tie(task, &self.nodes));
+                    if let Some(until) = tie.as_ref().and_then(|tie| tie.until) {
+                        self.plan.wake(until);
+                    }
                     self.place_alike(&[task], tie.as_ref())
                 }
             };

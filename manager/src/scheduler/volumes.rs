@@ -1,12 +1,12 @@
 //! Where the data of a slot is. A local volume stays on its node, and a task elsewhere gets an empty one of the same name.
 //!
 //! Nodes report their volumes. Several may have one of that name, so the slot's claim decides (`claims`), and without one
-//! its last run.
+//! its last run, or a task that may have run without the managers' knowing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{
-    model::{Condition, ConditionCode, Node, NodeId, Service, Task, TaskState},
+    model::{Condition, ConditionCode, Millis, Node, NodeId, NodeState, Service, Task, TaskState, Timestamp},
     template::Context,
 };
 
@@ -15,6 +15,8 @@ use crate::{api::validate::node::label, store::state::State};
 
 /// The most tasks that a service's condition names.
 const NAMED: usize = 5;
+/// How long after a node's report of a task its list of volumes may still lack that task's.
+const MAX_LIST_LAG: Millis = Millis::secs(5);
 
 /// Whether the scheduler has to know where this task's slot ran before.
 pub(super) fn matter(task: &Task) -> bool {
@@ -77,6 +79,25 @@ pub(super) struct Tie {
     pub nodes: BTreeSet<NodeId>,
     /// `volume db is on host2`.
     pub reason: String,
+    /// When it ends, unless the node reports the volumes.
+    pub until: Option<Timestamp>,
+}
+
+/// Whether a task has a node that has not said how it ended, and still may.
+pub fn is_end_unreported(task: &Task, state: &State) -> bool {
+    let Some(node) = task.node_id.as_ref().and_then(|id| state.nodes.get(id)) else { return false };
+    match task.status.state {
+        TaskState::Orphaned => node.status.state == NodeState::Down,
+        other => other >= TaskState::Assigned && !other.is_terminal(),
+    }
+}
+
+/// When its node's list shows the volumes of a task that has ended; none if it cannot have made any.
+fn listed_by(task: &Task) -> Option<Timestamp> {
+    let reported_at = if task.has_run() { task.running_at } else { task.ended_at };
+    let state = task.status.state;
+    let may_have_started = task.node_id.is_some() && state.is_terminal() && state != TaskState::Rejected;
+    may_have_started.then(|| reported_at.after(MAX_LIST_LAG))
 }
 
 /// The last task that has run in each numbered slot of a service.
@@ -94,16 +115,22 @@ pub(super) struct Homes<'a> {
     /// By slot and volume.
     claims: BTreeMap<(u64, &'a str), &'a Node>,
     last_runs: BTreeMap<u64, &'a Task>,
+    /// By slot, the last task whose volumes its node may have without having said so.
+    unlisted: BTreeMap<u64, &'a Task>,
 }
 
 impl<'a> Homes<'a> {
-    pub fn of(state: &'a State, service: &'a Service) -> Self {
+    pub fn of(state: &'a State, service: &'a Service, now: Timestamp) -> Self {
         let mut claims = BTreeMap::new();
         for node in state.nodes.values() {
             let own = node.claims.iter().filter(|c| c.service == service.spec.name && has(node, &c.volume));
             claims.extend(own.map(|claim| ((claim.slot, claim.volume.as_str()), &**node)));
         }
-        Self { state, service, claims, last_runs: last_runs(state, service) }
+        let mut unlisted: Vec<&Task> = state.tasks_by_service(&service.id).map(|task| &**task).collect();
+        unlisted.retain(|task| is_end_unreported(task, state) || listed_by(task).is_some_and(|at| now < at));
+        unlisted.sort_by_key(|task| task.meta.created_in);
+        let unlisted = unlisted.into_iter().map(|task| (task.slot, task)).collect();
+        Self { state, service, claims, last_runs: last_runs(state, service), unlisted }
     }
 
     /// The node with the data of the task's slot, and the volumes there.
@@ -120,13 +147,29 @@ impl<'a> Homes<'a> {
     /// Where the task has to run if its service follows its volumes; none if its slot has no data yet.
     pub fn tie(&self, task: &Task, nodes: &[NodeInfo]) -> Option<Tie> {
         self.service.spec.follows_volumes().filter(|follows| *follows)?;
-        let (holders, volumes) = match self.home(task) {
-            Some((node, volumes)) => (vec![node], volumes),
-            None => self.holders(task, nodes)?,
-        };
+        let home = self.home(task).map(|(node, volumes)| (vec![node], volumes));
+        if home.is_none()
+            && let Some(tie) = self.presumed_tie(task)
+        {
+            return Some(tie);
+        }
+        let (holders, volumes) = home.or_else(|| self.holders(task, nodes))?;
         let names: Vec<&str> = holders.iter().take(NAMED).map(|node| label(node)).collect();
         let reason = format!("volume {} is on {}", volumes.join(", "), names.join(", "));
-        Some(Tie { nodes: holders.iter().map(|node| node.id.clone()).collect(), reason })
+        Some(Tie { nodes: holders.iter().map(|node| node.id.clone()).collect(), reason, until: None })
+    }
+
+    /// A node that is cut off just after it got the slot's first task runs that task, and cannot report it.
+    fn presumed_tie(&self, task: &Task) -> Option<Tie> {
+        let old = self.unlisted.get(&task.slot)?;
+        let node = self.state.nodes.get(old.node_id.as_ref()?)?;
+        let (mut volumes, wanted) = (names(old, self.state), names(task, self.state));
+        volumes.retain(|name| wanted.contains(name));
+        (!volumes.is_empty()).then(|| Tie {
+            nodes: [node.id.clone()].into(),
+            reason: format!("volume {} may be on {}", volumes.join(", "), label(node)),
+            until: listed_by(old).filter(|_| !is_end_unreported(old, self.state)),
+        })
     }
 
     /// For a slot without a past: the nodes that have most of its volumes, unless these are another slot's.

@@ -64,6 +64,58 @@ fn slot_that_follows_waits_for_its_node_until_that_is_removed() {
     assert_eq!(nodes(&world, &id), ["n2"]);
 }
 
+/// The service `web`, whose first task `n1` got just before it went down. No history is kept.
+fn with_unreported_first_task() -> (World, ServiceId) {
+    let mut world = World::new(&["n1", "n2"]);
+    let cluster = Cluster::clone(world.state.cluster.as_ref().unwrap());
+    world
+        .state
+        .put(Cluster { spec: ClusterSpec { task_history_limit: 1, ..ClusterSpec::default() }, ..cluster });
+    has(&mut world, "n1", &[]);
+    let mut service = fixture::service(&world.state, "web", 1, &["app"], &[]);
+    with_volume("db", Some("true"))(&mut service.spec);
+    let id = fixture::add_service(&mut world.state, service, world.now);
+    world.settle();
+    assert_eq!(nodes(&world, &id), ["n1"]);
+    report_node(&mut world.state, "n1", NodeState::Down);
+    world.run_out();
+    (world, id)
+}
+
+#[test]
+fn slot_waits_for_the_node_that_may_have_run_its_first_task() {
+    let (mut world, id) = with_unreported_first_task();
+    assert_eq!(nodes(&world, &id), ["-"]);
+    let reason = world.newest(&id).reason().to_owned();
+    assert!(reason.starts_with("volume db may be on n1: "), "{reason}");
+
+    // The task's end is reported before the volume.
+    world.set_availability("n1", Drain);
+    report_node(&mut world.state, "n1", NodeState::Ready);
+    world.run();
+    assert_eq!(nodes(&world, &id), ["-"]);
+    has(&mut world, "n1", &["db"]);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["-"]);
+    world.set_availability("n1", Active);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n1"]);
+}
+
+#[test]
+fn slot_moves_on_if_that_node_has_no_volume_or_is_removed() {
+    let (mut world, id) = with_unreported_first_task();
+    world.set_availability("n1", Drain);
+    report_node(&mut world.state, "n1", NodeState::Ready);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n2"]);
+
+    let (mut world, id) = with_unreported_first_task();
+    fixture::must(&mut world.state, vec![Command::RemoveNode(node_id("n1"))], world.now);
+    world.run_out();
+    assert_eq!(nodes(&world, &id), ["n2"]);
+}
+
 #[test]
 fn slots_without_a_past_find_their_volumes() {
     let mut world = World::new(&["n1", "n2", "n3"]);
