@@ -87,11 +87,9 @@ fn beyond<'a>(slot: &Slot<'a>, limit: usize, service: &Service, state: &State) -
     let follows_volumes = service.spec.follows_volumes() == Some(true);
     let is_needed =
         |t: &&&Task| follows_volumes || t.slot != 0 && super::is_leaving(t, state) && slot.has_live();
-    let unreported = slot
-        .tasks
-        .iter()
-        .find(|t| follows_volumes && !slot::is_live(t) && volumes::is_end_unreported(t, state));
-    let needed = [last_run.filter(is_needed), unreported].map(|t| t.map(|t| &t.id));
+    let mut since_last_run = slot.tasks.iter().take_while(|t| follows_volumes && !t.has_run());
+    let possible_run = since_last_run.find(|t| !slot::is_live(t) && volumes::may_have_started(t));
+    let needed = [last_run.filter(is_needed), possible_run].map(|t| t.map(|t| &t.id));
     kept.into_iter()
         .filter(|t| !slot::is_live(t) && t.desired != TaskState::Remove)
         .skip(limit.saturating_sub(live))

@@ -83,21 +83,25 @@ pub(super) struct Tie {
     pub until: Option<Timestamp>,
 }
 
+/// Whether a task was given to a node that has not rejected it.
+pub fn may_have_started(task: &Task) -> bool {
+    let state = task.status.state;
+    task.node_id.is_some() && state >= TaskState::Assigned && state != TaskState::Rejected
+}
+
 /// Whether a task has a node that has not said how it ended, and still may.
-pub fn is_end_unreported(task: &Task, state: &State) -> bool {
+fn is_end_unreported(task: &Task, state: &State) -> bool {
     let Some(node) = task.node_id.as_ref().and_then(|id| state.nodes.get(id)) else { return false };
     match task.status.state {
         TaskState::Orphaned => node.status.state == NodeState::Down,
-        other => other >= TaskState::Assigned && !other.is_terminal(),
+        other => !other.is_terminal(),
     }
 }
 
-/// When its node's list shows the volumes of a task that has ended; none if it cannot have made any.
-fn listed_by(task: &Task) -> Option<Timestamp> {
+/// When its node's list shows the volumes of a task that has ended.
+fn listed_by(task: &Task) -> Timestamp {
     let reported_at = if task.has_run() { task.running_at } else { task.ended_at };
-    let state = task.status.state;
-    let may_have_started = task.node_id.is_some() && state.is_terminal() && state != TaskState::Rejected;
-    may_have_started.then(|| reported_at.after(MAX_LIST_LAG))
+    reported_at.after(MAX_LIST_LAG)
 }
 
 /// The last task that has run in each numbered slot of a service.
@@ -127,7 +131,9 @@ impl<'a> Homes<'a> {
             claims.extend(own.map(|claim| ((claim.slot, claim.volume.as_str()), &**node)));
         }
         let mut unlisted: Vec<&Task> = state.tasks_by_service(&service.id).map(|task| &**task).collect();
-        unlisted.retain(|task| is_end_unreported(task, state) || listed_by(task).is_some_and(|at| now < at));
+        unlisted.retain(|task| {
+            may_have_started(task) && (is_end_unreported(task, state) || now < listed_by(task))
+        });
         unlisted.sort_by_key(|task| task.meta.created_in);
         let unlisted = unlisted.into_iter().map(|task| (task.slot, task)).collect();
         Self { state, service, claims, last_runs: last_runs(state, service), unlisted }
@@ -168,7 +174,7 @@ impl<'a> Homes<'a> {
         (!volumes.is_empty()).then(|| Tie {
             nodes: [node.id.clone()].into(),
             reason: format!("volume {} may be on {}", volumes.join(", "), label(node)),
-            until: listed_by(old).filter(|_| !is_end_unreported(old, self.state)),
+            until: (!is_end_unreported(old, self.state)).then(|| listed_by(old)),
         })
     }
 
