@@ -88,10 +88,12 @@ test-kernel bench-kernel: export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER = 
 test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions)
 	@deploy/scripts/deps.sh flex bison bc
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
+	@# That kernel has no network, so what its tests would download is fetched here.
+	@deploy/scripts/unpack.sh $(PACKAGES) nginx nginx-common docker.io containerd runc
 	cargo build --workspace $(STARTED) --tests
 	$(if $(TESTS)$(ONLY),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::)
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
-		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp transparency)))
+		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp takeover transparency)))
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.

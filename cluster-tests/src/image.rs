@@ -41,18 +41,24 @@ pub fn build(path: &Path, server: bool) -> Result<()> {
     fs::write(&who, WHO)?;
     fs::set_permissions(&who, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
     if server {
-        let program = binary("rn-testd")?;
-        fs::copy(&program, root.join("bin/rn-testd"))?;
-        for library in libraries(&program)? {
-            let target = root.join(library.strip_prefix("/")?);
-            fs::create_dir_all(target.parent().context("library path")?)?;
-            fs::copy(&library, &target)?;
-        }
+        copy_program(&binary("rn-testd")?, root)?;
     }
     let mut archive = tar::Builder::new(File::create(path)?);
     archive.follow_symlinks(false);
     archive.append_dir_all(".", root)?;
     archive.finish()?;
+    Ok(())
+}
+
+/// Copies a program to `bin` in a root file system, with its libraries.
+pub fn copy_program(program: &Path, root: &Path) -> Result<()> {
+    fs::create_dir_all(root.join("bin"))?;
+    fs::copy(program, root.join("bin").join(program.file_name().context("the program's name")?))?;
+    for library in libraries(program)? {
+        let target = root.join(library.strip_prefix("/")?);
+        fs::create_dir_all(target.parent().context("library path")?)?;
+        fs::copy(&library, &target)?;
+    }
     Ok(())
 }
 

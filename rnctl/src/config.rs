@@ -42,7 +42,7 @@ impl Config {
     pub fn load() -> Self {
         let Some(path) = path() else { return Self::default() };
         let Ok(text) = std::fs::read_to_string(&path) else { return Self::default() };
-        serde_json::from_str(&text).unwrap_or_else(|e| {
+        go_json::from_slice(&text).unwrap_or_else(|e| {
             error_line(&format!("WARNING: {} is ignored: {e}", path.display()));
             Self::default()
         })

@@ -58,7 +58,7 @@ fn read_dockers(path: &std::path::Path) -> ByDaemon {
         proxies: ByDaemon,
     }
     let Ok(text) = std::fs::read_to_string(path) else { return ByDaemon::new() };
-    let file: File = serde_json::from_str(&text).unwrap_or_else(|error| {
+    let file: File = go_json::from_slice(&text).unwrap_or_else(|error| {
         error_line(&format!("WARNING: proxies of {} are ignored: {error}", path.display()));
         File::default()
     });

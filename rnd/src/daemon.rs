@@ -4,8 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use node::{
-    defaults::CurrentDefaults,
+    defaults::Defaults,
     engine::{Engine, EngineConfig},
+    managed_plugins::ManagedPlugins,
     tasks::StartLimiter,
 };
 use runtime::{LogLimits, ShimConfig, ShimRuntime};
@@ -42,7 +43,7 @@ async fn start(
     paths: Paths,
     daemon_id: String,
     live: watch::Receiver<Arc<Live>>,
-    defaults: CurrentDefaults,
+    defaults: watch::Sender<Arc<Defaults>>,
     tunnels: mpsc::Sender<InboundTunnel>,
 ) -> Result<(Swarm, Arc<ShimRuntime>)> {
     let machine = tokio::task::spawn_blocking(Machine::detect).await?;
@@ -59,7 +60,7 @@ async fn start(
     let fast_path = tokio::task::spawn_blocking(move || FastPathChoice::choose(wanted)).await?;
     let (wanted, id) = (config.count_connections, daemon_id.clone());
     let counting = tokio::task::spawn_blocking(move || Counting::choose(wanted, &id)).await?;
-    let runtime = ShimRuntime::open(ShimConfig {
+    let shim_config = ShimConfig {
         data_root: paths.data_root.clone(),
         exec_root: paths.exec_root.clone(),
         daemon_id: daemon_id.clone(),
@@ -70,9 +71,10 @@ async fn start(
         unpack_limit: config.unpack_limit,
         needs_group: translation.needs_group(),
         keeps_group: counting.counter().is_some(),
-    })
-    .await?;
-    let runtime = Arc::new(runtime);
+        cdi: config.cdi.clone(),
+    };
+    let runtime = Arc::new(ShimRuntime::open(shim_config.clone()).await?);
+    let managed_plugins = ManagedPlugins::open(shim_config, runtime.events().clone()).await?;
     if !runtime.is_busy() {
         translation.clear(false);
     }
@@ -80,7 +82,7 @@ async fn start(
         data_root: paths.data_root.clone(),
         exec_root: paths.exec_root.clone(),
         daemon_id: daemon_id.clone(),
-        defaults,
+        defaults: defaults.subscribe(),
         default_bridge: config.default_bridge.clone(),
         bridge_settings: config.bridge_settings.clone(),
         shared_namespace: config.shared_namespace,
@@ -101,10 +103,12 @@ async fn start(
     let context = NodeContext {
         config,
         live,
+        defaults,
         paths,
         machine,
         daemon_id,
         engine,
+        managed_plugins,
         tunnels,
         tenure: Default::default(),
         translation,
@@ -145,7 +149,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let defaults = watch::Sender::new(reload::defaults(&config.live, docker_paths::take(&config)));
     let (tunnels, inbound) = mpsc::channel(1);
     let (swarm, runtime) =
-        start(config, paths, daemon_id, live.subscribe(), defaults.subscribe(), tunnels).await?;
+        start(config, paths, daemon_id, live.subscribe(), defaults.clone(), tunnels).await?;
     let config = &swarm.context.config;
     mounted_sockets::renew(config.sockets(), &*runtime).await;
     let serving = api::serve(swarm.clone(), listeners, inbound);

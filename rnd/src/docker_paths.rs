@@ -21,6 +21,9 @@ const SOCKET: &str = "/run/docker.sock";
 /// The default socket, as seen from [`SOCKET`]. Being relative, it also works in containers that have `/run` mounted elsewhere.
 const LINK: &str = "rn/rn.sock";
 
+/// In the data root of a machine whose Docker swarm was taken over. Its tasks mean this daemon by Docker's paths.
+const TAKEN_OVER: &str = "taken-over";
+
 /// Where dockerd may be installed, besides `PATH`.
 const PROGRAMS: [&str; 5] = ["/usr/bin", "/usr/sbin", "/usr/local/bin", "/usr/local/sbin", "/snap/bin"];
 
@@ -41,7 +44,8 @@ pub fn take(config: &Config) -> Option<DockerPaths> {
     let is_free = !is_ours
         && !is_docker_installed()
         && if has_default_socket(config) { link(path) } else { fs::symlink_metadata(path).is_err() };
-    if !(is_ours || is_free || config.docker_paths == Some(true)) {
+    let is_wanted = config.docker_paths == Some(true) || config.data_root.join(TAKEN_OVER).exists();
+    if !(is_ours || is_free || is_wanted) {
         tracing::info!(
             "{SOCKET} is another program's; with \"docker-paths\": true, containers that mount it reach this daemon"
         );
@@ -53,6 +57,13 @@ pub fn take(config: &Config) -> Option<DockerPaths> {
     }
     tracing::info!("binds of {SOCKET} and /var/lib/docker lead to this daemon");
     Some(DockerPaths { socket: sockets(config).next()?.clone(), data_root: config.data_root.clone() })
+}
+
+/// Records whether the machine's Docker swarm is taken over, and returns where binds of Docker's paths lead then.
+pub fn set_taken_over(config: &Config, is_taken_over: bool) -> io::Result<Option<DockerPaths>> {
+    let marker = config.data_root.join(TAKEN_OVER);
+    if is_taken_over { durable::save(&marker, b"", durable::PRIVATE) } else { durable::remove(&marker) }?;
+    Ok(take(config))
 }
 
 /// Removes the link, if it leads to this daemon.

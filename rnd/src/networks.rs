@@ -278,7 +278,14 @@ impl Networks {
             Some(driver) => Some(self.scope_of_plugin(driver, &request).await?),
             None => None,
         };
-        let spec = request.spec(plugin)?;
+        let mut spec = request.spec(plugin)?;
+        // A node that is no manager cannot ask, and hears so when it creates the network.
+        if spec.ipv6_by_default
+            && spec.scope() == NetworkScope::Swarm
+            && self.managers.cluster().await.is_ok_and(|cluster| !cluster.spec.gives_overlays_ipv6())
+        {
+            (spec.ipv6, spec.ipv6_by_default) = (false, false);
+        }
         let is_taken = match spec.scope() {
             NetworkScope::Local => self.swarm_networks().await?.values().any(|n| n.spec.name == spec.name),
             NetworkScope::Swarm => self.engine.networks().list().iter().any(|n| n.spec.name == spec.name),

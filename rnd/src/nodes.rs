@@ -16,7 +16,10 @@ use proto::{
     pb::{tunnel_frame, tunnels_client::TunnelsClient},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{io::DuplexStream, sync::Semaphore};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::Semaphore,
+};
 use worker::agent::InboundTunnel;
 
 use crate::{managers::Managers, swarm::Swarm};
@@ -159,7 +162,7 @@ fn too_old(message: String) -> ApiError {
 
 /// Sends a request through a tunnel to the node `name`, and waits for the head of the answer.
 pub async fn send(
-    stream: DuplexStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     name: &str,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {

@@ -62,6 +62,7 @@ impl Reloader {
     async fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
         (self.log)(&live.log_level);
         swarm.context.engine.images().configure(registries(&live));
+        swarm.context.managed_plugins.configure(registries(&live));
         swarm.context.engine.images().set_sharing(live.manager_access);
         self.defaults.send_modify(|now| *now = defaults(&live, now.docker_paths.clone()));
         let describe = |node: &mut NodeDescription| {

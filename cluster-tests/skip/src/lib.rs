@@ -65,6 +65,8 @@ pub enum Need<'a> {
     Esp,
     /// The kernel can delay and drop packets (`tc … netem`).
     Netem,
+    /// The kernel has IPVS, which the routing mesh of Docker needs.
+    Ipvs,
     /// The kernel is user-mode Linux, whose clock a test may set without harm to the machine.
     OwnClock,
 }
@@ -95,6 +97,7 @@ impl Need<'_> {
             Self::Device(kind) => makes_device(kind),
             Self::Esp => encrypts(),
             Self::Netem => delays(),
+            Self::Ipvs => Path::new("/proc/net/ip_vs").exists(),
             Self::OwnClock => {
                 fs::read_to_string("/proc/cpuinfo").is_ok_and(|cpus| cpus.contains("User Mode Linux"))
             }
@@ -132,6 +135,7 @@ impl Display for Need<'_> {
                 write!(f, "this kernel makes no {kind} devices, and has no module for them")
             }
             Self::Esp => f.write_str("this kernel has no ESP, and no module for it (esp4)"),
+            Self::Ipvs => f.write_str("this kernel has not loaded IPVS (ip_vs)"),
             Self::Netem => f.write_str("this kernel has no netem, and no module for it (sch_netem)"),
         }
     }

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::packages::{search_path, unpacked};
 use crate::{
-    host::{append, binary, sweep},
+    host::{Host, append, binary, sweep},
     image::{self, IMAGE},
     lan::{Namespace, run},
     wait,
@@ -46,12 +46,25 @@ impl Dockerd {
     /// # Errors
     /// See [`Dockerd::start`].
     pub fn within(ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
+        Self::named("dockerd", ns, flags)
+    }
+
+    /// Starts a `dockerd` on a host, under its name.
+    ///
+    /// # Errors
+    /// See [`Dockerd::start`].
+    pub fn beside(host: &Host) -> Result<Self> {
+        Self::named(&host.name, host.ns.clone(), &[])
+    }
+
+    fn named(hostname: &str, ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
         let path = search_path(&unpacked(&["docker.io", "containerd", "runc"])?)?;
         let dir = tempfile::tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
         let log = append(&dir.path().join("log"))?;
         let child = ns
-            .command("dockerd")
+            .command("unshare")
+            .args(["--uts", "sh", "-c", r#"hostname "$0" && exec dockerd "$@""#, hostname])
             .env("PATH", &path)
             .args(["--data-root", &file("data"), "--exec-root", &file("exec"), "--pidfile", &file("pid")])
             .args(["-H", &format!("unix://{}", file("sock"))])
@@ -117,6 +130,11 @@ impl Dockerd {
         Ok(text)
     }
 
+    /// Like [`Dockerd::docker`], with arguments that are separated by spaces.
+    pub fn run(&self, line: &str) -> Result<String> {
+        self.docker(&Vec::from_iter(line.split_whitespace()))
+    }
+
     /// Imports the test image.
     pub fn import(&self) -> Result<()> {
         let archive = self.dir.path().join("testweb.tar");
@@ -127,6 +145,8 @@ impl Dockerd {
 
 impl Drop for Dockerd {
     fn drop(&mut self) {
+        // Its swarm would replace the containers.
+        drop(self.docker(&["swarm", "leave", "--force"]));
         if let Ok(ids) = self.docker(&["ps", "-aq"])
             && !ids.is_empty()
         {

@@ -134,7 +134,7 @@ fn containers_are_looked_at_and_changed_while_they_run() -> Result<()> {
     let out = piped(host, &args, b"")?;
     ensure!(out.status.success() && out.stdout.is_empty() && out.stderr == b"err\n", "{out:?}");
     let (code, text) = host.rnctl_fails(&["run", "--gpus", "all", "--network", "host", IMAGE, "true"])?;
-    ensure!(code == 125 && text.contains("DeviceRequests"), "{code} {text}");
+    ensure!(code == 125 && text.contains("gpu=all"), "{code} {text}");
     let runsc = ["run", "--runtime", "runsc", "--network", "host", IMAGE, "true"];
     let (code, text) = host.rnctl_fails(&runsc)?;
     ensure!(code == 125 && text.contains("invalid runtime name: runsc"), "{code} {text}");

@@ -53,9 +53,7 @@ fn versions_paths_and_bodies_that_are_not_there_are_refused_in_dockers_words() -
         ensure!(answer.status == status && message.contains(words), "{path}: {} {message}", answer.status);
         ensure!(answer.head.contains("api-version: 1."), "{path}: {}", answer.head);
     }
-    for (path, words) in
-        [("/build?version=2", "BuildKit"), ("/session", "BuildKit"), ("/build/cancel", "build ID")]
-    {
+    for (path, words) in [("/session", "upgrade"), ("/build/cancel", "build ID")] {
         let answer = host.http("POST", path)?;
         ensure!(answer.status == 400 && answer.message()?.contains(words), "{path}: {answer:?}");
     }

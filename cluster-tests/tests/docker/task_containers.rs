@@ -1,7 +1,7 @@
 //! A task's container is shown like one that was started by hand.
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Host, image::IMAGE, wait};
+use cluster_tests::{Client, Cluster, Host, image::IMAGE, probe, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -107,4 +107,69 @@ fn task_is_ended_by_its_container_and_replaced() -> Result<()> {
     ensure!(ended.iter().all(|task| !left.contains(task)), "{left}");
     cluster.wait_running("web", 1)?;
     host.rnctl(&["service", "rm", "web"]).map(drop)
+}
+
+#[test]
+fn networks_that_are_connected_to_a_task_last_as_long_as_its_container() -> Result<()> {
+    let mut cluster = Cluster::with_image(2)?;
+    let (client, other) = (Client::all()[0], &cluster.hosts[1]);
+    let host = cluster.manager();
+    for line in [
+        "network create -d overlay own",
+        "network create -d overlay --attachable wide",
+        "network create near",
+    ] {
+        client.run(host, line)?;
+    }
+    client.serve(host, "neighbour", "--network near")?;
+    client.serve(other, "remote", "--network wide")?;
+    cluster.service(&[
+        "--name=proxy",
+        "--network=own",
+        "--constraint=node.role==manager",
+        "--restart-delay=0s",
+        "-p",
+        "mode=host,published=8080,target=80",
+    ])?;
+    cluster.wait_running("proxy", 1)?;
+    let task = cluster.container(host, "proxy")?;
+    client.run(host, &format!("network connect near {task}"))?;
+    client.run(host, &format!("network connect --alias front wide {task}"))?;
+    client.fails(host, &format!("network connect own {task}"), "")?;
+    client.fails(host, &format!("network disconnect own {task}"), "is a task of service proxy")?;
+    let reaches =
+        |host: &Host, from: &str, name: &str| host.exec(from, &["rn-testd", "get", &format!("{name}:80")]);
+    let is_connected = |cluster: &Cluster| {
+        wait::until("all reach each other", wait::SHORT, || {
+            for name in ["neighbour", "remote", "proxy"] {
+                reaches(cluster.manager(), &task, name)?;
+            }
+            probe::get_from(&cluster.client.path(), cluster.manager().first_at(8080), "/")?;
+            reaches(&cluster.hosts[1], "remote", "front")
+        })
+    };
+    is_connected(&cluster)?;
+    cluster.hosts[0].stop(Signal::SIGKILL)?;
+    cluster.hosts[0].start()?;
+    is_connected(&cluster)?;
+
+    let host = cluster.manager();
+    let networks = |task: &str| {
+        host.rnctl(&[
+            "inspect",
+            "-f",
+            "{{range $name, $_ := .NetworkSettings.Networks}}{{$name}} {{end}}",
+            task,
+        ])
+    };
+    ensure!(networks(&task)? == "near own wide");
+    client.run(host, &format!("network disconnect near {task}"))?;
+    ensure!(networks(&task)? == "own wide" && reaches(host, &task, "neighbour").is_err());
+    client.run(host, &format!("stop {task}"))?;
+    client.run(host, &format!("start {task}"))?;
+    client.run(&cluster.hosts[1], "rm -f remote")?;
+    wait::until("the successor has only the service's network", wait::LONG, || {
+        ensure!(host.containers()?.len() == 1 && networks(&cluster.container(host, "proxy")?)? == "own");
+        client.run(host, "network rm wide").map(drop)
+    })
 }

@@ -27,7 +27,9 @@ fn damaged(whole: &[u8], way: &str) -> Vec<u8> {
 
 /// The small files in a data root. Files of images and containers are omitted, and so is the database, which has its own checksums.
 fn small_files(root: &Path) -> Vec<PathBuf> {
-    let skipped = ["layers", "upper", "work", "rootfs", "lower", "volumes", "partial", "new", "db", "bundle"];
+    let skipped = [
+        "layers", "upper", "work", "rootfs", "lower", "volumes", "partial", "new", "db", "bundle", "overlay2",
+    ];
     let (mut dirs, mut files) = (vec![root.to_owned()], Vec::new());
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {

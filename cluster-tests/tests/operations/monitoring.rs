@@ -30,6 +30,13 @@ fn prometheus_finds_the_nodes_and_all_that_is_asked_for_is_served() -> Result<()
     let host = cluster.manager();
 
     let metrics = probe::get_from(&host.ns.path(), SocketAddr::new(host.v4(), 9323), "/metrics")?;
+    for series in [
+        "engine_daemon_container_states_containers{state=\"running\"}",
+        "swarm_manager_nodes{state=\"ready\"} 2",
+        "swarm_manager_leader 1",
+    ] {
+        ensure!(metrics.contains(series), "{series}:\n{metrics}");
+    }
     let served = names(&metrics);
     for file in ["alerts.yml", "dashboard.json"] {
         let text = fs::read_to_string(files.join(file))?;

@@ -8,6 +8,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use serde_json::json;
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
@@ -78,4 +79,62 @@ fn tasks_get_what_their_node_allows_and_say_what_it_does_not() -> Result<()> {
     ensure!(can(&cluster, worker, "either", MOUNT)? && !can(&cluster, manager, "either", MOUNT)?);
     wait_said(&cluster, "either", "runs without: privileged mode not allowed")?;
     manager.says(&words("service update --label-add rn.devices=sda sensor"), &["rn.devices", "absolute"])
+}
+
+#[test]
+fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()> {
+    let mut cluster = Cluster::without_swarm(1)?;
+    let host = &mut cluster.hosts[0];
+    let (dir, driver, mark) = (host.dir().join("cdi"), host.dir().join("driver"), host.dir().join("mark"));
+    let card = |name: &str, nodes: &[u8]| {
+        let nodes = Vec::from_iter(
+            nodes.iter().map(|n| json!({"path": format!("/dev/card{n}"), "hostPath": "/dev/zero"})),
+        );
+        json!({"name": name, "containerEdits": {"deviceNodes": nodes}})
+    };
+    let spec = json!({
+        "cdiVersion": "0.6.0",
+        "kind": "nvidia.com/gpu",
+        "devices": [card("0", &[0]), card("1", &[1]), card("all", &[0, 1])],
+        "containerEdits": {
+            "env": ["DRIVER=/opt/driver"],
+            "mounts": [{"hostPath": driver, "containerPath": "/opt/driver", "options": ["ro", "bind"]}],
+            "hooks": [{"hookName": "createContainer", "path": "/usr/bin/touch", "args": ["touch", mark]}],
+        },
+    });
+    fs::create_dir(&dir)?;
+    fs::write(&driver, "v1")?;
+    fs::write(dir.join("nvidia.json"), spec.to_string())?;
+    let settings = json!({"cdi-spec-dirs": [dir], "default-runtime": "nvidia", "node-generic-resources": ["gpu=0", "gpu=1"]});
+    fs::write(dir.join("settings"), settings.to_string())?;
+    host.stop(Signal::SIGTERM)?;
+    host.flags.push(format!("--config-file={}", dir.join("settings").display()));
+    host.start()?;
+
+    let script = "cd /dev; head -c1 card* >/dev/null && echo card* $(cat $DRIVER)";
+    for (flag, cards) in [
+        ("--gpus=all", "card0 card1 v1"),
+        ("--gpus=1", "card0 v1"),
+        ("--device=nvidia.com/gpu=1", "card1 v1"),
+    ] {
+        ensure!(
+            host.rnctl(&["run", "--rm", "--network=none", flag, IMAGE, "sh", "-c", script])? == cards,
+            "{flag}"
+        );
+    }
+    ensure!(mark.exists(), "the hook has not run");
+    host.says(&["run", "--rm", "--device=nvidia.com/gpu=7", IMAGE, "true"], &["nvidia.com/gpu=7"])?;
+
+    cluster.form(1)?;
+    cluster.service(&words("--name train --replicas 2 --generic-resource gpu=1"))?;
+    cluster.wait_running("train", 2)?;
+    let host = cluster.manager();
+    let mut cards: Vec<_> = host
+        .containers()?
+        .iter()
+        .map(|task| host.exec(task, &["sh", "-c", script]))
+        .collect::<Result<_>>()?;
+    cards.sort();
+    ensure!(cards == ["card0 v1", "card1 v1"], "{cards:?}");
+    Ok(())
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{BuildOptions, BuildProgress, RegistryAuth},
+    model::{BuildOptions, BuildProgress, Payload, RegistryAuth},
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
     container::create,
+    file::Data,
     image::{
         self,
         auth::{self, AuthConfig},
@@ -21,15 +22,16 @@ use crate::{
 /// The header with the client's credentials for all registries.
 pub const REGISTRIES: &str = "X-Registry-Config";
 
+/// Our header with the secrets of a build, encoded like the other.
+pub const SECRETS: &str = "rn-build-secrets";
+
 /// A parameter in JSON; the default if it is missing.
 fn in_json<T: DeserializeOwned + Default>(query: &Query, name: &str) -> Result<T, ApiError> {
     let text = match query.text(name) {
         "" => return Ok(T::default()),
         text => text,
     };
-    let value: Option<T> =
-        serde_json::from_str(text).map_err(|error| ApiError::invalid(format!("invalid {name}: {error}")))?;
-    Ok(value.unwrap_or_default())
+    go_json::from_slice(text).map_err(|error| ApiError::invalid(format!("invalid {name}: {error}")))
 }
 
 /// The texts that are not empty.
@@ -57,11 +59,17 @@ fn host_config(query: &Query) -> Result<Value, ApiError> {
     }))
 }
 
-/// The error for BuildKit's clients. The way out is part of the message, since they show nothing else.
-pub fn no_buildkit() -> ApiError {
+/// The error for Docker's clients before version 23, which have BuildKit's built in.
+fn no_session_context() -> ApiError {
     ApiError::unsupported(
-        "rn has no BuildKit: set DOCKER_BUILDKIT=0 for docker build and docker compose, or use rnctl build",
+        "rn reads no build context from a session: set DOCKER_BUILDKIT=0, or use docker buildx or rnctl build",
     )
+}
+
+/// Parses the header [`SECRETS`].
+pub fn secrets(text: &str) -> BTreeMap<String, Payload> {
+    let all: BTreeMap<String, Data> = auth::decode(text);
+    all.into_iter().map(|(id, data)| (id, Payload(data.0))).collect()
 }
 
 /// Reads the query and the header [`REGISTRIES`].
@@ -70,8 +78,9 @@ pub fn no_buildkit() -> ApiError {
 /// Names the parameter that is not valid or not supported.
 pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
     match query.text("version") {
-        "" | "1" => {}
-        "2" => return Err(no_buildkit()),
+        // A client that asks for BuildKit understands the classic builder's answer too.
+        "" | "1" | "2" if query.text("remote") != "client-session" => {}
+        "" | "1" | "2" => return Err(no_session_context()),
         other => return Err(ApiError::invalid(format!("invalid version {other:?}"))),
     }
     if query.flag("squash") {
@@ -102,6 +111,7 @@ pub fn options(query: &Query, header: &str) -> Result<BuildOptions, ApiError> {
         pull: query.flag("pull"),
         platform: query.text("platform").to_owned(),
         credentials: registries(header),
+        secrets: BTreeMap::new(),
     })
 }
 
@@ -178,7 +188,7 @@ mod tests {
         let spec = &request.container.spec;
         assert!(spec.hosts[0].contains("1.2.3.4"));
         assert_eq!((spec.machine.shares.cpu_shares, spec.ulimits[0].name.as_str()), (512, "nofile"));
-        for bad in [("version", "2"), ("squash", "1"), ("buildargs", "x"), ("shmsize", "x")] {
+        for bad in [("remote", "client-session"), ("squash", "1"), ("buildargs", "x"), ("shmsize", "x")] {
             assert!(read(&[bad]).is_err(), "{bad:?}");
         }
     }

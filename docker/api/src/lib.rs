@@ -29,6 +29,7 @@ pub mod rn;
 pub mod service;
 pub mod swarm;
 pub mod system;
+pub mod takeover;
 pub mod task;
 pub mod time;
 pub mod trace;

@@ -319,6 +319,8 @@ pub struct RaisedLevel {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VersionExtra {
+    /// rn's own version; empty from releases that have it in `Version`.
+    pub version: String,
     /// When it was started.
     pub started_at: String,
 }

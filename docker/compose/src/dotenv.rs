@@ -105,6 +105,19 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
                 (c, _) if c == quote => value.push(c),
                 ('$', '"') => value += "$$",
                 ('$', _) => value += "\\$$",
+                ('a', '"') => value.push('\x07'),
+                ('b', '"') => value.push('\x08'),
+                ('f', '"') => value.push('\x0c'),
+                ('v', '"') => value.push('\x0b'),
+                ('0', '"') => {
+                    match chars.as_str().get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
+                        Some(code) => {
+                            value.push(code.into());
+                            chars.nth(2);
+                        }
+                        None => value += "\\0",
+                    }
+                }
                 ('n', '"') => value.push('\n'),
                 ('r', '"') => value.push('\r'),
                 ('t', '"') => value.push('\t'),

@@ -110,7 +110,7 @@ fn next(
     before: Option<Compose>,
     scope: Scope<'_>,
 ) -> Result<Compose, Cause> {
-    let mut compose = reader.layer(text, scope)?.compose;
+    let mut compose = reader.first_layer(text, scope)?.compose;
     for (name, service) in &mut compose.services {
         resolve::service(reader, name, service, &compose.version, scope)?;
     }

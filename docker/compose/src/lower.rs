@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, mem::take};
 
 use crate::{
     document::{
-        Amounts, Compose, Condition, Healthcheck, RestartPolicy, Service, ServiceVolume, TmpfsOptions,
+        Amounts, Compose, Condition, DeviceRequest, Healthcheck, RestartPolicy, Service, ServiceVolume,
+        TmpfsOptions,
     },
     error::Cause,
 };
@@ -51,6 +52,13 @@ pub(crate) fn service(name: &str, service: &mut Service) -> Result<(), Cause> {
     fill(&mut deploy.resources.limits, Amounts { cpus, memory, pids: pids.max(0), ..Amounts::default() });
     let memory = take(&mut service.mem_reservation);
     fill(&mut deploy.resources.reservations, Amounts { memory, ..Amounts::default() });
+    let reserved = deploy.resources.reservations.iter_mut().flat_map(|amounts| take(&mut amounts.devices));
+    let gpus = take(&mut service.gpus).into_iter();
+    for request in reserved.chain(gpus.map(|gpus| DeviceRequest { capabilities: vec!["gpu".into()], ..gpus }))
+    {
+        let names = cdi_names(request).map_err(|what| Cause::at(format!("services.{name}"), what))?;
+        service.devices.extend(names);
+    }
     if service.restart == "no" {
         deploy
             .restart_policy
@@ -65,6 +73,24 @@ pub(crate) fn service(name: &str, service: &mut Service) -> Result<(), Cause> {
         service.volumes.push(mount);
     }
     Ok(())
+}
+
+fn cdi_names(request: DeviceRequest) -> Result<Vec<String>, String> {
+    let DeviceRequest { capabilities, count, device_ids, driver } = request;
+    let count = match count.as_str() {
+        "" | "all" => -1,
+        number => {
+            number.parse().map_err(|_| format!("asks for {number:?} devices: write a number or all"))?
+        }
+    };
+    let request = docker_api::container::host_config::DeviceRequest {
+        driver,
+        count,
+        device_ids,
+        capabilities: vec![capabilities],
+        ..Default::default()
+    };
+    request.cdi_names().map_err(|error| format!("asks for devices: {}", error.message))
 }
 
 fn fill(amounts: &mut Option<Amounts>, more: Amounts) {

@@ -4,7 +4,13 @@ use std::collections::HashSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::{Dialect, document::Compose};
+use crate::{
+    Dialect,
+    document::{Compose, Dependency},
+};
+
+/// The lists that a later file replaces, also by nothing.
+const COMMANDS: [&str; 2] = ["command", "entrypoint"];
 
 /// Merges `more` into `base` as Docker does. Services are merged field by field; networks, volumes, secrets and configs are
 /// replaced as a whole. Of the extensions at top level, only those of the first file are kept.
@@ -41,8 +47,12 @@ pub(crate) fn as_compose(base: Value, more: Value) -> Value {
 /// nothing.
 pub(crate) fn clear(base: &mut Value, marks: &Value) {
     let Value::Object(marks) = marks else { return };
-    let is_cleared =
-        |key: &str| marks.get(key).is_some_and(|mark| *mark == false || *mark == 0 || *mark == "");
+    let is_cleared = |key: &str| match marks.get(key) {
+        None => false,
+        Some(Value::Null) => COMMANDS.contains(&key),
+        Some(Value::Array(words)) => COMMANDS.contains(&key) && words.is_empty(),
+        Some(mark) => *mark == false || *mark == 0 || *mark == "",
+    };
     match base {
         Value::Object(fields) => {
             fields.retain(|key, _| !is_cleared(key));
@@ -53,6 +63,25 @@ pub(crate) fn clear(base: &mut Value, marks: &Value) {
         // The short form of `depends_on`.
         Value::Array(names) => names.retain(|name| !name.as_str().is_some_and(is_cleared)),
         _ => {}
+    }
+}
+
+/// Removes the sections, services and keys of a later file that have no value, as when their content is commented out.
+pub(crate) fn drop_nulls(file: &mut Map<String, Value>) {
+    file.retain(|_, section| !section.is_null());
+    let Some(Value::Object(services)) = file.get_mut("services") else { return };
+    services.retain(|_, service| !service.is_null());
+    for service in services.values_mut().filter_map(Value::as_object_mut) {
+        service.retain(|key, value| !value.is_null() || COMMANDS.contains(&key.as_str()));
+    }
+}
+
+/// Takes the defaults out of a service's dependencies again, since only the keys that were written replace earlier ones.
+pub(crate) fn restore_dependencies(service: &mut Value, written: &Value) {
+    if let Some((all, written @ Value::Object(_))) =
+        service.get_mut("depends_on").zip(written.get("depends_on"))
+    {
+        *all = replaced(long_dependencies(all.take()), written.clone());
     }
 }
 
@@ -94,8 +123,8 @@ fn composes_field(key: &str, before: Value, value: Value) -> Value {
         format!("{} {} {}", port_key(v), text(v, "protocol").replace("tcp", ""), text(v, "host_ip"))
     };
     match key {
-        "healthcheck" => replaced(before, value),
-        "depends_on" => replaced(long_dependencies(before), long_dependencies(value)),
+        "healthcheck" | "environment" => replaced(before, value),
+        "depends_on" => deep(long_dependencies(before), long_dependencies(value)),
         "ports" => keyed(before, value, port),
         "secrets" | "configs" => keyed(before, value, target),
         "networks" => without_repeats(deep(before, value)),
@@ -108,7 +137,7 @@ fn composes_field(key: &str, before: Value, value: Value) -> Value {
 
 fn long_dependencies(value: Value) -> Value {
     let Value::Array(names) = value else { return value };
-    names.iter().filter_map(Value::as_str).map(|name| (name, json!({}))).collect()
+    names.iter().filter_map(Value::as_str).map(|name| (name, json!(Dependency::default()))).collect()
 }
 
 fn without_repeats(value: Value) -> Value {

@@ -42,7 +42,15 @@ pub(crate) fn load(
         (given, _) => given.iter().cloned().collect(),
     };
     let mut project = Project { reader, profiles, including: Vec::new(), files: 0 };
-    let mut compose = project.merged(files, Scope { folder: settings.folder, environment: &environment })?;
+    let scope = Scope { folder: settings.folder, environment: &environment };
+    let mut compose = project.merged(files, scope)?;
+    for (name, service) in &mut compose.services {
+        // The files of the others need not exist.
+        if project.is_active(service) {
+            resolve::service(project.reader, name, service, &compose.version, scope)
+                .map_err(|cause| cause.of(last))?;
+        }
+    }
     compose.version.clear();
     // Before profiles leave services out: whether one is a job must not depend on them.
     lower::awaited_as_jobs(&mut compose).map_err(|cause| cause.of(last))?;
@@ -88,43 +96,43 @@ struct Bases<'a> {
 }
 
 impl Project<'_, '_> {
-    /// Merges files, and resolves what the result refers to.
+    /// Merges files, and resolves what depends on their own environment. Files with variables are read when all is merged.
     fn merged(&mut self, files: &[(String, String)], scope: Scope<'_>) -> Result<Compose, Error> {
         let mut merged = None;
         for (name, text) in files {
-            merged = Some(self.next(text, merged.take(), scope).map_err(|cause| cause.of(name))?);
+            for layer in self.reader.layers(text, scope, merged.is_some()).map_err(|cause| cause.of(name))? {
+                let before = merged.take();
+                let next = self.completed(layer, scope).and_then(|layer| layer.over(before));
+                merged = Some(next.map_err(|cause| cause.of(name))?);
+            }
         }
         let (mut compose, (last, _)) = merged.zip(files.last()).ok_or_else(no_files)?;
         for (name, service) in &mut compose.services {
-            // The files of the others need not exist.
-            if self.is_active(service) {
-                resolve::service(self.reader, name, service, &compose.version, scope)
-                    .map_err(|cause| cause.of(last))?;
-            }
+            resolve::passed_variables(self.reader, name, service, scope).map_err(|cause| cause.of(last))?;
         }
         resolve::objects(self.reader, &mut compose, scope).map_err(|cause| cause.of(last))?;
         Ok(compose)
     }
 
-    /// Loads a file and merges it into the earlier ones.
-    fn next(&mut self, text: &str, before: Option<Compose>, scope: Scope<'_>) -> Result<Compose, Cause> {
-        let own = Rc::new(Source { path: String::new(), layer: self.reader.layer(text, scope)? });
-        let mut compose = own.layer.compose.clone();
+    /// A document with all that it includes, which it may override, and with what its services extend.
+    fn completed(&mut self, mut layer: Layer, scope: Scope<'_>) -> Result<Layer, Cause> {
+        let mut included = None;
+        for (k, include) in std::mem::take(&mut layer.compose.include).iter().enumerate() {
+            let added =
+                self.included(include, scope).and_then(|more| add(included.get_or_insert_default(), more));
+            added.map_err(|what| Cause::at(format!("include.{k}"), what))?;
+        }
+        let marks = layer.marks.clone();
+        let mut compose = layer.over(included)?;
+        let own = Layer { compose: compose.clone(), marks: marks.clone() };
+        let own = Rc::new(Source { path: String::new(), layer: own });
         let mut bases = Bases { scope, sources: BTreeMap::new(), chain: Vec::new() };
         for (name, service) in compose.services.iter_mut().filter(|(_, service)| service.extends.is_some()) {
             let extended = self.extended(&own, name, &mut bases);
             let extended = extended.map_err(|what| Cause::at(format!("services.{name}.extends"), what))?;
             *service = serde_json::from_value(extended).map_err(Cause::unmergeable)?;
         }
-        for (k, include) in std::mem::take(&mut compose.include).iter().enumerate() {
-            let added = self.included(include, scope).and_then(|more| add(&mut compose, more));
-            added.map_err(|what| Cause::at(format!("include.{k}"), what))?;
-        }
-        let Some(before) = before else { return Ok(compose) };
-        let mut base = serde_json::to_value(before).map_err(Cause::unmergeable)?;
-        own.layer.marks.iter().for_each(|marks| merge::clear(&mut base, marks));
-        let more = serde_json::to_value(compose).map_err(Cause::unmergeable)?;
-        serde_json::from_value(merge::as_compose(base, more)).map_err(Cause::unmergeable)
+        Ok(Layer { compose, marks })
     }
 
     /// A service, merged into those that it extends.
@@ -141,7 +149,7 @@ impl Project<'_, '_> {
         let mut service =
             service.ok_or_else(|| format!("refers to service {name}, which is not in {file}"))?.clone();
         let extends = service.extends.take();
-        let own = serde_json::to_value(service).map_err(|e| e.to_string())?;
+        let mut own = serde_json::to_value(service).map_err(|e| e.to_string())?;
         self.reader.budget.spend(Size::of_tree(&own))?;
         let Some(extends) = extends else { return Ok(own) };
         let other = match extends.file.as_str() {
@@ -155,6 +163,8 @@ impl Project<'_, '_> {
         let mut base = self.extended(&other, &extends.service, bases)?;
         bases.chain.pop();
         source.layer.marks.iter().for_each(|marks| merge::clear(&mut base, &marks["services"][name]));
+        let [_, written] = &source.layer.marks;
+        merge::restore_dependencies(&mut own, &written["services"][name]);
         Ok(merge::service_over(base, own, Dialect::Compose))
     }
 
@@ -164,7 +174,12 @@ impl Project<'_, '_> {
             return Ok(source.clone());
         }
         let text = self.text(&path)?;
-        let layer = self.reader.layer(&text, Scope { folder: folder_of(&path), ..bases.scope });
+        let layers = self.reader.layers(&text, Scope { folder: folder_of(&path), ..bases.scope }, false);
+        let layer = layers.and_then(|layers| {
+            let marks = layers.last().map(|last| last.marks.clone()).unwrap_or_default();
+            let merged = layers.into_iter().try_fold(None, |before, layer| layer.over(before).map(Some))?;
+            Ok(Layer { compose: merged.unwrap_or_default(), marks })
+        });
         let layer = layer.map_err(|cause| format!("refers to {}", cause.of(&path)))?;
         Ok(bases.sources.entry(path.clone()).or_insert(Rc::new(Source { path, layer })).clone())
     }
@@ -254,16 +269,12 @@ fn add(compose: &mut Compose, more: Compose) -> Result<(), String> {
     ) -> Result<(), String> {
         for (name, theirs) in more {
             if own.get(&name).is_some_and(|ours| *ours != theirs) {
-                return Err(format!(
-                    "has another {kind} {name}: rename one of them, or override it in a later file"
-                ));
+                return Err(format!("has another {kind} {name}: rename one of them"));
             }
             own.insert(name, theirs);
         }
         Ok(())
     }
-    // Those of `more` have their names already.
-    resolve::external_names(compose);
     section("service", &mut compose.services, more.services)?;
     section("network", &mut compose.networks, more.networks)?;
     section("volume", &mut compose.volumes, more.volumes)?;

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, path::Path};
 use proto::parse::words::{self, Hash};
 use serde_json::{Map, Value};
 
+use crate::merge;
 use crate::{
     Dialect, Loaded, Settings,
     budget::{Budget, Size},
@@ -24,12 +25,27 @@ pub(crate) struct Scope<'a> {
     pub environment: &'a Environment,
 }
 
-/// One file.
+/// One document of a file.
 pub(crate) struct Layer {
     /// Its sections, with absolute paths.
     pub compose: Compose,
     /// What it discards of earlier files, for [`crate::merge::clear`]: the keys with a tag, and the file as written.
     pub marks: [Value; 2],
+}
+
+impl Layer {
+    /// Merges its sections into earlier ones.
+    pub(crate) fn over(self, before: Option<Compose>) -> Result<Compose, Cause> {
+        let Some(before) = before else { return Ok(self.compose) };
+        let mut base = serde_json::to_value(before).map_err(Cause::unmergeable)?;
+        let mut more = serde_json::to_value(self.compose).map_err(Cause::unmergeable)?;
+        self.marks.iter().for_each(|marks| merge::clear(&mut base, marks));
+        let [_, written] = &self.marks;
+        for (name, service) in more["services"].as_object_mut().into_iter().flatten() {
+            merge::restore_dependencies(service, &written["services"][name]);
+        }
+        serde_json::from_value(merge::as_compose(base, more)).map_err(Cause::unmergeable)
+    }
 }
 
 /// Reads the files of one stack.
@@ -50,9 +66,35 @@ impl<'a> Reader<'a> {
         Self { settings, dialect, budget, warnings, left_out, noticed, passed_over }
     }
 
-    /// Reads one compose file.
-    pub(crate) fn layer(&mut self, text: &str, scope: Scope<'_>) -> Result<Layer, Cause> {
-        let yaml::Document { fields: mut file, tagged } = yaml::read(text, self.dialect, &mut self.budget)?;
+    /// Reads a compose file as Docker does, which is only its first document.
+    pub(crate) fn first_layer(&mut self, text: &str, scope: Scope<'_>) -> Result<Layer, Cause> {
+        let mut documents = yaml::documents(text)?;
+        let first = documents.next(self.dialect, &mut self.budget)?.ok_or_else(yaml::no_mapping)?;
+        if documents.next(self.dialect, &mut Budget::default()).is_ok_and(|next| next.is_some()) {
+            self.passed_over.insert("all after ---");
+        }
+        self.layer(first, scope)
+    }
+
+    /// Reads all documents of a compose file. `overrides`: it follows another file, so it may say nothing.
+    pub(crate) fn layers(
+        &mut self,
+        text: &str,
+        scope: Scope<'_>,
+        overrides: bool,
+    ) -> Result<Vec<Layer>, Cause> {
+        let (mut documents, mut layers) = (yaml::documents(text)?, Vec::new());
+        while let Some(mut document) = documents.next(self.dialect, &mut self.budget)? {
+            if overrides || !layers.is_empty() {
+                merge::drop_nulls(&mut document.fields);
+            }
+            layers.push(self.layer(document, scope)?);
+        }
+        if layers.is_empty() && !overrides { Err(yaml::no_mapping()) } else { Ok(layers) }
+    }
+
+    fn layer(&mut self, document: yaml::Document, scope: Scope<'_>) -> Result<Layer, Cause> {
+        let yaml::Document { fields: mut file, tagged } = document;
         if self.settings.interpolates {
             let (dialect, budget, noticed) = (self.dialect, &mut self.budget, &mut self.noticed);
             Interpolator { environments: &[scope.environment], dialect, budget, noticed }.file(&mut file)?;
@@ -68,7 +110,10 @@ impl<'a> Reader<'a> {
             .map_err(|cause| with_other_services(cause, &file, &mut self.budget))?;
         self.left_out.add(&file, self.dialect, dropped.ignored);
         let written = match self.dialect {
-            Dialect::Compose => file.clone(),
+            Dialect::Compose => {
+                keep_empty_entrypoints(&mut file);
+                file.clone()
+            }
             Dialect::Docker => {
                 self.passed_over.extend(dropped.newer);
                 self.passed_over.extend(options::has(&file, "tmpfs").then_some("tmpfs"));
@@ -138,6 +183,16 @@ impl<'a> Reader<'a> {
             ));
         }
         Loaded { compose, dialect: self.dialect, warnings: self.warnings, left_out: self.left_out }
+    }
+}
+
+/// For Compose, an empty entrypoint removes the image's. The API says that by one empty word.
+fn keep_empty_entrypoints(file: &mut Map<String, Value>) {
+    let services = file.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten();
+    for entrypoint in services.filter_map(|(_, service)| service.get_mut("entrypoint")) {
+        if *entrypoint == "" || entrypoint.as_array().is_some_and(Vec::is_empty) {
+            *entrypoint = vec![""].into();
+        }
     }
 }
 

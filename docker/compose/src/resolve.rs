@@ -1,6 +1,6 @@
 //! Resolves what sections refer to: names of external objects, relative paths, variables, and files with variables or labels.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use crate::{
     Dialect,
@@ -115,7 +115,7 @@ pub(crate) fn paths(compose: &mut Compose, scope: Scope<'_>, dialect: Dialect) -
 }
 
 /// An external object without a name is called as in the file. Until all files are merged, another may still give it one.
-pub(crate) fn external_names(compose: &mut Compose) {
+fn external_names(compose: &mut Compose) {
     let networks = compose.networks.iter_mut().map(|(key, n)| (key, &mut n.name, &n.external));
     let volumes = compose.volumes.iter_mut().map(|(key, v)| (key, &mut v.name, &v.external));
     let files = compose
@@ -163,22 +163,20 @@ pub(crate) fn service(
 ) -> Result<(), Cause> {
     let at = |key: &'static str| move |what: String| Cause::at(format!("services.{name}.{key}"), what);
     let mut from_files = Environment::new();
-    for file in &service.env_file {
-        variables(reader, file, version, scope, &mut from_files).map_err(at("env_file"))?;
-    }
-    let mut environment: BTreeMap<_, _> =
-        from_files.into_iter().map(|(name, value)| (name, Some(value))).collect();
-    environment.append(&mut service.environment);
-    for (variable, value) in &mut environment {
-        // A variable without a value gets it from the client's environment. For Docker, so does an empty one.
-        let is_open =
-            value.as_ref().is_none_or(|value| value.is_empty() && reader.dialect == Dialect::Docker);
-        if let Some(own) = scope.environment.get(variable).filter(|_| is_open) {
-            reader.budget.spend(Size::of(own)).map_err(at("environment"))?;
-            *value = Some(own.clone());
+    if !service.env_file.is_empty() {
+        // Values in the files may also refer to the service's own variables.
+        let own = service.environment.iter().filter(|_| reader.dialect == Dialect::Compose);
+        let own = own.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        let environment = &own.chain(scope.environment.clone()).collect();
+        for file in &service.env_file {
+            variables(reader, file, version, Scope { environment, ..scope }, &mut from_files)
+                .map_err(at("env_file"))?;
         }
     }
-    service.environment = environment;
+    for (variable, value) in from_files {
+        service.environment.entry(variable).or_insert(Some(value));
+    }
+    passed_variables(reader, name, service, scope)?;
     if reader.dialect == Dialect::Compose {
         service.env_file.clear();
     }
@@ -190,6 +188,25 @@ pub(crate) fn service(
     }
     labels.append(&mut service.labels);
     service.labels = labels;
+    Ok(())
+}
+
+/// A variable without a value gets it from the client's environment. For Docker, so does an empty one.
+pub(crate) fn passed_variables(
+    reader: &mut Reader<'_>,
+    name: &str,
+    service: &mut Service,
+    scope: Scope<'_>,
+) -> Result<(), Cause> {
+    for (variable, value) in &mut service.environment {
+        let is_open =
+            value.as_ref().is_none_or(|value| value.is_empty() && reader.dialect == Dialect::Docker);
+        if let Some(own) = scope.environment.get(variable).filter(|_| is_open) {
+            let paid = reader.budget.spend(Size::of(own));
+            paid.map_err(|what| Cause::at(format!("services.{name}.environment"), what))?;
+            *value = Some(own.clone());
+        }
+    }
     Ok(())
 }
 

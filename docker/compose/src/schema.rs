@@ -1,6 +1,6 @@
 //! Checks the types of all values in a file. The rules are in [`crate::tables`].
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
@@ -135,6 +135,14 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
 }
 
+/// Compose also has weeks and days: `1w2d3h`. None if the duration has neither.
+fn days_as_hours(text: &str) -> Option<String> {
+    let (weeks, rest) = text.split_once('w').unwrap_or(("0", text));
+    let (days, rest) = rest.split_once('d').unwrap_or(("0", rest));
+    let hours = (weeks.parse::<f64>().ok()? * 7.0 + days.parse::<f64>().ok()?) * 24.0;
+    (rest != text).then(|| format!("{hours}h{rest}"))
+}
+
 fn is_whole(number: &serde_json::Number) -> bool {
     number.is_i64() || number.is_u64()
 }
@@ -235,9 +243,14 @@ impl Check {
             return Ok(());
         };
         match (shape, value) {
-            (Shape::Duration, Value::String(text)) => proto::parse::duration::nanos(text)
-                .map(drop)
-                .map_err(|what| Cause::at(joined(path), format!("does not match format 'duration': {what}"))),
+            (Shape::Duration, Value::String(text)) => {
+                if let Some(in_hours) = days_as_hours(text).filter(|_| self.version == SPEC) {
+                    *text = in_hours;
+                }
+                proto::parse::duration::nanos(text).map(drop).map_err(|what| {
+                    Cause::at(joined(path), format!("does not match format 'duration': {what}"))
+                })
+            }
             (Shape::Word(words), Value::String(text)) if !words.contains(&text.as_str()) => {
                 let words: Vec<String> = words.iter().map(|word| format!("{word:?}")).collect();
                 let what = format!("must be one of the following: {}", words.join(", "));
@@ -258,6 +271,12 @@ impl Check {
             }
             (Shape::Set(shape), Value::Array(items)) => {
                 self.items(shape, items, path);
+                if self.version == SPEC {
+                    // The last one stays, since it overrides what stands between them.
+                    let mut seen = HashSet::new();
+                    *items = items.drain(..).rev().filter(|item| seen.insert(item.clone())).collect();
+                    items.reverse();
+                }
                 let mut seen = HashMap::new();
                 for (k, item) in items.iter().enumerate() {
                     if let Some(first) = seen.insert(item, k) {

@@ -6,6 +6,7 @@ use proto::parse::words::{self, Hash};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::{Value, json};
 
+use crate::document::DeviceRequest;
 use crate::{
     document::{
         EnvFile, Extends, External, FileReference, Include, Port, ServiceNetwork, ServiceVolume, Texts,
@@ -150,6 +151,14 @@ pub(crate) fn command<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>,
     read(from, |value| match value {
         Value::String(line) => words::split(&line, Hash::Comment),
         value => items(value, text),
+    })
+}
+
+/// Requests for GPUs, or `all`.
+pub(crate) fn gpus<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<DeviceRequest>, D::Error> {
+    read(from, |value| match value {
+        Value::String(_) => Ok(vec![DeviceRequest::default()]),
+        value => serde_json::from_value(value).map_err(|error| error.to_string()),
     })
 }
 

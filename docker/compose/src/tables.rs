@@ -124,6 +124,7 @@ static SERVICE: Fields = extensible(&[
     newer("cpus", SCALAR),
     newer("dns_opt", TEXTS),
     newer("extends", OneOf(&[Text, Shape::Fields(&EXTENDS)])),
+    newer("gpus", OneOf(&[Word(&["all"]), List(&Shape::Fields(&DEVICE_REQUEST))])),
     newer("group_add", Set(&SCALAR)),
     newer("label_file", TEXT_OR_LIST),
     newer("mem_limit", SCALAR),
@@ -145,7 +146,6 @@ static SERVICE: Fields = extensible(&[
     ignored("cpuset"),
     ignored("develop"),
     ignored("device_cgroup_rules"),
-    ignored("gpus"),
     ignored("mem_swappiness"),
     ignored("memswap_limit"),
     ignored("oom_kill_disable"),
@@ -183,6 +183,14 @@ static DEVICE: Fields = Fields {
     required: &["source"],
     ..closed(&[key("source", Text), key("target", Text), key("permissions", Text)])
 };
+
+static DEVICE_REQUEST: Fields = closed(&[
+    key("capabilities", TEXTS),
+    key("count", OneOf(&[Integer, Text])),
+    key("device_ids", Set(&SCALAR)),
+    key("driver", Text),
+    ignored("options"),
+]);
 
 static ENV_FILE: Fields = Fields {
     required: &["path"],
@@ -311,7 +319,7 @@ static LIMITS: Fields = closed(&[key("cpus", AMOUNT), key("memory", AMOUNT), sin
 static RESERVATIONS: Fields = closed(&[
     key("cpus", AMOUNT),
     key("memory", AMOUNT),
-    ignored("devices"),
+    newer("devices", List(&Shape::Fields(&DEVICE_REQUEST))),
     since(5, "generic_resources", List(&Shape::Fields(&GENERIC_RESOURCE))),
 ]);
 

@@ -21,31 +21,54 @@ const MAX_DEPTH: usize = 64;
 /// Maximum size of a file in bytes.
 pub const MAX_BYTES: usize = 8 << 20;
 
-/// The content of a file.
+/// The content of a file, up to `---`.
 pub(crate) struct Document {
     pub fields: Map<String, Value>,
     /// The keys that have the tag `!reset` or `!override`, each as `false`, within the mappings that lead to them.
     pub tagged: Map<String, Value>,
 }
 
-/// Parses the first document of a file, which must be a mapping.
-///
-/// # Errors
-/// It is not valid YAML, exceeds a limit, has a duplicate key, or is not a mapping.
+/// The documents of a file, each of which must be a mapping. Empty ones are left out. They are parsed on demand, since Docker
+/// reads only the first.
+pub(crate) struct Documents<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: Anchors,
+}
+
+/// Each with what it has cost, which an alias costs again.
+type Anchors = HashMap<usize, (Rc<Node>, Size)>;
+
+/// Parses the first document of a file.
 pub(crate) fn read(text: &str, dialect: Dialect, budget: &mut Budget) -> Result<Document, Cause> {
+    documents(text)?.next(dialect, budget)?.ok_or_else(no_mapping)
+}
+
+pub(crate) fn no_mapping() -> Cause {
+    Cause::Whole("top-level object must be a mapping".into())
+}
+
+pub(crate) fn documents(text: &str) -> Result<Documents<'_>, Cause> {
     if text.len() > MAX_BYTES {
         return Err(Cause::Whole(format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
     // Docker's parser descends from libyaml, which does not mind how lines within brackets or quotes are indented.
     let like_libyaml = options! { strict_indentation: false, block_scalar_eof_without_line_feed: true };
-    let mut reader = Reader {
-        parser: Parser::new_from_str_with_options(text, like_libyaml),
-        anchors: HashMap::new(),
-        budget,
-    };
-    match reader.document()?.map(|node| (node.expand(dialect), node.tagged())) {
-        Some((Value::Object(fields), tagged)) => Ok(Document { fields, tagged }),
-        _ => Err(Cause::Whole("top-level object must be a mapping".into())),
+    Ok(Documents { parser: Parser::new_from_str_with_options(text, like_libyaml), anchors: HashMap::new() })
+}
+
+impl Documents<'_> {
+    /// # Errors
+    /// It is not valid YAML, exceeds a limit, has a duplicate key, or is not a mapping.
+    pub(crate) fn next(&mut self, dialect: Dialect, budget: &mut Budget) -> Result<Option<Document>, Cause> {
+        let mut reader = Reader { parser: &mut self.parser, anchors: &mut self.anchors, budget };
+        while let Some(node) = reader.document()? {
+            match node.expand(dialect) {
+                Value::Object(fields) => return Ok(Some(Document { fields, tagged: node.tagged() })),
+                Value::Null => {}
+                _ => return Err(no_mapping()),
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -123,11 +146,10 @@ impl Node {
     }
 }
 
-struct Reader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    /// Each with what it has cost, which an alias costs again.
-    anchors: HashMap<usize, (Rc<Node>, Size)>,
-    budget: &'a mut Budget,
+struct Reader<'a, 'r> {
+    parser: &'r mut Parser<'a, StrInput<'a>>,
+    anchors: &'r mut Anchors,
+    budget: &'r mut Budget,
 }
 
 fn bad(at: Marker, what: impl Into<String>) -> Cause {
@@ -138,17 +160,17 @@ fn syntax(error: &ScanError) -> Cause {
     bad(*error.marker(), error.info())
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Reader<'a, '_> {
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, Cause> {
         self.parser.next_event().transpose().map_err(|e| syntax(&e))
     }
 
-    /// The first document, if there is one.
+    /// The next document, if there is one.
     fn document(&mut self) -> Result<Option<Rc<Node>>, Cause> {
         while let Some((event, span)) = self.next()? {
             match event {
-                Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
-                Event::StreamEnd { .. } | Event::DocumentEnd { .. } => return Ok(None),
+                Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => {}
+                Event::StreamEnd { .. } => return Ok(None),
                 event => return Ok(Some(self.node(event, span, 0)?)),
             }
         }

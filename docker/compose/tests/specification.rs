@@ -8,7 +8,7 @@ use compose_file::{Dialect, Loaded, Settings, emit, load, translate};
 use serde_json::{Value, json};
 
 /// The files beside the stack's.
-const DISK: [(&str, &str); 9] = [
+const DISK: [(&str, &str); 11] = [
     ("/work/.env", "TAG=unasked"),
     ("/work/one.env", "TAG=1\nTOKEN='hu$h'\nSHELL=file"),
     ("/work/two.env", "export TAG=${TAG}b\nCOMPOSE_PROFILES=tools"),
@@ -23,6 +23,8 @@ const DISK: [(&str, &str); 9] = [
         "/work/db/db.yml",
         "services: {db: {image: 'db:$DB', hostname: $SHELL}}\nconfigs: {c: {file: c}}\nnetworks: {n: {external: true}}",
     ),
+    ("/work/lib/db.yml", "services: {db: {image: other, env_file: ../app.env}}"),
+    ("/work/url.env", "A=later\nURL=pg://${HOST}/x\nBELL=\"\\a\\0101\""),
     ("/work/loop.yml", "include: [loop.yml]"),
 ];
 
@@ -198,6 +200,41 @@ services:
 }
 
 #[test]
+fn later_documents_are_merged_before_anything_is_resolved() {
+    let base = "include: [lib/db.yml]
+services:
+  db: {user: own}
+  copy: {extends: db}
+  web: {image: x, command: a, entrypoint: [], environment: [A=1, B=1, B=2, B=1], stop_grace_period: 1d1h,
+        depends_on: {db: {condition: service_started, required: false}}}
+---
+services:
+  db: {env_file: url.env, environment: {HOST: db}}
+  copy:
+  web: {command: [], environment: [A], labels: , depends_on: {db: {condition: service_healthy}}}
+---";
+    assert_parts(
+        &loaded(&[base, "# nothing"]).compose.services,
+        json!({"/db/user": "own", "/copy/image": "other", "/copy/user": "own",
+            "/db/environment": {"A": "later", "B": "file", "BELL": "\u{7}A", "HOST": "db", "URL": "pg://db/x"},
+            "/web/command": null, "/web/entrypoint": [""], "/web/environment": {"A": null, "B": "1"},
+            "/web/stop_grace_period": "25h0m0s",
+            "/web/depends_on/db": {"condition": "service_healthy", "required": false}}),
+    );
+    let docker = loaded(&["services: {a: {image: x}}\n---\nservices: {b: {image: x}}"]);
+    assert!(docker.compose.services.len() == 1 && docker.warnings.join("").contains("all after ---"));
+}
+
+#[test]
+fn requests_for_gpus_become_cdi_names() {
+    let made = plan(&["services:
+  a: {gpus: all}
+  b: {deploy: {resources: {reservations: {devices: [{driver: nvidia, count: 2, capabilities: [gpu]}]}}}}"]);
+    assert_eq!(made.services["a"].labels["rn.devices"], "any/gpu=all");
+    assert_eq!(made.services["b"].labels["rn.devices"], "nvidia.com/gpu=0,nvidia.com/gpu=1");
+}
+
+#[test]
 fn profiles_choose_services() {
     let text = "services: {web: {image: x}, tool: {image: x, profiles: [tools], secrets: [key]},
         ai: {profiles: [dev], env_file: none.env, provider: {type: model}}}\nsecrets: {key: {file: key}}";
@@ -239,19 +276,17 @@ fn dependencies_order_the_services() {
 #[test]
 fn devices_and_privileges_become_labels() {
     let made = plan(&["services:
-  a: {devices: [/dev/a, '/dev/b:r', {source: /dev/c, target: /dev/d, permissions: rw}, nvidia.com/gpu=all]}
+  a: {devices: [/dev/a, '/dev/b:r', {source: /dev/c, target: /dev/d, permissions: rw}, nvidia.com/gpu=all, sda]}
   b: {privileged: true, deploy: {labels: {rn.host-access: required}}}
   c: {privileged: false}"]);
     let labels = |name: &str, want| assert_parts(&made.services[name].labels, want);
     labels(
         "a",
-        json!({"/rn.devices": "/dev/a,/dev/b:/dev/b:r,/dev/c:/dev/d:rw", "/rn.host-access": "preferred", "/rn.privileged": null}),
+        json!({"/rn.devices": "/dev/a,/dev/b:/dev/b:r,/dev/c:/dev/d:rw,nvidia.com/gpu=all", "/rn.host-access": "preferred", "/rn.privileged": null}),
     );
     labels("b", json!({"/rn.privileged": "true", "/rn.host-access": "required"}));
     labels("c", json!({"/rn.privileged": null, "/rn.host-access": null}));
-    assert!(
-        matches!(&made.warnings[..], [cdi, all] if cdi.contains("nvidia.com/gpu=all") && all.contains("(a, b)"))
-    );
+    assert!(matches!(&made.warnings[..], [bad, all] if bad.contains("device sda") && all.contains("(a, b)")));
 }
 
 #[test]
@@ -263,7 +298,7 @@ fn what_cannot_work_is_refused_with_its_place() {
             "service b, which is not in /work/lib/base.yml",
         ),
         ("include: [loop.yml]", "include.0 refers to /work/loop.yml: include.0 leads back to /work/loop.yml"),
-        ("include: [db/db.yml]\nservices: {db: {image: x}}", "include.0 has another service db"),
+        ("include: [db/db.yml, lib/db.yml]", "include.1 has another service db"),
         ("include: ['oci://example/app']", "only local files"),
         ("configs: {c: {file: c, content: c}}", "config.file and config.content conflict"),
         ("services: {a: {post_start: [{command: x}]}}", "post_start: Run the command"),

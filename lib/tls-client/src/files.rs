@@ -51,7 +51,7 @@ impl TlsFiles {
             None => Ok(builder.with_no_client_auth()),
             Some((certificate, key)) => {
                 let key = PrivateKeyDer::from_pem_file(key).map_err(unreadable(key))?;
-                builder.with_client_auth_cert(certificates(certificate)?, key).map_err(io::Error::other)
+                crate::identified(builder, certificates(certificate)?, &key).map_err(io::Error::other)
             }
         }
     }

@@ -13,8 +13,9 @@ use rustls::{
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 
 pub use files::TlsFiles;
@@ -29,6 +30,20 @@ pub fn trusting(
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(authorities))))
+}
+
+/// Completes the settings with the client's certificate. It is not compared with the key, since that would refuse the certificates of
+/// version 1 that `openssl x509 -req` makes.
+///
+/// # Errors
+/// The key is of an unknown kind.
+pub fn identified(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    chain: Vec<CertificateDer<'static>>,
+    key: &PrivateKeyDer<'_>,
+) -> Result<ClientConfig, rustls::Error> {
+    let own = CertifiedKey::new(chain, ring::sign::any_supported_type(key)?);
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 /// The authorities that the machine trusts. Blocks.

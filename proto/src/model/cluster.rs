@@ -10,6 +10,9 @@ use super::{ClusterId, Level, LogDriver, Meta, Millis, NodeId, Port};
 /// all releases keep it.
 pub const HOLD_LEVEL: &str = "rn.hold-level";
 
+/// Label of a swarm whose overlays get IPv6 only if they ask for it, as Docker's do: the value `false`.
+pub const OVERLAY_IPV6: &str = "rn.overlay-ipv6";
+
 /// What a user sets with `swarm init` and `swarm update`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSpec {
@@ -48,6 +51,11 @@ impl ClusterSpec {
     /// Whether the level must not rise by itself.
     pub fn holds_level(&self) -> bool {
         self.labels.get(HOLD_LEVEL).is_some_and(|value| value != "false")
+    }
+
+    /// Whether a new overlay has IPv6 if its creator says nothing.
+    pub fn gives_overlays_ipv6(&self) -> bool {
+        self.labels.get(OVERLAY_IPV6).is_none_or(|value| value != "false")
     }
 
     /// Raft's timing.

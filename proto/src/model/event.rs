@@ -18,6 +18,7 @@ pub enum EventKind {
     Service,
     Secret,
     Config,
+    Plugin,
 }
 
 impl EventKind {
@@ -28,6 +29,7 @@ impl EventKind {
             Self::Image => "image",
             Self::Volume => "volume",
             Self::Network => "network",
+            Self::Plugin => "plugin",
             Self::Daemon => "daemon",
             Self::Node => "node",
             Self::Service => "service",

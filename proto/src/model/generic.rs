@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use super::{CdiName, DeviceMapping};
+
 /// A node's or a task's resources of one kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GenericResource {
@@ -81,6 +83,18 @@ impl GenericResources {
             _ => false,
         };
         part.0.iter().find(|(kind, wanted)| !has(kind, wanted)).map(|(kind, _)| kind.as_str())
+    }
+
+    /// The named ones, each as the device that it may be.
+    pub fn devices(&self) -> impl Iterator<Item = DeviceMapping> + '_ {
+        let named = self.0.iter().filter_map(|(kind, resource)| match resource {
+            GenericResource::Named(names) => Some((kind, names)),
+            GenericResource::Count(_) => None,
+        });
+        let all = named.flat_map(|(class, names)| {
+            names.iter().map(|name| CdiName { vendor: CdiName::GENERIC_RESOURCE, class, name })
+        });
+        all.map(DeviceMapping::of_cdi).filter(|device| device.cdi_name().is_some())
     }
 
     /// Environment variables that tell a container what it has: `DOCKER_RESOURCE_GPU=a,b`, like swarmkit's

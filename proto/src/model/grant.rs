@@ -5,7 +5,7 @@ use std::{
     path::{Component, Path},
 };
 
-use super::MachineAccess;
+use super::{CdiName, MachineAccess};
 
 /// The daemon's setting for [`Grants::privileged`].
 pub const PRIVILEGED_SETTING: &str = "allow-privileged-services";
@@ -17,7 +17,7 @@ pub const DEVICES_SETTING: &str = "allow-service-devices";
 pub struct Grants {
     /// They may be privileged, which includes all devices.
     pub privileged: bool,
-    /// They may have these devices, and those below these directories.
+    /// They may have these devices, those below these directories, and those of these kinds: `nvidia.com/gpu`.
     pub devices: Vec<String>,
 }
 
@@ -41,6 +41,15 @@ impl fmt::Display for Withheld {
 
 impl Grants {
     fn allows(&self, device: &str) -> bool {
+        if let Some(CdiName { vendor, class, .. }) = CdiName::parse(device) {
+            let is_its_kind = |allowed: &String| {
+                allowed
+                    .split_once('/')
+                    .is_some_and(|(v, c)| c == class && [v, CdiName::ANY_VENDOR].contains(&vendor))
+            };
+            return self.privileged
+                || self.devices.iter().any(|allowed| allowed == device || is_its_kind(allowed));
+        }
         let path = Path::new(device);
         let is_plain = !path.components().any(|part| part == Component::ParentDir);
         self.privileged || is_plain && self.devices.iter().any(|allowed| path.starts_with(allowed))

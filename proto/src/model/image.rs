@@ -94,6 +94,8 @@ pub struct BuildOptions {
     pub platform: String,
     /// Credentials for base images, by registry.
     pub credentials: BTreeMap<String, RegistryAuth>,
+    /// For `RUN --mount=type=secret`, by id.
+    pub secrets: BTreeMap<String, super::Payload>,
 }
 
 /// Progress of a build, which ends with `Built` or `Failed`.

@@ -7,7 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use super::Confinement;
+use super::{CdiName, Confinement};
 
 /// A container's access to its host. The default is that of an ordinary container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -86,10 +86,23 @@ pub struct DeviceMapping {
 }
 
 /// `HOST[:CONTAINER][:ACCESS]`, as for `--device`.
+impl DeviceMapping {
+    pub fn of_cdi(name: CdiName<'_>) -> Self {
+        Self { path: name.to_string(), ..Self::default() }
+    }
+
+    pub fn cdi_name(&self) -> Option<CdiName<'_>> {
+        CdiName::parse(&self.path)
+    }
+}
+
 impl FromStr for DeviceMapping {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(name) = CdiName::parse(text) {
+            return Ok(Self::of_cdi(name));
+        }
         let (path, inside, access) = match text.split(':').collect::<Vec<_>>()[..] {
             [path] => (path, path, "rwm"),
             [path, access] if DeviceRule::is_access(access) => (path, path, access),
@@ -109,7 +122,10 @@ impl FromStr for DeviceMapping {
 
 impl fmt::Display for DeviceMapping {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.path, self.inside, self.access)
+        match self.cdi_name() {
+            Some(name) => name.fmt(f),
+            None => write!(f, "{}:{}:{}", self.path, self.inside, self.access),
+        }
     }
 }
 

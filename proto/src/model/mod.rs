@@ -5,6 +5,7 @@
 //! `manager::store::apply` enforces it.
 
 mod addr;
+mod cdi;
 mod cluster;
 mod condition;
 mod confinement;
@@ -18,6 +19,7 @@ mod exec;
 mod file;
 mod generic;
 mod grant;
+mod handover;
 mod health;
 mod id;
 mod idempotency;
@@ -44,9 +46,10 @@ mod wireguard;
 mod workload;
 
 pub use addr::{Mac, Port, Protocol, SubnetAddr, Vni};
+pub use cdi::{CdiName, NVIDIA_VISIBLE_DEVICES};
 pub use cluster::{
-    Cluster, ClusterSpec, ExternalCa, GivenRoot, HOLD_LEVEL, KeySubsystem, NetworkKey, RaftTicks, RootCa,
-    RootRotation, UnlockKey,
+    Cluster, ClusterSpec, ExternalCa, GivenRoot, HOLD_LEVEL, KeySubsystem, NetworkKey, OVERLAY_IPV6,
+    RaftTicks, RootCa, RootRotation, UnlockKey,
 };
 pub use condition::{Condition, ConditionCode, ConditionKind, ObjectKind, Severity};
 pub use confinement::{Confinement, MASKED_PATHS, READ_ONLY_PATHS, SeccompProfile, UNCONFINED};
@@ -66,6 +69,7 @@ pub use exec::{ExecSpec, ExecState, ExecView};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
 pub use generic::{GenericResource, GenericResources};
 pub use grant::{DEVICES_SETTING, Grants, PRIVILEGED_SETTING, Withheld};
+pub use handover::{HandoverStep, PortHandover, Side};
 pub use health::{Check, Health, HealthReport};
 pub use id::{
     CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, ExecId, IdempotencyKey, InvalidId, NetworkId, NodeId,

@@ -11,7 +11,7 @@ use crate::{
 /// An invalid device, number or list, or a host name for a container that shares the host's UTS namespace.
 pub(super) fn machine(object: &str, spec: &ContainerSpec) -> Result<(), ApiError> {
     let access = &spec.machine;
-    for device in &access.devices {
+    for device in access.devices.iter().filter(|device| device.cdi_name().is_none()) {
         if !DeviceRule::is_access(&device.access) {
             return Err(ApiError::invalid(format!("{object}: invalid device mode: {}", device.access))
                 .help("use r (read), w (write) and m (create device nodes)"));

@@ -63,6 +63,8 @@ pub struct Client {
     forwards: bool,
     /// The node that is to answer.
     node: Option<String>,
+    /// The path at which the daemon passes requests to another, which answers them in its own newest version.
+    proxy: Option<String>,
 }
 
 impl Client {
@@ -74,8 +76,14 @@ impl Client {
         let transport = Transport::of(endpoint)?;
         let is_local = matches!(transport, Transport::Unix(_));
         let connections = Connections::new(&endpoint.host, transport);
-        let mut client =
-            Self { connections, version: ApiVersion::OLDEST, is_rnd: false, forwards: false, node: None };
+        let mut client = Self {
+            connections,
+            version: ApiVersion::OLDEST,
+            is_rnd: false,
+            forwards: false,
+            node: None,
+            proxy: None,
+        };
         client.negotiate(is_local).await?;
         if let Some(node) = &endpoint.node {
             client = client.on_node(node);
@@ -87,6 +95,11 @@ impl Client {
     /// A client whose requests the daemon passes to this node, by name or id. They fail if the daemon cannot do that.
     pub fn on_node(&self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self.clone() }
+    }
+
+    /// A client of the daemon that is behind this path.
+    pub fn through(&self, path: &str) -> Self {
+        Self { proxy: Some(format!("{}{path}", self.proxy.as_deref().unwrap_or_default())), ..self.clone() }
     }
 
     /// How many requests to send at the same time. Each has a connection, and sshd refuses more than ten logins at once.

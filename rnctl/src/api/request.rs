@@ -56,7 +56,7 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(super) fn new(client: &'a Client, method: Method, path: &[&str]) -> Self {
-        let mut text = format!("/v{}", client.version);
+        let mut text = client.proxy.clone().unwrap_or_else(|| format!("/v{}", client.version));
         for part in path {
             text.push('/');
             text.extend(utf8_percent_encode(part, KEPT));

@@ -27,9 +27,8 @@ pub fn config(tls: &Tls) -> Result<Arc<ClientConfig>, Failure> {
     let made = match (&tls.cert, &tls.key) {
         (Some(cert), Some(key)) => {
             let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| bad("key.pem", &e))?;
-            builder
-                .with_client_auth_cert(certificates("cert.pem", cert)?, key)
-                .map_err(|e| bad("cert.pem", &e))?
+            tls_client::identified(builder, certificates("cert.pem", cert)?, &key)
+                .map_err(|e| bad("key.pem", &e))?
         }
         (None, None) => builder.with_no_client_auth(),
         _ => {

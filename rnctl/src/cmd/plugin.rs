@@ -1,15 +1,19 @@
-//! `plugin`: plugins that are installed through the daemon. rnd does not support this and says what to do instead; Docker's
-//! daemon may have some.
+//! `plugin`: plugins that the daemon installs from a registry, and runs.
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::args::{InspectArgs, TruncatedListArgs, help, names};
+use super::{
+    args::{InspectArgs, TruncatedListArgs, help, names},
+    confirm,
+    image::progress::{self, Display},
+    service::image,
+};
 use crate::{
-    api::Client,
+    api::{Client, Request},
     exit::Failure,
     output::{
-        ellipsis,
+        self, ellipsis,
         filter::Filters,
         listing::{Listing, Row},
         short_id,
@@ -27,17 +31,78 @@ pub enum Command {
     /// Show details of plugins
     #[command(mut_args(names("PLUGIN", "Plugins, by name or id")))]
     Inspect(InspectArgs),
-    /// Not supported; says what to do instead
-    #[command(hide = true, aliases = ["create", "disable", "enable", "push", "remove", "rm", "set", "upgrade"])]
-    Install(ChangeArgs),
+    /// Install a plugin from a registry, and enable it
+    Install(InstallArgs),
+    /// Replace a disabled plugin by another version, and keep its settings
+    Upgrade(UpgradeArgs),
+    /// Change settings of a disabled plugin
+    Set {
+        /// The plugin, by name or id
+        plugin: String,
+        /// The settings that 'rnctl plugin inspect' shows as settable
+        #[arg(value_name = "KEY=VALUE", required = true)]
+        settings: Vec<String>,
+    },
+    /// Start a plugin, now and with the daemon
+    Enable {
+        /// The plugin, by name or id
+        plugin: String,
+        /// Seconds that it may take to start
+        #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+        timeout: u64,
+    },
+    /// Stop a plugin
+    Disable {
+        /// The plugin, by name or id
+        plugin: String,
+        /// Even if a container or a network uses it
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Remove plugins
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Plugins, by name or id
+        #[arg(value_name = "PLUGIN", required = true)]
+        plugins: Vec<String>,
+        /// Even if they are enabled
+        #[arg(short, long)]
+        force: bool,
+    },
 }
 
-/// What Docker's client takes for a change: flags too, since none of it is done.
 #[derive(Debug, Args)]
-pub struct ChangeArgs {
-    /// The plugin and its settings
-    #[arg(value_name = "PLUGIN", num_args = 1.., required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    words: Vec<String>,
+#[command(
+    after_help = "Example:\n  rnctl plugin install --alias rclone rclone/docker-volume-rclone:amd64 args=-v"
+)]
+pub struct InstallArgs {
+    /// The plugin's name in its registry
+    plugin: String,
+    /// Settings, as for 'rnctl plugin set'
+    #[arg(value_name = "KEY=VALUE")]
+    settings: Vec<String>,
+    /// The name that it has here
+    #[arg(long, value_name = "NAME")]
+    alias: Option<String>,
+    /// Do not enable it
+    #[arg(long)]
+    disable: bool,
+    /// Do not ask whether it may have what it needs
+    #[arg(long)]
+    grant_all_permissions: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct UpgradeArgs {
+    /// The plugin, by name or id
+    plugin: String,
+    /// The new version's name in its registry [default: that from which it was installed]
+    remote: Option<String>,
+    /// Do not ask whether it may have what it needs
+    #[arg(long)]
+    grant_all_permissions: bool,
+    #[arg(long = "skip-remote-check", hide = true)]
+    _skip_remote_check: bool,
 }
 
 const LISTING: Listing = Listing {
@@ -62,7 +127,37 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Inspect(args) => {
             args.print(async |name| rn.get(&["plugins", name, "json"]).object().await).await
         }
-        Command::Install(args) => refused(rn, &args).await,
+        Command::Install(args) => install(rn, args).await,
+        Command::Upgrade(UpgradeArgs { plugin, remote, grant_all_permissions, .. }) => {
+            let installed: Value = rn.get(&["plugins", &plugin, "json"]).json().await?;
+            let remote = remote.as_deref().or(installed["PluginReference"].as_str()).unwrap_or_default();
+            pull(rn, rn.post(&["plugins", &plugin, "upgrade"]), remote, grant_all_permissions).await?;
+            output::line(&format!("Upgraded plugin {plugin} to {remote}"));
+            Ok(())
+        }
+        Command::Set { plugin, settings } => {
+            rn.post(&["plugins", &plugin, "set"]).body(&settings).done().await
+        }
+        Command::Enable { plugin, timeout } => rn
+            .post(&["plugins", &plugin, "enable"])
+            .query("timeout", timeout)
+            .done()
+            .await
+            .map(|()| output::line(&plugin)),
+        Command::Disable { plugin, force } => rn
+            .post(&["plugins", &plugin, "disable"])
+            .flag("force", force)
+            .done()
+            .await
+            .map(|()| output::line(&plugin)),
+        Command::Rm { plugins, force } => {
+            let mut failures = Vec::new();
+            for plugin in plugins {
+                let removed = rn.delete(&["plugins", &plugin]).flag("force", force).done().await;
+                failures.extend(removed.map(|()| output::line(&plugin)).err());
+            }
+            if failures.is_empty() { Ok(()) } else { Err(Failure::Several(failures)) }
+        }
     }
 }
 
@@ -88,14 +183,45 @@ async fn list(rn: &Client, args: TruncatedListArgs) -> Result<(), Failure> {
     LISTING.print(&rows, &args.list)
 }
 
-/// Gets the reason from the daemon by asking for the plugin, not for the change: Docker's daemon would carry that out, and
-/// only part of the arguments is understood here.
-async fn refused(rn: &Client, args: &ChangeArgs) -> Result<(), Failure> {
-    let name = args.words.first().map_or("", String::as_str);
-    match rn.get(&["plugins", name, "json"]).done().await {
-        Err(refusal) if rn.is_rnd() || !refusal.is_not_found() => Err(refusal),
-        _ => Err(Failure::local("rnctl cannot change the plugins of dockerd").with_help("use docker plugin")),
+async fn install(rn: &Client, args: InstallArgs) -> Result<(), Failure> {
+    let name = args.alias.as_ref().unwrap_or(&args.plugin);
+    pull(rn, rn.post(&["plugins", "pull"]).query("name", name), &args.plugin, args.grant_all_permissions)
+        .await?;
+    if !args.settings.is_empty()
+        && let Err(failure) = rn.post(&["plugins", name, "set"]).body(&args.settings).done().await
+    {
+        return rn.delete(&["plugins", name]).done().await.and(Err(failure));
     }
+    if !args.disable {
+        rn.post(&["plugins", name, "enable"]).query("timeout", 0).done().await?;
+    }
+    output::line(&format!("Installed plugin {}", args.plugin));
+    Ok(())
+}
+
+/// Sends a request to pull a plugin, once the user has agreed to what it needs.
+async fn pull(rn: &Client, request: Request<'_>, remote: &str, is_granted: bool) -> Result<(), Failure> {
+    let auth = image::credentials(remote)?.unwrap_or_default();
+    let asked = rn.get(&["plugins", "privileges"]).query("remote", remote).header(image::AUTH, &auth);
+    let privileges: Vec<Value> = asked.json::<Option<_>>().await?.unwrap_or_default();
+    let line = |privilege: &Value| {
+        format!("\n - {}: {}", privilege["Name"].as_str().unwrap_or_default(), privilege["Value"])
+    };
+    let question = format!(
+        "Plugin {remote} runs as root, and needs:{}",
+        privileges.iter().map(line).collect::<String>()
+    );
+    if !confirm::asked(is_granted, &question)? {
+        return Err(Failure::local(format!("permission denied while installing plugin {remote}")));
+    }
+    let mut lines =
+        request.query("remote", remote).header(image::AUTH, &auth).body(&privileges).lines::<Value>().await?;
+    let mut display = Display::default();
+    while let Some(line) = lines.next().await? {
+        progress::check(&line)?;
+        display.line(&line);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ pub fn read(from: impl Read) -> Result<Context, String> {
         entry.read_to_string(&mut text).map_err(bad)?;
         match name.strip_prefix(TLS) {
             None if name == META => {
-                let meta: Context = serde_json::from_str(&text).map_err(|e| format!("{META}: {e}"))?;
+                let meta: Context = go_json::from_slice(&text).map_err(|e| format!("{META}: {e}"))?;
                 context = Some(meta);
             }
             Some(file) if TLS_FILES.contains(&file) => {

@@ -29,6 +29,15 @@ impl ConfigFile {
         Ok(Self { content: durable::load_as(&path, parse)?.unwrap_or_default(), path })
     }
 
+    /// The content of `DOCKER_AUTH_CONFIG`, which CI systems set instead of writing a file.
+    pub fn of_environment() -> Option<Self> {
+        let text = std::env::var("DOCKER_AUTH_CONFIG").ok().filter(|text| !text.trim().is_empty())?;
+        let warn = |error: &_| {
+            crate::output::error_line(&format!("WARNING: DOCKER_AUTH_CONFIG is ignored: {error}"))
+        };
+        Some(Self { content: serde_json::from_str(&text).inspect_err(warn).ok()?, path: PathBuf::new() })
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }

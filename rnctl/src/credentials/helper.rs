@@ -64,7 +64,7 @@ impl Helper {
     fn ask<T: DeserializeOwned + Default>(&self, verb: &str, input: &str) -> Result<T, Failure> {
         let Some(answer) = self.run(verb, input)? else { return Ok(T::default()) };
         // The parser's own message might quote a secret.
-        serde_json::from_slice(&answer).map_err(|_| self.failed(verb, "its answer is not the expected JSON"))
+        go_json::from_slice(&answer).map_err(|_| self.failed(verb, "its answer is not the expected JSON"))
     }
 
     /// Its output; `None` if it has no credentials. Its standard error is ours, for questions such as a passphrase.

@@ -25,6 +25,7 @@ pub const HEADER: &str = "x-registry-auth";
 
 /// The user's credentials. A registry is `host[:port]`.
 pub struct Credentials {
+    environment: Option<ConfigFile>,
     own: ConfigFile,
     dockers: Option<ConfigFile>,
 }
@@ -42,11 +43,15 @@ impl Credentials {
         // As with Docker's client, `--config` with an empty directory means no credentials.
         let dockers = config::dockers_path().filter(|path| !config::is_dir_given() && *path != own.path());
         let ignored = |error| error_line(&format!("WARNING: Docker's credentials are ignored: {error}"));
-        Ok(Self { own, dockers: dockers.and_then(|path| ConfigFile::load(path).map_err(ignored).ok()) })
+        Ok(Self {
+            environment: ConfigFile::of_environment(),
+            own,
+            dockers: dockers.and_then(|path| ConfigFile::load(path).map_err(ignored).ok()),
+        })
     }
 
     fn files(&self) -> impl Iterator<Item = &ConfigFile> {
-        iter::once(&self.own).chain(&self.dockers)
+        self.environment.iter().chain(iter::once(&self.own)).chain(&self.dockers)
     }
 
     /// The credentials for a registry. A helper that fails is only a warning, since the image may be public.

@@ -4,7 +4,11 @@ use std::{collections::HashMap, sync::Arc};
 
 use gotmpl::{Template, TemplateError, Value};
 use parking_lot::Mutex;
-use proto::template::{balanced, keyword, pieces};
+use proto::template::{
+    balanced,
+    functions::{self, argument, text_of},
+    keyword, pieces,
+};
 use serde_json::{Map, Value as Json};
 
 use super::omitted;
@@ -104,17 +108,10 @@ impl Format {
             let json = known.json(argument("json", args, 0)?);
             serde_json::to_string(&json).map(string).map_err(|e| TemplateError::Exec(e.to_string()))
         };
-        let template = Template::new("")
+        let template = functions::of_docker(Template::new(""))
             .func("json", json)
-            .func("join", join)
             .func("index", index)
             .func("label", label)
-            .func("lower", |args| Ok(string(text_of("lower", args, 0)?.to_lowercase())))
-            .func("upper", |args| Ok(string(text_of("upper", args, 0)?.to_uppercase())))
-            .func("title", title)
-            .func("split", split)
-            .func("pad", pad)
-            .func("truncate", truncate)
             .parse(&text)
             .map_err(|e| Failure::local(format!("template parsing error: {e}")))?;
         Ok(Self { template, text, originals })
@@ -200,19 +197,6 @@ fn string(text: impl AsRef<str>) -> Value {
     Value::String(text.as_ref().into())
 }
 
-fn argument<'a>(name: &str, args: &'a [Value], k: usize) -> Result<&'a Value> {
-    args.get(k).ok_or_else(|| TemplateError::Exec(format!("{name} needs {} arguments", k + 1)))
-}
-
-fn text_of(name: &str, args: &[Value], k: usize) -> Result<String> {
-    argument(name, args, k).map(ToString::to_string)
-}
-
-fn number(name: &str, args: &[Value], k: usize) -> Result<usize> {
-    let number = argument(name, args, k)?.as_int().and_then(|n| usize::try_from(n).ok());
-    number.ok_or_else(|| TemplateError::Exec(format!("{name} needs a number of characters")))
-}
-
 /// As in Go, except that a missing key gives an empty string, since all maps contain strings.
 fn index(args: &[Value]) -> Result<Value> {
     let mut value = argument("index", args, 0)?.clone();
@@ -236,56 +220,6 @@ fn label(args: &[Value]) -> Result<Value> {
             Ok(string(name.rsplit('.').next().unwrap_or_default().replace(['-', '_'], " ")))
         }
     }
-}
-
-fn join(args: &[Value]) -> Result<Value> {
-    let separator = text_of("join", args, 1)?;
-    match argument("join", args, 0)? {
-        Value::List(items) => {
-            let texts: Vec<String> = items.iter().map(ToString::to_string).collect();
-            Ok(string(texts.join(&separator)))
-        }
-        // A missing list.
-        Value::Nil => Ok(string("")),
-        _ => Err(TemplateError::Exec("join needs a list".into())),
-    }
-}
-
-fn title(args: &[Value]) -> Result<Value> {
-    let text = text_of("title", args, 0)?;
-    let mut out = String::with_capacity(text.len());
-    let mut first = true;
-    for c in text.chars() {
-        if first {
-            out.extend(c.to_uppercase())
-        } else {
-            out.push(c)
-        }
-        first = c.is_whitespace();
-    }
-    Ok(string(out))
-}
-
-fn split(args: &[Value]) -> Result<Value> {
-    let (text, separator) = (text_of("split", args, 0)?, text_of("split", args, 1)?);
-    Ok(Value::List(text.split(separator.as_str()).map(string).collect()))
-}
-
-fn pad(args: &[Value]) -> Result<Value> {
-    let text = text_of("pad", args, 0)?;
-    if text.is_empty() {
-        return Ok(string(text));
-    }
-    let (before, after) = (number("pad", args, 1)?, number("pad", args, 2)?);
-    Ok(string(format!("{}{text}{}", " ".repeat(before.min(MAX_PAD)), " ".repeat(after.min(MAX_PAD)))))
-}
-
-/// Maximum number of spaces that `pad` adds on one side.
-const MAX_PAD: usize = 10_000;
-
-fn truncate(args: &[Value]) -> Result<Value> {
-    let (text, length) = (text_of("truncate", args, 0)?, number("truncate", args, 1)?);
-    Ok(string(text.chars().take(length).collect::<String>()))
 }
 
 #[cfg(test)]

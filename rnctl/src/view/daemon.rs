@@ -68,7 +68,7 @@ pub fn server(version: &SystemVersion) -> String {
     let started = version.rn.as_ref().map_or("", |rn| &rn.started_at);
     side(&[
         ("Server", ""),
-        ("Version", &version.version),
+        ("Version", version.own()),
         ("API version", &version.api_version),
         ("Git commit", &version.git_commit),
         ("OS/Arch", &format!("{}/{}", version.os, version.arch)),

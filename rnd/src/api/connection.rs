@@ -168,7 +168,7 @@ async fn turn_away(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Resul
 }
 
 /// Answers a client's requests until it disconnects. `socket` belongs to `stream`.
-async fn answer(
+pub(super) async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     socket: RawFd,
     role: Role,

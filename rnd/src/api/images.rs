@@ -36,12 +36,19 @@ use crate::swarm::Swarm;
 const KEEP_NEEDED: &str = "rn.keep-needed";
 
 /// Sends progress as lines of JSON. Clients expect errors among them.
-fn progress<T: 'static>(
+pub(super) fn progress<T: 'static>(
     steps: impl Stream<Item = Result<T, ApiError>> + Send + 'static,
     render: impl Fn(T) -> Vec<Value> + Send + 'static,
 ) -> Answer {
     let lines = steps.map(move |step| step.map_or_else(|error| vec![image::failure(&error)], &render));
     json_lines(lines.flat_map(stream::iter).map(Ok))
+}
+
+/// A name stands for one platform's image here. A request that names only others does not mean that one.
+fn check_platforms(engine: &Engine, key: &str, query: &Params) -> Result<(), ApiError> {
+    let named = query.texts("platform").chain(query.texts("platforms")).filter(|text| !text.is_empty());
+    let wanted: Vec<::image::Platform> = named.map(platform).collect::<Result<_, _>>()?;
+    engine.images().check_platform(key, &wanted)
 }
 
 /// `GET /images/json`.
@@ -62,7 +69,10 @@ pub async fn list(State(engine): State<Engine>, Version(version): Version, query
 }
 
 /// `GET /images/{name}/json`, `/history` and `/get`; the name may contain slashes.
-pub async fn of_one(State(engine): State<Engine>, Key(rest): Key) -> Answer {
+pub async fn of_one(State(engine): State<Engine>, Key(rest): Key, query: Params) -> Answer {
+    if let Some((name, _)) = rest.rsplit_once('/') {
+        check_platforms(&engine, name, &query)?;
+    }
     match rest.rsplit_once('/') {
         Some((name, "json")) => json(&image::inspect(&engine.images().get(name)?)),
         Some((name, "get")) => respond::archive(TAR, engine.images().save(&[name.to_owned()]).await?),
@@ -95,6 +105,7 @@ pub async fn to_one(
             Ok(StatusCode::CREATED.into_response())
         }
         Some((name, "push")) => {
+            check_platforms(&engine, &tagged(name), &query)?;
             progress(engine.images().push(&tagged(name), credentials(&headers))?, push::progress)
         }
         _ => Err(ApiError::not_found(PAGE_NOT_FOUND).into()),
@@ -103,6 +114,7 @@ pub async fn to_one(
 
 /// `DELETE /images/{name}`.
 pub async fn remove(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
+    check_platforms(&engine, &key, &query)?;
     let options = RemoveOptions { force: query.flag("force"), keep_parents: query.flag("noprune") };
     let removed = engine.images().remove(key, options).await?;
     json(&image::removed(&removed.untagged, &removed.deleted))
@@ -199,6 +211,7 @@ pub async fn save(State(engine): State<Engine>, query: Params) -> Answer {
     if names.is_empty() {
         return Err(ApiError::invalid("the names of the images to save are missing (names)").into());
     }
+    names.iter().try_for_each(|name| check_platforms(&engine, name, &query))?;
     respond::archive(TAR, engine.images().save(&names).await?)
 }
 
@@ -270,8 +283,13 @@ pub async fn commit(State(engine): State<Engine>, query: Params, body: Body) -> 
 
 /// `POST /build`.
 pub async fn build(State(engine): State<Engine>, query: Params, headers: HeaderMap, body: Body) -> Answer {
-    let header = headers.get(build::REGISTRIES).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let (options, quiet) = (build::options(&query, header)?, query.flag("q"));
+    let header = |name: &str| headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
+    let (mut options, quiet) = (build::options(&query, header(build::REGISTRIES))?, query.flag("q"));
+    options.secrets = build::secrets(header(build::SECRETS));
+    // dockerode sends those of its session this way too.
+    if let Some(auth) = credentials(&headers) {
+        options.credentials.entry(image::auth::registry(&auth.server).to_owned()).or_insert(auth);
+    }
     let steps = with_archive(body, |context| engine.builds().start(context, options)).await?;
     progress(steps.map(Ok), move |step| build::progress(step, quiet))
 }

@@ -104,6 +104,8 @@ async fn facts(swarm: &Swarm) -> Facts {
         images: count(counts.images),
         network_plugins: network_plugins(context),
         volume_plugins: context.engine.volumes().plugins(),
+        log_plugins: log_plugins(context),
+        cdi_spec_dirs: context.config.cdi.dirs.iter().map(|dir| dir.display().to_string()).collect(),
         insecure_registries: live.insecure_registries.clone(),
         registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),
         http_proxy: proxy(&live.proxies.http),
@@ -145,6 +147,14 @@ fn swarm_warnings(member: &Member) -> Vec<String> {
     let without_ipv6 = narrow.filter_map(|network| manager::without_ipv6(&network.spec, nodes()));
     let level = manager::level::warning(&state).into_iter();
     level.chain(manager::divergence::warnings(&state)).chain(without_ipv6.take(NAMED_NETWORKS)).collect()
+}
+
+fn log_plugins(context: &NodeContext) -> Vec<String> {
+    let installed = context.managed_plugins.list().into_iter();
+    installed
+        .filter(|plugin| plugin.enabled && plugin.config.implements("logdriver"))
+        .map(|plugin| plugin.name)
+        .collect()
 }
 
 /// As in Docker, a plugin is listed while there is a network that uses it.

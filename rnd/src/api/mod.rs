@@ -30,6 +30,7 @@ mod load;
 mod logs;
 mod networks;
 mod nodes;
+mod plugins;
 mod remote;
 mod report;
 mod request;
@@ -39,6 +40,7 @@ mod services;
 mod streams;
 mod swarm;
 mod system;
+mod takeover;
 mod tasks;
 mod tls;
 mod trace;
@@ -102,9 +104,10 @@ pub fn serve(
 ) -> impl Future<Output = ()> {
     let router = routes::router(swarm.clone());
     let tunnels = remote::inbound::serve(tunnels, router.clone(), swarm.clone());
-    let router = access::around(remote::forward::around(router, swarm));
+    let router = access::around(remote::forward::around(router, swarm.clone()));
+    let takeover = takeover::peers::serve(swarm, router.clone());
     let all = listeners.all.into_iter().map(move |listener| connection::serve(listener, router.clone()));
-    futures::future::join(futures::future::join_all(all), tunnels).map(drop)
+    futures::future::join3(futures::future::join_all(all), tunnels, takeover).map(drop)
 }
 
 // A handler takes as its `State` only the part that it calls.

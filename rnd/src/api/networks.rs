@@ -105,7 +105,7 @@ pub async fn to_one(
 }
 
 async fn connect(networks: &Networks, engine: &Engine, key: String, body: Connect) -> Answer {
-    let id = engine.containers().by_hand(&body.container)?;
+    let id = engine.containers().resolve(&body.container)?;
     let container = engine.containers().inspect(&id)?;
     let name = match networks.find(key.clone()).await {
         Ok(target) => {
@@ -122,7 +122,7 @@ async fn connect(networks: &Networks, engine: &Engine, key: String, body: Connec
 
 async fn disconnect(networks: &Networks, engine: &Engine, key: String, body: Disconnect) -> Answer {
     body.check()?;
-    let id = engine.containers().by_hand(&body.container)?;
+    let id = engine.containers().resolve(&body.container)?;
     let names = match networks.find(key.clone()).await {
         Ok(target) => target.names,
         // A container that does not run may be on a network that is gone.

@@ -19,9 +19,9 @@ use tower::ServiceExt;
 use super::{
     access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutProbes, ReaderWithoutTokens},
     archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info,
-    load, logs, networks, nodes, report,
+    load, logs, networks, nodes, plugins, report,
     respond::Refusal,
-    services, streams, swarm, system, tasks, trace, volumes, web_socket,
+    services, streams, swarm, system, takeover, tasks, trace, volumes, web_socket,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -49,13 +49,15 @@ routes! {
     get    "/system/df"                     system::disk_usage,           Reader;
     get    "/events"                        system::events,               Reader;
     post   "/auth"                          system::auth,                 Admin;
-    get    "/plugins"                       system::plugins,              Reader;
-    any    "/plugins/{*rest}"               system::no_plugins,           Admin;
+    get    "/plugins"                        plugins::list,                Reader;
+    get    "/plugins/{*rest}"                plugins::of_one,              Admin;
+    post   "/plugins/{*rest}"                plugins::to_one,              Admin;
+    delete "/plugins/{*rest}"                plugins::remove,              Admin;
     post   "/build"                         images::build,                Admin;
     post   "/build/cancel"                  buildkit::cancel,             Admin;
     post   "/build/prune"                   system::prune_builds,         Admin;
     post   "/commit"                        images::commit,               Admin;
-    post   "/session"                       buildkit::refuse,             Admin;
+    post   "/session"                       buildkit::session,            Admin;
     post   "/grpc"                          buildkit::refuse,             Admin;
     get    "/swarm"                         swarm::inspect,               ReaderWithoutTokens;
     post   "/swarm/init"                    swarm::init,                  Admin;
@@ -147,6 +149,21 @@ routes! {
     post   "/rn/swarm/verify-backup"        backup::verify,               Admin;
     post   "/rn/swarm/restore"              backup::restore,              Admin;
     post   "/rn/swarm/follow"               backup::follow,               Admin;
+    any    "/rn/takeover/docker/{*rest}"     takeover::docker,             Admin;
+    any    "/rn/takeover/nodes/{id}/{*rest}" takeover::peers::node,        Admin;
+    get    "/rn/takeover/machine"            takeover::machine,            Admin;
+    get    "/rn/takeover/secrets"            takeover::secrets,            Admin;
+    post   "/rn/takeover/paths"              takeover::paths,              Admin;
+    post   "/rn/takeover/ports"              takeover::ports,              Admin;
+    get    "/rn/takeover/connections"        takeover::connections,        Admin;
+    get    "/rn/takeover/listeners/{id}"     takeover::listeners,          Admin;
+    post   "/rn/takeover/images"             takeover::image,              Admin;
+    get    "/rn/takeover/volumes/{id}"       takeover::has_volume,         Admin;
+    post   "/rn/takeover/volumes/{id}"       takeover::move_volume,        Admin;
+    post   "/rn/takeover/lock"               takeover::record::lock,       Admin;
+    get    "/rn/takeover/record"             takeover::record::read,       Admin;
+    put    "/rn/takeover/record"             takeover::record::write,      Admin;
+    delete "/rn/takeover/record"             takeover::record::remove,     Admin;
     get    "/rn/stats"                      containers::stats_of_many,    Reader;
     get    "/rn/log"                        report::log,                  Admin;
     get    "/rn/assignments"                report::assignments,          Admin;

@@ -19,7 +19,7 @@ use proto::{
 
 use super::{
     Answer, info, instead,
-    request::{Json, Key, Params, Version},
+    request::{Json, Params, Version},
     respond::{self, Refusal, json, json_lines},
 };
 use crate::swarm::Swarm;
@@ -96,29 +96,12 @@ pub async fn auth(State(engine): State<Engine>, Json(auth): Json<AuthConfig>) ->
     }
 }
 
-/// `GET /plugins`: always empty.
-pub async fn plugins() -> Answer {
-    json(&[(); 0])
-}
-
-/// Other requests about managed plugins. `docker inspect` asks for a plugin too, and only goes on if there is none.
-pub async fn no_plugins(Key(path): Key) -> Refusal {
-    let refusal = instead(
-        "plugins cannot be installed in rn",
-        "start the driver yourself: rn finds its socket in /run/docker/plugins",
-    );
-    let verbs = ["json", "enable", "disable", "set", "push", "upgrade"];
-    let name = match path.rsplit_once('/') {
-        None if matches!(path.as_str(), "pull" | "privileges" | "create") => return refusal.into(),
-        Some((name, verb)) if verbs.contains(&verb) => name,
-        _ => &path,
-    };
-    ApiError::not_found(format!("plugin {name:?} not found: {}", refusal.message)).into()
-}
-
-/// `POST /build/prune`, which `docker system prune` also calls: there is no build cache.
-pub async fn prune_builds() -> Answer {
-    json(&serde_json::json!({"CachesDeleted": null, "SpaceReclaimed": 0}))
+/// `POST /build/prune`, which `docker system prune` also calls. The other steps of builds are cached in their images.
+pub async fn prune_builds(State(engine): State<node::engine::Engine>) -> Answer {
+    let (names, reclaimed) = engine.builds().prune().await;
+    json(
+        &serde_json::json!({"CachesDeleted": Some(names).filter(|names| !names.is_empty()), "SpaceReclaimed": reclaimed}),
+    )
 }
 
 /// `PUT /volumes/{name}`.

@@ -133,8 +133,17 @@ impl ContainerKeys {
             None => 0,
         };
         let profile = self.seccomp_profile.unwrap_or_default();
-        if let Some(path) = self.allow_service_devices.iter().find(|path| !path.starts_with('/')) {
-            return Err(refuse(DEVICES_SETTING, format!("{path:?} is not an absolute path, like /dev/dri")));
+        if let Some(path) = self
+            .allow_service_devices
+            .iter()
+            .find(|path| !path.contains('/') || path.starts_with('.') || path.starts_with("dev/"))
+        {
+            return Err(refuse(
+                DEVICES_SETTING,
+                format!(
+                    "{path:?} is not an absolute path, like /dev/dri, nor a kind of CDI devices, like nvidia.com/gpu"
+                ),
+            ));
         }
         let privileged = self.allow_privileged_services == Some(true);
         Ok(Defaults {

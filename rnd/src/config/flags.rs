@@ -53,6 +53,12 @@ pub struct Flags {
     /// Let binds of /var/run/docker.sock and /var/lib/docker lead to this daemon [default: on a machine without Docker]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub docker_paths: Option<bool>,
+    /// Directory with files of the Container Device Interface; may be repeated [default: /etc/cdi, /var/run/cdi]
+    #[arg(long = "cdi-spec-dir", value_name = "DIR")]
+    pub cdi_spec_dirs: Vec<PathBuf>,
+    /// Socket of the dockerd whose swarm may be taken over, or "none" [default: /run/docker.sock]
+    #[arg(long, value_name = "PATH")]
+    pub takeover_socket: Option<PathBuf>,
     /// Use TLS on tcp:// hosts; implied by --tlsverify
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub tls: Option<bool>,

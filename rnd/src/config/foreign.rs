@@ -41,7 +41,7 @@ pub const FOREIGN: &[Foreign] = &[
         .flag("authorization-plugin"),
     refused(
         "default-runtime",
-        &["runc", "crun", "io.containerd.runc.v2", "rn-shim"],
+        &["runc", "crun", "io.containerd.runc.v2", "rn-shim", "nvidia"],
         "containers are run by rn's own runtime, which does only what runc does",
     ),
     refused("rootless", &["false"], "rnd runs as root"),
@@ -49,7 +49,6 @@ pub const FOREIGN: &[Foreign] = &[
     ignored("allow-nondistributable-artifacts", &[], "rn does not push foreign layers"),
     ignored("api-cors-header", &[], "the API is not for browsers"),
     ignored("builder", &[], "rn has no BuildKit"),
-    ignored("cdi-spec-dirs", &[], "use --device to add devices to containers").flag("cdi-spec-dir"),
     ignored("cgroup-parent", &[], CGROUPS),
     ignored("cluster-advertise", &[], OWN_SWARM),
     ignored("cluster-store", &[], OWN_SWARM),
@@ -132,6 +131,10 @@ impl Foreign {
 pub struct ForeignValues(pub Vec<(String, String)>);
 
 impl ForeignValues {
+    pub fn has(&self, key: &str, value: &str) -> bool {
+        self.0.iter().any(|pair| pair.0 == key && pair.1 == value)
+    }
+
     /// The warnings for them.
     ///
     /// # Errors

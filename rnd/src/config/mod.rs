@@ -30,6 +30,7 @@ use proto::{
     model::{GenericResources, JSON_FILE, LogDriver, Millis},
     parse::generic,
 };
+use runtime::cdi::{CdiConfig, Registry};
 use serde::Deserialize;
 
 use self::{
@@ -95,6 +96,9 @@ pub struct Config {
     pub read_only_group: Option<String>,
     /// Whether binds of Docker's paths lead to this daemon; none = on a machine without Docker.
     pub docker_paths: Option<bool>,
+    /// The socket of the dockerd whose swarm may be taken over; none = switched off.
+    pub takeover_socket: Option<PathBuf>,
+    pub cdi: CdiConfig,
     /// About settings that are ignored.
     pub warnings: Vec<String>,
     /// File for the process id.
@@ -250,6 +254,8 @@ impl Config {
             either("insecure-registries", flags.insecure_registries, insecure, &mut twice);
         let mirrors = file.registry_mirrors.unwrap_or_default();
         let mirrors = either("registry-mirrors", flags.registry_mirrors, mirrors, &mut twice);
+        let cdi_dirs =
+            either("cdi-spec-dirs", flags.cdi_spec_dirs, file.cdi_spec_dirs.unwrap_or_default(), &mut twice);
         macro_rules! either {
             ($($field:ident $name:literal),+) => {
                 $(let $field = either($name, flags.$field, file.$field, &mut twice);)+
@@ -266,7 +272,7 @@ impl Config {
             firewall_compat "firewall-compat", vxlan_members_only "vxlan-members-only", manager_access "manager-access",
             count_connections "count-connections", image_gc_threshold "image-gc-threshold",
             read_only_socket "read-only-socket", read_only_group "read-only-group",
-            read_only_tlscacert "read-only-tlscacert",
+            read_only_tlscacert "read-only-tlscacert", takeover_socket "takeover-socket",
             mesh_fast_path "mesh-fast-path", virtual_addresses "virtual-addresses"
         );
         let network = NetworkKeys::merge(flags.network, file.network, &mut twice)?;
@@ -279,6 +285,10 @@ impl Config {
         }
         let exec_root = exec_root.unwrap_or_else(|| "/run/rn".into());
         let mut warnings = [flags.foreign.warnings()?, file.foreign.warnings()?].concat();
+        let cdi = cdi(
+            cdi_dirs,
+            [&flags.foreign, &file.foreign].iter().any(|set| set.has("default-runtime", "nvidia")),
+        )?;
         let of_hosts = |error: anyhow::Error| refuse("hosts", format!("{error:#}"));
         let mut hosts: Vec<Host> =
             hosts.iter().map(|h| h.parse()).collect::<Result<_>>().map_err(of_hosts)?;
@@ -345,6 +355,9 @@ impl Config {
             read_only_socket,
             read_only_group,
             docker_paths,
+            cdi,
+            takeover_socket: Some(takeover_socket.unwrap_or_else(|| "/run/docker.sock".into()))
+                .filter(|path| path.as_os_str() != "none"),
             pidfile,
             log_format: log_format.unwrap_or_default(),
             default_advertise_addr: swarm_default_advertise_addr,
@@ -393,6 +406,20 @@ impl Config {
             warnings,
         })
     }
+}
+
+/// NVIDIA's toolkit may write its file only after this daemon has started, so it is enough that the toolkit is there.
+fn cdi(dirs: Vec<PathBuf>, is_nvidia_default: bool) -> Result<CdiConfig> {
+    let dirs = if dirs.is_empty() { CdiConfig::default().dirs } else { dirs };
+    if is_nvidia_default
+        && !Path::new("/usr/bin/nvidia-ctk").exists()
+        && !Registry::read(&dirs).has_kind("nvidia.com/gpu")
+    {
+        let why = "rn gives containers NVIDIA's cards by CDI, and this machine has no file for them: install NVIDIA's container \
+                   toolkit, and run nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml";
+        return Err(refuse("default-runtime", why).into());
+    }
+    Ok(CdiConfig { dirs, is_nvidia_default })
 }
 
 /// The certificate files for the API on TCP. Clients need a certificate only with `verify`.

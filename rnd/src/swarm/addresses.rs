@@ -42,6 +42,9 @@ pub struct Membership {
     /// The epoch of the last manager that this node was pointed to.
     #[serde(default)]
     pub followed_epoch: u64,
+    /// UDP port of gossip, unless the daemon's settings name one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gossip_port: Option<u16>,
 }
 
 impl Membership {
@@ -94,6 +97,7 @@ impl Membership {
             other_devices: BTreeSet::new(),
             has_restored: false,
             followed_epoch: 0,
+            gossip_port: None,
         };
         Ok(chosen.located(&facts))
     }

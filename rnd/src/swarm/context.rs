@@ -73,6 +73,8 @@ pub struct NodeContext {
     pub config: Config,
     /// Settings that can change at runtime.
     pub live: watch::Receiver<Arc<Live>>,
+    /// What new containers get.
+    pub defaults: watch::Sender<Arc<node::defaults::Defaults>>,
     /// The daemon's directories.
     pub paths: Paths,
     /// Facts about the machine.
@@ -81,6 +83,7 @@ pub struct NodeContext {
     pub daemon_id: String,
     /// Runs containers and networks.
     pub engine: Engine,
+    pub managed_plugins: node::managed_plugins::ManagedPlugins,
     /// Takes connections to the API that come from no socket.
     pub tunnels: mpsc::Sender<InboundTunnel>,
     /// For how long this daemon has run as its node.
@@ -168,8 +171,9 @@ impl NodeContext {
         );
         let membership = match addresses {
             Ok(m) => {
-                let Membership { data_path_port, managers, has_restored, .. } = member.membership.clone();
-                Membership { data_path_port, managers, has_restored, ..m }
+                let Membership { data_path_port, managers, has_restored, gossip_port, .. } =
+                    member.membership.clone();
+                Membership { data_path_port, managers, has_restored, gossip_port, ..m }
             }
             Err(error) => return Err((Some(member), error)),
         };
@@ -214,6 +218,7 @@ impl NodeContext {
             &request.data_path_addr,
             None,
         )?;
+        let membership = Membership { gossip_port: request.gossip_port, ..membership };
         let defaults = InitOptions::default();
         let pools = request.default_addr_pools;
         let options = InitOptions {
@@ -269,6 +274,7 @@ impl NodeContext {
             &request.data_path_addr,
             Some(first),
         )?;
+        let early = Membership { gossip_port: request.gossip_port, ..early };
         self.check_gossip_port(&early)?;
         let joined = join::join(
             first,
@@ -344,7 +350,7 @@ impl NodeContext {
 
     /// Checks that the gossip port is free, before anything is created.
     pub(super) fn check_gossip_port(&self, membership: &Membership) -> Result<(), ApiError> {
-        let addr = self.gossip_bind(membership.advertise_addr.ip());
+        let addr = self.gossip_bind(membership);
         match std::net::UdpSocket::bind(addr) {
             Ok(_) => Ok(()),
             Err(error) => {
@@ -458,8 +464,8 @@ impl NodeContext {
             own_listener: membership.own_manager(),
             is_manager,
             given_managers: membership.managers.clone(),
-            gossip_bind: self.gossip_bind(advertise),
-            gossip_advertise: SocketAddr::new(advertise, self.gossip_port()),
+            gossip_bind: self.gossip_bind(membership),
+            gossip_advertise: SocketAddr::new(advertise, self.gossip_bind(membership).port()),
             data_path_addr: membership.data_path_addr,
             data_path_ownership: match membership.data_path_device {
                 Some(_) => Ownership::Assigned,
@@ -480,7 +486,7 @@ impl NodeContext {
             membership.advertise_addr.ip(),
             membership.data_path_addr,
             self.live.borrow().labels.clone(),
-            self.config.gossip_port,
+            self.gossip_port(membership),
             self.config.generic_resources.clone(),
         );
         let grants = self.live.borrow().defaults.grants.clone();
@@ -494,14 +500,15 @@ impl NodeContext {
         [proto::rules::mount::LOCAL_DRIVER.to_owned()].into_iter().chain(plugins).collect()
     }
 
-    fn gossip_port(&self) -> u16 {
-        self.config.gossip_port.unwrap_or(GOSSIP_PORT)
+    /// None for the default.
+    fn gossip_port(&self, membership: &Membership) -> Option<u16> {
+        self.config.gossip_port.or(membership.gossip_port)
     }
 
-    /// The gossip listen address for a node with this advertise address.
-    fn gossip_bind(&self, advertise: IpAddr) -> SocketAddr {
-        let any = if advertise.is_ipv4() { [0, 0, 0, 0].into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        SocketAddr::new(any, self.gossip_port())
+    fn gossip_bind(&self, membership: &Membership) -> SocketAddr {
+        let is_ipv4 = membership.advertise_addr.is_ipv4();
+        let any: IpAddr = if is_ipv4 { [0, 0, 0, 0].into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        SocketAddr::new(any, self.gossip_port(membership).unwrap_or(GOSSIP_PORT))
     }
 
     /// Deletes all files of the swarm.

@@ -86,7 +86,7 @@ fn unsupported(key: &str, value: &Value, help: &str) -> CniError {
 }
 
 fn read<T: serde::de::DeserializeOwned>(what: &str, value: Value) -> Result<T, CniError> {
-    serde_json::from_value(value).map_err(|e| decoding(what, e))
+    go_json::from_value(value).map_err(|e| decoding(what, e))
 }
 
 /// Whether the value is empty: runtimes also send fields that nobody has set.

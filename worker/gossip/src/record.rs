@@ -89,6 +89,9 @@ pub struct EndpointRecord {
     /// The task listens on IPv4 only, so its IPv6 address is neither a backend nor in DNS answers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ipv4_only: bool,
+    /// The task listens nowhere yet. Programs that look for their peers begin so, and most will listen on IPv4 only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
 }
 
 /// What a node tells all others about itself.

@@ -141,6 +141,7 @@ fn record(task: &str, state: EndpointState) -> EndpointRecord {
         seq: 0,
         as_of: Default::default(),
         ipv4_only: false,
+        is_silent: false,
     }
 }
 

@@ -19,25 +19,25 @@ pub struct ImageConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
     /// `port/protocol`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub exposed_ports: BTreeMap<String, Empty>,
     /// `NAME=value`.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// Program and first arguments; `cmd` is appended.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub entrypoint: Vec<String>,
     /// Further arguments, or the program if there is no entrypoint.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
     /// Paths at which to mount a volume.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, Empty>,
     /// Working directory.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// Labels.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The signal that asks a container to stop.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -46,20 +46,11 @@ pub struct ImageConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<ImageHealthcheck>,
     /// `ONBUILD` instructions, for images that are built from this one.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// The shell for commands in text form; empty means `/bin/sh -c`.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
-}
-
-/// Docker writes `null` for fields that are not set.
-fn null_is_empty<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// `{}`.
@@ -68,6 +59,7 @@ pub struct Empty {}
 
 /// The layers of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RootfsDigests {
     /// Always `layers`.
     #[serde(rename = "type")]
@@ -106,12 +98,10 @@ pub struct ImageDocument {
     /// `linux`.
     pub os: String,
     /// Default settings for containers.
-    #[serde(deserialize_with = "null_is_empty")]
     pub config: ImageConfig,
     /// The layers.
     pub rootfs: RootfsDigests,
     /// How each layer was made.
-    #[serde(deserialize_with = "null_is_empty")]
     pub history: Vec<History>,
     /// The author.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -123,7 +113,7 @@ pub struct ImageDocument {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub container: String,
     /// The settings of that container; Docker's place for the name of its image.
-    #[serde(skip_serializing_if = "ImageContainer::is_empty", deserialize_with = "null_is_empty")]
+    #[serde(skip_serializing_if = "ImageContainer::is_empty")]
     pub container_config: ImageContainer,
 }
 
@@ -253,9 +243,9 @@ pub fn architecture() -> &'static str {
     proto::model::go_arch(std::env::consts::ARCH)
 }
 
-/// The current time in UTC, RFC 3339, to the second.
+/// The current time in UTC, RFC 3339. With fractions, since images are compared by it.
 fn now_rfc3339() -> String {
-    Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true)
+    Utc::now().to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 #[cfg(test)]
@@ -269,7 +259,7 @@ mod tests {
         let text = r#"{"architecture":"amd64","os":"linux","created":"2024-01-01T00:00:00Z","config":{"Hostname":"","User":"app",
             "Env":["PATH=/bin"],"Cmd":["sh"],"Entrypoint":null,"WorkingDir":"/srv","ExposedPorts":{"80/tcp":{}},"Labels":null},
             "rootfs":{"type":"layers","diff_ids":["sha256:aa","sha256:bb"]},"history":[{"created_by":"x"}]}"#;
-        let document: ImageDocument = serde_json::from_str(text).unwrap();
+        let document: ImageDocument = go_json::from_slice(text).unwrap();
         assert_eq!(document.config.user, "app");
         assert!(
             document.config.entrypoint.is_empty() && document.config.exposed_ports.contains_key("80/tcp")

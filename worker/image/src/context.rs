@@ -72,6 +72,24 @@ impl BuildContext {
         Self::of_dir(dir, "")
     }
 
+    /// A context of one file with this content. Blocks.
+    pub fn of_text(content: impl AsRef<[u8]>, name: &str, mode: u32, below: &Path) -> Result<Self> {
+        let dir = Self::new_dir(below)?;
+        let path = dir.path().join(Path::new(name).file_name().unwrap_or("file".as_ref()));
+        let write = |mut file: File| {
+            file.write_all(content.as_ref())?;
+            file.set_permissions(std::fs::Permissions::from_mode(mode))
+        };
+        File::create_new(&path).and_then(write).map_err(ImageError::io("write", &path))?;
+        Self::of_dir(dir, "")
+    }
+
+    /// Where the found item is on this machine, with links followed within the context. Blocks.
+    pub fn path_of(&self, found: &Found) -> io::Result<PathBuf> {
+        let file = self.0.tree.open(&found.path, libc::O_PATH)?;
+        std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
+    }
+
     /// A downloaded context: a tar or, if it is none, the Dockerfile. Blocks.
     pub fn of_download(mut file: File, below: &Path) -> Result<Self> {
         let is_tar = decompressed_tar(&file).is_ok();

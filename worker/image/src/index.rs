@@ -293,7 +293,7 @@ fn image_file(id: &str, text: &[u8]) -> std::result::Result<(ImageFile, ImageDoc
         digest if digest == id => {}
         digest => return Err(format!("its configuration has the digest {digest}")),
     }
-    let document = serde_json::from_str(&file.config).map_err(|e| e.to_string())?;
+    let document = go_json::from_slice(&file.config).map_err(|e| e.to_string())?;
     Ok((file, document))
 }
 

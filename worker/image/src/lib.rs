@@ -19,6 +19,7 @@ mod index;
 mod kind;
 mod layers;
 mod manifest;
+mod mode_change;
 mod origin;
 mod overlay;
 mod peers;
@@ -46,6 +47,7 @@ pub use error::{ImageError, Result};
 pub use idle::IdleImage;
 pub use import::ImportOptions;
 pub use layers::{ImagePin, UnusedLayers};
+pub use mode_change::ModeChange;
 pub use origin::Origin;
 pub use peers::{Demand, Located, Part, PartStream, Peer, Peers, SharedImage};
 pub use registry::{

@@ -108,7 +108,7 @@ impl Manifest {
             manifests: Option<Vec<Descriptor>>,
         }
         let bad = |why: String| ImageError::BadImage(format!("unreadable image manifest: {why}"));
-        let either: Either = serde_json::from_slice(bytes).map_err(|e| bad(e.to_string()))?;
+        let either: Either = go_json::from_slice(bytes).map_err(|e| bad(e.to_string()))?;
         match either {
             Either { manifests: Some(manifests), .. } => Ok(Self::Index(manifests)),
             Either { config: Some(config), layers: Some(layers), .. } => Ok(Self::Image { config, layers }),
@@ -128,7 +128,7 @@ pub fn media_type(bytes: &[u8]) -> String {
         media_type: Option<String>,
         manifests: Option<serde::de::IgnoredAny>,
     }
-    let form = serde_json::from_slice(bytes).unwrap_or(Form { media_type: None, manifests: None });
+    let form = go_json::from_slice(bytes).unwrap_or(Form { media_type: None, manifests: None });
     let usual = match form.manifests {
         Some(_) => "application/vnd.oci.image.index.v1+json",
         None => "application/vnd.oci.image.manifest.v1+json",

@@ -186,6 +186,19 @@ impl ImageStore {
             index.name(&self.root, &[reference.tagged()], &id).map(drop)
         })
     }
+
+    /// Gives an image the tags and digests under which another daemon has it. An archive has no digests, and a service that
+    /// names one would pull the image again.
+    pub fn adopt_names(&self, id: &str, names: &[Reference]) -> Result<()> {
+        let stored =
+            |name: &Reference| name.digest().map_or_else(|| name.tagged(), |d| name.canonical(d).to_string());
+        let names: Vec<String> = names.iter().map(stored).collect();
+        blocking(|| {
+            let mut index = self.change();
+            let id = index.find(id).ok_or_else(|| ImageError::no_such_image(id))?;
+            index.name(&self.root, &names, &id).map(drop)
+        })
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
 };
 
 use super::{
@@ -26,6 +26,7 @@ struct Tuple {
     src: Option<IpAddr>,
     dst: Option<IpAddr>,
     proto: Option<u8>,
+    sport: Option<u16>,
     dport: Option<u16>,
 }
 
@@ -38,6 +39,9 @@ impl Tuple {
                     (CTA_TUPLE_IP, CTA_IP_V4_SRC | CTA_IP_V6_SRC) => read.src = addr(value),
                     (CTA_TUPLE_IP, CTA_IP_V4_DST | CTA_IP_V6_DST) => read.dst = addr(value),
                     (CTA_TUPLE_PROTO, CTA_PROTO_NUM) => read.proto = value.first().copied(),
+                    (CTA_TUPLE_PROTO, CTA_PROTO_SRC_PORT) => {
+                        read.sport = value.try_into().ok().map(u16::from_be_bytes);
+                    }
                     (CTA_TUPLE_PROTO, CTA_PROTO_DST_PORT) => {
                         read.dport = value.try_into().ok().map(u16::from_be_bytes);
                     }
@@ -55,6 +59,7 @@ pub(super) fn read_any(payload: &[u8]) {
     let filter = ConntrackFilter::family(IpFamily::V4);
     let _ = matching(payload, &[&filter], &HashSet::new());
     let _ = udp_backend(payload);
+    let _ = open_connection(payload);
 }
 
 /// Deletes all connections that match one of the filters.
@@ -85,6 +90,26 @@ fn udp_backend(payload: &[u8]) -> Option<IpAddr> {
     let (orig, reply) = (tuple(CTA_TUPLE_ORIG)?, tuple(CTA_TUPLE_REPLY)?);
     let is_udp = orig.proto.map(i32::from) == Some(libc::IPPROTO_UDP);
     reply.src.filter(|_| is_udp && reply.src != orig.dst)
+}
+
+/// Client and server of the open TCP connections to these ports of the machine.
+pub(super) fn open_connections(
+    ns: &Namespace,
+    ports: &BTreeSet<u16>,
+) -> Result<Vec<(SocketAddr, SocketAddr)>, Cause> {
+    let own = own_addrs(ns)?;
+    let is_wanted = |(_, to): &(_, SocketAddr)| ports.contains(&to.port()) && own.contains(&to.ip());
+    let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[0; 4]);
+    ns.netfilter().dump(all, |m| Ok(open_connection(m.payload).filter(is_wanted)))
+}
+
+fn open_connection(payload: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let find =
+        |within, offset, wanted| attrs(within, offset).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);
+    let tcp = find(find(payload, 4, CTA_PROTOINFO)?, 0, CTA_PROTOINFO_TCP)?;
+    find(tcp, 0, CTA_PROTOINFO_TCP_STATE)?.first().filter(|state| TCP_CONNTRACK_OPEN.contains(state))?;
+    let orig = Tuple::read(find(payload, 4, CTA_TUPLE_ORIG)?);
+    Some((SocketAddr::new(orig.src?, orig.sport?), SocketAddr::new(orig.dst?, orig.dport?)))
 }
 
 /// Whether a namespace has no connections. All namespaces share one table, so finding that out by a list takes milliseconds.

@@ -160,6 +160,18 @@ impl Namespace {
 }
 
 impl LinuxKernel {
+    /// Client and server of the open TCP connections to these ports of the machine, wherever they are translated to.
+    ///
+    /// # Errors
+    /// The kernel's answer.
+    pub fn open_connections(
+        &self,
+        ports: &BTreeSet<u16>,
+    ) -> Result<Vec<(std::net::SocketAddr, std::net::SocketAddr)>, KernelError> {
+        let listed = self.namespace(&Ns::Host).and_then(|ns| conntrack::open_connections(&ns, ports));
+        listed.map_err(|cause| cause.of("conntrack -L -p tcp"))
+    }
+
     /// A kernel whose [`Ns::Host`] is the calling thread's namespace.
     pub fn new() -> Self {
         Self::default()

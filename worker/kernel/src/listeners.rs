@@ -27,6 +27,14 @@ const PROCESSES: usize = 10_000;
 /// From this port on, an unconnected UDP socket is more likely a client's than a server's.
 const FIRST_EPHEMERAL: Port = 32768;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Serving {
+    Nothing,
+    Ipv4Only,
+    /// Perhaps beside IPv4.
+    Ipv6,
+}
+
 /// An open netlink socket that lists the listening sockets of one namespace.
 #[derive(Debug)]
 pub struct Listeners {
@@ -55,14 +63,18 @@ impl Listeners {
         Ok(self.bound(protocol)?.into_iter().map(|bound| bound.port).collect())
     }
 
-    /// Whether a program serves IPv4 here, and none could receive anything over IPv6.
+    /// Over which families the programs here can be reached.
     ///
     /// # Errors
     /// Like [`Self::ports`].
-    pub fn is_ipv4_only(&mut self) -> Result<bool, KernelError> {
+    pub fn serving(&mut self) -> Result<Serving, KernelError> {
         let (tcp, udp) = (self.bound(Protocol::Tcp)?, self.bound(Protocol::Udp)?);
         let serves = !tcp.is_empty() || udp.iter().any(|bound| bound.port < FIRST_EPHEMERAL);
-        Ok(serves && tcp.iter().chain(&udp).all(|bound| bound.addr.to_canonical().is_ipv4()))
+        Ok(match (tcp.iter().chain(&udp).all(|bound| bound.addr.to_canonical().is_ipv4()), serves) {
+            (false, _) => Serving::Ipv6,
+            (true, true) => Serving::Ipv4Only,
+            (true, false) => Serving::Nothing,
+        })
     }
 
     /// The addresses of all listening sockets in the namespace, also those on loopback.
@@ -210,11 +222,11 @@ mod tests {
         let mut listeners = Listeners::open(&scratch.ns(), None).unwrap();
         let tcp = |addr: &'static str| scratch.run(move || TcpListener::bind(addr).unwrap()).unwrap();
         let _client = scratch.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
-        assert!(!listeners.is_ipv4_only().unwrap(), "it serves nothing");
+        assert_eq!(listeners.serving().unwrap(), Serving::Nothing);
         let _servers = (tcp("0.0.0.0:80"), tcp("[::1]:81"));
-        assert!(listeners.is_ipv4_only().unwrap());
+        assert_eq!(listeners.serving().unwrap(), Serving::Ipv4Only);
         let _both = tcp("[::]:82");
-        assert!(!listeners.is_ipv4_only().unwrap());
+        assert_eq!(listeners.serving().unwrap(), Serving::Ipv6);
     }
 
     #[test]

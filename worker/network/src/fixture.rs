@@ -83,6 +83,7 @@ impl World {
                 sandboxes: BTreeMap::new(),
                 ipv4_only: Default::default(),
                 port_conflicts: Default::default(),
+                handover: Default::default(),
                 interfaces: Default::default(),
                 bridge_netfilter: BridgeNetfilter::Off,
                 ipv6: Default::default(),
@@ -320,6 +321,7 @@ impl World {
                 seq: 1,
                 as_of: Default::default(),
                 ipv4_only: false,
+                is_silent: false,
             };
             self.view.endpoints.insert((id(network), task.clone()), Arc::new(record));
         }

@@ -25,7 +25,8 @@ use network::{
 };
 use parking_lot::Mutex;
 use proto::model::{
-    ContainerId, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol, Workload, WorkloadId,
+    ContainerId, Endpoint, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol, Workload,
+    WorkloadId,
 };
 use runtime::{Container, NameServers, Runtime};
 use tokio::{sync::watch, task::JoinHandle};
@@ -59,6 +60,8 @@ pub struct DataPlane {
     unparked: Mutex<HashMap<WorkloadId, DnsSockets>>,
     /// Sandboxes that are being removed.
     leaving: Arc<Mutex<HashMap<WorkloadId, JoinHandle<()>>>>,
+    /// The endpoints that users have added to tasks.
+    added: Mutex<HashMap<WorkloadId, Vec<Endpoint>>>,
 }
 
 /// An error with the resolver's sockets.
@@ -77,8 +80,28 @@ impl DataPlane {
         plugins: PluginNetworks,
         defaults: CurrentDefaults,
     ) -> Self {
-        let (adopted, unparked, leaving) = Default::default();
-        Self { reconciler, dns, runtime, assigned, networks, plugins, defaults, adopted, unparked, leaving }
+        let (adopted, unparked, leaving, added) = Default::default();
+        Self {
+            reconciler,
+            dns,
+            runtime,
+            assigned,
+            networks,
+            plugins,
+            defaults,
+            adopted,
+            unparked,
+            leaving,
+            added,
+        }
+    }
+
+    /// Gives a task further endpoints, from its sandbox's next change on.
+    pub(crate) fn set_added(&self, workload: &WorkloadId, endpoints: Vec<Endpoint>) {
+        match endpoints.is_empty() {
+            true => self.added.lock().remove(workload),
+            false => self.added.lock().insert(workload.clone(), endpoints),
+        };
     }
 
     /// Waits until an earlier sandbox of the workload is removed, if that is in progress.
@@ -98,7 +121,11 @@ impl DataPlane {
     ) -> Result<SandboxRequest, network::error::NetworkError> {
         // For networks that each node sets up by itself, this node knows more than the managers.
         let known = |id: &NetworkId| self.networks.get(id).or_else(|| assigned.networks.get(id).cloned());
-        SandboxRequest::of(&self.networks.with_addresses(workload), known)
+        let mut workload = self.networks.with_addresses(workload);
+        if let Some(added) = self.added.lock().get(&workload.id) {
+            Arc::make_mut(&mut workload).endpoints.extend_from_slice(added);
+        }
+        SandboxRequest::of(&workload, known)
     }
 
     /// This node's assignments, and what the reconciler has made of them.

@@ -22,6 +22,7 @@ pub mod execs;
 pub mod files;
 mod host_gateway;
 pub mod images;
+pub mod managed_plugins;
 pub mod managers;
 pub mod networks;
 pub mod plugins;

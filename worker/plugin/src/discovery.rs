@@ -6,13 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tls_client::TlsFiles;
 
 use crate::PluginError;
 
 /// Docker's directory for sockets.
-const SOCKETS: &str = "/run/docker/plugins";
+pub const SOCKETS: &str = "/run/docker/plugins";
 /// Docker's directories for description files.
 const FILES: [&str; 2] = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
 
@@ -21,10 +21,30 @@ const FILES: [&str; 2] = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
 pub enum Address {
     /// A unix socket.
     Unix(PathBuf),
+    Managed(ManagedAddress),
     /// A TCP address: `host:port`.
     Tcp(String),
     /// The same with TLS.
     Tls(String, TlsFiles),
+}
+
+/// A plugin in a container of the daemon's. It may still be starting, and it sees other paths.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ManagedAddress {
+    /// In the directory that the plugin sees as [`SOCKETS`].
+    pub socket: PathBuf,
+    /// The directory for its mounts: as it sees it, and on the machine.
+    pub propagated_mount: Option<(PathBuf, PathBuf)>,
+}
+
+impl Address {
+    /// Where a path that the plugin names is on the machine. The rest of a managed plugin's files is not there.
+    pub(crate) fn on_machine(&self, path: PathBuf) -> Option<PathBuf> {
+        let Self::Managed(managed) = self else { return Some(path) };
+        let (inside, outside) = managed.propagated_mount.as_ref()?;
+        Some(outside.join(path.strip_prefix(inside).ok()?))
+    }
 }
 
 /// Directories to search, in this order.
@@ -43,6 +63,19 @@ impl Directories {
             sockets: vec![exec_root.join("plugins"), SOCKETS.into()],
             files: [data_root.join("plugins")].into_iter().chain(FILES.map(PathBuf::from)).collect(),
         }
+    }
+
+    /// Makes a managed plugin known under a name, also for the daemon's next start, or no longer. Blocks.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn register(&self, name: &str, address: Option<&ManagedAddress>) -> io::Result<()> {
+        let dir = self.files.first().ok_or(io::ErrorKind::NotFound)?;
+        let path = dir.join(format!("{name}.json"));
+        let Some(address) = address else { return durable::remove(&path) };
+        fs::create_dir_all(dir)?;
+        let text = serde_json::json!({ "Addr": "", "Managed": address }).to_string();
+        durable::replace(&path, text.as_bytes(), durable::PRIVATE)
     }
 
     /// The names of all plugins.
@@ -97,6 +130,7 @@ struct File {
     addr: String,
     #[serde(default, rename = "TLSConfig")]
     tls: Option<TlsConfig>,
+    managed: Option<ManagedAddress>,
 }
 
 #[derive(Deserialize, Default)]
@@ -123,16 +157,24 @@ impl From<TlsConfig> for TlsFiles {
 
 /// Parses a description file.
 fn address(path: &Path, text: &str) -> Result<Address, String> {
-    let File { addr, tls } = match path.extension().is_some_and(|end| end == "json") {
-        false => File { addr: text.trim().to_owned(), tls: None },
-        true => serde_json::from_str(text).map_err(|e| e.to_string())?,
+    let File { addr, tls, managed } = match path.extension().is_some_and(|end| end == "json") {
+        false => File { addr: text.trim().to_owned(), tls: None, managed: None },
+        true => go_json::from_slice(text).map_err(|e| e.to_string())?,
+    };
+    if let Some(managed) = managed {
+        return Ok(Address::Managed(managed));
+    }
+    let with_port = |host: &str, usual: u16| match host.contains(':') && !host.ends_with(']') {
+        true => host.to_owned(),
+        false => format!("{host}:{usual}"),
     };
     match addr.trim_end_matches('/').split_once("://") {
         Some(("unix", path)) if path.starts_with('/') => Ok(Address::Unix(path.into())),
         // Only the scheme turns TLS on, as in Docker.
-        Some(("tcp" | "http", host)) if host.contains(':') => Ok(Address::Tcp(host.to_owned())),
-        Some(("https", host)) if host.contains(':') => {
-            Ok(Address::Tls(host.to_owned(), tls.map(Into::into).unwrap_or_default()))
+        Some(("tcp", host)) if host.contains(':') => Ok(Address::Tcp(host.to_owned())),
+        Some(("http", host)) if !host.is_empty() => Ok(Address::Tcp(with_port(host, 80))),
+        Some(("https", host)) if !host.is_empty() => {
+            Ok(Address::Tls(with_port(host, 443), tls.map(Into::into).unwrap_or_default()))
         }
         _ => Err(format!(
             "{addr:?} is not an address: write unix:///path, tcp://host:port or https://host:port"

@@ -1,7 +1,8 @@
-//! Third-party network, IPAM and volume plugins, by Docker's plugin protocol: JSON over HTTP on a socket.
+//! Third-party network, IPAM, volume and log plugins, by Docker's plugin protocol: JSON over HTTP on a socket.
 //!
 //! * [`Plugins`]: this machine's plugins by name. `discovery`: finds them.
 //! * [`NetworkDriver`], [`IpamDriver`], [`VolumeDriver`]: the calls to each kind of plugin.
+//! * [`managed`]: the description of a plugin that the daemon installs and runs; pure.
 //! * `transport`: a single call, with limits for time and size. [`PluginError`]: errors, each of which names the plugin.
 //!
 //! The only state is which plugins have been activated. The caller has to remember what plugins have created.
@@ -12,6 +13,8 @@
 mod discovery;
 mod error;
 mod ipam;
+mod log;
+pub mod managed;
 mod network;
 mod transport;
 mod volume;
@@ -26,9 +29,10 @@ use parking_lot::{Mutex, MutexGuard};
 use proto::model::plugin_name;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use discovery::{Address, Directories};
+pub use discovery::{Address, Directories, ManagedAddress, SOCKETS};
 pub use error::{CallError, PluginError};
 pub use ipam::{IpamDriver, PluginPool};
+pub use log::{LogEntry, LogStream};
 pub use network::{EndpointRequest, JoinInfo, NetworkDriver, NetworkRequest, PluginRoute, PortBinding};
 pub use volume::{PluginVolume, VolumeDriver};
 
@@ -41,6 +45,7 @@ pub enum Kind {
     Ipam,
     /// A volume driver.
     Volume,
+    Log,
 }
 
 impl Kind {
@@ -50,6 +55,7 @@ impl Kind {
             Self::Network => "NetworkDriver",
             Self::Ipam => "IpamDriver",
             Self::Volume => "VolumeDriver",
+            Self::Log => "LogDriver",
         }
     }
 }
@@ -105,11 +111,11 @@ impl Plugin {
         // Some plugins answer nothing instead of an empty object.
         let is_nothing = matches!(answer.trim_ascii(), b"" | b"null");
         let answer = if is_nothing { b"{}".to_vec() } else { answer };
-        let refusal: Refusal = serde_json::from_slice(&answer).map_err(garbled)?;
+        let refusal: Refusal = go_json::from_slice(&answer).map_err(garbled)?;
         if let Some(message) = refusal.message() {
             return Err(failed(CallError::Refused(message)));
         }
-        serde_json::from_slice(&answer).map_err(garbled)
+        go_json::from_slice(&answer).map_err(garbled)
     }
 
     /// Calls a method without a result.
@@ -149,7 +155,7 @@ impl Plugins {
 
     /// Whether a plugin with that name exists, of whatever kind.
     pub fn exists(&self, name: &str) -> bool {
-        !matches!(self.0.directories.find(name), Ok(None))
+        !matches!(self.0.directories.find(plugin_name(name)), Ok(None))
     }
 
     /// The names of all plugins, of whatever kind.
@@ -201,7 +207,7 @@ impl Plugins {
     /// # Errors
     /// There is none with that name, it does not answer, or it is another kind of plugin.
     pub async fn network(&self, name: &str) -> Result<NetworkDriver, PluginError> {
-        self.find(name, Kind::Network).await.map(NetworkDriver)
+        self.find(plugin_name(name), Kind::Network).await.map(NetworkDriver)
     }
 
     /// An IPAM driver.
@@ -209,7 +215,7 @@ impl Plugins {
     /// # Errors
     /// There is none with that name, it does not answer, or it is another kind of plugin.
     pub async fn ipam(&self, name: &str) -> Result<IpamDriver, PluginError> {
-        self.find(name, Kind::Ipam).await.map(IpamDriver)
+        self.find(plugin_name(name), Kind::Ipam).await.map(IpamDriver)
     }
 
     /// A volume driver, by its [`plugin_name`].
@@ -218,6 +224,14 @@ impl Plugins {
     /// There is none with that name, it does not answer, or it is another kind of plugin.
     pub async fn volume(&self, driver: &str) -> Result<VolumeDriver, PluginError> {
         self.find(plugin_name(driver), Kind::Volume).await.map(VolumeDriver::new)
+    }
+
+    /// Opens a stream for one container's lines. `container` describes it as Docker's `logger.Info` does.
+    ///
+    /// # Errors
+    /// There is no log plugin with that name, or it does not answer.
+    pub async fn log(&self, driver: &str, container: &serde_json::Value) -> Result<LogStream, PluginError> {
+        LogStream::open(self.find(plugin_name(driver), Kind::Log).await?, container).await
     }
 }
 

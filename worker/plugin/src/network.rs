@@ -372,7 +372,7 @@ impl NetworkDriver {
             return Ok(endpoint.ports.clone());
         };
         let mut bound: Vec<BoundPort> =
-            serde_json::from_value(bound).map_err(|e| self.garbled(method, format!("{PORT_MAP}: {e}")))?;
+            go_json::from_value(bound).map_err(|e| self.garbled(method, format!("{PORT_MAP}: {e}")))?;
         // Ports with requested numbers are unchanged; the rest belongs to those without.
         let is_said =
             |b: &BoundPort| endpoint.ports.iter().any(|port| b.is_of(port) && b.host_port == port.published);

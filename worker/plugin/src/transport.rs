@@ -15,7 +15,7 @@ use crate::{Address, error::CallError};
 /// The usual timeout for a call, since somebody waits for a container meanwhile.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size of an answer in bytes.
-const LONGEST: usize = 1 << 20;
+const LONGEST: usize = 64 << 20;
 /// Version of the protocol (moby `pkg/plugins/transport`).
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
@@ -29,20 +29,36 @@ pub(crate) async fn post(
     let call = async {
         match address {
             Address::Unix(path) => {
-                exchange(UnixStream::connect(path).await.map_err(unreachable)?, method, body).await
+                exchange(UnixStream::connect(path).await.map_err(unreachable)?, "plugin", method, body).await
+            }
+            Address::Managed(managed) => {
+                exchange(when_listening(&managed.socket).await?, "plugin", method, body).await
             }
             Address::Tcp(host) => {
-                exchange(TcpStream::connect(host).await.map_err(unreachable)?, method, body).await
+                exchange(TcpStream::connect(host).await.map_err(unreachable)?, host, method, body).await
             }
             Address::Tls(host, settings) => {
                 let stream = TcpStream::connect(host).await.map_err(unreachable)?;
                 let name = host.rsplit_once(':').map_or("", |(name, _)| name.trim_matches(['[', ']']));
                 let stream = settings.connect(stream, name).await.map_err(unreachable)?;
-                exchange(stream, method, body).await
+                exchange(stream, host, method, body).await
             }
         }
     };
     timeout(patience, call).await.unwrap_or(Err(CallError::Silent(patience.as_secs())))
+}
+
+/// A managed plugin starts beside the containers that need it, and again after a crash.
+async fn when_listening(socket: &std::path::Path) -> Result<UnixStream, CallError> {
+    const START_TIMEOUT: Duration = Duration::from_secs(25);
+    const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+    let begun = tokio::time::Instant::now();
+    loop {
+        match UnixStream::connect(socket).await {
+            Err(_) if begun.elapsed() < START_TIMEOUT => tokio::time::sleep(RETRY_INTERVAL).await,
+            connected => return connected.map_err(unreachable),
+        }
+    }
 }
 
 fn unreachable(error: impl std::fmt::Display) -> CallError {
@@ -51,11 +67,12 @@ fn unreachable(error: impl std::fmt::Display) -> CallError {
 
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    host: &str,
     method: &str,
     body: Vec<u8>,
 ) -> Result<Vec<u8>, CallError> {
     let request = Request::post(format!("/{method}"))
-        .header(header::HOST, "plugin")
+        .header(header::HOST, host)
         .header(header::ACCEPT, MEDIA_TYPE)
         .header(header::CONTENT_TYPE, MEDIA_TYPE)
         .header(header::CONNECTION, "close")
@@ -75,7 +92,7 @@ async fn exchange(
 
 /// The message in an error answer: `Err` in JSON, or plain text.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
-    let said = serde_json::from_slice::<crate::Refusal>(body).ok().and_then(crate::Refusal::message);
+    let said = go_json::from_slice::<crate::Refusal>(body).ok().and_then(crate::Refusal::message);
     let text = said.unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned());
     if text.is_empty() { format!("HTTP status {status}") } else { text }
 }

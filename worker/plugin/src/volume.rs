@@ -65,7 +65,9 @@ impl VolumeDriver {
     /// The plugin does not answer.
     pub async fn get(&self, name: &str) -> Result<Option<PluginVolume>, PluginError> {
         match self.0.call::<Answer>("VolumeDriver.Get", &json!({"Name": name})).await {
-            Ok(answer) => Ok(answer.volume.map(|volume| PluginVolume { name: name.to_owned(), ..volume })),
+            Ok(answer) => Ok(answer
+                .volume
+                .map(|volume| PluginVolume { name: name.to_owned(), ..self.on_machine(volume) })),
             Err(error) if error.is_open() => Err(error),
             Err(_) => Ok(None),
         }
@@ -76,7 +78,13 @@ impl VolumeDriver {
     /// # Errors
     /// The plugin refuses, or does not answer.
     pub async fn list(&self) -> Result<Vec<PluginVolume>, PluginError> {
-        Ok(self.0.call::<Answer>("VolumeDriver.List", &Empty {}).await?.volumes.unwrap_or_default())
+        let volumes = self.0.call::<Answer>("VolumeDriver.List", &Empty {}).await?.volumes;
+        Ok(volumes.into_iter().flatten().map(|volume| self.on_machine(volume)).collect())
+    }
+
+    fn on_machine(&self, mut volume: PluginVolume) -> PluginVolume {
+        volume.mountpoint = volume.mountpoint.and_then(|path| self.0.address.on_machine(path));
+        volume
     }
 
     /// Makes a volume available on this machine until [`Self::unmount`] is called with the same `id`. Returns its directory.
@@ -88,7 +96,13 @@ impl VolumeDriver {
         let answer: Answer = self.0.call(method, &json!({"Name": name, "ID": id})).await?;
         let no_path =
             || self.0.failed(method, CallError::Garbled("Mountpoint is not an absolute path".into()));
-        answer.mountpoint.filter(|path| path.is_absolute()).ok_or_else(no_path)
+        let hidden = || {
+            self.0.failed(method, CallError::Garbled("Mountpoint is not below its PropagatedMount".into()))
+        };
+        self.0
+            .address
+            .on_machine(answer.mountpoint.filter(|path| path.is_absolute()).ok_or_else(no_path)?)
+            .ok_or_else(hidden)
     }
 
     /// Ends one [`Self::mount`].

@@ -30,6 +30,7 @@ pub struct ShimConfig {
     pub needs_group: bool,
     /// That group stays as well for a program that containers can do without.
     pub keeps_group: bool,
+    pub cdi: crate::cdi::CdiConfig,
 }
 
 impl ShimConfig {

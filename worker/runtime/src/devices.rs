@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use proto::model::{DeviceMapping, MachineAccess};
+use proto::model::DeviceMapping;
 
 use crate::{Result, RuntimeError, bundle::DeviceNode};
 
@@ -14,13 +14,13 @@ use crate::{Result, RuntimeError, bundle::DeviceNode};
 const OWN: [&str; 7] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", ".lxc"];
 
 /// The device nodes to create in the container. Blocks.
-pub fn nodes(access: &MachineAccess) -> Result<Vec<DeviceNode>> {
+pub fn nodes(privileged: bool, devices: &[DeviceMapping]) -> Result<Vec<DeviceNode>> {
     let mut found = Vec::new();
-    if access.privileged {
+    if privileged {
         let all = DeviceMapping { path: "/dev".into(), inside: "/dev".into(), access: "rwm".into() };
         below(Path::new("/dev"), &all, &mut found);
     }
-    for device in &access.devices {
+    for device in devices {
         let failed = |why: &dyn std::fmt::Display| {
             RuntimeError::Invalid(format!(
                 "error gathering device information while adding custom device {:?}: {why}",
@@ -96,21 +96,20 @@ mod tests {
 
     use super::*;
 
-    fn wanted(path: &str, inside: &str) -> MachineAccess {
-        let device = DeviceMapping { path: path.into(), inside: inside.into(), access: "rw".into() };
-        MachineAccess { devices: vec![device], ..MachineAccess::default() }
+    fn wanted(path: &str, inside: &str) -> [DeviceMapping; 1] {
+        [DeviceMapping { path: path.into(), inside: inside.into(), access: "rw".into() }]
     }
 
     #[test]
     fn a_device_is_found_by_its_path_and_named_if_it_is_none() {
-        let found = nodes(&wanted("/dev/null", "/dev/nothing")).unwrap();
+        let found = nodes(false, &wanted("/dev/null", "/dev/nothing")).unwrap();
         assert_eq!((found.len(), found[0].path.as_str(), found[0].kind), (1, "/dev/nothing", 'c'));
         assert_eq!((found[0].major, found[0].minor), (1, 3));
         for path in ["/dev/nosuch", "/etc/passwd"] {
-            let error = nodes(&wanted(path, path)).unwrap_err();
+            let error = nodes(false, &wanted(path, path)).unwrap_err();
             assert!(error.to_string().contains(path), "{error}");
         }
-        let all = nodes(&MachineAccess { privileged: true, ..MachineAccess::default() }).unwrap();
+        let all = nodes(true, &[]).unwrap();
         assert!(
             all.iter().any(|d| d.path == "/dev/null") && !all.iter().any(|d| d.path.starts_with("/dev/pts"))
         );

@@ -1,6 +1,6 @@
 //! Events for `rnctl events`. The most recent ones are kept for clients that connect later, as in dockerd.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use proto::model::Event;
@@ -14,17 +14,24 @@ const KEPT: usize = 1024;
 pub struct Events {
     recent: Mutex<VecDeque<Event>>,
     sender: broadcast::Sender<Event>,
+    counts: Mutex<EventCounts>,
 }
+
+/// How many events there have been, by kind and action.
+pub type EventCounts = BTreeMap<(&'static str, String), u64>;
 
 impl Default for Events {
     fn default() -> Self {
-        Self { recent: Mutex::default(), sender: broadcast::Sender::new(KEPT) }
+        Self { recent: Mutex::default(), sender: broadcast::Sender::new(KEPT), counts: Mutex::default() }
     }
 }
 
 impl Events {
     /// Sends an event to all readers.
     pub fn publish(&self, event: Event) {
+        // What follows a colon is a command line or a state, of which there may be any number.
+        let action = event.action.split(':').next().unwrap_or_default().to_owned();
+        *self.counts.lock().entry((event.kind.as_str(), action)).or_default() += 1;
         let mut recent = self.recent.lock();
         if recent.len() == KEPT {
             recent.pop_front();
@@ -32,6 +39,14 @@ impl Events {
         recent.push_back(event.clone());
         // While locked, so that each reader gets each event exactly once. An error only means that there are no readers.
         let _ = self.sender.send(event);
+    }
+
+    pub fn counts(&self) -> EventCounts {
+        self.counts.lock().clone()
+    }
+
+    pub fn subscribers(&self) -> usize {
+        self.sender.receiver_count()
     }
 
     /// The kept events from `since_nanos` on, and a receiver for new ones.

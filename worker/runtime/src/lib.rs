@@ -10,6 +10,7 @@
 
 pub mod apparmor;
 mod bundle;
+pub mod cdi;
 mod cgroup;
 mod config;
 mod container;
@@ -22,6 +23,7 @@ mod health;
 mod images;
 mod logging;
 mod logs;
+mod overlay;
 mod prepare;
 mod resolution;
 mod runtime;

@@ -63,7 +63,7 @@ impl Logging {
             compress: files.compress.unwrap_or(limits.compress),
         };
         let mut attributes = attributes(&settings, subject)?;
-        let tag = tag(settings.tag.as_deref(), subject).map_err(RuntimeError::Invalid)?;
+        let tag = tag(settings.tag.as_deref(), subject, &attributes).map_err(RuntimeError::Invalid)?;
         if settings.sink.is_none() && !tag.is_empty() {
             attributes.insert("tag".to_owned(), tag.clone());
         }
@@ -116,7 +116,11 @@ fn short(id: &str) -> String {
 }
 
 /// The tag of forwarded lines; empty if none is set.
-fn tag(template: Option<&str>, subject: &Subject<'_>) -> std::result::Result<String, String> {
+fn tag(
+    template: Option<&str>,
+    subject: &Subject<'_>,
+    attributes: &BTreeMap<String, String>,
+) -> std::result::Result<String, String> {
     let Some(template) = template else { return Ok(String::new()) };
     let fields = [
         (".ID", short(subject.id)),
@@ -125,7 +129,7 @@ fn tag(template: Option<&str>, subject: &Subject<'_>) -> std::result::Result<Str
         (".ImageID", short(subject.image_id)),
         (".ImageFullID", subject.image_id.to_owned()),
         (".ImageName", subject.image.to_owned()),
-        (".DaemonName", "rn".to_owned()),
+        (".DaemonName", "docker".to_owned()),
         (".Command", subject.command.join(" ")),
         (".Hostname", hostname()),
         (".ContainerID", subject.id.to_owned()),
@@ -133,8 +137,7 @@ fn tag(template: Option<&str>, subject: &Subject<'_>) -> std::result::Result<Str
         (".ContainerImageID", subject.image_id.to_owned()),
         (".ContainerImageName", subject.image.to_owned()),
     ];
-    Context::of_container(&fields, subject.labels)
-        .expand(template)
+    Context::log_tag(template, &fields, subject.labels, subject.env, attributes)
         .map_err(|why| format!("log option tag: {why}"))
 }
 
@@ -171,6 +174,19 @@ mod tests {
             command: &[],
         };
         Logging::of(given.as_ref(), usual, &LogLimits::default(), &subject)
+    }
+
+    #[test]
+    fn tag_has_dockers_functions_and_attributes() {
+        let tag =
+            |text| of(None, &driver(JSON_FILE, &[("tag", text), ("env", "B")])).map(|(made, _)| made.tag);
+        assert_eq!(
+            tag(r#"{{with split .ImageName ":"}}{{join . "_"}}{{end}}/{{upper .Name}}"#).unwrap(),
+            "web_1/WEB.1.X"
+        );
+        assert_eq!(tag("{{(.ExtraAttributes nil).B}} {{(.ExtraAttributes nil).C}}").unwrap(), "3 <no value>");
+        assert_eq!(tag("{{json .ContainerEnv}}").unwrap(), r#"["A=1=2","B=3"]"#);
+        assert!(driver(JSON_FILE, &[("tag", "{{shout .Name}}")]).check().is_err());
     }
 
     #[test]

@@ -17,8 +17,9 @@ use shim_wire::{CopyUp, MemoryFile, Rootfs, SPEC_FILE, ShimSpec, cgroup};
 
 use crate::{
     ContainerFile, ContainerRecord, Logging, NewContainer, Result, RuntimeError, ShimConfig, apparmor,
-    bundle, devices, health,
+    bundle, cdi, devices, health,
     logging::Subject,
+    overlay,
     resolution::{self, Machine},
     volumes::{Leased, staging, with_address},
 };
@@ -86,9 +87,9 @@ pub fn prepare(
         rootfs: Rootfs {
             layers_dir: dir.join("lower"),
             lower,
-            upper: dir.join("upper"),
+            upper: overlay::upper(&dir),
             work: dir.join("work"),
-            target: dir.join("rootfs"),
+            target: overlay::mount_point(&dir),
             volatile: config.auto_remove,
         },
         directories: bundle.directories,
@@ -174,8 +175,12 @@ fn compose(
         ));
     }
     let machine = Machine::detect();
-    let devices = devices::nodes(&config.spec.machine)?;
-    bundle::compose(&bundle::Inputs {
+    let env: Vec<&str> = image_config.env.iter().chain(&config.spec.env).map(String::as_str).collect();
+    let edits = cdi::Edits::of(&shim_config.cdi, &config.spec.machine.devices, &env)?;
+    let by_path = config.spec.machine.devices.iter().filter(|device| device.cdi_name().is_none()).cloned();
+    let devices =
+        devices::nodes(config.spec.machine.privileged, &Vec::from_iter(by_path.chain(edits.devices())))?;
+    let mut bundle = bundle::compose(&bundle::Inputs {
         config,
         image: image_config,
         user: &user,
@@ -194,7 +199,9 @@ fn compose(
         kernel: kernel_version(),
         apparmor: apparmor::profile_for(&config.spec.machine)?.as_deref(),
         throttle_counters: &throttle_counters(),
-    })
+    })?;
+    edits.apply(&mut bundle)?;
+    Ok(bundle)
 }
 
 /// Creates missing sources of bind mounts where Docker does, and refuses the others.
@@ -223,12 +230,11 @@ fn make_bind_sources(binds: &[(PathBuf, bool)]) -> Result<()> {
 /// Creates the directories of the container's overlay. Returns the links to the image's layers.
 fn make_layers(images: &ImageStore, image: &Image, dir: &Path) -> Result<Vec<PathBuf>> {
     let is_new = !dir.join("upper").exists();
-    for name in ["lower", "upper", "work", "rootfs"] {
-        fs::create_dir_all(dir.join(name)).map_err(RuntimeError::io("create", &dir.join(name)))?;
-    }
+    fs::create_dir_all(dir.join("lower")).map_err(RuntimeError::io("create", dir))?;
+    overlay::create(dir).map_err(RuntimeError::io("create the layer of", dir))?;
     fs::set_permissions(dir, fs::Permissions::from_mode(0o710)).map_err(RuntimeError::io("chmod", dir))?;
     if is_new {
-        like_image(images, image, &dir.join("upper"))?;
+        like_image(images, image, &overlay::upper(dir))?;
     }
     short_names(&images.layers_dir(), image, &dir.join("lower"))
 }
@@ -371,7 +377,7 @@ fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
 pub fn discard(shim_config: &ShimConfig, id: &str) {
     let dir = shim_config.dir(id);
     let _ = fs::remove_file(dir.join(RECORD_FILE));
-    if let Err(error) = fs::remove_dir_all(&dir)
+    if let Err(error) = overlay::remove(&dir).and_then(|()| fs::remove_dir_all(&dir))
         && error.kind() != std::io::ErrorKind::NotFound
     {
         tracing::warn!(dir = %dir.display(), %error, "cannot remove a container's directory; tried again at the next start");

@@ -28,6 +28,7 @@ pub struct Entry {
     pub health: Option<HealthReport>,
     /// Has no meaning once it has ended.
     pub paused: bool,
+    pub out_of_memory: Arc<std::sync::atomic::AtomicBool>,
 }
 
 impl Entry {

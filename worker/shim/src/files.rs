@@ -28,7 +28,7 @@ pub fn place(dir: &Path, files: &[MemoryFile], contents: &[Vec<u8>]) -> Result<(
         return Ok(());
     }
     fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let tmpfs = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
     // Kernels before 6.4 do not have the option `noswap`.
     tmpfs("mode=0700,noswap")

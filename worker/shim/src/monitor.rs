@@ -384,7 +384,7 @@ impl Monitor {
                 return Ok(Some(ExitStatus {
                     code,
                     signal,
-                    oom: signal.is_some() && cgroup::oom_killed(&self.cgroup),
+                    oom: cgroup::oom_killed(&self.cgroup),
                     started_at,
                     finished_at: now_nanos() / 1_000_000,
                     error: String::new(),

@@ -132,6 +132,7 @@ pub(super) fn records(
             seq: 0,
             as_of: Default::default(),
             ipv4_only: e.ipv4_only,
+            is_silent: false,
         };
         Some(ListedEndpoint { record, vtep: e.node_addr.parse().ok() })
     };

@@ -319,7 +319,7 @@ pub(crate) fn read(host: &HostConfig) -> Result<MachineAccess, ApiError> {
         is_optional: false,
         namespaces,
         joined,
-        devices: host.devices.iter().map(device).collect(),
+        devices: host.devices.iter().map(device).chain(super::device_request::devices(host)?).collect(),
         device_rules: host
             .device_cgroup_rules
             .iter()
@@ -488,7 +488,7 @@ fn show_access(access: &MachineAccess, memory: u64) -> Map<String, Value> {
         None if access.namespaces.contains(&namespace) => "host".to_owned(),
         None => usual.to_owned(),
     };
-    let devices = access.devices.iter().map(|device| Device {
+    let devices = access.devices.iter().filter(|device| device.cdi_name().is_none()).map(|device| Device {
         path_on_host: device.path.clone(),
         path_in_container: device.inside.clone(),
         cgroup_permissions: device.access.clone(),

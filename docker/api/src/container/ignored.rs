@@ -31,8 +31,8 @@ const WITHOUT_EFFECT: [(&str, &str); 12] = [
     ),
 ];
 
-/// The names of runc, whose work rn's own runtime does.
-const RUNTIMES: [&str; 5] = ["", "rn-shim", "runc", "io.containerd.runc.v2", "crun"];
+/// The names of runc, whose work rn's own runtime does, and of NVIDIA's wrapper, whose work CDI does.
+const RUNTIMES: [&str; 6] = ["", "rn-shim", "runc", "io.containerd.runc.v2", "crun", "nvidia"];
 
 /// The types of members that are only read back. A wrong one would break every client that lists or inspects containers.
 #[derive(Default, Deserialize)]
@@ -81,12 +81,6 @@ pub(super) fn check(host: &HostConfig) -> Result<(), ApiError> {
             "unknown or invalid runtime name: {runtime}; containers are run by rn's own runtime, which does what \
              runc does: leave it out"
         )));
-    }
-    if !host.device_requests.is_empty() {
-        return Err(ApiError::unsupported(
-            "HostConfig.DeviceRequests is not supported by rn; GPU vendors' hooks are not run: add the devices \
-             themselves (--device /dev/dri), and mount their libraries",
-        ));
     }
     Ok(())
 }

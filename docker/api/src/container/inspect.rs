@@ -29,7 +29,7 @@ pub fn inspect(
     version: ApiVersion,
 ) -> Value {
     let ContainerView { definition, run, .. } = container;
-    let image: Value = image.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let image = crate::json::image_document(image.unwrap_or_default());
     let image = &image["config"];
     let written = AsWritten::read(&definition.as_written);
     let words = command(&run.command, &definition.spec, image);

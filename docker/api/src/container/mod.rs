@@ -6,6 +6,7 @@ pub mod bind;
 pub mod config;
 pub mod create;
 pub mod detach_keys;
+mod device_request;
 pub mod frames;
 pub mod host_config;
 mod ignored;

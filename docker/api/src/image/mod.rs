@@ -31,7 +31,7 @@ const NAMELESS: ApiVersion = ApiVersion::minor(43);
 const COUNTS_CONTAINERS: ApiVersion = ApiVersion::minor(51);
 
 fn document(image: &ImageView) -> Value {
-    serde_json::from_str(&image.config_json).unwrap_or_default()
+    crate::json::image_document(&image.config_json)
 }
 
 fn labels(document: &Value) -> BTreeMap<String, String> {

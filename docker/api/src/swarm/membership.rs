@@ -8,13 +8,21 @@ use proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{node::availability, swarm::SwarmSpec};
+use crate::{json::empty, node::availability, swarm::SwarmSpec};
 
 /// Default address on which managers listen.
 const LISTEN: &str = "0.0.0.0:2377";
 
 /// Default prefix length of overlay subnets.
 const SUBNET_SIZE: u8 = 24;
+
+/// Parameters of a membership that Docker does not have.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MemberOptions {
+    /// For a daemon without the setting `gossip-port`.
+    pub gossip_port: Option<std::num::NonZeroU16>,
+}
 
 /// The body of `POST /swarm/init`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +48,8 @@ pub struct InitRequest {
     pub default_addr_pool: Vec<String>,
     /// Prefix length of these subnets; 0 for 24.
     pub subnet_size: u32,
+    #[serde(skip_serializing_if = "empty")]
+    pub rn: MemberOptions,
 }
 
 /// A parsed [`InitRequest`].
@@ -65,6 +75,7 @@ pub struct Init {
     pub subnet_size: u8,
     /// The root CA to use; `None` for a new one.
     pub root: Option<GivenRoot>,
+    pub gossip_port: Option<Port>,
 }
 
 impl TryFrom<InitRequest> for Init {
@@ -115,6 +126,7 @@ impl TryFrom<InitRequest> for Init {
                 }
             },
             root: given.or(named),
+            gossip_port: request.rn.gossip_port.map(Port::from),
         })
     }
 }
@@ -139,6 +151,8 @@ pub struct JoinRequest {
     pub join_token: String,
     /// Availability of this node.
     pub availability: String,
+    #[serde(skip_serializing_if = "empty")]
+    pub rn: MemberOptions,
 }
 
 impl std::fmt::Debug for JoinRequest {
@@ -163,6 +177,7 @@ pub struct Join {
     pub token: String,
     /// Availability of this node.
     pub availability: Availability,
+    pub gossip_port: Option<Port>,
 }
 
 impl TryFrom<JoinRequest> for Join {
@@ -178,6 +193,7 @@ impl TryFrom<JoinRequest> for Join {
             data_path_addr: request.data_path_addr,
             remote_addrs: request.remote_addrs,
             token: request.join_token,
+            gossip_port: request.rn.gossip_port.map(Port::from),
             availability: availability(&request.availability)?,
         })
     }

@@ -17,6 +17,9 @@ use crate::{
     time,
 };
 
+/// The first release of Docker with [`ApiVersion::NEWEST`]. Tools compare the version with Docker's, and refuse a low one.
+pub const DOCKER_VERSION: &str = "29.0.0";
+
 /// The answer to `GET /version`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -47,6 +50,13 @@ pub struct SystemVersion {
     /// Fields that Docker does not have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rn: Option<VersionExtra>,
+}
+
+impl SystemVersion {
+    /// The daemon's own version, whether it is rnd or dockerd.
+    pub fn own(&self) -> &str {
+        self.rn.as_ref().map(|rn| &rn.version).filter(|own| !own.is_empty()).unwrap_or(&self.version)
+    }
 }
 
 /// The vendor of a daemon.
@@ -101,12 +111,15 @@ pub fn version(build: &Build) -> SystemVersion {
     ];
     SystemVersion {
         platform: PlatformName { name: "rn".into() },
-        components: vec![ComponentVersion {
-            name: "Engine".into(),
-            version: build.version.clone(),
-            details: details.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
-        }],
-        version: build.version.clone(),
+        components: vec![
+            ComponentVersion {
+                name: "Engine".into(),
+                version: DOCKER_VERSION.into(),
+                details: details.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+            },
+            ComponentVersion { name: "rn".into(), version: build.version.clone(), details: BTreeMap::new() },
+        ],
+        version: DOCKER_VERSION.into(),
         api_version: newest,
         min_api_version: oldest,
         git_commit: build.git_commit.clone(),
@@ -115,7 +128,10 @@ pub fn version(build: &Build) -> SystemVersion {
         arch,
         kernel_version: build.kernel.clone(),
         build_time: String::new(),
-        rn: Some(VersionExtra { started_at: time::rfc3339(build.started_at) }),
+        rn: Some(VersionExtra {
+            version: build.version.clone(),
+            started_at: time::rfc3339(build.started_at),
+        }),
     }
 }
 
@@ -318,6 +334,8 @@ pub struct Facts {
     pub network_plugins: Vec<String>,
     /// Volume plugins that have answered.
     pub volume_plugins: Vec<String>,
+    pub log_plugins: Vec<String>,
+    pub cdi_spec_dirs: Vec<String>,
     /// Registries that may be used without TLS or with any certificate.
     pub insecure_registries: Vec<String>,
     /// Mirrors of Docker Hub, as URLs.
@@ -370,13 +388,14 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         containers_paused: facts.paused,
         containers_stopped: facts.containers.saturating_sub(facts.running + facts.paused),
         images: facts.images,
-        driver: "overlayfs".into(),
+        driver: "overlay2".into(),
         plugins: PluginsInfo {
             volume: [words(&["local"]), facts.volume_plugins].concat(),
             network: DRIVERS.iter().map(|row| row.name.to_owned()).chain(facts.network_plugins).collect(),
             authorization: Vec::new(),
-            log: words(&LOG_DRIVERS),
+            log: [words(&LOG_DRIVERS), facts.log_plugins].concat(),
         },
+        cdi_spec_dirs: facts.cdi_spec_dirs,
         memory_limit: has("memory"),
         swap_limit: has("memory"),
         cpu_cfs_period: has("cpu"),
@@ -411,7 +430,7 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         no_proxy: facts.no_proxy,
         labels: facts.labels,
         name: facts.name,
-        server_version: facts.build.version,
+        server_version: DOCKER_VERSION.into(),
         runtimes: BTreeMap::from([("rn-shim".to_owned(), RuntimeInfo { path: "rn-shim".into() })]),
         default_runtime: "rn-shim".into(),
         swarm: facts.swarm,

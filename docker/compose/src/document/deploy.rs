@@ -97,6 +97,21 @@ pub struct Amounts {
     /// Generic resources.
     #[serde(skip_serializing_if = "empty")]
     pub generic_resources: Vec<GenericResource>,
+    #[serde(skip_serializing_if = "empty")]
+    pub devices: Vec<DeviceRequest>,
+}
+
+/// GPUs, or other devices that a vendor has described for CDI.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeviceRequest {
+    pub capabilities: Vec<String>,
+    /// A number or `all`, which is the default.
+    #[serde(deserialize_with = "shorthand::scalar")]
+    pub count: String,
+    #[serde(deserialize_with = "shorthand::list")]
+    pub device_ids: Vec<String>,
+    pub driver: String,
 }
 
 /// A generic resource.

@@ -13,8 +13,8 @@ mod objects;
 mod references;
 
 pub use deploy::{
-    Amounts, Deploy, DiscreteResource, GenericResource, Placement, Preference, Resources, RestartPolicy,
-    UpdateConfig,
+    Amounts, Deploy, DeviceRequest, DiscreteResource, GenericResource, Placement, Preference, Resources,
+    RestartPolicy, UpdateConfig,
 };
 pub use objects::{External, FileObject, Ipam, IpamSubnet, Network, Volume};
 pub use references::{Condition, Dependencies, Dependency, EnvFile, Extends, Include};
@@ -136,6 +136,8 @@ pub struct Service {
     /// Lines for `/etc/hosts`: `name:address`.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::hosts")]
     pub extra_hosts: Vec<String>,
+    #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::gpus")]
+    pub gpus: Vec<DeviceRequest>,
     /// Further groups of its user.
     #[serde(skip_serializing_if = "empty", deserialize_with = "shorthand::list")]
     pub group_add: Vec<String>,

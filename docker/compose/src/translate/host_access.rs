@@ -41,6 +41,9 @@ fn device(text: &str) -> Option<(&str, String)> {
         !word.is_empty()
             && word.len() == ['r', 'w', 'm'].iter().filter(|letter| word.contains(**letter)).count()
     };
+    if proto::model::CdiName::parse(text).is_some() {
+        return Some((text, text.to_owned()));
+    }
     match *text.split(':').collect::<Vec<_>>() {
         [host] if is_path(host) => Some((host, text.to_owned())),
         [host, access] if is_path(host) && is_access(access) => Some((host, format!("{host}:{text}"))),

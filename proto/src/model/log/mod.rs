@@ -171,8 +171,8 @@ impl LogDriver {
     pub fn warning(&self) -> Option<String> {
         self.is_lacking().then(|| {
             format!(
-                "log driver {:?} is not available: logs are not sent, but kept on the node as with json-file. \
-                 To send them, use fluentd, gelf or syslog, or let a collector read the files",
+                "log driver {:?} is not available on nodes without its plugin: there, logs are not sent, but kept as \
+                 with json-file. To send them, run rnctl plugin install, use fluentd, gelf or syslog, or let a collector read the files",
                 self.name
             )
         })
@@ -236,7 +236,11 @@ impl LogDriver {
                 ("labels-regex", _) => found.labels_regex = text(),
                 ("env", _) => found.env = list(),
                 ("env-regex", _) => found.env_regex = text(),
-                ("tag", _) => found.tag = text(),
+                ("tag", _) => {
+                    crate::template::check_log_tag(value)
+                        .map_err(|why| ApiError::invalid(format!("log option tag: {why}")))?;
+                    found.tag = text();
+                }
                 // Programs always write to files, and never wait for a log server.
                 ("mode", _) if matches!(value.as_str(), "" | "blocking" | "non-blocking") => {}
                 ("mode", _) => {

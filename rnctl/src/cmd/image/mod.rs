@@ -3,7 +3,7 @@
 mod archive;
 mod build;
 mod history;
-mod progress;
+pub mod progress;
 pub mod prune;
 mod pull;
 mod search;

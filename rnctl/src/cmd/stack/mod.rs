@@ -3,7 +3,7 @@
 mod dependency;
 mod deploy;
 mod files;
-mod import;
+pub(super) mod import;
 mod list;
 mod networks;
 mod ports;

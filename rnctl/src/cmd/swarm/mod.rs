@@ -5,6 +5,7 @@ mod ca;
 mod passphrase;
 mod restore;
 mod settings;
+mod takeover;
 mod typed;
 
 use std::path::PathBuf;
@@ -34,6 +35,8 @@ pub enum Command {
     Init(InitArgs),
     /// Join a swarm as a worker or manager, depending on the token
     Join(JoinArgs),
+    /// Take over the Docker swarm that runs on these machines, with its services and data
+    Takeover(takeover::Args),
     /// Leave the swarm
     Leave(LeaveArgs),
     /// Show or replace the join tokens
@@ -210,6 +213,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
             output::line("Node left the swarm.");
             Ok(())
         }
+        Command::Takeover(args) => takeover::run(rn, args).await,
         Command::JoinToken(args) => join_token(rn, args).await,
         Command::Update(args) => update(rn, args).await,
         Command::RaiseLevel => {
@@ -268,6 +272,7 @@ async fn init(rn: &Client, args: InitArgs) -> Result<(), Failure> {
         auto_lock_managers: spec.encryption_config.auto_lock_managers,
         spec,
         force_new_cluster: args.force_new_cluster,
+        ..InitRequest::default()
     };
     let node: String = rn.post(&["swarm", "init"]).body(&request).json().await?;
     let swarm = fetch(rn).await?;
@@ -329,6 +334,7 @@ async fn join(rn: &Client, args: JoinArgs) -> Result<(), Failure> {
         listen_addr: args.listen_addr,
         data_path_addr: args.data_path_addr,
         availability: args.availability.as_str().into(),
+        ..JoinRequest::default()
     };
     rn.post(&["swarm", "join"]).body(&request).done().await?;
     let swarm = rn.get(&["info"]).json::<SystemInfo>().await?.swarm;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use docker_api::swarm::SwarmSpec;
-use proto::model::{HOLD_LEVEL, Millis};
+use proto::model::{HOLD_LEVEL, Millis, OVERLAY_IPV6};
 
 use super::ca;
 use crate::{
@@ -37,6 +37,9 @@ pub struct SpecFlags {
     /// Keep the swarm's level from rising by itself, so that nodes can go back to the previous version
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     hold_level: Option<bool>,
+    /// Give new overlay networks IPv6 even if they do not ask for it [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    overlay_ipv6: Option<bool>,
     /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; may be repeated, tried in order
     #[arg(long, value_name = "SPEC", value_parser = external_ca)]
     pub(super) external_ca: Vec<ExternalCa>,
@@ -52,6 +55,9 @@ impl SpecFlags {
         }
         if let Some(hold) = self.hold_level {
             spec.labels.insert(HOLD_LEVEL.into(), hold.to_string());
+        }
+        if let Some(ipv6) = self.overlay_ipv6 {
+            spec.labels.insert(OVERLAY_IPV6.into(), ipv6.to_string());
         }
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = nanos("--cert-expiry", expiry)?;

@@ -104,7 +104,9 @@ pub async fn info(rn: &Client, args: InfoArgs) -> Result<(), Failure> {
     if let Some(format) = &args.format {
         return formatted(&view::daemon::info(request.object().await?, &client), format);
     }
-    let info: SystemInfo = request.json().await?;
+    let mut info: SystemInfo = request.json().await?;
+    let version: SystemVersion = rn.get(&["version"]).json().await?;
+    version.own().clone_into(&mut info.server_version);
     emit(&view::daemon::info_text(&info, &client));
     for warning in &info.warnings {
         error_line(&format!("WARNING: {}", warning.trim_start_matches("WARNING: ")));

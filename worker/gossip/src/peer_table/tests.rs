@@ -46,6 +46,7 @@ fn record(node: &str, task: &str, seq: Seq) -> EndpointRecord {
         seq,
         as_of: Default::default(),
         ipv4_only: false,
+        is_silent: false,
     }
 }
 

@@ -49,7 +49,7 @@ fn docker(spool: &Spool) -> Result<Vec<Entry>> {
         repo_tags: Option<Vec<String>>,
         layers: Option<Vec<String>>,
     }
-    let saved: Vec<Saved> = serde_json::from_str(&spool.text("manifest.json")?)
+    let saved: Vec<Saved> = go_json::from_slice(spool.text("manifest.json")?)
         .map_err(|error| ImageError::BadArchive(format!("manifest.json: {error}")))?;
     let entry = |saved: Saved| {
         let names = saved.repo_tags.unwrap_or_default();

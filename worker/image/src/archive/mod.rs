@@ -119,13 +119,16 @@ pub(super) fn look(dir: tempfile::TempDir, archive: &[u8], platform: &Platform) 
 
 /// Parses an image's configuration.
 pub(super) fn read_document(config: &str) -> Result<ImageDocument> {
-    let document: ImageDocument = serde_json::from_str(config)
+    let document: ImageDocument = go_json::from_slice(config)
         .map_err(|e| ImageError::BadImage(format!("unreadable image configuration: {e}")))?;
     let whole = |id: &String| {
         id.strip_prefix("sha256:")
             .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|b| b.is_ascii_hexdigit()))
     };
-    if document.rootfs.diff_ids.is_empty() || !document.rootfs.diff_ids.iter().all(whole) {
+    // BuildKit makes images without any layer.
+    if (document.rootfs.diff_ids.is_empty() && document.rootfs.kind.is_empty())
+        || !document.rootfs.diff_ids.iter().all(whole)
+    {
         return Err(ImageError::BadImage("the image's configuration names no layers".to_owned()));
     }
     Ok(document)

@@ -54,7 +54,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 pub async fn json<T: DeserializeOwned>(response: Response, what: &str, limit: u64) -> Result<T, Failure> {
-    serde_json::from_slice(&whole(response, what, limit).await?)
+    go_json::from_slice(whole(response, what, limit).await?)
         .map_err(|error| Failure::invalid(&format!("its {what}"), error))
 }
 

@@ -154,15 +154,21 @@ impl Client {
         .await
     }
 
-    /// A page of tags, from after `last`.
-    pub async fn tags(&self, last: Option<&str>) -> crate::Result<Vec<String>> {
+    /// A page of tags, and the query for the next one. Only the registry knows what that has to be.
+    pub async fn tags(&self, query: &str) -> crate::Result<(Vec<String>, Option<String>)> {
         #[derive(Deserialize)]
         struct Page {
             tags: Option<Vec<String>>,
         }
         self.retrying(|| async move {
-            let response = self.send(self.get("tags/list").query(&[("last", last)])).await?;
-            Ok(answer::json::<Page>(response, "list of tags", MAX_TEXT).await?.tags.unwrap_or_default())
+            let path = if query.is_empty() { "tags/list".to_owned() } else { format!("tags/list?{query}") };
+            let response = self.send(self.get(&path)).await?;
+            let link = response.headers().get("link").and_then(|link| link.to_str().ok());
+            let next = link.and_then(|link| Some(link.split_once('?')?.1.split_once('>')?.0.to_owned()));
+            Ok((
+                answer::json::<Page>(response, "list of tags", MAX_TEXT).await?.tags.unwrap_or_default(),
+                next,
+            ))
         })
         .await
     }

@@ -159,6 +159,24 @@ impl Registries {
         self.ask_in_turn(image, credentials, |source| self.resolve_at(source)).await
     }
 
+    /// The configuration of a package for one platform, such as a plugin, without its layers.
+    pub async fn configuration_of(
+        &self,
+        image: &Reference,
+        credentials: Option<&Credentials>,
+    ) -> Result<Vec<u8>> {
+        let ask = |source: Source| async move {
+            let client = self.open(&source, Patience::SHORT).await?;
+            match manifest::Manifest::parse(&client.manifest(&source.image).await?.0)? {
+                manifest::Manifest::Image { config, .. } => self.configuration(&client, &config).await,
+                manifest::Manifest::Index(_) => {
+                    Err(crate::ImageError::BadImage(format!("{image} is an image for several platforms")))
+                }
+            }
+        };
+        self.ask_in_turn(image, credentials, ask).await
+    }
+
     async fn resolve_at(&self, source: Source) -> Result<Resolved> {
         let asking = async {
             let client = self.open(&source, Patience::SHORT).await?;
@@ -170,10 +188,7 @@ impl Registries {
                 // For a single-platform image, the platform is in its configuration.
                 manifest::Manifest::Image { config, .. } => {
                     let text = self.configuration(&client, &config).await?;
-                    serde_json::from_slice::<Platform>(&text)
-                        .into_iter()
-                        .filter(|p| !p.os.is_empty())
-                        .collect()
+                    go_json::from_slice::<Platform>(&text).into_iter().filter(|p| !p.os.is_empty()).collect()
                 }
             };
             let size = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
@@ -190,10 +205,9 @@ impl Registries {
     async fn tags_at(&self, source: Source, image: &Reference) -> Result<Vec<Reference>> {
         let asking = async {
             let client = self.open(&source, Patience::SHORT).await?;
-            let (mut tags, mut last) = (BTreeMap::<String, Reference>::new(), None::<String>);
+            let (mut tags, mut query) = (BTreeMap::<String, Reference>::new(), String::new());
             loop {
-                let page = client.tags(last.as_deref()).await?;
-                last = page.last().cloned();
+                let (page, next) = client.tags(&query).await?;
                 let known = tags.len();
                 for tag in page {
                     let named = format!("{}:{tag}", image.name()).parse()?;
@@ -203,9 +217,10 @@ impl Registries {
                         return Err(client.explain(Failure::Invalid(why)));
                     }
                 }
-                // The end, or a registry that sends all tags each time.
-                if tags.len() == known {
-                    return Ok(tags.into_values().collect());
+                // A registry may send the same page each time.
+                match next.filter(|_| tags.len() > known) {
+                    Some(next) => query = next,
+                    None => return Ok(tags.into_values().collect()),
                 }
             }
         };

@@ -63,6 +63,8 @@ pub struct Pulled {
     pub renamed: Vec<(String, String)>,
 }
 
+const MAX_INDEX_DEPTH: usize = 4;
+
 impl Registries {
     /// Pulls an image, even if it is already here. `progress` is called with each step.
     pub async fn pull(
@@ -115,13 +117,16 @@ impl Registries {
         let what = image.digest().or(image.tag()).unwrap_or("latest").to_owned();
         progress(Progress::Started { what, from: image.repository() });
         let mut manifest = Manifest::parse(&bytes)?;
-        if let Manifest::Index(list) = &manifest {
+        for _ in 0..MAX_INDEX_DEPTH {
+            let Manifest::Index(list) = &manifest else { break };
             let chosen = select(list, platform)?.digest.clone();
             let (bytes, _) = client.manifest(&source.image.canonical(&chosen)).await?;
             manifest = Manifest::parse(&bytes)?;
         }
         let Manifest::Image { config, layers } = manifest else {
-            return Err(ImageError::BadImage(format!("{image}: an index within an index")));
+            return Err(ImageError::BadImage(format!(
+                "{image}: more than {MAX_INDEX_DEPTH} indexes within each other"
+            )));
         };
         let config = String::from_utf8(self.configuration(client, &config).await?)
             .map_err(|_| ImageError::BadImage("the image's configuration is not UTF-8".to_owned()))?;

@@ -31,6 +31,7 @@ pub struct ExtractOptions {
     pub keep_kinds: bool,
     /// User and group for all files; `None` to use those in the tar.
     pub owner: Option<(u32, u32)>,
+    pub mode: Option<crate::ModeChange>,
 }
 
 /// Why the files cannot be unpacked.
@@ -158,7 +159,8 @@ impl Tree {
         set_owner(&own, uid, gid)?;
         if entry.kind != Kind::Symlink {
             // After the owner, since changing the owner clears the set-user-id bit.
-            set_mode(&own, entry.mode.unwrap_or(0o755) & 0o7777)?;
+            let mode = entry.mode.unwrap_or(0o755) & 0o7777;
+            set_mode(&own, options.mode.map_or(mode, |change| change.apply(mode, directory)))?;
         }
         for (name, value) in &entry.xattrs {
             if xattr::is_kept(name) {

@@ -29,8 +29,8 @@ use kernel::{
     features::HeaderWrites,
 };
 use proto::model::{
-    Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, SubnetAddr, Vni, Workload,
-    WorkloadId,
+    Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, PortHandover, SubnetAddr,
+    Vni, Workload, WorkloadId,
 };
 
 use crate::{
@@ -135,6 +135,7 @@ pub struct LocalFacts {
     pub ipv4_only: BTreeSet<WorkloadId>,
     /// Published ports that another program uses on this node; we leave them alone.
     pub port_conflicts: BTreeSet<HostPort>,
+    pub handover: PortHandover,
     /// Addresses of interfaces at which ports are published by name.
     pub interfaces: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Whether the machine's firewall sees bridged frames (`br_netfilter`). If so, a connection from one task to a published
@@ -388,6 +389,8 @@ pub struct NodeDesired {
     pub mesh: Option<Mesh>,
     /// Published ports of workloads here.
     pub ports: PublishedPorts,
+    /// Some are also dockerd's, whose rules must not get them first.
+    pub shares_ports: bool,
     /// The service table.
     pub table: Arc<ServiceTable>,
 }
@@ -462,6 +465,7 @@ impl NodeDesired {
             networks,
             sandboxes,
             ports: PublishedPorts::of(local, &links),
+            shares_ports: !local.handover.is_empty(),
             table,
         }
     }

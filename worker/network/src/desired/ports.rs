@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use proto::model::{NetworkDriver, Port, PortConfig, Protocol, WorkloadId};
+use proto::model::{NetworkDriver, Port, PortConfig, Protocol, Side, WorkloadId};
 
 use super::{LocalFacts, LocalSandbox, links::OpenLink, way_out};
 
@@ -58,7 +58,9 @@ impl PublishedPorts {
             all.linked.extend(ports.iter().map(|port| (*from, *to, port.protocol, port.target)));
         }
         for s in local.sandboxes.values() {
-            for port in &s.host_ports {
+            let is_dockers =
+                |port: &PortConfig| local.handover.side(port.protocol, port.published) == Some(Side::Docker);
+            for port in s.host_ports.iter().filter(|port| !is_dockers(port)) {
                 let key = HostPort { protocol: port.protocol, port: port.published, addr: port.host_ip };
                 for relayed in relayed(local, s, key, port.target) {
                     all.relayed.entry(s.workload.id.clone()).or_default().push(relayed);

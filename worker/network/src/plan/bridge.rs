@@ -191,6 +191,7 @@ pub(super) fn plan_table(p: &mut Planner<'_>) -> Unit {
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
     if has_table(desired) {
         let ruleset = rulesets::bridges(&desired.names, &desired.bridge_settings, has_exceptions(desired));
+        let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
         unit.known.tables.extend([d.table(&ruleset, layers(desired), p.known, |_| true, &mut p.cache)]);
     } else if desired.settled {
         d.no_table(Family::Inet, &desired.names.bridge_table);

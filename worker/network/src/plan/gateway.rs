@@ -108,6 +108,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     d.addrs(bridge, seen, &own.into_iter().filter(|own| own.addr.is_ipv4() || ipv6).collect());
     d.up(bridge, seen);
     let ruleset = rulesets::gateway(names, &desired.gateway, desired.gateway_settings);
+    let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
     let known = d.table(&ruleset, table_layers(desired), p.known, |_| true, &mut p.cache);
     neighbours::plan(&mut d);
     unit.known.tables.extend([known]);

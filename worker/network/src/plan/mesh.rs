@@ -246,6 +246,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
     let ruleset =
         rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay, checks_reverse_paths);
+    let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
     let table = d.table(&ruleset, inet, p.known, |_| true, &mut p.cache);
     // Last, because they lead over the machine's own devices, which may go down at any moment.
     d.routes(&client_routes(desired, d.seen), |r| r.table == names.client_routes);

@@ -234,7 +234,7 @@ impl Focus {
 
     /// The units that differ between two desired states in more than their elements.
     pub fn between(old: &NodeDesired, new: &NodeDesired) -> Self {
-        if old.underlay != new.underlay || old.ipv6 != new.ipv6 {
+        if old.underlay != new.underlay || old.ipv6 != new.ipv6 || old.shares_ports != new.shares_ports {
             return Focus::All(true);
         }
         let mut keys = BTreeSet::new();

@@ -26,7 +26,8 @@ use gossip::PeerView;
 use ipam::network::Pool;
 use kernel::Kernel;
 use proto::model::{
-    Network, NetworkId, PortConfig, SubnetAddr, Timestamp, WireguardEnd, Workload, WorkloadId,
+    HandoverStep, Network, NetworkId, Port, PortConfig, Protocol, SubnetAddr, Timestamp, WireguardEnd,
+    Workload, WorkloadId,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -48,6 +49,7 @@ mod fast_path;
 mod firewall_watch;
 mod flows;
 mod gateway;
+mod handover;
 mod membership;
 mod pairs;
 mod port_conflict;
@@ -55,6 +57,7 @@ mod ports;
 mod relay;
 mod repairs;
 mod request;
+mod splice;
 mod state;
 mod table;
 mod translation;
@@ -304,6 +307,18 @@ impl Reconciler {
         ports: Vec<PortConfig>,
     ) -> Result<(), NetworkError> {
         self.ask(|reply| Request::HostPorts(workload, ports, reply)).await
+    }
+
+    /// Changes the ports that are shared with dockerd, and returns when new connections go accordingly.
+    ///
+    /// # Errors
+    /// The change cannot be stored, or the kernel refuses it.
+    pub async fn hand_over(
+        &self,
+        step: HandoverStep,
+        ports: Vec<(Protocol, Port)>,
+    ) -> Result<(), NetworkError> {
+        self.ask(|reply| Request::HandOver(step, ports, reply)).await
     }
 
     /// Says whether a workload's programs listen on IPv4 only. Clients of its published ports are relayed from IPv6 then.

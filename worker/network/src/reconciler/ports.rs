@@ -14,13 +14,14 @@ use std::{
 
 use kernel::facts::tracks_sctp;
 use proto::model::{
-    GatewayMode, Network, NetworkDriver, Owner, Port, PortConfig, Protocol, PublishMode, TaskState, Workload,
-    WorkloadId,
+    GatewayMode, HandoverStep, Network, NetworkDriver, Owner, Port, PortConfig, PortHandover, Protocol,
+    PublishMode, Side, TaskState, Workload, WorkloadId,
 };
 use socket2::{Domain, Socket, Type};
 
 use super::{
     chosen_ports::ChosenPorts,
+    handover::StoredHandover,
     port_conflict::{PortConflict, conflict},
     relay::Relays,
 };
@@ -49,6 +50,9 @@ pub(super) struct Ports {
     /// are none for containers of other runtimes and for SCTP.
     taken: BTreeMap<WorkloadId, (String, Vec<PortConfig>)>,
     chosen: ChosenPorts,
+    handover: StoredHandover,
+    /// Ports of the mesh (no workload) and of tasks that are served without a socket, because dockerd has or had one.
+    unreserved: BTreeSet<(Option<WorkloadId>, HostPort)>,
 }
 
 /// The sockets that hold a workload's ports.
@@ -72,7 +76,60 @@ enum Hold {
 impl Ports {
     /// No ports yet. `state_dir`: where those are stored that the kernel chooses.
     pub fn open(state_dir: &Path) -> Self {
-        Self { chosen: ChosenPorts::open(state_dir), ..Self::default() }
+        Self {
+            chosen: ChosenPorts::open(state_dir),
+            handover: StoredHandover::open(state_dir),
+            ..Self::default()
+        }
+    }
+
+    pub fn handover(&self) -> &PortHandover {
+        &self.handover.ports
+    }
+
+    /// Changes the ports that are shared with dockerd, and releases their sockets. The mesh's have to be reserved again.
+    pub fn hand_over(&mut self, step: HandoverStep, ports: &[(Protocol, Port)]) -> Result<(), NetworkError> {
+        self.handover.apply(step, ports)?;
+        let is_shared = |port: &HostPort| self.handover.ports.side(port.protocol, port.port).is_some();
+        self.mesh.retain(|port, _| !is_shared(port));
+        self.conflicts.retain(|port, _| !ports.contains(&(port.protocol, port.port)));
+        for (workload, reserved) in self.workloads.iter_mut().filter(|(id, _)| id.task().is_some()) {
+            for (port, _) in reserved.sockets.extract_if(.., |(port, _)| is_shared(port)) {
+                self.relays.remove(workload).into_iter().for_each(Relays::close);
+                self.unreserved.insert((Some(workload.clone()), port));
+            }
+        }
+        self.reserve_released();
+        Ok(())
+    }
+
+    /// Whether [`Self::reserve_released`] may have work.
+    pub fn has_unreserved(&self) -> bool {
+        !self.unreserved.is_empty()
+    }
+
+    /// Binds the ports that are no longer shared, as far as dockerd has let go of them.
+    pub fn reserve_released(&mut self) {
+        for (owner, port) in std::mem::take(&mut self.unreserved) {
+            let (is_wanted, how) = match &owner {
+                Some(workload) => (self.taken.contains_key(workload), Hold::Alone),
+                None => (self.mesh.contains_key(&port), Hold::ForMesh),
+            };
+            if !is_wanted {
+                continue;
+            }
+            let is_shared = self.handover().side(port.protocol, port.port).is_some();
+            match ((!is_shared).then(|| hold(port, how)), owner) {
+                (Some(Ok((socket, _))), None) => _ = self.mesh.insert(port, socket),
+                (Some(Ok((socket, _))), Some(workload)) => {
+                    self.relays.remove(&workload).into_iter().for_each(Relays::close);
+                    let none_yet = Reservations { how, sockets: Vec::new() };
+                    let reserved = self.workloads.entry(workload).or_insert(none_yet);
+                    reserved.sockets.extend(socket.map(|socket| (port, socket)));
+                }
+                (None | Some(Err(_)), owner) => _ = self.unreserved.insert((owner, port)),
+            }
+        }
     }
 
     /// Reserves exactly these mesh ports, each given with the service's name and the length of its range. Returns those that
@@ -94,6 +151,16 @@ impl Ports {
         }
         for (port, (service, range)) in wanted {
             if self.mesh.contains_key(&port) {
+                continue;
+            }
+            if let Some(side) = self.handover().side(port.protocol, port.port) {
+                match side {
+                    Side::Docker => _ = self.conflicts.insert(port, None),
+                    Side::Rn => {
+                        self.mesh.insert(port, None);
+                        self.unreserved.insert((None, port));
+                    }
+                }
                 continue;
             }
             let known = before.remove(&port);
@@ -274,6 +341,12 @@ impl Ports {
         let (mut sockets, mut bound) = (Vec::new(), Vec::new());
         for wanted in ports {
             let port = HostPort { protocol: wanted.protocol, port: wanted.published, addr: wanted.host_ip };
+            let is_shared = workload.task().and(self.handover().side(port.protocol, port.port)).is_some();
+            if is_shared && self.owner(Some(workload), port).is_none() {
+                self.unreserved.insert((Some(workload.clone()), port));
+                bound.push(wanted.clone());
+                continue;
+            }
             let holder = || self.owner(Some(workload), port);
             let (socket, published) = match self.hold_first(workload, port, wanted.last_published, how) {
                 // Its packets are translated all the same, before that program could get them.

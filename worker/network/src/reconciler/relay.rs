@@ -18,7 +18,7 @@ use nix::sys::socket::{
 use proto::model::Protocol;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::{
-    io::{Interest, copy_bidirectional},
+    io::Interest,
     net::{TcpListener, TcpStream, UdpSocket},
     runtime::Handle,
     sync::{Semaphore, SemaphorePermit},
@@ -26,6 +26,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::splice;
 use crate::desired::Relayed;
 
 /// Most connections, or UDP clients, of one port at a time. Further connections wait, further clients are ignored.
@@ -127,14 +128,14 @@ fn listen(protocol: Protocol, at: SocketAddr) -> io::Result<Socket> {
 async fn streams(front: Front<TcpListener>, to: Vec<SocketAddr>) {
     let room = Arc::new(Semaphore::new(MOST_FLOWS));
     while let Ok(place) = Arc::clone(&room).acquire_owned().await {
-        let Ok((mut client, _)) = front.socket.accept().await else {
+        let Ok((client, _)) = front.socket.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
         let Ok(share) = ALL_FLOWS.try_acquire() else { continue };
         let to = to.clone();
         tokio::spawn(async move {
-            if stream(&mut client, &to).await.is_err() {
+            if stream(&client, &to).await.is_err() {
                 // A reset, since a plain end would look like a complete answer.
                 _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
             }
@@ -143,14 +144,14 @@ async fn streams(front: Front<TcpListener>, to: Vec<SocketAddr>) {
     }
 }
 
-async fn stream(client: &mut TcpStream, to: &[SocketAddr]) -> io::Result<()> {
-    let mut container = TcpStream::connect(to).await?;
-    for end in [&*client, &container] {
+async fn stream(client: &TcpStream, to: &[SocketAddr]) -> io::Result<()> {
+    let container = TcpStream::connect(to).await?;
+    for end in [client, &container] {
         end.set_nodelay(true)?;
         // Frees the place of a connection whose other end has vanished.
         SockRef::from(end).set_keepalive(true)?;
     }
-    copy_bidirectional(client, &mut container).await.map(drop)
+    tokio::try_join!(splice::copy(client, &container), splice::copy(&container, client)).map(drop)
 }
 
 /// A UDP client, and the machine's address that it has sent to, from which it expects the answers.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{Network, NetworkId, NetworkScope, PortConfig, WorkloadId};
+use proto::model::{HandoverStep, Network, NetworkId, NetworkScope, Port, PortConfig, Protocol, WorkloadId};
 use tokio::sync::oneshot;
 
 use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::State};
@@ -23,6 +23,7 @@ pub(super) enum Request {
     Dns(WorkloadId, DnsPorts, oneshot::Sender<Result<(), NetworkError>>),
     HostPorts(WorkloadId, Vec<PortConfig>, oneshot::Sender<Result<(), NetworkError>>),
     Remove(WorkloadId, oneshot::Sender<Result<(), NetworkError>>),
+    HandOver(HandoverStep, Vec<(Protocol, Port)>, oneshot::Sender<Result<(), NetworkError>>),
     Ipv4Only(WorkloadId, bool),
     Underlay(Underlay),
     DataKeys(DataKeys),
@@ -44,6 +45,7 @@ impl Request {
             Request::Enter(..)
             | Request::StandAlone(..)
             | Request::Suspend(_)
+            | Request::HandOver(..)
             | Request::Underlay(_)
             | Request::DataKeys(_) => false,
         }
@@ -57,6 +59,7 @@ pub(super) enum PendingReply {
     Adopt(Vec<(WorkloadId, Option<NetworkError>)>, oneshot::Sender<Result<Adopted, NetworkError>>),
     Networks(Vec<NetworkId>, oneshot::Sender<Vec<UnitFailure>>),
     Gateway(oneshot::Sender<Result<(), NetworkError>>),
+    Ports(oneshot::Sender<Result<(), NetworkError>>),
 }
 
 /// Adds sandboxes that are to be kept.
@@ -83,6 +86,13 @@ pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply
         }
         Request::Gateway(made, reply) => match state.set_gateway(made) {
             Ok(()) => Some(PendingReply::Gateway(reply)),
+            Err(error) => {
+                _ = reply.send(Err(error));
+                None
+            }
+        },
+        Request::HandOver(step, ports, reply) => match state.hand_over(step, &ports) {
+            Ok(()) => Some(PendingReply::Ports(reply)),
             Err(error) => {
                 _ = reply.send(Err(error));
                 None
@@ -133,6 +143,7 @@ pub(super) fn send_reply(state: &State, pending_reply: PendingReply) {
         PendingReply::Ensure(workload, reply) => _ = reply.send(state.info(&workload)),
         PendingReply::Done(workload, reply) => _ = reply.send(state.fault(&workload).map_or(Ok(()), Err)),
         PendingReply::Gateway(reply) => _ = reply.send(state.gateway_fault().map_or(Ok(()), Err)),
+        PendingReply::Ports(reply) => _ = reply.send(state.ports_fault().map_or(Ok(()), Err)),
         PendingReply::Networks(ids, reply) => {
             _ = reply.send(ids.iter().filter_map(|id| state.network_fault(id)).collect());
         }

@@ -4,62 +4,25 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use concurrency::blocking;
 use futures::StreamExt;
-use image::{
-    BuildContext, Chunks, Credentials, Download, Found, Image, ImageDocument, ImagePin, Platform,
-    RemoveOptions, digest_of,
-};
+use image::{BuildContext, Credentials, Image, ImageDocument, Platform, RemoveOptions, digest_of};
 use proto::{
-    error::ApiError,
-    model::{BuildOptions, BuildProgress, ContainerId, ContainerSpec, CreateOptions, Definition},
+    model::{BuildOptions, BuildProgress, ContainerId},
     parse::Reference,
 };
-use runtime::{AttachOptions, Output, ShimRuntime};
+use runtime::ShimRuntime;
 use tokio::sync::mpsc;
 
 use super::{
+    cache::Caches,
     dockerfile::{self, Instruction},
     expand,
     failure::{Failure, Result},
     stage::Stage,
 };
 use crate::{
-    containers::{Containers, Until},
+    containers::Containers,
     images::{Images, platform, reference},
-    internal,
 };
-
-/// Variables that commands get without an `ARG`, if the client sets them.
-const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
-
-const WILDCARDS: [char; 3] = ['*', '?', '['];
-
-/// A file or directory to copy.
-struct Source {
-    context: BuildContext,
-    found: Found,
-    /// Whether it is unpacked if it is an archive.
-    unpacks: bool,
-}
-
-/// What to copy, and where.
-struct Copy {
-    sources: Vec<Source>,
-    to: String,
-    /// Owner of the files: `user[:group]`; empty = root.
-    owner: String,
-}
-
-impl Copy {
-    /// Identifies the sources for the cache.
-    fn digest(&self) -> std::io::Result<String> {
-        let each =
-            self.sources.iter().map(|source| source.context.digest(std::slice::from_ref(&source.found)));
-        Ok(match each.collect::<std::io::Result<Vec<_>>>()?.as_slice() {
-            [one] => one.clone(),
-            several => digest_of(several.concat().as_bytes()).replace("sha256:", "multi:"),
-        })
-    }
-}
 
 pub(super) struct Build {
     pub runtime: Arc<ShimRuntime>,
@@ -70,6 +33,9 @@ pub(super) struct Build {
     pub platform: Option<Platform>,
     pub names: Vec<Reference>,
     pub context: BuildContext,
+    pub caches: Arc<Caches>,
+    /// In memory, where the machine has it so.
+    pub secrets_dir: std::path::PathBuf,
     pub out: mpsc::Sender<BuildProgress>,
     /// Ids of images whose steps may be reused; none = all.
     pub sources: Option<Vec<String>>,
@@ -84,15 +50,15 @@ impl Build {
         blocking(|| drop(self));
     }
 
-    async fn send(&self, progress: BuildProgress) -> Result<()> {
+    pub(super) async fn send(&self, progress: BuildProgress) -> Result<()> {
         self.out.send(progress).await.map_err(|_| Failure::Abandoned)
     }
 
-    async fn print(&self, text: &str) -> Result<()> {
+    pub(super) async fn print(&self, text: &str) -> Result<()> {
         self.send(BuildProgress::Output(text.to_owned())).await
     }
 
-    async fn print_key(&self, stage: &Stage) -> Result<()> {
+    pub(super) async fn print_key(&self, stage: &Stage) -> Result<()> {
         self.print(&format!(" ---> {}\n", stage.short())).await
     }
 
@@ -160,7 +126,7 @@ impl Build {
     async fn step(&self, instruction: &Instruction, stages: &mut [Stage]) -> Result<()> {
         let Some((stage, before)) = stages.split_last_mut() else { return Ok(()) };
         match instruction.word.as_str() {
-            "RUN" => self.command(stage, instruction).await,
+            "RUN" => self.command(stage, instruction, before).await,
             "COPY" | "ADD" => self.copy(stage, instruction, before).await,
             "ARG" => {
                 let declared = self.declared(instruction, &|name| stage.variable(name))?;
@@ -172,7 +138,7 @@ impl Build {
                 self.print_key(stage).await
             }
             _ => {
-                let text = stage.expanded(instruction)?;
+                let text = expand::settings(instruction, &|name| stage.variable(name))?;
                 self.configure(stage, &text).await
             }
         }
@@ -208,7 +174,7 @@ impl Build {
     }
 
     /// Whether an earlier build has executed all steps up to this one. Its layers are reused then.
-    async fn use_cache(&self, stage: &mut Stage) -> Result<bool> {
+    pub(super) async fn use_cache(&self, stage: &mut Stage) -> Result<bool> {
         if !stage.is_cached {
             return Ok(false);
         }
@@ -239,6 +205,7 @@ impl Build {
     async fn finish(&self, mut stage: Stage) -> Result<()> {
         let id = self.store(&mut stage, &self.names)?;
         let names: Vec<_> = self.names.iter().map(Reference::tagged).collect();
+        self.images.publish("create", &id, &id);
         names.iter().for_each(|name| self.images.publish("tag", &id, name));
         self.send(BuildProgress::Built(id, names)).await
     }
@@ -300,7 +267,7 @@ impl Build {
     }
 
     /// An image, pulled if it is missing or if the client asks for it.
-    async fn image_named(&self, name: &str, platform: Option<Platform>) -> Result<Image> {
+    pub(super) async fn image_named(&self, name: &str, platform: Option<Platform>) -> Result<Image> {
         let images = &self.runtime.images.store;
         if !self.options.pull
             && let Ok(image) = images.resolve(name)
@@ -319,41 +286,8 @@ impl Build {
         Ok(images.resolve(name)?)
     }
 
-    async fn command(&self, stage: &mut Stage, instruction: &Instruction) -> Result<()> {
-        instruction.check_flags(&[])?;
-        let words =
-            instruction.list().unwrap_or_else(|| [stage.shell(), vec![instruction.rest.clone()]].concat());
-        let arguments = self.arguments(stage);
-        let declared: Vec<&String> =
-            arguments.iter().filter(|a| a.split_once('=').is_some_and(|(name, _)| !is_proxy(name))).collect();
-        stage.advance(&format!("RUN {declared:?} {words:?}"));
-        let text = words.join(" ");
-        if self.use_cache(stage).await? {
-            let layer = stage.document.rootfs.diff_ids.pop();
-            stage.end_step(&text, layer);
-            return self.print_key(stage).await;
-        }
-        let mark = ContainerId::random();
-        let image = self.interim_image(stage, &mark)?;
-        let layer = self.run_in(&image, &words, &arguments).await;
-        self.remove_interim(&image).await;
-        let (layer, pin) = layer?;
-        stage.pins.push(pin);
-        stage.end_step(&text, Some(layer));
-        self.print_key(stage).await
-    }
-
-    /// Variables for commands: those declared by `ARG` and not set by `ENV`, and the client's proxies.
-    fn arguments(&self, stage: &Stage) -> Vec<String> {
-        let declared = stage.arguments.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let given = self.options.args.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let proxies = given.filter(|(name, _)| is_proxy(name) && !stage.arguments.contains_key(*name));
-        let all = declared.chain(proxies).filter(|(name, _)| stage.environment(name).is_none());
-        all.map(|(name, value)| format!("{name}={value}")).collect()
-    }
-
     /// The stage so far as an image for a container, used by nobody else.
-    fn interim_image(&self, stage: &Stage, mark: &ContainerId) -> Result<String> {
+    pub(super) fn interim_image(&self, stage: &Stage, mark: &ContainerId) -> Result<String> {
         let images = &self.runtime.images.store;
         let mut document = ImageDocument { container: mark.to_string(), ..stage.document.clone() };
         blocking(|| {
@@ -369,201 +303,12 @@ impl Build {
         })
     }
 
-    async fn remove_interim(&self, id: &str) {
+    pub(super) async fn remove_interim(&self, id: &str) {
         if let Err(error) =
             self.runtime.images.remove(id, RemoveOptions { force: true, keep_parents: true }).await
         {
             tracing::warn!(%error, image = id, "cannot remove an intermediate image of a build");
         }
-    }
-
-    async fn run_in(&self, image: &str, words: &[String], env: &[String]) -> Result<(String, ImagePin)> {
-        let mut definition = Definition { id: ContainerId::random(), ..self.options.container.clone() };
-        let spec = &mut definition.spec;
-        (spec.image, spec.args, spec.env) = (image.to_owned(), words.to_vec(), env.to_vec());
-        let id = self.containers.create(definition, CreateOptions::default())?.id;
-        let done = self.run_to_exit(&id, words).await;
-        let layer = match done {
-            Ok(()) => self.runtime.files.layer_of(&id).await.map_err(Failure::from),
-            Err(failure) => Err(failure),
-        };
-        if let Err(error) = self.containers.remove_with_volumes(&id, true).await {
-            tracing::warn!(%error, container = %id, "cannot remove a container of a build");
-        }
-        layer
-    }
-
-    async fn run_to_exit(&self, id: &ContainerId, words: &[String]) -> Result<()> {
-        self.print(&format!(" ---> Running in {}\n", id.short())).await?;
-        let (runtime, containers) = (&self.runtime, &self.containers);
-        let attached = runtime.attach(id, AttachOptions { stdin: false, size: None }).await;
-        let ending = containers.ending(id, Until::NextExit)?;
-        containers.start(id).await?;
-        if let Ok(Ok(mut attached)) = attached.await {
-            while let Ok(Some(output)) = attached.output.next().await {
-                match output {
-                    Output::Stdout(data) => self.print(&String::from_utf8_lossy(&data)).await?,
-                    Output::Stderr(data) => {
-                        self.send(BuildProgress::Stderr(String::from_utf8_lossy(&data).into())).await?;
-                    }
-                }
-            }
-        }
-        match ending.await {
-            0 => Ok(()),
-            code => {
-                let message = format!("The command '{}' returned a non-zero code: {code}", words.join(" "));
-                Err(Failure::Error(ApiError::invalid(message), Some(code)))
-            }
-        }
-    }
-
-    async fn copy(&self, stage: &mut Stage, instruction: &Instruction, before: &[Stage]) -> Result<()> {
-        let word = &instruction.word;
-        // `--link` only lets BuildKit reuse a layer more often.
-        instruction.check_flags(if word == "COPY" {
-            &["from", "chown", "link"]
-        } else {
-            &["chown", "link"]
-        })?;
-        let lookup = |name: &str| stage.variable(name);
-        let mut words = match instruction.list() {
-            Some(words) => words.iter().map(|word| expand::whole(word, &lookup)).collect(),
-            None => expand::words(&instruction.rest, &lookup),
-        }?;
-        let Some(to) = words.pop().filter(|_| !words.is_empty()) else {
-            return Err(format!("{word} requires at least two arguments, but only one was provided").into());
-        };
-        let mut sources = Vec::new();
-        for path in &words {
-            let is_address = path.starts_with("http://") || path.starts_with("https://");
-            let (context, pattern) = match instruction.flag("from") {
-                _ if is_address && word == "COPY" => {
-                    return Err("COPY failed: source can't be a URL for COPY".to_owned().into());
-                }
-                _ if is_address => (self.download(path, &to).await?, "*".to_owned()),
-                Some(from) => self.files_of(from, path, before).await?,
-                None => (self.context.clone(), path.clone()),
-            };
-            let found = blocking(|| context.find(&pattern));
-            // A pattern may match nothing if others do.
-            if found.is_empty() && !path.contains(WILDCARDS) {
-                return Err(format!(
-                    "{word} failed: file not found in build context or excluded by .dockerignore: stat {path}: file does not exist"
-                )
-                .into());
-            }
-            let unpacks = word == "ADD" && !is_address;
-            sources.extend(found.into_iter().map(|found| Source {
-                context: context.clone(),
-                found,
-                unpacks,
-            }));
-        }
-        let to = absolute(stage, &to);
-        if sources.is_empty() {
-            return Err(format!("{word} failed: no source files were specified").into());
-        }
-        if sources.len() > 1 && !to.ends_with('/') {
-            return Err(format!(
-                "When using {word} with more than one source file, the destination must be a directory and end with a /"
-            )
-            .into());
-        }
-        let owner = expand::whole(instruction.flag("chown").unwrap_or_default(), &lookup)?;
-        let copy = Copy { sources, to, owner };
-        let digest = blocking(|| copy.digest()).map_err(internal)?;
-        stage.advance(&format!("{word} {digest} {} {}", copy.owner, copy.to));
-        let text = format!("/bin/sh -c #(nop) {word} {digest} in {} ", copy.to);
-        let layer = match self.use_cache(stage).await? {
-            true => stage.document.rootfs.diff_ids.pop(),
-            false => {
-                let (layer, pin) = self.put(stage, copy).await?;
-                stage.pins.push(pin);
-                Some(layer)
-            }
-        };
-        stage.end_step(&text, layer);
-        self.print_key(stage).await
-    }
-
-    /// A file of a web server, as a build context.
-    async fn download(&self, address: &str, to: &str) -> Result<BuildContext> {
-        let images = &self.runtime.images;
-        let downloaded = images.registries.download(address).await;
-        let Download { file, name } = downloaded.map_err(|error| format!("ADD failed: {error}"))?;
-        if name.is_empty() && to.ends_with('/') {
-            return Err(format!("ADD failed: cannot determine filename for source {address}").into());
-        }
-        let name = if name.is_empty() { "__unnamed__" } else { &name };
-        Ok(blocking(|| BuildContext::of_file(file, name, &images.store.new_dir()))?)
-    }
-
-    /// Files of another stage or image as a build context, and what `path` is in it.
-    async fn files_of(&self, from: &str, path: &str, before: &[Stage]) -> Result<(BuildContext, String)> {
-        let runtime = &self.runtime;
-        let by_number = from.parse::<usize>().ok().and_then(|n| before.get(n));
-        let stage = before.iter().rev().find(|stage| stage.name.eq_ignore_ascii_case(from)).or(by_number);
-        let id = ContainerId::random();
-        let (image, interim) = match stage {
-            Some(stage) => (self.interim_image(stage, &id)?, true),
-            None => (self.image_named(from, self.platform.clone()).await?.id, false),
-        };
-        let spec = ContainerSpec { image: image.clone(), ..ContainerSpec::default() };
-        // With wildcards, all of the directory before the first one is needed.
-        let wild = path.find(WILDCARDS).map(|at| path[..at].rfind('/').map_or(0, |slash| slash + 1));
-        let (fixed, rest) = path.split_at(wild.unwrap_or(path.len()));
-        let part = |path| {
-            let (id, spec) = (&id, &spec);
-            async move {
-                let (_, pieces) = runtime.files.read(id, Some(spec), path).await?;
-                Result::Ok(runtime.images.context(Chunks::from(pieces)).await?)
-            }
-        };
-        let read = async {
-            let (context, pattern) = (part(fixed).await?, format!("{}/{rest}", file_name(fixed)));
-            match blocking(|| context.has_broken_link(&pattern)) {
-                // It may lead anywhere.
-                true => Ok((part("/").await?, path.to_owned())),
-                false => Ok((context, pattern)),
-            }
-        };
-        let read = read.await;
-        runtime.files.discard(&id).await;
-        if interim {
-            self.remove_interim(&image).await;
-        }
-        read
-    }
-
-    async fn put(&self, stage: &Stage, copy: Copy) -> Result<(String, ImagePin)> {
-        let (runtime, id) = (&self.runtime, ContainerId::random());
-        let image = self.interim_image(stage, &id)?;
-        let spec = ContainerSpec { image: image.clone(), ..ContainerSpec::default() };
-        let layer = async {
-            let owner = match copy.owner.as_str() {
-                "" => (0, 0),
-                who => blocking(|| runtime.images.user_in(&image, who))?,
-            };
-            let into_dir = copy.to.ends_with('/') || runtime.files.is_dir(&id, &spec, &copy.to).await?;
-            for Source { context, found, unpacks } in &copy.sources {
-                let (parent, name) = copy.to.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
-                if let Some(archive) = blocking(|| context.archive(found)).filter(|_| *unpacks) {
-                    runtime.files.put_into(&id, &spec, &copy.to, archive, None).await?;
-                } else if found.is_dir || into_dir {
-                    let archive = context.pack(found, &found.name())?;
-                    runtime.files.put_into(&id, &spec, &copy.to, archive, Some(owner)).await?;
-                } else {
-                    let archive = context.pack(found, name)?;
-                    runtime.files.put_into(&id, &spec, parent, archive, Some(owner)).await?;
-                }
-            }
-            Ok(runtime.files.layer_of(&id).await?)
-        };
-        let layer = layer.await;
-        runtime.files.discard(&id).await;
-        self.remove_interim(&image).await;
-        layer
     }
 }
 
@@ -580,25 +325,4 @@ fn platform_arguments(target: &Platform) -> BTreeMap<String, String> {
         .map(|(name, value)| (format!("{role}{name}"), value))
     };
     [("BUILD", Platform::own()), ("TARGET", target.clone())].into_iter().flat_map(variables).collect()
-}
-
-fn is_proxy(name: &str) -> bool {
-    PROXIES.contains(&name.to_ascii_lowercase().as_str())
-}
-
-fn file_name(path: &str) -> &str {
-    match path.trim_end_matches('/').rsplit('/').next() {
-        Some("") | None => ".",
-        Some(name) => name,
-    }
-}
-
-/// Resolves a path relative to the working directory; keeps a trailing slash.
-fn absolute(stage: &Stage, path: &str) -> String {
-    let dir = stage.document.config.working_dir.trim_end_matches('/');
-    match path {
-        path if path.starts_with('/') => path.to_owned(),
-        "." | "./" => format!("{dir}/"),
-        path => format!("{dir}/{}", path.trim_start_matches("./")),
-    }
 }

@@ -2,6 +2,8 @@
 
 use proto::error::ApiError;
 
+use super::heredoc::Heredoc;
+
 /// All instructions.
 const WORDS: [&str; 18] = [
     "ADD",
@@ -38,6 +40,7 @@ pub struct Instruction {
     pub rest: String,
     /// The whole instruction on one line.
     pub text: String,
+    pub heredocs: Vec<Heredoc>,
 }
 
 impl Instruction {
@@ -54,10 +57,10 @@ impl Instruction {
         let mut names = self.flags.iter().map(|(name, _)| name.as_str());
         match names.find(|name| !known.contains(name)) {
             None => Ok(()),
-            Some(
-                name @ ("mount" | "network" | "security" | "chmod" | "parents" | "exclude" | "checksum"),
-            ) => Err(ApiError::unsupported(format!("the --{name} option requires BuildKit"))
-                .help("rn has no BuildKit: leave it out")),
+            Some(name @ ("network" | "security" | "device" | "parents" | "exclude" | "checksum")) => {
+                Err(ApiError::unsupported(format!("the --{name} option requires BuildKit"))
+                    .help("build with docker buildx, or leave it out"))
+            }
             Some(name) => Err(ApiError::invalid(format!("unknown flag: --{name}"))),
         }
     }
@@ -90,7 +93,7 @@ pub fn instruction(line: &str) -> Result<Instruction, String> {
     if rest.is_empty() {
         return Err(format!("{word} requires at least one argument"));
     }
-    Ok(Instruction { word, flags, rest: rest.to_owned(), text: line.to_owned() })
+    Ok(Instruction { word, flags, rest: rest.to_owned(), text: line.to_owned(), heredocs: Vec::new() })
 }
 
 /// Parses a whole file.
@@ -100,7 +103,8 @@ pub fn instruction(line: &str) -> Result<Instruction, String> {
 pub fn parse(text: &str) -> Result<Vec<Instruction>, ApiError> {
     let mut escape = '\\';
     let (mut all, mut open, mut directives) = (Vec::new(), None::<(usize, String)>, true);
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    let mut lines = (1..).zip(text.trim_start_matches('\u{feff}').lines());
+    while let Some((number, line)) = lines.next() {
         let trimmed = line.trim();
         if let Some(comment) = trimmed.strip_prefix('#') {
             let directive = comment.split_once('=').filter(|_| directives);
@@ -133,7 +137,19 @@ pub fn parse(text: &str) -> Result<Vec<Instruction>, ApiError> {
             }
             None => {
                 whole.push_str(line);
-                all.push(instruction(whole.trim()).map_err(|why| wrong(begin, &why))?);
+                let mut parsed = instruction(whole.trim()).map_err(|why| wrong(begin, &why))?;
+                if matches!(parsed.word.as_str(), "RUN" | "COPY" | "ADD") && parsed.list().is_none() {
+                    parsed.heredocs = Heredoc::announced(&parsed.rest);
+                }
+                for heredoc in &mut parsed.heredocs {
+                    if !heredoc.read(lines.by_ref().map(|(_, line)| line)) {
+                        return Err(wrong(
+                            begin,
+                            &format!("unterminated heredoc: no line is {}", heredoc.name),
+                        ));
+                    }
+                }
+                all.push(parsed);
             }
         }
     }

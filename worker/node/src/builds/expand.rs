@@ -1,5 +1,7 @@
 //! Expands variables in the arguments of instructions, and splits them into words.
 
+use super::dockerfile::Instruction;
+
 /// How deeply variables may be nested: `${A:-${B:-c}}` has two levels.
 const DEEPEST: usize = 32;
 
@@ -20,6 +22,51 @@ pub fn words(text: &str, lookup: Lookup<'_>) -> Result<Vec<String>, String> {
 /// As for [`words`].
 pub fn whole(text: &str, lookup: Lookup<'_>) -> Result<String, String> {
     Ok(read(text, lookup, false, 0)?.pop().unwrap_or_default())
+}
+
+/// Expands the variables of a here-document, in which quotes are ordinary characters.
+///
+/// # Errors
+/// As for [`words`].
+pub fn document(text: &str, lookup: Lookup<'_>) -> Result<String, String> {
+    let (mut expanded, mut rest) = (String::new(), text.chars().peekable());
+    while let Some(c) = rest.next() {
+        match c {
+            '\\' => expanded.push(rest.next_if(|next| matches!(next, '$' | '\\')).unwrap_or(c)),
+            '$' => expanded += &variable(&mut rest, lookup, 0)?,
+            c => expanded.push(c),
+        }
+    }
+    Ok(expanded)
+}
+
+/// The text of an instruction that changes the configuration, with variables expanded.
+pub fn settings(instruction: &Instruction, lookup: Lookup<'_>) -> Result<String, String> {
+    let (word, rest) = (instruction.word.as_str(), instruction.rest.as_str());
+    let rest = match word {
+        "ENV" | "LABEL" => {
+            let all = words(rest, lookup)?;
+            match all.first() {
+                // `ENV NAME some text`.
+                Some(name) if !name.contains('=') => {
+                    let value = rest.split_once(char::is_whitespace).map_or("", |(_, value)| value.trim());
+                    pair(name, &whole(value, lookup)?)
+                }
+                _ => {
+                    let pairs = all.iter().map(|word| match word.split_once('=') {
+                        Some((name, value)) => pair(name, value),
+                        None => word.clone(),
+                    });
+                    pairs.collect::<Vec<_>>().join(" ")
+                }
+            }
+        }
+        "VOLUME" if rest.starts_with('[') => rest.to_owned(),
+        "EXPOSE" | "VOLUME" => words(rest, lookup)?.join(" "),
+        "WORKDIR" | "USER" | "STOPSIGNAL" => whole(rest, lookup)?,
+        _ => rest.to_owned(),
+    };
+    Ok(format!("{word} {rest}"))
 }
 
 /// `NAME="value"`, as in instructions.

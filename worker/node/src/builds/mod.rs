@@ -1,14 +1,25 @@
 //! Builds images like Docker's classic builder (without BuildKit). Each step that changes files adds a layer;
 //! it is skipped if an earlier build has had the same steps up to it.
 //!
-//! `dockerfile` and `expand` parse, `git` fetches a context, `stage` holds the image so far, and `build` executes.
+//! `dockerfile`, `heredoc` and `expand` parse, `git` fetches a context, `stage` holds the image so far, and `build` executes, with
+//! `copy`, `run` and its `mounts`.
 
 mod build;
+mod cache;
+mod copy;
 mod dockerfile;
 mod expand;
 mod failure;
 mod git;
+mod heredoc;
+mod mounts;
+mod run;
 mod stage;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use concurrency::blocking;
 use dockerignore::Patterns;
@@ -20,7 +31,7 @@ use proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::{build::Build, dockerfile::Instruction, git::Repository};
+use self::{build::Build, cache::Caches, dockerfile::Instruction, git::Repository};
 use crate::images::{Images, platform, reference};
 
 /// Messages buffered for the client, for which a build then waits.
@@ -28,10 +39,24 @@ const PROGRESS_BUFFER: usize = 64;
 
 /// The image builder.
 pub struct Builds {
-    pub(crate) images: Images,
+    images: Images,
+    caches: Arc<Caches>,
+    secrets_dir: PathBuf,
 }
 
 impl Builds {
+    /// Deletes the secrets of builds that an earlier daemon has not ended.
+    pub(crate) fn new(images: Images, data_root: &Path, exec_root: &Path) -> Self {
+        let secrets_dir = exec_root.join("build-secrets");
+        let _ = std::fs::remove_dir_all(&secrets_dir);
+        Self { images, caches: Arc::new(Caches { dir: data_root.join("build-cache") }), secrets_dir }
+    }
+
+    /// Empties the caches of `RUN --mount` that no step uses, and returns their names and their size.
+    pub async fn prune(&self) -> (Vec<String>, u64) {
+        self.caches.prune().await
+    }
+
     /// Unpacks the context, reads its Dockerfile, and starts the build. If the progress is dropped, the build
     /// stops at its next output and cleans up.
     pub async fn start(
@@ -56,7 +81,20 @@ impl Builds {
         let sources = options.cache_from.iter().filter_map(|name| runtime.images.store.id_of(name)).collect();
         let sources = Some(sources).filter(|_| !options.cache_from.is_empty());
         let (out, progress) = mpsc::channel(PROGRESS_BUFFER);
-        let build = Build { runtime, containers, images, options, platform, names, context, out, sources };
+        let (caches, secrets_dir) = (self.caches.clone(), self.secrets_dir.clone());
+        let build = Build {
+            caches,
+            secrets_dir,
+            runtime,
+            containers,
+            images,
+            options,
+            platform,
+            names,
+            context,
+            out,
+            sources,
+        };
         tokio::spawn(build.run(instructions));
         Ok(progress.into())
     }
@@ -70,6 +108,16 @@ impl Builds {
         let file = images.registries.download(remote).await?.file;
         Ok(blocking(|| BuildContext::of_download(file, &below))?)
     }
+}
+
+/// An instruction for `commit --change`, with the variables of this environment filled in. One that is not valid stays as it is.
+pub(crate) fn expanded_change(change: &str, env: &[String]) -> String {
+    let lookup = |name: &str| {
+        env.iter().find_map(|entry| Some(entry.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
+    };
+    let expanded =
+        dockerfile::instruction(change.trim()).and_then(|parsed| expand::settings(&parsed, &lookup));
+    expanded.unwrap_or_else(|_| change.to_owned())
 }
 
 fn read_dockerfile(context: &BuildContext, named: &str) -> Result<Vec<Instruction>, ApiError> {
@@ -112,13 +160,16 @@ fn check_stages(instructions: &[Instruction], target: &str) -> Result<(), ApiErr
 pub fn fuzz(bytes: &[u8]) {
     let _ = String::from_utf8_lossy(bytes).parse().map(|patterns: Patterns| patterns.excludes("a/b"));
     for instruction in dockerfile::parse(&String::from_utf8_lossy(bytes)).into_iter().flatten() {
-        let _ = expand::words(&instruction.rest, &|name: &str| Some(name.to_owned()));
+        let lookup = |name: &str| Some(name.to_owned());
+        let _ = (expand::words(&instruction.rest, &lookup), instruction.rest.parse::<image::ModeChange>());
+        for heredoc in &instruction.heredocs {
+            let _ = expand::document(&heredoc.content(), &lookup);
+        }
     }
 }
 
 #[test]
 fn dockerfile_is_parsed_or_refused() {
-    let seed =
-        "# escape=`\nFROM a:1 AS b\nARG X=\"y z\"\nRUN echo ${X:-${Y+'w'}} `\n  $Z\nCOPY --from=b /x /y";
+    let seed = "# escape=`\nFROM a:1 AS b\nARG X=\"y z\"\nRUN echo ${X:-${Y+'w'}} `\n  $Z\nCOPY --from=b /x /y\nCOPY <<-A /a\n\t$X\nA";
     smoke::smoke([seed], 1500, fuzz);
 }

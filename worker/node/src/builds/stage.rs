@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use image::{BuildStep, ImageDocument, ImagePin, apply_change, digest_of};
 
-use super::{dockerfile::Instruction, expand, failure::Result};
+use super::failure::Result;
 
 /// The state between a `FROM` and the next one.
 pub(super) struct Stage {
@@ -66,37 +66,6 @@ impl Stage {
             [] => vec!["/bin/sh".to_owned(), "-c".to_owned()],
             shell => shell.to_vec(),
         }
-    }
-
-    /// The text of an instruction that changes the configuration, with variables expanded.
-    pub(super) fn expanded(&self, instruction: &Instruction) -> Result<String> {
-        let (word, rest) = (instruction.word.as_str(), instruction.rest.as_str());
-        let lookup = |name: &str| self.variable(name);
-        let rest = match word {
-            "ENV" | "LABEL" => {
-                let words = expand::words(rest, &lookup)?;
-                match words.first() {
-                    // `ENV NAME some text`.
-                    Some(name) if !name.contains('=') => {
-                        let value =
-                            rest.split_once(char::is_whitespace).map_or("", |(_, value)| value.trim());
-                        expand::pair(name, &expand::whole(value, &lookup)?)
-                    }
-                    _ => {
-                        let pairs = words.iter().map(|word| match word.split_once('=') {
-                            Some((name, value)) => expand::pair(name, value),
-                            None => word.clone(),
-                        });
-                        pairs.collect::<Vec<_>>().join(" ")
-                    }
-                }
-            }
-            "VOLUME" if rest.starts_with('[') => rest.to_owned(),
-            "EXPOSE" | "VOLUME" => expand::words(rest, &lookup)?.join(" "),
-            "WORKDIR" | "USER" | "STOPSIGNAL" => expand::whole(rest, &lookup)?,
-            _ => rest.to_owned(),
-        };
-        Ok(format!("{word} {rest}"))
     }
 
     /// Applies an instruction to the configuration.

@@ -36,6 +36,9 @@ impl Containers {
     /// # Errors
     /// It is connected already, or cannot be.
     pub async fn connect(&self, id: &ContainerId, endpoint: EndpointSettings) -> Result<(), ApiError> {
+        if let Some(task) = self.of_task(id) {
+            return self.connect_task(&task, endpoint).await;
+        }
         self.change_networks(id, || self.try_connect(id, endpoint.clone())).await
     }
 
@@ -53,6 +56,9 @@ impl Containers {
     /// # Errors
     /// It is not connected.
     pub async fn disconnect(&self, id: &ContainerId, names: Vec<String>) -> Result<(), ApiError> {
+        if let Some(task) = self.of_task(id) {
+            return self.disconnect_task(&task, &names).await;
+        }
         self.change_networks(id, || self.try_disconnect(id, names.clone())).await
     }
 

@@ -6,8 +6,8 @@ use image::{ImagePin, Platform};
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, LogDriver, Mount,
-        MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
+        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, Event, EventKind,
+        LogDriver, Mount, MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
     },
     rules,
 };
@@ -49,10 +49,24 @@ impl Containers {
         let saved = self.0.definitions.save(&definition);
         if saved.is_ok() {
             self.claim(&definition);
+            self.tell("create", &definition);
             self.spawn_controller(definition, false, options.console_size);
         }
         self.0.naming.lock().remove(&name);
         saved.map(|()| Created { id, warnings })
+    }
+
+    /// Sends an event of a container that the runtime does not have, because it has never been started.
+    pub(super) fn tell(&self, action: &str, definition: &Definition) {
+        let mut event = Event::local(EventKind::Container, action, definition.id.as_str());
+        if let Ok((image, _)) = self.0.runtime.images.store.resolve_and_hold(&definition.image_id) {
+            event.attributes.extend(image.document.config.labels.clone());
+        }
+        event.attributes.extend(definition.spec.labels.clone());
+        self.0
+            .runtime
+            .events()
+            .publish(event.with("image", &definition.spec.image).with("name", &definition.name));
     }
 
     /// Keeps its image and its volumes from being removed.
@@ -112,7 +126,9 @@ fn complete(
     containers.0.defaults.borrow().choose_cgroup_namespace(&mut definition.spec.machine);
     rules::definition::check(definition)?;
     let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
-    log_driver.check_name().and_then(|()| log_driver.check_complete())?;
+    if !runtime.has_log_plugin(&log_driver.name) {
+        log_driver.check_name().and_then(|()| log_driver.check_complete())?;
+    }
     // Only now, because clients answer this error by pulling the image.
     let (image, pin) = image?;
     definition.image_id.clone_from(&image.id);

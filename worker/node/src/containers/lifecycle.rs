@@ -34,7 +34,9 @@ impl Containers {
             return Ok(false);
         }
         if let Some(task) = self.of_task(id) {
-            return Err(task.belongs_to_service());
+            // dockerd would run it beside its successor, with the same volumes.
+            let (assigned, _) = self.0.network.snapshot();
+            return if task.has_successor(&assigned) { Ok(false) } else { Err(task.belongs_to_service()) };
         }
         self.start_by(id, ContainerCommand::Start).await.map(|()| true)
     }
@@ -46,12 +48,19 @@ impl Containers {
         command: impl FnOnce(Answer) -> ContainerCommand,
     ) -> Result<(), ApiError> {
         let size = self.table().get_mut(id).and_then(|handle| handle.console_size.take());
-        self.send(id, command).await??;
-        if let Some((rows, columns)) = size {
-            // It may have ended already.
-            let _ = self.0.runtime.resize(id, rows, columns).await;
+        if size.is_none() {
+            return self.send(id, command).await?;
         }
-        Ok(())
+        // Those who wait to be attached are served before the program starts.
+        let attached = self.0.runtime.attach(id, runtime::AttachOptions { stdin: false, size }).await;
+        let sized = async {
+            drop(attached.await);
+            std::future::pending().await
+        };
+        tokio::select! {
+            started = self.send(id, command) => started?,
+            never = sized => never,
+        }
     }
 
     /// Stops a container and returns when it has ended. False if there was nothing to stop.

@@ -70,6 +70,7 @@ impl Containers {
     pub async fn enter(&self, swarm: SwarmServices, settling: mpsc::Sender<()>) {
         let swarm = Arc::new(swarm);
         self.0.cni.enter(swarm.clone(), &settling);
+        self.publish_task_networks(&swarm).await;
         *self.settling() = Some(settling);
         self.0.access.send_replace(SwarmAccess::Member(swarm.clone()));
         self.settled().await;
@@ -114,7 +115,7 @@ impl Containers {
     /// Whether a container uses this task for its addresses, or may be about to.
     fn claims(&self, task: &Task) -> bool {
         let Some(container) = &task.attached_container else { return true };
-        if self.0.cni.claims(container, &task.id) {
+        if self.0.cni.claims(container, &task.id) || self.0.task_networks.claims(container, &task.id) {
             return true;
         }
         self.table().get(container).is_some_and(|h| {

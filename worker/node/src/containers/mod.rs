@@ -5,7 +5,7 @@
 //!   `connection` and `membership`. `view`: what users see of a container.
 //! * `store`: definitions on disk. `controller`: the life of one container, which it publishes as its
 //!   `status`. `run`: a single start of it.
-//! * `of_task`: the operations on a task's container.
+//! * `of_task`: the operations on a task's container. `task_networks`: the networks that users connect it to.
 //! * `attach`: the swarm's networks, and `reattachment` after a restore. `shared_network`: that of another container. `links`: `--link`.
 //! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a
 //!   task in the managers' state, which is deleted once this node reports it as ended.
@@ -29,6 +29,7 @@ mod run;
 mod shared_network;
 mod status;
 mod store;
+mod task_networks;
 mod view;
 mod waiting;
 
@@ -55,6 +56,7 @@ use controller::{ContainerCommand, ContainerController};
 use membership::SwarmAccess;
 use of_task::TaskContainer;
 use store::Definitions;
+use task_networks::TaskNetworks;
 
 pub use creation::Created;
 pub use inspection::UsageSample;
@@ -104,6 +106,7 @@ struct Shared {
     no_network: NoNetwork,
     /// Containers of other runtimes.
     cni: CniContainers,
+    task_networks: TaskNetworks,
     /// Held by containers that are being adopted when a membership begins.
     settling: Mutex<Option<mpsc::Sender<()>>>,
     table: Mutex<BTreeMap<ContainerId, Handle>>,
@@ -141,6 +144,7 @@ impl Containers {
             networks,
             no_network,
             cni,
+            task_networks: TaskNetworks::open(data_root)?,
             settling: Mutex::default(),
             table: Mutex::default(),
             naming: Mutex::default(),
@@ -155,6 +159,7 @@ impl Containers {
                 containers.0.networks.holds(network, &definition.id, addrs);
             }
         }
+        containers.adopt_task_networks();
         // Before any of them is removed, which its controller may do at once.
         for definition in &all {
             containers.claim(definition);

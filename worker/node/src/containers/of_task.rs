@@ -3,9 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use network::assigned::Assigned;
 use proto::{
     error::ApiError,
-    model::{ContainerId, RunState},
+    model::{ContainerId, RestartCondition, RunState, Task, TaskState},
 };
 use runtime::{Container, ContainerRecord, ContainerState, Runtime, ShimRuntime};
 
@@ -26,6 +27,22 @@ impl TaskContainer {
         let Container { record, .. } = runtime.inspect(id).ok()?.container;
         let service = record.task.as_ref()?.service_name.clone();
         Some(Self { runtime: runtime.clone(), record, service })
+    }
+
+    pub(super) fn record(&self) -> &ContainerRecord {
+        &self.record
+    }
+
+    pub(super) fn task(&self, assigned: &Assigned) -> Option<Arc<Task>> {
+        assigned.tasks.get(&self.record.task.as_ref()?.task).cloned()
+    }
+
+    /// Whether its service has started another task in its place, or is about to.
+    pub(super) fn has_successor(&self, assigned: &Assigned) -> bool {
+        let task = self.task(assigned).filter(|task| !task.job && task.status.state >= TaskState::Running);
+        task.is_some_and(|task| {
+            task.spec.restart.as_ref().is_none_or(|policy| policy.condition == RestartCondition::Any)
+        })
     }
 
     /// The error for what only the managers can do: to start it, or to change its options.

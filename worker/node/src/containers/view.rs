@@ -10,7 +10,7 @@ use proto::model::{
 };
 use runtime::{Container, ContainerRecord, ContainerState, Runtime};
 
-use super::{ContainerStatus, Containers, add_exposed};
+use super::{ContainerStatus, Containers, add_exposed, task_networks};
 use crate::{plugins::endpoint_id, tasks::expanded_spec};
 
 pub(super) struct Viewer<'a> {
@@ -134,7 +134,16 @@ impl<'a> Viewer<'a> {
         definition.limits = workload.limits;
         definition.ports = workload.ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
         let connected = |endpoint| self.connected(endpoint, record.id.as_str(), Some(&task.id));
-        (definition, workload.endpoints.iter().map(connected).collect())
+        let mut networks: Vec<_> = workload.endpoints.iter().map(connected).collect();
+        if let Some(more) = self.containers.0.task_networks.get(&record.id) {
+            let endpoints = task_networks::added(&more, &self.assigned).endpoints;
+            networks.extend(
+                endpoints
+                    .iter()
+                    .map(|endpoint| self.connected(endpoint, record.id.as_str(), more.task.as_ref())),
+            );
+        }
+        (definition, networks)
     }
 
     /// On the swarm's networks, an endpoint has the id of the `task` that holds its addresses.
@@ -185,7 +194,8 @@ impl<'a> Viewer<'a> {
                     add_exposed(&mut ports, status.definition.exposed.iter().cloned());
                 }
                 let state = if *paused { RunState::Paused } else { RunState::Running };
-                ContainerRun { state, started_at: Timestamp(*started_at), ports, ..run }
+                let oom_killed = self.containers.0.runtime.was_out_of_memory(&record.id);
+                ContainerRun { state, started_at: Timestamp(*started_at), ports, oom_killed, ..run }
             }
             ContainerState::Exited(end) => ContainerRun {
                 state: match by_hand {

@@ -31,7 +31,7 @@ use network::{
 use plugin::{Directories, Plugins};
 use proto::{
     error::ApiError,
-    model::{ContainerId, Event, Timestamp},
+    model::{ContainerId, Event, HandoverStep, Port, Protocol, Timestamp},
 };
 use runtime::{ContainerRecord, ContainerState, Events, Runtime, ShimRuntime};
 use tokio::{
@@ -260,7 +260,7 @@ impl Engine {
             execs: Execs::new(runtime.clone()),
             stdio: Stdio { runtime: runtime.clone(), containers: containers.clone() },
             files: Files { runtime: runtime.clone(), containers: containers.clone() },
-            builds: Builds { images: images.clone() },
+            builds: Builds::new(images.clone(), &config.data_root, &config.exec_root),
             images,
             volumes: Volumes { runtime: runtime.clone() },
             daemon_id: config.daemon_id,
@@ -337,6 +337,24 @@ impl Engine {
         Endpoints(self)
     }
 
+    /// A running container or a local network that needs the plugin with this short name.
+    pub fn user_of_plugin(&self, name: &str) -> Option<String> {
+        let is_it = |driver: &str| proto::model::plugin_name(driver) == name;
+        let uses = |record: &ContainerRecord| {
+            is_it(&record.logging.driver)
+                || record.mounts.iter().filter_map(|mount| mount.plugin.as_deref()).any(is_it)
+        };
+        let mut running =
+            self.0.runtime.list().into_iter().filter(|container| container.state.pid().is_some());
+        let container = running
+            .find(|container| uses(&container.record))
+            .map(|found| format!("container {}", found.record.name));
+        let mut networks = self.0.networks.list().into_iter();
+        let network =
+            networks.find(|network| is_it(network.spec.driver.name()) || is_it(&network.spec.ipam_driver));
+        container.or(network.map(|found| format!("network {}", found.spec.name)))
+    }
+
     /// Network and IPAM plugins.
     pub fn plugins(&self) -> &PluginNetworks {
         &self.0.plugins
@@ -345,6 +363,14 @@ impl Engine {
     /// This node's assignments; empty outside a swarm.
     pub fn assigned(&self) -> Arc<Assigned> {
         self.0.assigned.borrow().clone()
+    }
+
+    /// Changes the ports that are shared with dockerd.
+    ///
+    /// # Errors
+    /// The change cannot be stored, or the kernel refuses it.
+    pub async fn hand_over(&self, step: HandoverStep, ports: Vec<(Protocol, Port)>) -> Result<(), ApiError> {
+        self.0.reconciler.hand_over(step, ports).await.map_err(internal)
     }
 
     /// Status of the reconciler.
@@ -442,6 +468,7 @@ impl Engine {
         let mut work = inner.work.lock().await;
         let known = assigned.borrow().clone();
         inner.assigned.send_replace(known.clone());
+        inner.containers.keep_task_networks(&known);
         let by_hand = inner.containers.returning(&known);
         let own_addr = underlay.addr;
         let keep = inner.network.kept(&known, by_hand);

@@ -32,8 +32,12 @@ pub(super) async fn commit(
 ) -> Result<String, ApiError> {
     let mut document = document_of(runtime, id, definition)?;
     overlay(&mut document.config, options.config);
-    for change in &options.changes {
-        apply_change(&mut document.config, change)?;
+    // Clients may put several into one, a line each.
+    for change in
+        options.changes.iter().flat_map(|changes| changes.lines()).filter(|line| !line.trim().is_empty())
+    {
+        let change = crate::builds::expanded_change(change, &document.config.env);
+        apply_change(&mut document.config, &change)?;
     }
     if let Some(definition) = definition.filter(|_| runtime.inspect(id).is_err()) {
         // A container that was never started gets its layer here.

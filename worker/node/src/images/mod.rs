@@ -49,6 +49,25 @@ impl Images {
         Ok(view(self.runtime.images.store.resolve(key)?))
     }
 
+    /// Fails if there is such an image, and it is for none of these platforms. No platform stands for any.
+    pub fn check_platform(&self, key: &str, wanted: &[Platform]) -> Result<(), ApiError> {
+        let Some((Image { document, .. }, first)) =
+            self.runtime.images.store.resolve(key).ok().zip(wanted.first())
+        else {
+            return Ok(());
+        };
+        let is_same_variant =
+            |other: &str| other.is_empty() || ["", other].contains(&document.variant.as_str());
+        let fits = |platform: &Platform| document.is_for(platform) && is_same_variant(&platform.variant);
+        if wanted.iter().any(fits) {
+            return Ok(());
+        }
+        Err(ApiError::not_found(format!(
+            "image with reference {key} was found but does not match the specified platform: wanted {first}, actual: {}/{}",
+            document.os, document.architecture
+        )))
+    }
+
     /// Its OCI configuration; none if the image was removed by force.
     pub fn config_json(&self, id: &str) -> Option<String> {
         self.runtime.images.store.config_json(id)
@@ -79,6 +98,12 @@ impl Images {
         blocking(|| self.runtime.images.store.tag(key, name))?;
         self.publish_named("tag", name);
         Ok(())
+    }
+
+    /// Gives an image the tags and digests under which another daemon has it.
+    pub fn adopt_names(&self, id: &str, names: &[String]) -> Result<(), ApiError> {
+        let names: Vec<Reference> = names.iter().map(|name| reference(name)).collect::<Result<_, _>>()?;
+        Ok(self.runtime.images.store.adopt_names(id, &names)?)
     }
 
     /// Removes an image, or one of its names. Completes even if the caller stops waiting.
@@ -318,7 +343,9 @@ impl Images {
 }
 
 /// Runs `work` for as long as somebody reads what it sends.
-fn transfer<T: Send + 'static, F>(work: impl FnOnce(mpsc::Sender<Result<T, ApiError>>) -> F) -> Transfer<T>
+pub(crate) fn transfer<T: Send + 'static, F>(
+    work: impl FnOnce(mpsc::Sender<Result<T, ApiError>>) -> F,
+) -> Transfer<T>
 where
     F: Future<Output = Result<(), ApiError>> + Send + 'static,
 {
@@ -341,9 +368,17 @@ pub(crate) fn reference(name: &str) -> Result<Reference, ApiError> {
     Ok(name.parse::<Reference>().map_err(ImageError::from)?)
 }
 
-/// Parses `os/arch[/variant]`; empty = this machine's.
+/// Parses `os/arch[/variant]`, or the JSON of newer clients; empty = this machine's.
 pub fn platform(text: &str) -> Result<Platform, ApiError> {
-    if text.is_empty() { Ok(Platform::own()) } else { Ok(Platform::parse(text)?) }
+    match text {
+        "" => Ok(Platform::own()),
+        json if json.starts_with('{') => {
+            let read: Platform =
+                go_json::from_slice(json).map_err(|e| ApiError::invalid(format!("invalid platform: {e}")))?;
+            Ok(Platform::parse(&read.to_string())?)
+        }
+        text => Ok(Platform::parse(text)?),
+    }
 }
 
 /// As in Docker, an image that is denied is not found: registries do not tell the two apart.

@@ -39,6 +39,7 @@ pub fn records(
         seq: 0,
         as_of: Default::default(),
         ipv4_only: false,
+        is_silent: false,
     };
     let by_hand = workload.task().is_none();
     // Local networks are not published.

@@ -7,7 +7,7 @@ use concurrency::Backoff;
 use kernel::{
     Ns,
     facts::{self, Ipv6},
-    listeners::Listeners,
+    listeners::{Listeners, Serving},
 };
 use tokio::{
     task::spawn_blocking,
@@ -21,8 +21,8 @@ const LONGEST: Duration = Duration::from_secs(5);
 /// What is known about a task's sockets.
 #[derive(Debug, Default)]
 pub(super) struct Families {
-    /// It listens on IPv4, and not on IPv6.
-    ipv4_only: bool,
+    /// None if that cannot be seen.
+    serving: Option<Serving>,
     /// Its host's IPv6.
     host: Ipv6,
     /// Its namespace, and when to look there next; none = never.
@@ -33,7 +33,7 @@ impl Families {
     /// Looks for the first time. `netns`: none if the task has no namespace of its own.
     pub(super) async fn of(netns: Option<PathBuf>) -> Self {
         let next = netns.map(|netns| (netns, Instant::now(), Backoff::new(SHORTEST, LONGEST)));
-        let mut families = Self { ipv4_only: false, host: facts::ipv6(), next };
+        let mut families = Self { serving: None, host: facts::ipv6(), next };
         families.have_changed().await;
         families
     }
@@ -52,19 +52,24 @@ impl Families {
             return false;
         };
         let ns = Ns::Path(netns.clone());
-        let seen = spawn_blocking(move || Listeners::open(&ns, None)?.is_ipv4_only()).await;
+        let seen = spawn_blocking(move || Listeners::open(&ns, None)?.serving()).await;
         self.next = Some((netns, Instant::now() + backoff.next_delay(), backoff));
-        let Ok(Ok(ipv4_only)) = seen else { return false };
-        let before = (self.ipv4_only, self.host);
-        (self.ipv4_only, self.host) = (ipv4_only, facts::ipv6());
-        before != (self.ipv4_only, self.host)
+        let Ok(Ok(serving)) = seen else { return false };
+        let before = (self.serving, self.host);
+        (self.serving, self.host) = (Some(serving), facts::ipv6());
+        before != (self.serving, self.host)
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.serving == Some(Serving::Nothing)
     }
 
     /// Whether it is reached over IPv4 only. The mesh passes the host's own devices; an overlay does not.
     pub(super) fn is_ipv4_only(&self, by_mesh: bool) -> bool {
+        let ipv4_only = self.serving == Some(Serving::Ipv4Only);
         match self.host {
-            Ipv6::On => self.ipv4_only,
-            Ipv6::Off => self.ipv4_only || by_mesh,
+            Ipv6::On => ipv4_only,
+            Ipv6::Off => ipv4_only || by_mesh,
             Ipv6::Absent => true,
         }
     }

@@ -1,5 +1,6 @@
 //! Health checks.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -75,6 +76,8 @@ impl Monitor {
                 let (began, start) = (age(), nanos());
                 let outcome = probe(&*runtime, &id, &check).await;
                 let health = tracker.note(&check, outcome.exit_code == 0, began);
+                CHECKS.fetch_add(1, Ordering::Relaxed);
+                FAILED_CHECKS.fetch_add((outcome.exit_code != 0).into(), Ordering::Relaxed);
                 tracing::debug!(container = %id.short(), ?outcome, ?health, "health");
                 let output = outcome.complaint();
                 let Outcome { exit_code, output: said } = outcome;
@@ -101,6 +104,14 @@ impl Drop for Monitor {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+static CHECKS: AtomicU64 = AtomicU64::new(0);
+static FAILED_CHECKS: AtomicU64 = AtomicU64::new(0);
+
+/// How many checks this process has run, and how many of them have failed.
+pub fn health_check_counts() -> (u64, u64) {
+    (CHECKS.load(Ordering::Relaxed), FAILED_CHECKS.load(Ordering::Relaxed))
 }
 
 /// Time since a moment given in ms since the epoch.

@@ -121,7 +121,7 @@ pub fn profile(
     capabilities: &Capabilities,
     kernel: KernelVersion,
 ) -> Result<Option<LinuxSeccomp>> {
-    let profile: Profile = serde_json::from_str(json).map_err(invalid)?;
+    let profile: Profile = go_json::from_slice(json).map_err(invalid)?;
     let rules = profile.syscalls.unwrap_or_default();
     let Some(default_action) = profile.default_action else {
         return if rules.is_empty() { Ok(None) } else { Err(invalid("defaultAction is missing")) };

@@ -129,7 +129,12 @@ pub fn compose(inputs: &Inputs<'_>) -> Result<Bundle> {
     let mut oci = SpecBuilder::default()
         .version("1.2.0")
         .process(process(inputs, &command, &env, cwd, &caps)?)
-        .root(RootBuilder::default().path(inputs.dir.join("rootfs")).readonly(spec.read_only).build()?)
+        .root(
+            RootBuilder::default()
+                .path(crate::overlay::mount_point(inputs.dir))
+                .readonly(spec.read_only)
+                .build()?,
+        )
         .mounts(oci_mounts)
         .annotations(spec.annotations.clone().into_iter().collect::<HashMap<_, _>>())
         .linux(linux::linux(inputs, &caps)?)

@@ -118,7 +118,7 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     // Last, so that no other mount hides them.
     let dir = inputs.run_dir.join(FILES_DIR);
     let files = inputs.config.files.iter().enumerate();
-    let options = ["bind", "ro", "nosuid", "nodev", "noexec"];
+    let options = ["bind", "ro", "nosuid", "nodev"];
     list.extend(files.map(|(n, file)| bind(&dir.join(n.to_string()), &file.target, &options)));
     mounts.has_dev = put_dev_aside(&mut list);
     Ok((list, mounts))

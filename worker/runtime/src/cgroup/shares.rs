@@ -76,9 +76,12 @@ pub(super) fn cpu(place: &ControllerDir, shares: u64) -> io::Result<()> {
     }
 }
 
-/// Maps 2..262144 to 1..10000, with the formula of runc and crun.
+/// Maps 2..262144 to 1..10000 by a parabola between the logarithms that also passes through the two defaults, 1,024 and 100. So a
+/// container with more shares than the default gets more than one without any. runc does the same.
 fn weight(shares: u64) -> u64 {
-    1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
+    let log = f64::from(u32::try_from(shares.clamp(2, 262_144)).unwrap_or(u32::MAX)).log2();
+    let exponent = (log - 1.0) * (log + 126.0) / 612.0;
+    10f64.powf(exponent).round() as u64
 }
 
 #[cfg(test)]
@@ -119,6 +122,6 @@ mod tests {
         assert_eq!(file("memory.swap.max"), "max");
         cpu(&unified, 1024).unwrap();
         assert_eq!(file("cpu.weight"), "39");
-        assert_eq!((weight(2), weight(262_144), weight(0)), (1, 10_000, 1));
+        assert_eq!((weight(2), weight(1024), weight(262_144), weight(0)), (1, 100, 10_000, 1));
     }
 }

@@ -289,7 +289,7 @@ impl Files {
     ) -> Result<()> {
         let source = self.source(id, spec, true).await?;
         let owner = if as_its_user { self.user_of(id) } else { None };
-        let options = ExtractOptions { keep_kinds, owner };
+        let options = ExtractOptions { keep_kinds, owner, mode: None };
         let (wanted, path, name) = (TreePath::of(path), path.to_owned(), id.to_string());
         let work = move |source: Source| {
             let tree = source.open(true).map_err(failed(&path, &name))?;
@@ -334,7 +334,7 @@ impl Files {
                 .collect();
             layers.sort();
             let layers: Vec<PathBuf> = layers.into_iter().map(|(_, path)| path).collect();
-            changes::changes(&dir.join("upper"), &layers).map_err(RuntimeError::io("read", &dir))
+            changes::changes(&crate::overlay::upper(&dir), &layers).map_err(RuntimeError::io("read", &dir))
         };
         spawn_blocking(look).await?
     }
@@ -342,10 +342,34 @@ impl Files {
     /// Stores a container's writable layer as an image layer and returns its digest. The layer is kept as long as the
     /// [`ImagePin`] lives or an image uses it.
     pub async fn layer_of(&self, id: &ContainerId) -> Result<(String, ImagePin)> {
-        let upper = self.config.dir(id.as_str()).join("upper");
+        let upper = crate::overlay::upper(&self.config.dir(id.as_str()));
         let archive = streamed(move |out| Packer::of_layer(&Tree::new(&upper)?, out).pack_root().map(drop))?;
         let images = Arc::clone(&self.images);
         Ok(spawn_blocking(move || images.add(Chunks::from(archive))).await??)
+    }
+
+    /// Removes from an ended container's layer the empty files and directories that were only created to mount something at
+    /// these paths. Blocks.
+    pub fn remove_mount_points(&self, id: &ContainerId, targets: &[String]) -> std::io::Result<()> {
+        let dir = self.config.dir(id.as_str());
+        let lower =
+            std::fs::read_dir(dir.join("lower"))?.map(|layer| Tree::new(&layer?.path().canonicalize()?));
+        let (lower, upper) =
+            (lower.collect::<std::io::Result<Vec<_>>>()?, Tree::new(&crate::overlay::upper(&dir))?);
+        let has = |layer: &Tree, path: &Path| layer.place(path).and_then(|place| place.metadata()).is_ok();
+        for path in targets.iter().flat_map(|target| Path::new(target).ancestors()) {
+            let Ok(place) = upper.place(path) else { continue };
+            if !lower.iter().any(|layer| has(layer, path)) {
+                let is_empty_file = place.metadata().is_ok_and(|there| there.is_file() && there.len() == 0);
+                // A directory stays if the step has put something into it.
+                let _ = if is_empty_file {
+                    std::fs::remove_file(place.path())
+                } else {
+                    std::fs::remove_dir(place.path())
+                };
+            }
+        }
+        Ok(())
     }
 
     /// Whether `path` is a directory in a container that is never started.
@@ -362,14 +386,14 @@ impl Files {
         source.on_thread(work).await
     }
 
-    /// Unpacks a tar into a directory of such a container. The directory is created if needed; the files get this `owner`.
+    /// Unpacks a tar into a directory of such a container. The directory is created if needed.
     pub async fn put_into(
         &self,
         id: &ContainerId,
         spec: &ContainerSpec,
         dir: &str,
         archive: impl Read + Send + 'static,
-        owner: Option<(u32, u32)>,
+        options: ExtractOptions,
     ) -> Result<()> {
         let source = self.source(id, Some(spec), false).await?;
         let (path, dir, name) = (TreePath::of(dir).path, dir.to_owned(), id.to_string());
@@ -377,7 +401,6 @@ impl Files {
             let failed = failed(&dir, &name);
             let tree = source.open(false).map_err(&failed)?;
             tree.make_dirs(&path).map_err(failed)?;
-            let options = ExtractOptions { keep_kinds: false, owner };
             tree.extract(&path, archive, options)
                 .map_err(|error| ImageError::BadArchive(error.to_string()).into())
         };

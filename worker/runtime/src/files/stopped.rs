@@ -14,12 +14,12 @@ use nix::{
 use oci_spec::runtime::{Mount, Root};
 use shim_wire::{DEV_ASIDE, SPEC_FILE, ShimSpec, StagedVolume, VolumeMount, volume};
 
-use crate::{Result, bundle::bind_source, prepare};
+use crate::{Result, bundle::bind_source, overlay, prepare};
 
 /// The parts that make up the container's files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stopped {
-    /// The container's directory with `lower`, `upper`, `work` and `rootfs`.
+    /// The container's directory with `lower`, `upper` and `work`.
     pub dir: PathBuf,
     /// Mounts over its root file system.
     pub binds: Vec<Bind>,
@@ -87,8 +87,10 @@ impl Stopped {
         let lower: Vec<String> = layers.iter().map(|n| format!("lower/{n}")).collect();
         let mut options = format!("index=off,lowerdir={},upperdir=upper,workdir=work", lower.join(":"));
         options.extend(userns::current().map(|_| ",userxattr"));
-        mount(Some("overlay"), "rootfs", Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
-        let tree = Tree::new(Path::new("rootfs"))?;
+        let root = overlay::mount_point(&self.dir);
+        std::fs::create_dir_all(&root)?;
+        mount(Some("overlay"), &root, Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
+        let tree = Tree::new(&root)?;
         if volumes {
             self.file_systems.iter().try_for_each(volume::mount_file_system)?;
             self.staged.iter().try_for_each(volume::stage)?;
@@ -97,7 +99,7 @@ impl Stopped {
             }
         }
         if self.read_only {
-            volume::restrict(Path::new("rootfs"), MsFlags::MS_RDONLY)?;
+            volume::restrict(&root, MsFlags::MS_RDONLY)?;
         }
         std::env::set_current_dir("/")?;
         Ok(tree)

@@ -100,6 +100,7 @@ fn strip(log: &LogFiles) -> io::Result<u64> {
     }
     // The forwarder waits for further lines until there is one.
     fs::File::options().create(true).append(true).open(dir.join(EXIT_FILE))?;
+    let _ = crate::overlay::remove(dir);
     let mut bytes = 0;
     for entry in fs::read_dir(dir)?.flatten() {
         let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());

@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, io};
 
 use proto::model::{ContainerId, Fluentd};
-use shim_wire::Stream;
 
-use super::connection::Connection;
+use super::{
+    connection::Connection,
+    split_lines::{Part, SplitLines},
+};
 use crate::{ContainerRecord, LogLine};
 
 const NANOS: u64 = 1_000_000_000;
@@ -16,16 +18,8 @@ pub(super) struct Client {
     tag: String,
     /// Fields that are the same for all lines.
     fields: BTreeMap<String, String>,
-    /// For standard output and error: the long line whose parts are being sent.
-    split: [Option<SplitLine>; 2],
+    split: SplitLines,
     connection: Connection,
-}
-
-/// What lets the server join the parts of a long line.
-#[derive(Clone)]
-struct SplitLine {
-    id: ContainerId,
-    ordinal: u64,
 }
 
 impl Client {
@@ -36,24 +30,21 @@ impl Client {
         ]);
         fields.extend(record.logging.attributes.clone());
         let connection = Connection::new(server.address.clone());
-        Self { server, tag: record.logging.tag.clone(), fields, split: [None, None], connection }
+        Self { server, tag: record.logging.tag.clone(), fields, split: SplitLines::default(), connection }
     }
 
     pub async fn send(&mut self, line: &LogLine) -> io::Result<()> {
-        let stream = usize::from(line.stream == Stream::Stderr);
-        let first = || line.partial.then(|| SplitLine { id: ContainerId::random(), ordinal: 1 });
-        let part = self.split[stream].clone().or_else(first);
+        let part = self.split.part(line);
         let chunk = if self.server.request_ack { ContainerId::random().to_string() } else { String::new() };
         let event = self.event(line, part.as_ref(), &chunk);
         // The answer is `{"ack": chunk}`.
         self.connection.send(&event, chunk.as_bytes()).await?;
-        self.split[stream] =
-            part.filter(|_| line.partial).map(|part| SplitLine { ordinal: part.ordinal + 1, ..part });
+        self.split.note_sent(line, part);
         Ok(())
     }
 
     /// `[tag, time, record, options]`, with the fields of dockerd's records.
-    fn event(&self, line: &LogLine, part: Option<&SplitLine>, chunk: &str) -> Vec<u8> {
+    fn event(&self, line: &LogLine, part: Option<&Part>, chunk: &str) -> Vec<u8> {
         let mut record =
             BTreeMap::from([("source", line.stream.as_str().as_bytes()), ("log", &line.data[..])]);
         record.extend(self.fields.iter().map(|(key, value)| (key.as_str(), value.as_bytes())));

@@ -4,7 +4,10 @@ use std::{io, path::PathBuf};
 
 use tokio::net::UnixDatagram;
 
-use super::severity;
+use super::{
+    severity,
+    split_lines::{Part, SplitLines},
+};
 use crate::{ContainerRecord, LogLine};
 
 /// The socket of journald.
@@ -16,6 +19,7 @@ pub(super) struct Journal {
     path: PathBuf,
     /// Fields that are the same for all lines.
     fields: Vec<u8>,
+    split: SplitLines,
 }
 
 /// Adds a field. If the value contains a newline, it is preceded by its length.
@@ -54,15 +58,20 @@ impl Journal {
         for (key, value) in &record.logging.attributes {
             field(&mut fields, &name(key), value.as_bytes());
         }
-        Self { socket: None, path: SOCKET.into(), fields }
+        Self { socket: None, path: SOCKET.into(), fields, split: SplitLines::default() }
     }
 
-    fn message(&self, line: &LogLine) -> Vec<u8> {
+    fn message(&self, line: &LogLine, part: Option<&Part>) -> Vec<u8> {
         let mut message = self.fields.clone();
         field(&mut message, "PRIORITY", severity(line).to_string().as_bytes());
         let at = i64::try_from(line.at).map(chrono::DateTime::from_timestamp_nanos).unwrap_or_default();
         let at = at.to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
         field(&mut message, "SYSLOG_TIMESTAMP", at.as_bytes());
+        if let Some(part) = part {
+            field(&mut message, "CONTAINER_PARTIAL_ID", part.id.as_str().as_bytes());
+            field(&mut message, "CONTAINER_PARTIAL_ORDINAL", part.ordinal.to_string().as_bytes());
+            field(&mut message, "CONTAINER_PARTIAL_LAST", (!line.partial).to_string().as_bytes());
+        }
         if line.partial {
             field(&mut message, "CONTAINER_PARTIAL_MESSAGE", b"true");
         }
@@ -71,12 +80,15 @@ impl Journal {
     }
 
     pub async fn send(&mut self, line: &LogLine) -> io::Result<()> {
-        let message = self.message(line);
+        let part = self.split.part(line);
+        let message = self.message(line, part.as_ref());
         let socket = match &self.socket {
             Some(socket) => socket,
             None => self.socket.insert(UnixDatagram::unbound()?),
         };
-        socket.send_to(&message, &self.path).await.map(drop)
+        socket.send_to(&message, &self.path).await?;
+        self.split.note_sent(line, part);
+        Ok(())
     }
 }
 
@@ -92,7 +104,12 @@ mod tests {
         field(&mut fields, &name("com.example.tier"), b"front");
         field(&mut fields, &name("_1"), b"a\nb");
         assert_eq!(fields, b"COM_EXAMPLE_TIER=front\n1\n\x03\0\0\0\0\0\0\0a\nb\n");
-        let journal = Journal { socket: None, path: SOCKET.into(), fields: b"A=b\n".to_vec() };
+        let journal = Journal {
+            socket: None,
+            path: SOCKET.into(),
+            fields: b"A=b\n".to_vec(),
+            split: SplitLines::default(),
+        };
         let line = LogLine {
             at: 1,
             stream: Stream::Stderr,
@@ -102,8 +119,13 @@ mod tests {
             details: "".into(),
         };
         assert_eq!(
-            String::from_utf8_lossy(&journal.message(&line)),
+            String::from_utf8_lossy(&journal.message(&line, None)),
             "A=b\nPRIORITY=3\nSYSLOG_TIMESTAMP=1970-01-01T00:00:00.000000001Z\nCONTAINER_PARTIAL_MESSAGE=true\nMESSAGE=oops\n"
+        );
+        let first = journal.message(&line, journal.split.part(&line).as_ref());
+        assert!(
+            String::from_utf8_lossy(&first)
+                .contains("CONTAINER_PARTIAL_ORDINAL=1\nCONTAINER_PARTIAL_LAST=false\n")
         );
     }
 }

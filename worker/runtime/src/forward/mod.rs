@@ -1,4 +1,4 @@
-//! Forwards container output to the systemd journal, or to a server of syslog, Fluentd or GELF.
+//! Forwards container output to the systemd journal, to a plugin, or to a server of syslog, Fluentd or GELF.
 //!
 //! The lines are read from the log files that the shim writes anyway. So a slow receiver never blocks the program, `logs`
 //! works with every driver, and no line is lost while the receiver or the daemon is away, as long as the log files are kept:
@@ -11,6 +11,8 @@ mod connection;
 mod fluentd;
 mod gelf;
 mod journal;
+mod plugin;
+mod split_lines;
 mod syslog;
 
 use std::{
@@ -21,9 +23,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ::plugin::Plugins;
 use concurrency::Backoff;
 use parking_lot::Mutex;
-use proto::model::{ContainerId, LogSink};
+use proto::model::{ContainerId, LOG_DRIVERS, LogSink};
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 
 use self::backlog::Backlog;
@@ -42,6 +45,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// How long the removal of a container waits for its last lines, before it leaves them to the backlog.
 const LAST_LINES: Duration = Duration::from_secs(1);
+/// A failure is logged only after this time without one. Of the datagrams to a closed port, every second one seems to be sent.
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// Stack size of the thread that reads a log.
 const STACK: usize = 256 << 10;
 
@@ -56,10 +61,15 @@ enum Receiver {
     Syslog(syslog::Client),
     Fluentd(fluentd::Client),
     Gelf(gelf::Client),
+    Plugin(plugin::Client),
 }
 
 impl Receiver {
-    fn of(record: &Arc<ContainerRecord>) -> Option<Self> {
+    fn of(record: &Arc<ContainerRecord>, plugins: &Plugins) -> Option<Self> {
+        let driver = record.logging.driver.as_str();
+        if !LOG_DRIVERS.contains(&driver) && concurrency::blocking(|| plugins.exists(driver)) {
+            return Some(Self::Plugin(plugin::Client::new(plugins.clone(), record.clone())));
+        }
         Some(match record.logging.settings()?.sink? {
             LogSink::Journald => Self::Journal(journal::Journal::new(record)),
             LogSink::Syslog(syslog) => Self::Syslog(syslog::Client::new(syslog, &record.logging.tag)),
@@ -74,6 +84,7 @@ impl Receiver {
             Self::Syslog(syslog) => syslog.send(line).await,
             Self::Fluentd(fluentd) => fluentd.send(line).await,
             Self::Gelf(gelf) => gelf.send(line).await,
+            Self::Plugin(plugin) => plugin.send(line).await,
         }
     }
 }
@@ -134,24 +145,38 @@ pub(crate) struct Forwarding {
     running: Mutex<BTreeMap<ContainerId, Forwarder>>,
     backlog: Backlog,
     waits: Waits,
+    plugins: Plugins,
 }
 
 impl Forwarding {
-    pub fn new(waits: Waits) -> Self {
-        Self { running: Mutex::default(), backlog: Backlog::default(), waits }
+    pub fn new(waits: Waits, plugins: Plugins) -> Self {
+        Self { running: Mutex::default(), backlog: Backlog::default(), waits, plugins }
+    }
+
+    pub fn has_plugin(&self, driver: &str) -> bool {
+        !LOG_DRIVERS.contains(&driver) && concurrency::blocking(|| self.plugins.exists(driver))
     }
 
     /// Forwards the lines of a run, after those of earlier ones that have not been sent yet. Does nothing for drivers that
     /// only write files.
     pub fn start(&self, dir: PathBuf, record: &Arc<ContainerRecord>) {
-        if Receiver::of(record).is_none() {
+        if Receiver::of(record, &self.plugins).is_none() {
             return;
         }
         let mut running = self.running();
         let forwarder = running.entry(record.id.clone()).or_insert_with(|| {
             let log = LogFiles::new(dir, record.id.as_str(), record.logging.form);
             let (runs, coming) = mpsc::channel(1);
-            Forwarder { runs, task: tokio::spawn(forward_runs(log.clone(), coming, self.waits.clone())), log }
+            Forwarder {
+                runs,
+                task: tokio::spawn(forward_runs(
+                    log.clone(),
+                    coming,
+                    self.waits.clone(),
+                    self.plugins.clone(),
+                )),
+                log,
+            }
         });
         // A run that is waiting already gets this one's lines too.
         let _ = forwarder.runs.try_send(record.clone());
@@ -185,9 +210,14 @@ impl Forwarding {
     }
 }
 
-async fn forward_runs(log: LogFiles, mut runs: mpsc::Receiver<Arc<ContainerRecord>>, waits: Waits) {
+async fn forward_runs(
+    log: LogFiles,
+    mut runs: mpsc::Receiver<Arc<ContainerRecord>>,
+    waits: Waits,
+    plugins: Plugins,
+) {
     while let Some(record) = runs.recv().await {
-        if let Some(receiver) = Receiver::of(&record) {
+        if let Some(receiver) = Receiver::of(&record, &plugins) {
             forward(log.clone(), record.name.clone(), receiver, &waits).await;
         }
     }
@@ -198,7 +228,7 @@ async fn forward(log: LogFiles, name: String, mut receiver: Receiver, waits: &Wa
     let mut sent = Sent::load(log.dir.clone());
     let (lines, mut coming) = mpsc::channel(256);
     let options = LogOptions { follow: true, ..LogOptions::default() };
-    let from = sent.to;
+    let (from, mut failed_at) = (sent.to, None);
     // Uses a thread of its own, since it runs as long as the container and the threads for blocking work are few.
     let reader = std::thread::Builder::new().name("rn-forward".into()).stack_size(STACK);
     if let Err(error) = reader.spawn(move || logs::read(&log, from, &options, &lines)) {
@@ -209,31 +239,42 @@ async fn forward(log: LogFiles, name: String, mut receiver: Receiver, waits: &Wa
         let left = sent.unsaved.map_or(Duration::MAX, |since| SAVE.saturating_sub(since.elapsed()));
         match timeout(left, coming.recv()).await {
             Err(_) => sent.save(),
-            Ok(None) => return,
+            Ok(None) => break,
             Ok(Some(Ok(line))) => {
-                deliver(&name, &mut receiver, &line, waits).await;
+                deliver(&name, &mut receiver, &line, waits, &mut failed_at).await;
                 sent.count(&line);
             }
             Ok(Some(Err(error))) => {
                 tracing::warn!(container = name, %error, "cannot read the container's log; no longer sending it");
-                return;
+                break;
             }
         }
+    }
+    if let Receiver::Plugin(plugin) = receiver {
+        plugin.close().await;
     }
 }
 
 /// Sends a line, and retries until it succeeds.
-async fn deliver(name: &str, receiver: &mut Receiver, line: &LogLine, waits: &Waits) {
+async fn deliver(
+    name: &str,
+    receiver: &mut Receiver,
+    line: &LogLine,
+    waits: &Waits,
+    failed_at: &mut Option<Instant>,
+) {
     let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     let mut wait = None;
     while let Err(error) = receiver.send(line).await {
         if wait.is_none() {
             wait = Some(waits.begin(format!("container {name} waits for its log server: {error}")));
+        }
+        if failed_at.replace(Instant::now()).is_none() {
             tracing::warn!(container = name, %error, "the log server does not accept log lines; trying again");
         }
         backoff.wait().await;
     }
-    if wait.is_some() {
+    if failed_at.take_if(|at| at.elapsed() >= QUIET_PERIOD).is_some() {
         tracing::info!(container = name, "the log server accepts log lines again");
     }
 }

@@ -39,7 +39,10 @@ impl ShimRuntime {
             }
         }
         let entry = launched?;
-        self.emit("create", &entry.record);
+        // One that is started by hand has had its event when it was defined.
+        if is_task {
+            self.emit("create", &entry.record);
+        }
         let container = self.table.insert(entry);
         self.arrivals.send_modify(|count| *count += 1);
         Ok(container)

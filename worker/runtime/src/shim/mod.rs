@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! <data root>/containers/<id>/   record.json, bundle/config.json, shim.json, exit.json, the log, hosts, hostname, resolv.conf,
-//!                                upper/ work/ rootfs/ (the overlay, mounted in the container's own mount namespace only)
+//!                                lower/, and links to its own layer
+//! <data root>/overlay2/<id>/     that layer
 //! <data root>/volumes/<name>/_data
 //! <exec root>/containers/<id>/   the shim's socket and the runtime's state; removed when the container has ended
 //! ```
@@ -12,7 +13,10 @@ use std::{
     fs,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -31,14 +35,16 @@ use tokio::{
     task::spawn_blocking,
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::binary::ShimBinary;
 use crate::{
     Claim, Container, ContainerDetail, ContainerRecord, ContainerState, Events, Files, Freshness, HostsEdit,
     Images, LogLine, LogOptions, NewContainer, Result, Runtime, RuntimeError, ShimConfig, Volumes,
-    cgroup::{self, Group, support::discard_unsupported},
+    cgroup::{self, Group, oom::OomWatch, support::discard_unsupported},
     forward::{Forwarding, backlog},
     logs::{self, LogFiles},
+    overlay,
     prepare::{self, RECORD_FILE},
     resolution,
     table::{Entry, Table},
@@ -104,8 +110,11 @@ impl ShimRuntime {
         {
             durable::create_private_dir(&dir).map_err(RuntimeError::io("create", &dir))?;
         }
+        overlay::open(&config.data_root)
+            .map_err(RuntimeError::io("open the layers in", &config.data_root))?;
         let (table, events) = (Arc::<Table>::default(), Arc::<Events>::default());
         let waits = Waits::default();
+        let plugins = plugin::Plugins::new(plugin::Directories::of(&config.data_root, &config.exec_root));
         let images = Images::open(&config, table.clone(), events.clone())?;
         let volumes = Arc::new(Volumes::open(&config, table.clone(), events.clone())?);
         Ok(Self {
@@ -119,7 +128,7 @@ impl ShimRuntime {
             arrivals: watch::Sender::default(),
             waiting: attach::Waiting::default(),
             creation: Arc::default(),
-            forwarding: Forwarding::new(waits.clone()),
+            forwarding: Forwarding::new(waits.clone(), plugins),
             waits,
             editing: Arc::default(),
         })
@@ -148,7 +157,7 @@ impl ShimRuntime {
                 Ok(None) => {
                     tracing::info!(dir = %dir.display(), "removing a container that was never finished or half deleted");
                     self.shim.reap(&dir).await;
-                    let _ = fs::remove_dir_all(&dir);
+                    let _ = (overlay::remove(&dir), fs::remove_dir_all(&dir));
                     continue;
                 }
                 // The container's files belong to its user: do not delete them just because our record is damaged.
@@ -163,6 +172,8 @@ impl ShimRuntime {
                     continue;
                 }
             };
+            // For cAdvisor, if an earlier release has created the container.
+            let _ = overlay::create(&dir);
             records.push(record);
         }
         // All at once, so that shims that do not answer hold up nobody else.
@@ -203,11 +214,18 @@ impl ShimRuntime {
         self.forwarding.start(dir.clone(), &record);
         let alive = first.pid().is_some();
         let (state, _) = watch::channel(first);
+        let out_of_memory = Arc::<AtomicBool>::default();
         if alive {
             let (sender, shim) = (state.clone(), self.shim.clone());
             let (events, record) = (self.events.clone(), record.clone());
             let volumes = Arc::clone(&self.volumes);
+            let cgroup = self.config.cgroup(record.id.as_str());
+            let out_of_memory = Arc::clone(&out_of_memory);
             tokio::spawn(async move {
+                let oom = spawn_blocking(move || Group::of(&cgroup).watch_oom()).await.ok().flatten();
+                let oom =
+                    oom.map(|oom| report_oom(oom, record.clone(), events.clone(), out_of_memory.clone()));
+                let _oom = oom.map(|reporting| AbortOnDropHandle::new(tokio::spawn(reporting)));
                 loop {
                     let next = match watcher.next().await {
                         Some(status) => ContainerState::from(status),
@@ -215,6 +233,9 @@ impl ShimRuntime {
                     };
                     let over = matches!(next, ContainerState::Exited(_));
                     if let ContainerState::Exited(end) = &next {
+                        if end.oom && !out_of_memory.swap(true, Ordering::Relaxed) {
+                            events.publish(record.event("oom"));
+                        }
                         volumes.leases.release(&record.id).await;
                         volumes.announce("unmount", &record);
                         let seconds = end.finished_at.saturating_sub(end.started_at) / 1000;
@@ -229,7 +250,12 @@ impl ShimRuntime {
                 }
             });
         }
-        Entry { record, state, health: None, paused: false }
+        Entry { record, state, health: None, paused: false, out_of_memory }
+    }
+
+    /// Whether the kernel has killed one of a running container's processes for its memory limit.
+    pub fn was_out_of_memory(&self, id: &ContainerId) -> bool {
+        self.table.lock().containers.get(id).is_some_and(|entry| entry.out_of_memory.load(Ordering::Relaxed))
     }
 
     /// Finds a container by name, id, or unique prefix of an id.
@@ -250,12 +276,16 @@ impl ShimRuntime {
 
     /// The directory with the container's writable layer.
     pub fn written_dir(&self, id: &ContainerId) -> PathBuf {
-        self.config.dir(id.as_str()).join("upper")
+        overlay::upper(&self.config.dir(id.as_str()))
     }
 
     /// The log driver of containers that name none.
     pub fn default_log_driver(&self) -> &LogDriver {
         &self.config.log_driver
+    }
+
+    pub fn has_log_plugin(&self, driver: &str) -> bool {
+        self.forwarding.has_plugin(driver)
     }
 
     /// Whether any container runs or is about to.
@@ -380,6 +410,18 @@ impl ShimRuntime {
             Ok(answer) => Ok(answer),
             Err(error) => Err(RuntimeError::shim(id, error)),
         }
+    }
+}
+
+async fn report_oom(
+    mut oom: OomWatch,
+    record: Arc<ContainerRecord>,
+    events: Arc<Events>,
+    seen: Arc<AtomicBool>,
+) {
+    while oom.next().await.is_ok() {
+        seen.store(true, Ordering::Relaxed);
+        events.publish(record.event("oom"));
     }
 }
 

@@ -14,11 +14,11 @@ use std::{
     time::Duration,
 };
 
-use concurrency::{KeyedLocks, blocking};
+use concurrency::{Backoff, KeyedLocks, blocking};
 use futures::future::join_all;
 use nix::mount::{MntFlags, MsFlags, umount2};
 use parking_lot::Mutex;
-use plugin::{PluginError, Plugins};
+use plugin::{CallError, PluginError, Plugins};
 use proto::model::{ContainerId, Mount, MountKind};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -29,6 +29,8 @@ use tokio::{
 use super::{file_system, of_plugins::failed, read_all};
 use crate::{Result, RuntimeError, prepare::save_json};
 
+const MOUNT_BACKOFF: Duration = Duration::from_millis(100);
+const MOUNT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the news of a container's end waits for its volumes to be unmounted. Its successor may need them elsewhere.
 const UNMOUNT_WAIT: Duration = Duration::from_secs(5);
 /// The pause between attempts to reach a plugin.
@@ -120,7 +122,16 @@ impl Leases {
         let failed = failed("error while mounting volume", volume);
         let driver = self.plugins.volume(plugin).await.map_err(&failed)?;
         self.save(&lease)?;
-        let mounted = driver.mount(volume, &lease.id).await;
+        let (begun, mut backoff) =
+            (tokio::time::Instant::now(), Backoff::new(MOUNT_BACKOFF, 16 * MOUNT_BACKOFF));
+        let mut mounted = driver.mount(volume, &lease.id).await;
+        // A plugin that restarts drops the connection. The id lets it tell that the call is the same.
+        let is_dropped =
+            |error: &_| matches!(error, PluginError::Call { trouble: CallError::Unreachable(_), .. });
+        while mounted.as_ref().is_err_and(is_dropped) && begun.elapsed() < MOUNT_RETRY_TIMEOUT {
+            backoff.wait().await;
+            mounted = driver.mount(volume, &lease.id).await;
+        }
         if mounted.as_ref().is_err_and(|error| !error.is_open()) {
             self.forget(&lease);
         }

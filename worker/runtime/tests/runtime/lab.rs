@@ -132,6 +132,7 @@ impl Lab {
             unpack_limit,
             needs_group: false,
             keeps_group: false,
+            cdi: Default::default(),
         };
         let runtime = Arc::new(ShimRuntime::open(config.clone()).await.unwrap());
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

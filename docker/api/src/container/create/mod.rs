@@ -87,7 +87,7 @@ impl ContainerConfig {
             .then(|| model::LogDriver { name: log.kind.clone(), options: log.config.clone() });
         // Checked here, because clients look for this exact message.
         if let Some(driver) = &log_driver {
-            driver.check_name().and_then(|()| driver.check())?;
+            driver.check()?;
         }
         let log_warning = log_driver.as_ref().and_then(model::LogDriver::warning);
         let healthcheck = self.healthcheck.filter(|h| *h != HealthConfig::default());

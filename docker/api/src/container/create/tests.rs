@@ -165,7 +165,7 @@ fn what_is_not_there_is_refused_by_name() {
     for (pointer, value, words) in [
         ("/HostConfig/VolumesFrom", json!(["db:x"]), "invalid mode for volumes-from"),
         ("/HostConfig/Runtime", json!("runsc"), "rn's own runtime"),
-        ("/HostConfig/DeviceRequests", json!([{"Count": -1}]), "--device"),
+        ("/HostConfig/DeviceRequests", json!([{"Count": -1}]), "could not select device driver"),
         ("/HostConfig/Devices", json!([{"PathOnHost": 7}]), "HostConfig.Devices"),
         ("/HostConfig/IpcMode", json!("nosuch"), "HostConfig.IpcMode"),
         ("/HostConfig/Isolation", json!("hyperv"), "isolation"),

@@ -13,7 +13,7 @@ pub struct PrivilegeFlags {
     /// Give the container all capabilities and devices
     #[arg(long)]
     privileged: bool,
-    /// Add a device of this machine; may be repeated
+    /// Add a device of this machine, by its path or its CDI name (nvidia.com/gpu=0); may be repeated
     #[arg(long, value_name = "PATH[:PATH][:rwm]", value_parser = device)]
     device: Vec<Device>,
     /// Allow the use of devices if the container has device nodes for them: 'c 7:128 rwm'; may be repeated
@@ -63,9 +63,19 @@ impl PrivilegeFlags {
     /// Applies the given flags.
     pub fn apply(self, host: &mut HostConfig) {
         host.privileged = self.privileged;
-        host.devices = self.device;
+        let (named, nodes): (Vec<Device>, _) =
+            self.device.into_iter().partition(|device| !device.path_on_host.starts_with('/'));
+        host.devices = nodes;
         host.device_cgroup_rules = self.device_cgroup_rule.iter().map(ToString::to_string).collect();
         host.device_requests = self.gpus;
+        if !named.is_empty() {
+            let device_ids = named.into_iter().map(|device| device.path_on_host).collect();
+            host.device_requests.push(DeviceRequest {
+                driver: "cdi".into(),
+                device_ids,
+                ..DeviceRequest::default()
+            });
+        }
         host.pid_mode = self.pid.unwrap_or_default();
         host.ipc_mode = self.ipc.unwrap_or_default();
         host.uts_mode = self.uts.unwrap_or_default();

@@ -1,6 +1,7 @@
 //! `build`: sends a context to the daemon's builder, and shows its progress.
 
 mod context;
+mod secret;
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +52,9 @@ pub struct BuildArgs {
     /// Value for an ARG; without one, that of your environment; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     build_arg: Vec<String>,
+    /// Secret for RUN --mount=type=secret: id=ID[,src=FILE|,env=VARIABLE]; may be repeated
+    #[arg(long, value_name = "SPEC")]
+    secret: Vec<String>,
     /// The last stage to build
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
@@ -164,7 +168,11 @@ impl BuildArgs {
         let mut given = given.map_err(|why| Failure::usage("build", why))?;
         proxies::of_daemon(Config::load().proxies.as_ref(), rn.host()).add_to(&mut given);
         let arguments: BTreeMap<&str, &str> = given.iter().filter_map(|text| text.split_once('=')).collect();
-        let request = self.tag.iter().fold(rn.post(&["build"]), |request, name| request.query("t", name));
+        let mut request = self.tag.iter().fold(rn.post(&["build"]), |request, name| request.query("t", name));
+        if !self.secret.is_empty() {
+            rn.needs_rnd("build --secret")?;
+            request = request.header(docker_api::build::SECRETS, &secret::header(&self.secret)?);
+        }
         Ok(self
             .steps
             .add_to(request)

@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use docker_api::{
     network::{Ipam, NetworkCreateRequest, NetworkInspect},
+    node::DockerNode,
     service::{Service, endpoint::PortConfig, spec::ServiceSpec},
 };
 use proto::{
     error::ApiError,
-    model::{self, NetworkDriver, NetworkSpec, OPTION_VNI},
+    model::{self, NetworkDriver, NetworkSpec, OPTION_VNI, ServiceMode},
     rules,
     template::Context,
 };
 
 use super::swarm::Swarm;
+use crate::view::service::{image, image_of};
 
 /// An error as a single line.
-pub(super) fn one_line(error: &ApiError) -> String {
+pub fn one_line(error: &ApiError) -> String {
     error.to_string().replace('\n', "; ")
 }
 
@@ -24,7 +26,7 @@ pub(super) fn one_line(error: &ApiError) -> String {
 ///
 /// # Errors
 /// Why it cannot be created here.
-pub(super) fn network(theirs: &NetworkInspect) -> Result<NetworkCreateRequest, String> {
+pub fn network(theirs: &NetworkInspect) -> Result<NetworkCreateRequest, String> {
     let is_configured_elsewhere = !theirs.config_from.network.is_empty();
     let mut request = NetworkCreateRequest {
         name: theirs.name.clone(),
@@ -58,14 +60,14 @@ pub(super) fn network(theirs: &NetworkInspect) -> Result<NetworkCreateRequest, S
 }
 
 /// The same network with any free subnets.
-pub(super) fn with_free_subnets(mut request: NetworkCreateRequest) -> NetworkCreateRequest {
+pub fn with_free_subnets(mut request: NetworkCreateRequest) -> NetworkCreateRequest {
     request.ipam = Ipam { config: Vec::new(), ..request.ipam };
     request
 }
 
 /// The names behind Docker's ids.
 #[derive(Debug, Default)]
-pub(super) struct Ids {
+pub struct Ids {
     /// Names of networks by id.
     networks: BTreeMap<String, String>,
     /// Host names of nodes by id, and the ids of these nodes here.
@@ -75,21 +77,25 @@ pub(super) struct Ids {
 impl Ids {
     /// From both swarms; nodes are matched by host name.
     pub fn of(theirs: &Swarm, ours: &Swarm) -> Self {
-        let here = |hostname: &str| {
-            let node = ours.nodes.iter().find(|node| node.description.hostname == hostname);
+        Self::with_nodes(theirs, |theirs| {
+            let node =
+                ours.nodes.iter().find(|node| node.description.hostname == theirs.description.hostname);
             node.map(|node| node.id.clone())
-        };
+        })
+    }
+
+    /// `here` gives the id that one of Docker's nodes has in this swarm.
+    pub fn with_nodes(theirs: &Swarm, here: impl Fn(&DockerNode) -> Option<String>) -> Self {
         let networks = theirs.networks.iter().map(|n| (n.id.clone(), n.name.clone()));
-        let nodes = theirs.nodes.iter().map(|node| {
-            let hostname = node.description.hostname.clone();
-            let here = here(&hostname);
-            (node.id.clone(), (hostname, here))
-        });
+        let nodes = theirs
+            .nodes
+            .iter()
+            .map(|node| (node.id.clone(), (node.description.hostname.clone(), here(node))));
         Self { networks: networks.chain(theirs.predefined.clone()).collect(), nodes: nodes.collect() }
     }
 
     /// Converts a placement constraint. One on a node's id gets the id of the same machine here.
-    fn constraint(&self, text: &str) -> Result<String, String> {
+    pub fn constraint(&self, text: &str) -> Result<String, String> {
         let parts = ["==", "!="].into_iter().find_map(|sign| Some((text.split_once(sign)?, sign)));
         let Some(((key, value), sign)) = parts else { return Ok(text.to_owned()) };
         if !key.trim().eq_ignore_ascii_case("node.id") {
@@ -104,13 +110,18 @@ impl Ids {
             None => Err(format!("its constraint {text:?} refers to a node that no longer exists in Docker")),
         }
     }
+
+    /// The name of a network that a service names by id or by name.
+    pub fn network<'a>(&'a self, target: &'a str) -> &'a str {
+        self.networks.get(target).map_or(target, String::as_str)
+    }
 }
 
 /// Converts a service. Its secrets and configs only have names, since they have other ids here.
 ///
 /// # Errors
 /// Why it cannot be created here.
-pub(super) fn service(theirs: &Service, ids: &Ids) -> Result<ServiceSpec, String> {
+pub fn service(theirs: &Service, ids: &Ids) -> Result<ServiceSpec, String> {
     let mut spec = theirs.spec.clone();
     for network in spec.networks.iter_mut().chain(&mut spec.task_template.networks) {
         if let Some(name) = ids.networks.get(&network.target) {
@@ -161,4 +172,24 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     rules::container(&object, &container, made.is_on_host_network())?;
     rules::resources(&object, &task.limits, &task.reservations)?;
     rules::shares(&object, &task.container.machine.shares, &task.limits)
+}
+
+/// The service mode. A spec with no mode, or with two, is refused elsewhere.
+pub fn mode(spec: &ServiceSpec) -> ServiceMode {
+    ServiceMode::try_from(spec.mode.clone()).unwrap_or(ServiceMode::Replicated(1))
+}
+
+/// A short description: `nginx:1, 3 tasks, 8080->80/tcp`.
+pub fn summary(spec: &ServiceSpec) -> String {
+    let tasks = match mode(spec) {
+        ServiceMode::Global => "a task on each node".to_owned(),
+        ServiceMode::GlobalJob => "a job on each node".to_owned(),
+        ServiceMode::ReplicatedJob(job) => format!("a job of {}", job.total),
+        ServiceMode::Replicated(1) => "1 task".to_owned(),
+        ServiceMode::Replicated(n) => format!("{n} tasks"),
+    };
+    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = ports.map(|p| format!("{}->{}/{}", p.published_port, p.target_port, p.protocol));
+    let parts = [image(image_of(&spec.task_template)).to_owned(), tasks].into_iter().chain(ports);
+    parts.collect::<Vec<_>>().join(", ")
 }

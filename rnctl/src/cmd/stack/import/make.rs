@@ -31,7 +31,11 @@ pub(super) async fn all(rn: &Client, entries: Vec<Entry>, with_registry_auth: bo
             Step::Secret(spec) => file(rn, "secrets", &spec).await,
             Step::Config(spec) => file(rn, "configs", &spec).await,
             Step::Labels(node) => labels(rn, &node).await,
-            Step::Service(spec) => service(rn, spec, with_registry_auth).await,
+            Step::Service(spec) => {
+                let image = Some(image_of(&spec.task_template)).filter(|_| with_registry_auth);
+                let auth = image.map(image::credentials).transpose()?.flatten();
+                service(rn, spec, auth.as_deref()).await
+            }
         };
         made.map_err(|failure| {
             Failure::local(format!("{object}: {failure}"))
@@ -42,7 +46,7 @@ pub(super) async fn all(rn: &Client, entries: Vec<Entry>, with_registry_auth: bo
     Ok(())
 }
 
-async fn network(rn: &Client, request: &NetworkCreateRequest) -> Result<(), Failure> {
+pub async fn network(rn: &Client, request: &NetworkCreateRequest) -> Result<(), Failure> {
     let made: NetworkCreateResponse = rn.post(&["networks", "create"]).body(request).json().await?;
     if !made.warning.is_empty() {
         error_line(&made.warning);
@@ -55,16 +59,15 @@ async fn labels(rn: &Client, node: &DockerNode) -> Result<(), Failure> {
     update.body(&node.spec).done().await
 }
 
-async fn file(rn: &Client, kinds: &str, spec: &FileSpec) -> Result<(), Failure> {
+pub async fn file(rn: &Client, kinds: &str, spec: &FileSpec) -> Result<(), Failure> {
     rn.post(&[kinds, "create"]).body(spec).json::<FileCreateResponse>().await.map(drop)
 }
 
-async fn service(rn: &Client, spec: ServiceSpec, with_registry_auth: bool) -> Result<(), Failure> {
+pub async fn service(rn: &Client, spec: ServiceSpec, auth: Option<&str>) -> Result<(), Failure> {
     // Secrets and configs were created before, so they all have ids now.
     let spec = references::with_ids(rn, spec).await?;
-    let auth = if with_registry_auth { image::credentials(image_of(&spec.task_template))? } else { None };
     let mut request = rn.post(&["services", "create"]).body(&spec);
-    if let Some(auth) = &auth {
+    if let Some(auth) = auth {
         request = request.header(AUTH, auth);
     }
     let made: ServiceCreateResponse = request.json().await?;

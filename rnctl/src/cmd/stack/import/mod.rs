@@ -3,10 +3,10 @@
 //! * [`swarm`]: reads all objects of a swarm. [`convert`]: converts an object to the request that creates it here; pure.
 //! * [`plan`]: decides what to create, what exists already, and what cannot be imported; pure. [`make`]: carries it out.
 
-mod convert;
-mod make;
+pub mod convert;
+pub mod make;
 mod plan;
-mod swarm;
+pub mod swarm;
 #[cfg(test)]
 mod tests;
 

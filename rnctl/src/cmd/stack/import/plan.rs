@@ -17,16 +17,12 @@ use docker_api::{
     },
 };
 use ipnet::IpNet;
-use proto::{
-    model::{self, ServiceMode},
-    rules::network::overlap,
-};
+use proto::{model, rules::network::overlap};
 
 use super::{
-    convert::{self, Ids, one_line},
+    convert::{self, Ids, mode, one_line, summary},
     swarm::Swarm,
 };
-use crate::view::service::{image, image_of};
 
 /// The user's options.
 pub(super) struct PlanOptions<'a> {
@@ -383,26 +379,6 @@ fn missing(plan: &Plan, ours: &Swarm, spec: &ServiceSpec) -> Option<String> {
     let needs = uses(spec).into_iter();
     let mut needs = needs.filter(|(kind, name)| !plan.names(kind).contains(name) && !is_there(kind, name));
     needs.next().map(|(kind, name)| format!("{kind} {name}"))
-}
-
-/// The service mode. A spec with no mode, or with two, is refused elsewhere.
-fn mode(spec: &ServiceSpec) -> ServiceMode {
-    ServiceMode::try_from(spec.mode.clone()).unwrap_or(ServiceMode::Replicated(1))
-}
-
-/// A short description: `nginx:1, 3 tasks, 8080->80/tcp`.
-fn summary(spec: &ServiceSpec) -> String {
-    let tasks = match mode(spec) {
-        ServiceMode::Global => "a task on each node".to_owned(),
-        ServiceMode::GlobalJob => "a job on each node".to_owned(),
-        ServiceMode::ReplicatedJob(job) => format!("a job of {}", job.total),
-        ServiceMode::Replicated(1) => "1 task".to_owned(),
-        ServiceMode::Replicated(n) => format!("{n} tasks"),
-    };
-    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-    let ports = ports.map(|p| format!("{}->{}/{}", p.published_port, p.target_port, p.protocol));
-    let parts: Vec<String> = std::iter::once(tasks).chain(ports).collect();
-    joined(image(image_of(&spec.task_template)), &parts)
 }
 
 /// Volumes and directories whose contents are not imported.

@@ -101,6 +101,18 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
  }
 ";
 
+/// Lets a table translate published ports before dockerd's rules do, if `is_needed`. Usually both have the same priority, and
+/// their order is that of their creation. Open connections are not affected: conntrack has their translation.
+pub fn before_dockerd(mut ruleset: Ruleset, is_needed: bool) -> Ruleset {
+    if is_needed {
+        for (hook, usual) in [("prerouting", "dstnat"), ("output", "-100")] {
+            let chain = |priority: &str| format!("type nat hook {hook} priority {priority}\n");
+            ruleset.body = ruleset.body.replace(&chain(usual), &chain("-110"));
+        }
+    }
+    ruleset
+}
+
 /// Filters what the machine itself receives. `bridges`: a device, or a set of them. `unruled`: rules that exempt a family from
 /// `loopback`.
 ///

@@ -18,8 +18,8 @@ use kernel::{
     guard::TranslationGuard,
 };
 use proto::model::{
-    Network, NetworkId, NetworkScope, OverlayEncryption, Owner, PortConfig, WireguardEnd, Workload,
-    WorkloadId,
+    HandoverStep, Network, NetworkId, NetworkScope, OverlayEncryption, Owner, Port, PortConfig, Protocol,
+    WireguardEnd, Workload, WorkloadId,
 };
 
 use super::{
@@ -121,6 +121,7 @@ pub(super) struct State {
 impl State {
     /// Changes nothing until [`State::enter`] or [`State::stand_alone`] is called.
     pub fn new(config: Config, kernel: Arc<dyn Kernel>) -> Self {
+        let ports = Ports::open(&config.state_dir);
         let local = LocalFacts {
             names: names(&config),
             netns_dir: config.netns_dir.clone(),
@@ -130,6 +131,7 @@ impl State {
             sandboxes: BTreeMap::new(),
             ipv4_only: BTreeSet::new(),
             port_conflicts: BTreeSet::new(),
+            handover: ports.handover().clone(),
             interfaces: BTreeMap::new(),
             bridge_netfilter: bridge_netfilter(),
             ipv6: ipv6(),
@@ -146,7 +148,7 @@ impl State {
             at_sockets: AtSockets::new(config.translator.clone()),
             fast_path: FastPath::new(config.fast_path.clone()),
             collector: Collector::new(&config),
-            ports: Ports::open(&config.state_dir),
+            ports,
             config,
             local,
             member: None,
@@ -405,6 +407,13 @@ impl State {
         };
     }
 
+    pub fn hand_over(&mut self, step: HandoverStep, ports: &[(Protocol, Port)]) -> Result<(), NetworkError> {
+        self.ports.hand_over(step, ports)?;
+        self.local.handover = self.ports.handover().clone();
+        self.reserved = Arc::default();
+        Ok(())
+    }
+
     pub fn dismiss(&mut self, workload: &WorkloadId) {
         self.local.sandboxes.remove(workload);
         self.table.local_changed();
@@ -480,6 +489,13 @@ impl State {
     pub fn gateway_fault(&self) -> Option<NetworkError> {
         let error = self.failed.get(&UnitKey::Gateway)?.clone();
         Some(NetworkError::Unit(UnitFailure { key: UnitKey::Gateway, error }))
+    }
+
+    /// The problem of a table that has published ports.
+    pub fn ports_fault(&self) -> Option<NetworkError> {
+        let has_ports = |key: &UnitKey| matches!(key, UnitKey::Gateway | UnitKey::Mesh | UnitKey::Bridges);
+        let (key, error) = self.failed.iter().find(|(key, _)| has_ports(key))?;
+        Some(NetworkError::Unit(UnitFailure { key: key.clone(), error: error.clone() }))
     }
 
     pub fn flows(&self) -> Arc<Flows> {

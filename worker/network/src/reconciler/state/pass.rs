@@ -48,6 +48,7 @@ impl State {
         let is_unfinished = self.removals_deferred
             || !self.failed.is_empty()
             || !self.local.port_conflicts.is_empty()
+            || self.ports.has_unreserved()
             || !self.networks_to_recheck.is_empty();
         if is_unfinished
             || desired.others().next().is_some()
@@ -133,6 +134,9 @@ impl State {
         let interfaces = self.interfaces_of(&table);
         // Failed reservations are repeated only by periodic passes, not on each change.
         let again = depth != Depth::Changes;
+        if again {
+            self.ports.reserve_released();
+        }
         if again || interfaces != self.local.interfaces || table.published != self.reserved {
             self.local.interfaces = interfaces;
             self.local.port_conflicts = self.ports.reserve(self.local.mesh_ports(&table), again);

@@ -235,16 +235,21 @@ impl NetworkTable {
         !self.names.wildcards.is_empty() || !self.services.names.wildcards.is_empty()
     }
 
-    /// Adds those names of a service that depend on its tasks.
-    fn add_service(&mut self, service: &ServiceEntry, tasks: &[Backend]) {
+    /// Adds those names of a service that depend on its tasks. `getent hosts` gives only IPv6 addresses if there are any, so
+    /// on a network that has them `unasked`, peers find a task at its own only once it listens there.
+    fn add_service(&mut self, service: &ServiceEntry, tasks: &[Backend], unasked: bool) {
+        let mut of_peers = Addresses::default();
+        for task in tasks {
+            of_peers.add(serving_addrs(task).filter(|addr| addr.is_ipv4() || !(unasked && task.is_silent)));
+        }
         let mut of_tasks = Addresses::default();
         of_tasks.add(tasks.iter().flat_map(|task| serving_addrs(task)));
         for called in service.called() {
             if let Some(name) = name_of_tasks(called) {
-                self.entry(&name).join(&of_tasks);
+                self.entry(&name).join(&of_peers);
             }
             if service.vips.is_empty() {
-                self.entry(called).join(&of_tasks);
+                self.entry(called).join(&of_peers);
             } else if of_tasks.v6.is_empty() && service.vips.iter().any(IpAddr::is_ipv6) {
                 self.entry(called).v6.retain(|vip| !service.vips.contains(&IpAddr::V6(*vip)));
             }
@@ -316,7 +321,11 @@ fn network_table(
     table.names.exact.reserve(backends.len());
     backends.retain(|id, tasks| {
         let service = services.all.get(id);
-        service.inspect(|service| table.add_service(service, tasks)).is_some()
+        service
+            .inspect(|service| {
+                table.add_service(service, tasks, network.spec.ipv6_by_default && network.spec.ipv4)
+            })
+            .is_some()
     });
     for task in &ready {
         let wildcards = task_names::names(task).filter(|alias| alias.starts_with("*."));

@@ -171,6 +171,7 @@ impl ContainerController {
             // It may have ended by itself at this moment.
             let _ = self.runtime().signal(&self.definition.id, libc::SIGKILL).await;
         }
+        let has_run = self.runtime_container().is_some();
         if let Some(mut run) = self.run.take() {
             run.desired.send_replace(None);
             if timeout(REMOVAL_TIMEOUT, &mut run.actor).await.is_err() {
@@ -192,6 +193,9 @@ impl ContainerController {
             false => runtime.delete(id, true).await,
         };
         match deleted {
+            Err(RuntimeError::NoSuchContainer(_)) if !has_run => {
+                self.containers.tell("destroy", &self.definition)
+            }
             Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
             Err(error) => return Err(error.into()),
         }

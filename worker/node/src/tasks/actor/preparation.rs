@@ -165,6 +165,10 @@ impl Actor {
         if self.workload.task().is_some() {
             self.access_note = access::restrict(&mut spec.machine, &defaults.grants, &self.node_name())?;
         }
+        // The node has declared these, so they need no grant.
+        spec.machine
+            .devices
+            .extend(self.workload.task().iter().flat_map(|task| task.generic_resources.devices()));
         defaults.complete(&mut spec);
         host_gateway::fill_in(&mut spec, &*self.deps.network).await?;
         Ok(spec)

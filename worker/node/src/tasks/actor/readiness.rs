@@ -112,6 +112,7 @@ impl Actor {
         let mut all = records(&workload, &self.deps.node.id, &self.deps.assigned.borrow(), &names, state);
         for record in &mut all {
             record.ipv4_only = self.families.is_ipv4_only(record.addrs == workload.ingress_addrs);
+            record.is_silent = self.families.is_silent();
         }
         all
     }

@@ -175,7 +175,7 @@ fn reason(end: &ExitStatus, unhealthy: Option<&HealthState>) -> String {
     let cause = match (unhealthy, end.error.as_str()) {
         (Some(finding), _) if finding.output.is_empty() => "unhealthy container".to_owned(),
         (Some(finding), _) => format!("unhealthy container: {}", finding.output),
-        (None, "") if end.oom => "out of memory".to_owned(),
+        (None, "") if end.oom && end.code != 0 => "out of memory".to_owned(),
         (None, error) => error.to_owned(),
     };
     match (end.code, cause.as_str()) {

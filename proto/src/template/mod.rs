@@ -1,6 +1,8 @@
 //! Templates in service specs: `{{.Node.Hostname}}` and the like in a container's host name, environment and mounts. The
 //! language is Go's, the context swarmkit's (`template/context.go`).
 
+pub mod functions;
+
 use std::{
     collections::BTreeMap,
     fmt::{self, Write},
@@ -86,21 +88,42 @@ impl Context {
         Self::new(fields, labels.clone())
     }
 
-    /// The context of a container with these labels, for tags of log lines.
-    pub fn of_container(fields: &[(&str, String)], labels: &BTreeMap<String, String>) -> Self {
-        Self::with_labels(fields, ".ContainerLabels", labels)
+    /// Expands the tag of a container's log lines. `attributes`: the labels and variables that its log options select.
+    ///
+    /// # Errors
+    /// Like [`Context::expand`].
+    pub fn log_tag(
+        text: &str,
+        fields: &[(&str, String)],
+        labels: &BTreeMap<String, String>,
+        env: &[String],
+        attributes: &BTreeMap<String, String>,
+    ) -> Result<String, String> {
+        // It is a method in Go. One tag serves all containers of a machine, also those without the attribute.
+        const METHOD: &str = ".ExtraAttributes nil";
+        let named = text.split(METHOD).filter_map(|rest| {
+            rest.strip_prefix(").")?.split(|c: char| !c.is_alphanumeric() && c != '_').next()
+        });
+        let missing = named.map(|name| (name, "<no value>"));
+        let attributes =
+            missing.chain(attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let mut root = Tree::default();
+        root.put("ExtraAttributes", map(attributes));
+        root.put("ContainerLabels", map(labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))));
+        root.put("ContainerEnv", Value::List(env.iter().map(|entry| string(entry)).collect()));
+        Self::of_fields(fields, root).expand_by(
+            &text.replace(METHOD, ".ExtraAttributes"),
+            text,
+            MAX_TEXT,
+            for_log_tags,
+        )
     }
 
     fn new<const N: usize>(fields: [(&str, String); N], labels: BTreeMap<String, String>) -> Self {
-        Self::with_labels(&fields, ".Service.Labels", &labels)
-    }
-
-    fn with_labels(fields: &[(&str, String)], path: &str, labels: &BTreeMap<String, String>) -> Self {
         let mut root = Tree::default();
-        let labels = labels.iter().map(|(k, v)| (Arc::from(k.as_str()), string(v))).collect();
-        root.put(path.trim_start_matches('.'), Value::Map(Arc::new(labels)));
-        let mut context = Self::of_fields(fields, root);
-        context.fields.push(path.to_owned());
+        root.put("Service.Labels", map(labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))));
+        let mut context = Self::of_fields(&fields, root);
+        context.fields.push(".Service.Labels".to_owned());
         context
     }
 
@@ -272,6 +295,33 @@ pub fn balanced(text: &str) -> Result<(), String> {
 
 fn string(text: &str) -> Value {
     Value::String(text.into())
+}
+
+fn map<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+    Value::Map(Arc::new(pairs.map(|(name, value)| (Arc::from(name), string(value))).collect()))
+}
+
+fn for_log_tags(template: Template) -> Template {
+    fn json(value: &Value) -> serde_json::Value {
+        match value {
+            Value::List(items) => items.iter().map(json).collect(),
+            Value::Map(fields) => {
+                fields.iter().map(|(name, value)| (name.to_string(), json(value))).collect()
+            }
+            value => value.to_string().into(),
+        }
+    }
+    functions::of_docker(template)
+        .func("json", |args| Ok(string(&json(functions::argument("json", args, 0)?).to_string())))
+}
+
+/// Checks the syntax and the functions of a log tag. Its fields depend on the container.
+///
+/// # Errors
+/// A sentence for the user.
+pub fn check_log_tag(text: &str) -> Result<(), String> {
+    let parse = || for_log_tags(Template::new("")).parse(text).map(drop).map_err(|error| error.to_string());
+    balanced(text).and_then(|()| parse()).map_err(|why| format!("template {text:?}: {why}"))
 }
 
 /// Nested maps under construction.

@@ -2,6 +2,8 @@
 //!
 //! There are no counters here: each request reads the current values from the daemon's parts.
 
+mod docker;
+
 use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::atomic::Ordering};
 
 use anyhow::{Context, Result};
@@ -75,9 +77,9 @@ async fn answer<B>(swarm: Swarm, request: Request<B>) -> Result<Response<String>
 }
 
 /// A set of metrics under construction. Counters are registered as gauges, because they are only copied from their source.
-struct Numbers(Registry);
+struct Numbers<'a>(&'a mut Registry);
 
-impl Numbers {
+impl Numbers<'_> {
     fn one(&mut self, name: &str, help: &str, value: impl TryInto<i64>) {
         let gauge: Gauge = Gauge::default();
         gauge.set(value.try_into().unwrap_or(i64::MAX));
@@ -111,7 +113,13 @@ fn count<K: Ord>(keys: impl IntoIterator<Item = K>) -> BTreeMap<K, usize> {
 }
 
 pub async fn collect(swarm: &Swarm) -> Registry {
-    let mut numbers = Numbers(Registry::with_prefix("rn"));
+    let mut registry = Registry::default();
+    own_series(&mut Numbers(registry.sub_registry_with_prefix("rn")), swarm).await;
+    docker::series(&mut Numbers(&mut registry), swarm).await;
+    registry
+}
+
+async fn own_series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
     let (machine, engine) = (&swarm.context.machine, &swarm.context.engine);
     numbers.0.register(
         "build",
@@ -139,21 +147,20 @@ pub async fn collect(swarm: &Swarm) -> Registry {
         let is_short = space.pressure().is_some();
         numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
     }
-    flows_part(&mut numbers, engine).await;
+    flows_part(numbers, engine).await;
     if let SwarmState::Active(member) = &*swarm.state.read().await {
-        worker_part(&mut numbers, &member.worker, engine);
+        worker_part(numbers, &member.worker, engine);
         let store = member.local_manager.store();
         if member.is_manager() {
             numbers.one("manager_running", "Whether this node's manager runs", i64::from(store.is_some()));
         }
         if let Some(store) = store {
-            manager_part(&mut numbers, &store);
+            manager_part(numbers, &store);
         }
     }
-    numbers.0
 }
 
-async fn flows_part(numbers: &mut Numbers, engine: &Engine) {
+async fn flows_part(numbers: &mut Numbers<'_>, engine: &Engine) {
     let labels = |[kind, name]: [&'static str; 2], end| {
         let end = flows::end(end);
         vec![(kind, end.kind), (name, end.name)]
@@ -176,7 +183,7 @@ async fn flows_part(numbers: &mut Numbers, engine: &Engine) {
     numbers.many("dropped_packets", "Packets that rn's rules have dropped or rejected", drops);
 }
 
-fn worker_part(numbers: &mut Numbers, worker: &Worker, engine: &Engine) {
+fn worker_part(numbers: &mut Numbers<'_>, worker: &Worker, engine: &Engine) {
     let assigned = engine.assigned();
     numbers.one("agent_tasks", "Tasks assigned to this node", assigned.tasks.len());
     numbers.one("agent_generation", "Raft index of the newest assignments", assigned.generation);
@@ -227,7 +234,7 @@ fn worker_part(numbers: &mut Numbers, worker: &Worker, engine: &Engine) {
     );
 }
 
-fn manager_part(numbers: &mut Numbers, store: &Store) {
+fn manager_part(numbers: &mut Numbers<'_>, store: &Store) {
     let raft = store.metrics();
     numbers.one("raft_term", "Raft's term", raft.term);
     numbers.one("raft_leader", "Whether this manager is the leader", i64::from(raft.leadership.is_leader()));

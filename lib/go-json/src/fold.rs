@@ -1,7 +1,4 @@
-//! Field names in any case.
-//!
-//! Docker's daemon uses Go's `encoding/json`, which accepts `replicated` for `Replicated`. Some clients rely on it:
-//! docker-py sends a service's mode in lower case. Without this, such fields would be ignored as unknown.
+//! The deserializer.
 
 use std::vec;
 
@@ -14,12 +11,13 @@ use serde_json::{Error, Map, Value};
 
 /// A JSON value whose objects accept field names in any case when they are read as structs. Keys of maps, such as labels,
 /// stay unchanged.
-pub(super) struct Folded(pub Value);
+pub struct Folded(pub Value);
 
-/// Renames the fields of an object to the struct's names. An exact match wins; among others, the last one.
-fn renamed(object: Map<String, Value>, fields: &'static [&'static str]) -> Vec<(String, Value)> {
+/// Renames the fields of an object to the struct's names. An exact match wins; among others, the last one. Null
+/// leaves a field as it is.
+pub fn renamed(object: Map<String, Value>, fields: &[&str]) -> Vec<(String, Value)> {
     let mut named: Vec<(String, Value, bool)> = Vec::with_capacity(object.len());
-    for (key, value) in object {
+    for (key, value) in object.into_iter().filter(|(_, value)| !value.is_null()) {
         let exact = fields.contains(&key.as_str());
         let name = match fields.iter().find(|f| !exact && f.eq_ignore_ascii_case(&key)) {
             Some(field) => (*field).to_owned(),
@@ -32,6 +30,15 @@ fn renamed(object: Map<String, Value>, fields: &'static [&'static str]) -> Vec<(
         }
     }
     named.into_iter().map(|(name, value, _)| (name, value)).collect()
+}
+
+/// Methods that read null as this value.
+macro_rules! or_zero {
+    ($($zero:expr => $($method:ident)+;)+) => {$($(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            if self.0.is_null() { Self($zero.into()) } else { self }.deserialize_any(visitor)
+        }
+    )+)+};
 }
 
 impl<'de> Deserializer<'de> for Folded {
@@ -56,7 +63,7 @@ impl<'de> Deserializer<'de> for Folded {
             Value::Object(object) => {
                 visitor.visit_map(Fields { rest: renamed(object, fields).into_iter(), value: None })
             }
-            other => Self(other).deserialize_any(visitor),
+            other => Self(other).deserialize_map(visitor),
         }
     }
 
@@ -84,9 +91,17 @@ impl<'de> Deserializer<'de> for Folded {
         self.0.deserialize_enum(name, variants, visitor)
     }
 
+    or_zero! {
+        false => deserialize_bool;
+        0 => deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_f32 deserialize_f64;
+        0 => deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64;
+        "" => deserialize_str deserialize_string;
+        Vec::<Value>::new() => deserialize_seq;
+        Map::new() => deserialize_map;
+    }
+
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map identifier ignored_any
+        i128 u128 char bytes byte_buf unit unit_struct tuple tuple_struct identifier ignored_any
     }
 }
 

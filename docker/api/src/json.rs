@@ -1,7 +1,5 @@
 //! Parses JSON from clients and from daemons.
 
-mod fold;
-
 use std::fmt::Display;
 
 use proto::error::ApiError;
@@ -28,12 +26,41 @@ pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 
 /// The same for a body that [`read`] has left as it was.
 pub(crate) fn typed<T: DeserializeOwned>(body: Value) -> Result<T, ApiError> {
-    serde_path_to_error::deserialize(fold::Folded(body)).map_err(misfit)
+    serde_path_to_error::deserialize(go_json::Folded(body)).map_err(misfit)
 }
 
 /// The error for a value of the wrong type.
 fn misfit<E: Display>(error: serde_path_to_error::Error<E>) -> ApiError {
     ApiError::invalid(format!("invalid JSON: {}: {}", error.path(), error.inner()))
+}
+
+/// An image's configuration, with its keys as Docker spells them.
+pub(crate) fn image_document(text: &str) -> Value {
+    const CONFIG: [&str; 14] = [
+        "User",
+        "ExposedPorts",
+        "Env",
+        "Entrypoint",
+        "Cmd",
+        "Volumes",
+        "WorkingDir",
+        "Labels",
+        "StopSignal",
+        "Healthcheck",
+        "OnBuild",
+        "Shell",
+        "ArgsEscaped",
+        "StopTimeout",
+    ];
+    let mut document: Value = serde_json::from_str(text).unwrap_or_default();
+    go_json::respell(
+        &mut document,
+        &["config", "created", "author", "architecture", "os", "variant", "history", "rootfs"],
+    );
+    if let Some(config) = document.get_mut("config") {
+        go_json::respell(config, &CONFIG);
+    }
+    document
 }
 
 /// Parses the answer of a daemon, an object or a list. Null counts as absent, and unknown fields are ignored: the daemon may
@@ -44,7 +71,8 @@ fn misfit<E: Display>(error: serde_path_to_error::Error<E>) -> ApiError {
 pub fn answer<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     let mut value: Value = serde_json::from_slice(body).map_err(|error| format!("invalid JSON: {error}"))?;
     drop_nulls(&mut value);
-    serde_path_to_error::deserialize(value).map_err(|error| format!("{}: {}", error.path(), error.inner()))
+    serde_path_to_error::deserialize(go_json::Folded(value))
+        .map_err(|error| format!("{}: {}", error.path(), error.inner()))
 }
 
 fn drop_nulls(value: &mut Value) {
@@ -119,7 +147,7 @@ mod tests {
     fn what_is_wrong_is_named() {
         let error = read::<Thing>(br#"{"Parts":[{"Name":7}]}"#).unwrap_err();
         assert!(error.message.starts_with("invalid JSON: Parts[0].Name: invalid type"), "{error}");
-        for bad in ["", " ", "[]", "7", "{", "nul", "{\"Name\":\"a\"} x", "{\"Parts\":[null]}"] {
+        for bad in ["", " ", "[]", "7", "{", "nul", "{\"Name\":\"a\"} x"] {
             let error = read::<Thing>(bad.as_bytes()).unwrap_err();
             assert!(error.message.starts_with("invalid JSON: "), "{bad}: {error}");
         }
