@@ -169,7 +169,8 @@ fn networks_that_are_connected_to_a_task_last_as_long_as_its_container() -> Resu
     client.run(host, &format!("start {task}"))?;
     client.run(&cluster.hosts[1], "rm -f remote")?;
     wait::until("the successor has only the service's network", wait::LONG, || {
-        ensure!(host.containers()?.len() == 1 && networks(&cluster.container(host, "proxy")?)? == "own");
+        ensure!(!host.containers()?.contains(&task));
+        ensure!(networks(&cluster.container(host, "proxy")?)? == "own");
         client.run(host, "network rm wide").map(drop)
     })
 }

@@ -95,7 +95,7 @@ fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()
     let spec = json!({
         "cdiVersion": "0.6.0",
         "kind": "nvidia.com/gpu",
-        "devices": [card("0", &[0]), card("1", &[1]), card("all", &[0, 1])],
+        "devices": [card("0", &[0]), card("1", &[1]), card("GPU-aa11", &[0]), card("GPU-bb22", &[1]), card("all", &[0, 1])],
         "containerEdits": {
             "env": ["DRIVER=/opt/driver"],
             "mounts": [{"hostPath": driver, "containerPath": "/opt/driver", "options": ["ro", "bind"]}],
@@ -105,7 +105,7 @@ fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()
     fs::create_dir(&dir)?;
     fs::write(&driver, "v1")?;
     fs::write(dir.join("nvidia.json"), spec.to_string())?;
-    let settings = json!({"cdi-spec-dirs": [dir], "default-runtime": "nvidia", "node-generic-resources": ["gpu=0", "gpu=1"]});
+    let settings = json!({"cdi-spec-dirs": [dir], "default-runtime": "nvidia", "node-generic-resources": ["NVIDIA-GPU=GPU-aa", "NVIDIA-GPU=GPU-bb"]});
     fs::write(dir.join("settings"), settings.to_string())?;
     host.stop(Signal::SIGTERM)?;
     host.flags.push(format!("--config-file={}", dir.join("settings").display()));
@@ -126,7 +126,7 @@ fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()
     host.says(&["run", "--rm", "--device=nvidia.com/gpu=7", IMAGE, "true"], &["nvidia.com/gpu=7"])?;
 
     cluster.form(1)?;
-    cluster.service(&words("--name train --replicas 2 --generic-resource gpu=1"))?;
+    cluster.service(&words("--name train --replicas 2 --generic-resource NVIDIA-GPU=1"))?;
     cluster.wait_running("train", 2)?;
     let host = cluster.manager();
     let mut cards: Vec<_> = host

@@ -58,7 +58,7 @@ routes! {
     post   "/build/prune"                   system::prune_builds,         Admin;
     post   "/commit"                        images::commit,               Admin;
     post   "/session"                       buildkit::session,            Admin;
-    post   "/grpc"                          buildkit::refuse,             Admin;
+    post   "/grpc"                          buildkit::control,            Admin;
     get    "/swarm"                         swarm::inspect,               ReaderWithoutTokens;
     post   "/swarm/init"                    swarm::init,                  Admin;
     post   "/swarm/join"                    swarm::join,                  Admin;

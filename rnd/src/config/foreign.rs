@@ -48,7 +48,7 @@ pub const FOREIGN: &[Foreign] = &[
     refused("userns-remap", &[], "rn does not map users: set the user of each container with --user"),
     ignored("allow-nondistributable-artifacts", &[], "rn does not push foreign layers"),
     ignored("api-cors-header", &[], "the API is not for browsers"),
-    ignored("builder", &[], "rn has no BuildKit"),
+    ignored("builder", &[], "BuildKit has settings of its own"),
     ignored("cgroup-parent", &[], CGROUPS),
     ignored("cluster-advertise", &[], OWN_SWARM),
     ignored("cluster-store", &[], OWN_SWARM),

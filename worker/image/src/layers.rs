@@ -155,6 +155,16 @@ impl ImageStore {
         Ok(layer)
     }
 
+    /// Unpacks a layer whose digest is not known, and returns that.
+    pub(crate) fn add_any_layer(&self, input: impl Read + Send + 'static) -> Result<(String, ImagePin)> {
+        let unpacked = self.unpack(input)?;
+        let pin = self.hold([unpacked.layer.diff_id.clone()]);
+        let mut index = self.change();
+        let layer = self.commit(&mut index, unpacked)?;
+        index.fresh.insert(layer.diff_id.clone(), layer.size);
+        Ok((layer.diff_id, pin))
+    }
+
     /// Unpacks the layer with this digest, if it is not here yet. The caller must hold it.
     pub(crate) fn add_layer(&self, input: impl Read + Send + 'static, diff_id: &str) -> Result<()> {
         if self.has_layer(diff_id) {

@@ -17,14 +17,15 @@ use cluster_tests::{
     bench::dockerd::Dockerd,
     docker::CLIENT,
     http_load::{Clients, HttpLoad, describe},
-    image::IMAGE,
-    probe, wait,
+    image, probe, wait,
 };
 use nix::sys::signal::Signal;
 use skip::Need;
 
 use self::ledger::Writer;
 
+/// Docker asks the registry at each start. Nothing listens there, which it learns at once.
+const IMAGE: &str = "127.0.0.1:1/testweb:1";
 const SECRET: &[u8] = b"\x00hush\xff\n";
 const TAKEOVER: [&str; 5] = ["swarm", "takeover", "--yes", "--drain-timeout", "1s"];
 
@@ -46,6 +47,7 @@ impl Lab {
         }
         for (host, dockerd) in cluster.hosts.iter_mut().zip(&dockerds) {
             dockerd.import()?;
+            dockerd.run(&format!("tag {} {IMAGE}", image::IMAGE))?;
             host.stop(Signal::SIGTERM)?;
             host.flags.push(format!("--takeover-socket={}", dockerd.dir().join("sock").display()));
             host.start()?;

@@ -13,6 +13,7 @@ use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 use super::{
     Client, Credentials, LayerDescriptor, Patience, Platform, Registries, Source, blob::BlobDownload,
 };
+use crate::ImagePin;
 use crate::{
     ImageError, Result, archive,
     digest::hex_of,
@@ -64,6 +65,7 @@ pub struct Pulled {
 }
 
 const MAX_INDEX_DEPTH: usize = 4;
+const PLUGIN_CONFIG: &str = "application/vnd.docker.plugin.v1+json";
 
 impl Registries {
     /// Pulls an image, even if it is already here. `progress` is called with each step.
@@ -128,8 +130,13 @@ impl Registries {
                 "{image}: more than {MAX_INDEX_DEPTH} indexes within each other"
             )));
         };
+        let is_plugin = config.media_type == PLUGIN_CONFIG;
         let config = String::from_utf8(self.configuration(client, &config).await?)
             .map_err(|_| ImageError::BadImage("the image's configuration is not UTF-8".to_owned()))?;
+        let (config, _layers) = match is_plugin {
+            true => self.plugin_layers(client, &config, &layers, progress).await?,
+            false => (config, Vec::new()),
+        };
         let document = archive::read_document(&config)?;
         let diff_ids = document.rootfs.diff_ids.clone();
         if diff_ids.len() != layers.len() {
@@ -208,6 +215,41 @@ impl Registries {
         }
         tell(LayerStep::Complete);
         Ok(())
+    }
+
+    /// Unpacks a plugin's layers, and returns its configuration with their ids. dockerd has written those of the compressed blobs.
+    async fn plugin_layers(
+        &self,
+        client: &Client,
+        config: &str,
+        layers: &[Descriptor],
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<(String, Vec<ImagePin>)> {
+        let (mut diff_ids, mut pins) = (Vec::new(), Vec::new());
+        for layer in layers {
+            let _mine = self.lock_blob(&layer.digest).await;
+            let tell = |current| {
+                progress(Progress::Layer {
+                    id: short(layer),
+                    step: LayerStep::Downloading { current, total: layer.size },
+                });
+            };
+            let path = self.blob(client, layer).into_file(&tell).await?;
+            let added = concurrency::blocking(|| {
+                let added = File::open(&path)
+                    .map_err(ImageError::io("open", &path))
+                    .and_then(|file| self.store.add_any_layer(file));
+                let _ = fs::remove_file(&path);
+                added
+            });
+            let (diff_id, pin) = added?;
+            diff_ids.push(diff_id);
+            pins.push(pin);
+        }
+        let mut config: serde_json::Map<_, _> = serde_json::from_str(config)
+            .map_err(|error| ImageError::BadImage(format!("the plugin's configuration: {error}")))?;
+        config.insert("rootfs".to_owned(), serde_json::json!({"type": "layers", "diff_ids": diff_ids}));
+        Ok((serde_json::Value::from(config).to_string(), pins))
     }
 
     /// Downloads an image's configuration.

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use proto::{
     error::ApiError,
     model::{
-        ContainerId, Definition, EndpointSettings, Task, TaskId, TaskState, TaskStatus, Workload, WorkloadId,
+        ContainerId, ContainerSpec, Definition, EndpointSettings, Task, TaskId, TaskState, TaskStatus,
+        Workload, WorkloadId,
     },
 };
 use runtime::{NameServers, Runtime};
@@ -144,6 +145,7 @@ impl Containers {
         let new = || Definition {
             name: record.name.clone(),
             networks: Vec::new(),
+            spec: ContainerSpec { image: record.image.clone(), ..ContainerSpec::default() },
             ..Definition::new(record.id.clone())
         };
         Ok((

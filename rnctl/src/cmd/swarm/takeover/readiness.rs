@@ -19,8 +19,9 @@ pub fn runs(task: &Task) -> bool {
     task.state() == TaskState::Running && task.desired() == TaskState::Running
 }
 
+/// One that ends with 0 has not come up either.
 fn has_failed(task: &Task) -> bool {
-    matches!(task.state(), TaskState::Failed | TaskState::Rejected)
+    matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
 /// A service or container that is not ready.
