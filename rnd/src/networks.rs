@@ -89,7 +89,16 @@ impl Networks {
         };
         let swarm =
             swarm.values().map(|n| (network::network(n), n.spec.ingress || used.contains(n.id.as_str())));
-        Ok(swarm.chain(self.shown_networks().await.into_iter().map(|n| (n, true))).collect())
+        let local = self.shown_networks().await.into_iter().map(|n| {
+            let local = self
+                .engine
+                .networks()
+                .find(&n.id)
+                .filter(|_| with_use && !network::PREDEFINED.contains(&n.name.as_str()));
+            let is_used = local.is_none_or(|local| !self.engine.networks().addresses(&local.id).is_empty());
+            (n, is_used)
+        });
+        Ok(swarm.chain(local).collect())
     }
 
     /// A network with this node's containers on it and, if `verbose`, its services.

@@ -74,6 +74,10 @@ compose_runs_a_project_and_keeps_it() {
     [ -z "$(docker ps -aq --filter label=com.docker.compose.project)" ]
 }
 
+stack_files_merge_as_in_compose() {
+    python -B merging.py "${bin:?}/rnctl" "$dir/conda/bin/docker-compose"
+}
+
 ansible_finds_nothing_to_change_the_second_time() {
     local play=(ansible-playbook -i 'localhost,' -c local -e "ansible_python_interpreter=$dir/venv/bin/python" --diff playbook.yml)
     "${play[@]}"
@@ -85,7 +89,7 @@ ansible_finds_nothing_to_change_the_second_time() {
 
 docker import -c 'ENV PATH=/usr/lib/postgresql/current/bin:/usr/sbin:/usr/bin:/bin' "$dir/debian.tar" debian >&2
 docker swarm init --advertise-addr 192.0.2.1 >&2
-[ $# -gt 0 ] || set -- stack_serves_traefik_nginx_and_postgresql compose_runs_a_project_and_keeps_it \
+[ $# -gt 0 ] || set -- stack_serves_traefik_nginx_and_postgresql compose_runs_a_project_and_keeps_it stack_files_merge_as_in_compose \
     ansible_finds_nothing_to_change_the_second_time ${READ_ONLY_SOCKET:+traefik_routes_by_the_read_only_socket}
 for test in "$@"; do
     # Not as the condition of an `if`, where `set -e` has no effect.

@@ -119,8 +119,7 @@ fn buildx_builds_into_the_store_by_a_buildkit_container() -> Result<()> {
     ensure!(host.rnctl(&["run", "--rm", &id])? == "hush");
     docker(&format!("build {secret} --push -t {app} ."))?;
     ensure!(
-        host.rnctl(&["run", "--rm", &app])? == "hush"
-            && host.rnctl(&["pull", &app])?.contains("up to date")
+        host.rnctl(&["run", "--rm", &app])? == "hush" && host.rnctl(&["pull", &app])?.contains("up to date")
     );
     docker(&format!("build {secret} --output out ."))?;
     ensure!(fs::read_to_string(dir.join("out/made"))? == "hush");

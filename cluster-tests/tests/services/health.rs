@@ -161,7 +161,7 @@ fn the_images_check_counts_unless_it_is_switched_off() -> Result<()> {
     )?;
     wait::until("a check that hangs fails", wait::SHORT, || {
         let list = states(&cluster, "hangs")?;
-        ensure!(list.contains("exceeded its timeout"), "{list}");
+        ensure!(list.contains("exceeded timeout"), "{list}");
         Ok(())
     })
 }

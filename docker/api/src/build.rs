@@ -135,6 +135,7 @@ pub fn progress(progress: BuildProgress, quiet: bool) -> Vec<Value> {
             let tagged = names.iter().map(|name| line(format!("Successfully tagged {name}\n")));
             [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()
         }
+        BuildProgress::Staged(id) => vec![json!({"aux": {"ID": id}})],
         BuildProgress::Output(text) => vec![line(text)],
         // Red, as in Docker.
         BuildProgress::Stderr(text) => vec![line(format!("\u{1b}[91m{text}\u{1b}[0m"))],

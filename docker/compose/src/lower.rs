@@ -67,6 +67,14 @@ pub(crate) fn service(name: &str, service: &mut Service) -> Result<(), Cause> {
     if let Some(check) = service.healthcheck.as_mut().filter(|check| check.disable) {
         check.test.clear();
     }
+    // Of two volumes at one target, the later one counts.
+    let mut targets = BTreeSet::new();
+    service.volumes = take(&mut service.volumes)
+        .into_iter()
+        .rev()
+        .filter(|volume| targets.insert(volume.target.clone()))
+        .collect();
+    service.volumes.reverse();
     for text in take(&mut service.tmpfs) {
         let mount = tmpfs(&text)
             .map_err(|what| Cause::at(format!("services.{name}.tmpfs"), format!("{text}: {what}")))?;

@@ -130,7 +130,7 @@ fn composes_field(key: &str, before: Value, value: Value) -> Value {
         "networks" => without_repeats(deep(before, value)),
         "command" | "entrypoint" => value,
         // The last of them counts, so its place matters.
-        "env_file" | "label_file" | "devices" => deep(before, value),
+        "label_file" | "devices" => deep(before, value),
         _ => without_repeats(dockers_field(key, before, value)),
     }
 }

@@ -272,10 +272,15 @@ impl Check {
             (Shape::Set(shape), Value::Array(items)) => {
                 self.items(shape, items, path);
                 if self.version == SPEC {
-                    // The last one stays, since it overrides what stands between them.
-                    let mut seen = HashSet::new();
-                    *items = items.drain(..).rev().filter(|item| seen.insert(item.clone())).collect();
-                    items.reverse();
+                    // A repeat overrides what stands between the two, except that a file is read only once.
+                    let (mut seen, keeps_first) =
+                        (HashSet::new(), path.last().is_some_and(|key| key == "env_file"));
+                    if keeps_first {
+                        items.retain(|item| seen.insert(item.clone()));
+                    } else {
+                        *items = items.drain(..).rev().filter(|item| seen.insert(item.clone())).collect();
+                        items.reverse();
+                    }
                 }
                 let mut seen = HashMap::new();
                 for (k, item) in items.iter().enumerate() {

@@ -246,8 +246,18 @@ impl NetworkSpace {
     /// # Errors
     /// [`IpamError::SubnetExhausted`] for a family without free addresses.
     pub fn take(&mut self) -> Result<Vec<SubnetAddr>, IpamError> {
+        self.take_with(&[])
+    }
+
+    /// `given` have been checked.
+    fn complete(&mut self, given: &[SubnetAddr]) -> Result<Vec<SubnetAddr>, IpamError> {
         let mut taken: Vec<SubnetAddr> = Vec::new();
         for v6 in self.families() {
+            if let Some(given) = given.iter().find(|given| given.addr.is_ipv6() == v6) {
+                self.hold(given.addr);
+                taken.push(*given);
+                continue;
+            }
             // Addresses that were just freed come last across all subnets of the family.
             let free = self.subnets.iter_mut().filter(|s| s.is_v6() == v6);
             let free = free.filter_map(|s| Some((s.next_free()?, s))).min_by_key(|((_, rests), _)| *rests);
@@ -275,6 +285,7 @@ impl NetworkSpace {
     /// # Errors
     /// An address is outside the network or in use, or a family has no free address. Then nothing is assigned.
     pub fn take_with(&mut self, wanted: &[IpAddr]) -> Result<Vec<SubnetAddr>, IpamError> {
+        let mut given = Vec::new();
         for (i, addr) in wanted.iter().enumerate() {
             if wanted[..i].iter().any(|other| other.is_ipv4() == addr.is_ipv4()) {
                 return Err(IpamError::TwoOfAFamily { addr: *addr, network: self.name.clone() });
@@ -288,19 +299,9 @@ impl NetworkSpace {
             if !hosts(&subnet.subnet).contains(*addr) || subnet.is_used(*addr) {
                 return Err(IpamError::AddressTaken { addr: *addr, network: self.name.clone() });
             }
+            given.push(SubnetAddr { addr: *addr, prefix: subnet.subnet.prefix_len() });
         }
-        let mut taken = self.take()?;
-        for addr in wanted {
-            let Some(chosen) = taken.iter_mut().find(|t| t.addr.is_ipv4() == addr.is_ipv4()) else {
-                continue;
-            };
-            let (old, prefix) = (chosen.addr, self.subnets.iter().find(|s| s.subnet.contains(addr)));
-            let Some(prefix) = prefix.map(|s| s.subnet.prefix_len()) else { continue };
-            *chosen = SubnetAddr { addr: *addr, prefix };
-            self.release(old);
-            self.hold(*addr);
-        }
-        Ok(taken)
+        self.complete(&given)
     }
 
     /// Like [`Self::take`], but prefers these addresses if they are free; the first free one of each family counts.

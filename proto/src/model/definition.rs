@@ -230,6 +230,20 @@ impl Definition {
         Ok(after)
     }
 
+    /// The number of its interface on each network, at a start. One that has a name leaves the low numbers to the others.
+    pub fn first_numbers(&self) -> Vec<u32> {
+        let unnamed = self.networks.iter().filter(|endpoint| endpoint.interface_name().is_none()).count();
+        let (mut low, mut high) = (self.free_numbers(), self.free_numbers().skip(unnamed));
+        let in_name = |name: &str| {
+            name.strip_prefix("eth")?.parse().ok().filter(|n: &u32| *n < 100 && name == format!("eth{n}"))
+        };
+        let number = |endpoint: &EndpointSettings| match endpoint.interface_name() {
+            Some(name) => in_name(name).or_else(|| high.next()),
+            None => low.next(),
+        };
+        self.networks.iter().filter_map(number).collect()
+    }
+
     /// Numbers for further interfaces, without those that a user has taken by naming an interface `ethN`.
     pub fn free_numbers(&self) -> impl Iterator<Item = u32> {
         (0..).filter(|number| {
@@ -281,7 +295,7 @@ impl Definition {
         }
         if let Some(restart) = update.restart {
             if wanted.auto_remove {
-                return Err(ApiError::invalid(
+                return Err(ApiError::conflict(
                     "Restart policy cannot be updated because AutoRemove is enabled for the container",
                 ));
             }

@@ -107,6 +107,8 @@ pub enum BuildProgress {
     Stderr(String),
     /// A base image is being pulled.
     Pull(PullProgress),
+    /// The image of a stage before the last.
+    Staged(String),
     /// The image's id and names.
     Built(String, Vec<String>),
     /// Why, with the exit code if a command has failed.

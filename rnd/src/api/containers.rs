@@ -27,7 +27,12 @@ use super::{
 use crate::networks::Networks;
 
 /// `GET /containers/json`.
-pub async fn list(State(engine): State<Engine>, State(networks): State<Networks>, query: Params) -> Answer {
+pub async fn list(
+    State(engine): State<Engine>,
+    State(networks): State<Networks>,
+    Version(version): Version,
+    query: Params,
+) -> Answer {
     let filters = query.filters(&container::FILTERS)?;
     container::check(&filters)?;
     let limit = query.number::<i64>("limit")?.and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0);
@@ -44,12 +49,19 @@ pub async fn list(State(engine): State<Engine>, State(networks): State<Networks>
             .filter_map(|key| Some(engine.images().get(key).ok()?.id))
             .collect(),
     };
-    let now = Timestamp::now();
+    let (now, link_names) = (Timestamp::now(), container::link_names(&listed));
     let shown: Vec<Value> = listed
         .iter()
         .filter(|c| (all || c.run.state.is_active()) && container::matches(c, &filters, &bounds))
         .take(limit.unwrap_or(usize::MAX))
-        .map(|c| container::summary(c, now))
+        .map(|c| {
+            container::summary(
+                c,
+                link_names.get(c.definition.name.as_str()).map_or(&[], Vec::as_slice),
+                now,
+                version,
+            )
+        })
         .collect();
     answer(&shown)
 }
@@ -88,6 +100,20 @@ pub async fn inspect(
     ))
 }
 
+/// `GET /containers/{parent}/{alias}/json`: the container that a link leads to.
+pub async fn inspect_linked(
+    State(engine): State<Engine>,
+    networks: State<Networks>,
+    Path((key, alias)): Path<(String, String)>,
+    version: Version,
+    query: Params,
+) -> Answer {
+    let parent = engine.containers().inspect(&engine.containers().resolve(&key)?)?.definition;
+    let link = parent.links().iter().find(|link| link.alias == alias);
+    let link = link.ok_or_else(|| ApiError::not_found(format!("No such container: {key}/{alias}")))?;
+    inspect(State(engine), networks, Key(link.container.clone()), version, query).await
+}
+
 /// `POST /containers/{id}/start`.
 pub async fn start(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
     if !query.text("checkpoint").is_empty() {
@@ -116,7 +142,9 @@ pub async fn stop(State(engine): State<Engine>, Key(key): Key, query: Params) ->
 pub async fn restart(State(engine): State<Engine>, Key(key): Key, query: Params) -> Answer {
     let how = stop_options(&query)?;
     let id = engine.containers().resolve(&key)?;
-    engine.containers().restart(&id, how).await?;
+    // It ends, with its event, even if the client hangs up.
+    let restart = tokio::spawn(async move { engine.containers().restart(&id, how).await });
+    restart.await.map_err(|error| ApiError::internal(error.to_string()))??;
     done()
 }
 

@@ -105,6 +105,8 @@ async fn facts(swarm: &Swarm) -> Facts {
         network_plugins: network_plugins(context),
         volume_plugins: context.engine.volumes().plugins(),
         log_plugins: log_plugins(context),
+        open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
+        async_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_spec_dirs: context.config.cdi.dirs.iter().map(|dir| dir.display().to_string()).collect(),
         insecure_registries: live.insecure_registries.clone(),
         registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),

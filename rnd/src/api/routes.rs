@@ -102,6 +102,7 @@ routes! {
     delete "/containers/{id}"               containers::remove,           Admin;
     delete "/containers/{id}/{alias}"       containers::unlink,           Admin;
     get    "/containers/{id}/json"          containers::inspect,          Reader;
+    get    "/containers/{id}/{alias}/json"  containers::inspect_linked,   Reader;
     get    "/containers/{id}/top"           exec::top,                    Admin;
     post   "/containers/{id}/start"         containers::start,            Admin;
     post   "/containers/{id}/stop"          containers::stop,             Admin;

@@ -12,7 +12,7 @@ use super::{
 ///
 /// Runs containers and their networks on this machine and, in a swarm, tasks of its services. Control it with rnctl.
 #[derive(Debug, Clone, Default, Parser)]
-#[command(name = "rnd", version, disable_version_flag = true)]
+#[command(name = "rnd", version, disable_version_flag = true, args_override_self = true)]
 pub struct Flags {
     /// Print the version
     #[arg(short = 'V', short_alias = 'v', long, action = clap::ArgAction::Version)]

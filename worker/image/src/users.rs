@@ -102,6 +102,8 @@ fn resolve(spec: &str, further: &[String], passwd: &str, group: &str) -> Result<
     for wanted in further {
         groups.push(find_group(wanted)?);
     }
+    // Otherwise a set-gid program could shed the group, and with it a denial that names it.
+    groups.push(gid);
     groups.sort_unstable();
     groups.dedup();
     let home = match home {
@@ -128,16 +130,16 @@ mod tests {
 
     #[test]
     fn users_are_resolved_as_docker_does() {
-        assert_eq!(user(""), (0, 0, vec![], "/root".into()));
-        assert_eq!(user("app"), (1000, 1001, vec![29, 44], "/home/app".into()));
-        assert_eq!(user("1000"), (1000, 1001, vec![29, 44], "/home/app".into()));
-        assert_eq!(user("app:video"), (1000, 44, vec![], "/home/app".into()));
-        assert_eq!(user("4242:4343"), (4242, 4343, vec![], "/".into()));
-        assert_eq!(user("4242"), (4242, 0, vec![], "/".into()));
+        assert_eq!(user(""), (0, 0, vec![0], "/root".into()));
+        assert_eq!(user("app"), (1000, 1001, vec![29, 44, 1001], "/home/app".into()));
+        assert_eq!(user("1000"), (1000, 1001, vec![29, 44, 1001], "/home/app".into()));
+        assert_eq!(user("app:video"), (1000, 44, vec![44], "/home/app".into()));
+        assert_eq!(user("4242:4343"), (4242, 4343, vec![4343], "/".into()));
+        assert_eq!(user("4242"), (4242, 0, vec![0], "/".into()));
         assert!(resolve("nobody", &[], PASSWD, GROUP).is_err());
         assert!(resolve("app:nogroup", &[], PASSWD, GROUP).is_err());
         let further = ["video".to_owned(), "77".to_owned()];
-        assert_eq!(resolve("0:0", &further, PASSWD, GROUP).unwrap().groups, [44, 77]);
+        assert_eq!(resolve("0:0", &further, PASSWD, GROUP).unwrap().groups, [0, 44, 77]);
         assert_eq!(resolve("", &[], "", "").unwrap().home, "/root");
     }
 }

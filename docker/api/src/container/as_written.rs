@@ -104,6 +104,13 @@ impl AsWritten {
         })
     }
 
+    /// Few containers have any, so a list parses only their texts.
+    pub(crate) fn annotations(text: &str) -> Option<Value> {
+        Self::read(if text.contains("Annotations") { text } else { "" }).0?["HostConfig"]
+            .get("Annotations")
+            .cloned()
+    }
+
     /// Whether a mount is one of `Tmpfs`, which Docker does not list among the others.
     pub(crate) fn is_tmpfs(&self, target: &str) -> bool {
         self.0.as_ref().is_some_and(|written| written["HostConfig"]["Tmpfs"].get(target).is_some())

@@ -48,14 +48,14 @@ pub fn inspect(
         "LogPath": paths.log.to_string_lossy(),
         "Name": format!("/{}", definition.name),
         "RestartCount": definition.restarts,
-        "Driver": "overlayfs",
+        "Driver": "overlay2",
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
         "AppArmorProfile": run.apparmor_profile,
         "ExecIDs": (!execs.is_empty()).then_some(execs),
         "HostConfig": null,
-        "GraphDriver": {"Name": "overlayfs", "Data": {"UpperDir": paths.upper.to_string_lossy()}},
+        "GraphDriver": {"Name": "overlay2", "Data": {"UpperDir": paths.upper.to_string_lossy()}},
         "Mounts": null,
         "Config": null,
         "NetworkSettings": null,
@@ -173,6 +173,9 @@ fn config(container: &ContainerView, image: &Value, written: &AsWritten) -> Valu
         "Labels": own.labels,
     });
     let Some(fields) = config.as_object_mut() else { return config };
+    if let Some(mac) = definition.networks.first().and_then(|endpoint| endpoint.mac) {
+        fields.insert("MacAddress".into(), mac.to_string().into());
+    }
     written.config(fields);
     let exposed = definition.exposed.iter().chain(&container.run.ports);
     let mut ports: Map<String, Value> = exposed.map(|p| (port_key(p), json!({}))).collect();

@@ -16,7 +16,7 @@ pub(crate) mod security;
 pub mod stats;
 pub mod update;
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use proto::{
     error::ApiError,
@@ -28,13 +28,19 @@ use proto::{
 use serde_json::{Map, Value, json};
 
 use self::as_written::AsWritten;
-use crate::{request::filters::Filters, time};
+use crate::{
+    request::{filters::Filters, version::ApiVersion},
+    time,
+};
 
 /// Filters of `GET /containers/json`.
 pub const FILTERS: [&str; 14] = [
     "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "name", "network",
     "publish", "since", "status", "volume",
 ];
+
+const LISTS_ANNOTATIONS: ApiVersion = ApiVersion::minor(46);
+const LISTS_HEALTH: ApiVersion = ApiVersion::minor(52);
 
 /// `Up 5 seconds (healthy)`, `Exited (0) 2 minutes ago`, `Created`.
 fn status(run: &ContainerRun, now: Timestamp) -> String {
@@ -73,8 +79,22 @@ fn null_or_list(list: &[String]) -> Value {
     if list.is_empty() { Value::Null } else { list.into() }
 }
 
-/// An entry of `GET /containers/json`.
-pub fn summary(c: &ContainerView, now: Timestamp) -> Value {
+/// The names that links on the default bridge give containers, by their own: `/parent/alias`.
+pub fn link_names(all: &[ContainerView]) -> BTreeMap<&str, Vec<String>> {
+    let mut names = BTreeMap::<_, Vec<_>>::new();
+    for parent in all.iter().map(|parent| &parent.definition) {
+        for link in parent.links() {
+            names
+                .entry(link.container.as_str())
+                .or_default()
+                .push(format!("/{}/{}", parent.name, link.alias));
+        }
+    }
+    names
+}
+
+/// An entry of `GET /containers/json`. `link_names`: see [`link_names`].
+pub fn summary(c: &ContainerView, link_names: &[String], now: Timestamp, version: ApiVersion) -> Value {
     let Definition { id, name, created_at, spec, .. } = &c.definition;
     let command = match c.run.command.as_slice() {
         [] => [&spec.command[..], &spec.args].concat().join(" "),
@@ -91,7 +111,7 @@ pub fn summary(c: &ContainerView, now: Timestamp) -> Value {
     });
     let mut summary = json!({
         "Id": id,
-        "Names": [format!("/{name}")],
+        "Names": ([&[format!("/{name}")], link_names].concat()),
         "Image": spec.image,
         "ImageID": c.image_id,
         "Command": command,
@@ -107,6 +127,16 @@ pub fn summary(c: &ContainerView, now: Timestamp) -> Value {
     // Assigned separately, because `json!` would copy them.
     summary["NetworkSettings"]["Networks"] = networks(c).into();
     summary["Mounts"] = mounts(c).into();
+    let (health, streak) =
+        c.run.health.as_ref().map_or(("none", 0), |report| (report.health.as_str(), report.failing_streak));
+    if version >= LISTS_HEALTH {
+        summary["Health"] = json!({"Status": health, "FailingStreak": streak});
+    }
+    if let Some(annotations) =
+        AsWritten::annotations(&c.definition.as_written).filter(|_| version >= LISTS_ANNOTATIONS)
+    {
+        summary["HostConfig"]["Annotations"] = annotations;
+    }
     if let Some((written, all)) = c.size {
         summary["SizeRw"] = written.into();
         summary["SizeRootFs"] = all.into();
@@ -122,7 +152,7 @@ fn mounts(container: &ContainerView) -> Vec<Value> {
         let mut shown = json!({
             "Type": mount.kind,
             "Source": mount.source.to_string_lossy(),
-            "Destination": mount.target,
+            "Destination": Some(mount.target.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/"),
             "Mode": written.bind_mode(&mount.target).unwrap_or_default(),
             "RW": !mount.read_only,
             "Propagation": match mount.kind {
@@ -341,7 +371,7 @@ mod tests {
 
     #[test]
     fn a_line_says_what_docker_does() {
-        let line = summary(&web(), Timestamp(7000));
+        let line = summary(&web(), &[], Timestamp(7000), ApiVersion::NEWEST);
         assert_eq!(line["Names"], json!(["/web"]));
         assert_eq!(line["Status"], "Exited (3) 3 seconds ago");
         assert_eq!(line["Ports"][1]["IP"], "::");

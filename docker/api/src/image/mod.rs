@@ -79,7 +79,7 @@ pub fn matches(
         && filters.any("reference", |pattern| {
             image.tags.iter().chain(&image.digests).any(|tag| names(pattern, tag))
         })
-        && until.is_none_or(|until| image.created_at.saturating_mul(1_000_000) < until)
+        && until.is_none_or(|until| image.created_at < until / 1_000_000)
         && bounds.0.is_none_or(|before| image.created_at < before)
         && bounds.1.is_none_or(|since| image.created_at > since))
 }

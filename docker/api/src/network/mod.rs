@@ -290,7 +290,7 @@ pub fn pruned_until(filters: &Filters, now: model::Timestamp) -> Result<Option<u
 }
 
 /// Names of predefined networks.
-const PREDEFINED: [&str; 4] = [BRIDGE_NETWORK, HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK];
+pub const PREDEFINED: [&str; 4] = [BRIDGE_NETWORK, HOST_NETWORK, NO_NETWORK, GATEWAY_NETWORK];
 
 /// Checks the values of filters.
 ///

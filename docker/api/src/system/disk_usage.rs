@@ -94,7 +94,7 @@ pub fn usage(usage: &DiskUsage, version: ApiVersion, verbose: bool, now: Timesta
     let images = usage.images.as_ref().map(|all| images(all, &usage.users, version));
     let containers = usage.containers.as_ref().map(|all| {
         let one = |c: &ContainerView| {
-            (container::summary(c, now), c.size.unwrap_or_default().0, c.run.state.is_active())
+            (container::summary(c, &[], now, version), c.size.unwrap_or_default().0, c.run.state.is_active())
         };
         all.iter().map(one).fold(Section::default(), Section::with)
     });
@@ -124,7 +124,7 @@ pub fn usage(usage: &DiskUsage, version: ApiVersion, verbose: bool, now: Timesta
             let mut shown = json!({
                 "TotalCount": items.len(), "ActiveCount": active, "TotalSize": size, "Reclaimable": reclaimable,
             });
-            if verbose {
+            if verbose && !items.is_empty() {
                 shown["Items"] = items.clone().into();
             }
             fields.insert(sums.into(), shown);

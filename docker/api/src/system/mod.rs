@@ -335,6 +335,8 @@ pub struct Facts {
     /// Volume plugins that have answered.
     pub volume_plugins: Vec<String>,
     pub log_plugins: Vec<String>,
+    pub open_files: u32,
+    pub async_tasks: u32,
     pub cdi_spec_dirs: Vec<String>,
     /// Registries that may be used without TLS or with any certificate.
     pub insecure_registries: Vec<String>,
@@ -380,7 +382,11 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
             serde_json::json!({"Name": name, "Mirrors": mirrors, "Secure": secure, "Official": secure}),
         )
     };
-    let insecure = facts.insecure_registries.iter().map(|name| index(name, &[], false));
+    let (subnets, insecure): (Vec<_>, Vec<_>) =
+        facts.insecure_registries.into_iter().partition(|name| name.contains('/'));
+    let insecure = insecure.iter().map(|name| index(name, &[], false));
+    let mirrors =
+        Vec::from_iter(facts.registry_mirrors.iter().map(|url| format!("{}/", url.trim_end_matches('/'))));
     SystemInfo {
         id: facts.id,
         containers: facts.containers,
@@ -405,6 +411,8 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         pids_limit: has("pids"),
         ipv4_forwarding: facts.ipv4_forwarding,
         debug: facts.debug,
+        n_fd: facts.open_files,
+        n_goroutines: facts.async_tasks,
         system_time: time::rfc3339(now),
         logging_driver: facts.logging_driver,
         cgroup_driver: "cgroupfs".into(),
@@ -417,9 +425,9 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
         architecture: facts.build.arch,
         index_server_address: "https://index.docker.io/v1/".into(),
         registry_config: RegistryConfig {
-            insecure_registry_cidrs: words(&["::1/128", "127.0.0.0/8"]),
-            index_configs: insecure.chain([index("docker.io", &facts.registry_mirrors, true)]).collect(),
-            mirrors: facts.registry_mirrors,
+            insecure_registry_cidrs: [words(&["::1/128", "127.0.0.0/8"]), subnets].concat(),
+            index_configs: insecure.chain([index("docker.io", &mirrors, true)]).collect(),
+            mirrors,
         },
         n_cpu: facts.cpus,
         mem_total: facts.memory_bytes,

@@ -56,10 +56,11 @@ impl TreePath {
                 Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
             }
         }
-        let dot = text.ends_with("/.") || text == ".";
         let root = path == Path::new("/");
+        let last = if root { text.trim_end_matches('/') } else { text };
+        let dot = last.ends_with("/.") || last == ".";
         let name = match path.file_name() {
-            _ if dot && !root => ".".into(),
+            _ if dot => ".".into(),
             Some(name) => name.to_owned(),
             None => "/".into(),
         };

@@ -75,7 +75,8 @@ impl Build {
             if is_next {
                 // As in Docker, earlier stages become images without a name, which later builds use as their cache.
                 if let Some(ended) = stages.last_mut() {
-                    self.store(ended, &[])?;
+                    let id = self.store(ended, &[])?;
+                    self.send(BuildProgress::Staged(id)).await?;
                 }
                 let mut stage = self.begin(instruction, &arguments, &stages).await?;
                 // Dockerfiles extend it: `ENV PATH=/opt/bin:$PATH`.

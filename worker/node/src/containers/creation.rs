@@ -119,7 +119,11 @@ fn complete(
     }
     merge_endpoints(&mut definition.networks, &containers.0.networks);
     for (key, read_only) in &options.volumes_from {
-        let other = containers.inspect(&containers.resolve(key)?)?;
+        let other = containers.inspect(
+            &containers
+                .resolve(key)
+                .map_err(|error| ApiError::invalid(format!("--volumes-from: {}", error.message)))?,
+        )?;
         inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
     }
     // Decided now, so that `inspect` shows it, and a container that is created again from that gets the same.

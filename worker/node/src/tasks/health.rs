@@ -148,41 +148,37 @@ impl Outcome {
 /// Runs one check.
 async fn probe(runtime: &dyn Runtime, id: &ContainerId, check: &HealthCheck) -> Outcome {
     let config = ExecConfig { args: check.args.clone(), kill_on_drop: true, ..ExecConfig::default() };
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
     let run = async {
-        let session = match runtime.exec(id, config).await {
-            Ok(session) => session,
-            Err(error) => return Outcome { exit_code: -1, output: error.to_string() },
-        };
-        let mut output = Vec::new();
-        let code = match session.io {
-            ExecIo::Pipes { stdout, stderr, .. } => {
-                let (mut out, mut err) = (Vec::new(), Vec::new());
-                let mut exit = session.exit;
-                let code = {
-                    let reading = async { tokio::join!(gather(stdout, &mut out), gather(stderr, &mut err)) };
-                    tokio::pin!(reading);
-                    tokio::select! {
-                        code = &mut exit => {
-                            // Late output is optional.
-                            let _ = timeout(REST, reading).await;
-                            code
-                        }
-                        _ = &mut reading => exit.await,
-                    }
-                };
-                output.extend(out);
-                output.extend(err);
-                code
+        let session = runtime.exec(id, config).await?;
+        let ExecIo::Pipes { stdout, stderr, .. } = session.io else { return Ok(session.exit.await) };
+        let mut exit = session.exit;
+        let reading = async { tokio::join!(gather(stdout, &mut output), gather(stderr, &mut errors)) };
+        tokio::pin!(reading);
+        tokio::select! {
+            code = &mut exit => {
+                // Late output is optional.
+                let _ = timeout(REST, reading).await;
+                Ok(code)
             }
-            ExecIo::Terminal(_) => session.exit.await,
-        };
-        output.truncate(OUTPUT);
-        Outcome { exit_code: code.unwrap_or(-1), output: String::from_utf8_lossy(&output).into_owned() }
+            _ = &mut reading => Ok::<_, runtime::RuntimeError>(exit.await),
+        }
     };
-    timeout(check.timeout, run).await.unwrap_or_else(|_| Outcome {
-        exit_code: -1,
-        output: format!("check exceeded its timeout ({:?})", check.timeout),
-    })
+    let ended = timeout(check.timeout, run).await;
+    output.extend(errors);
+    output.truncate(OUTPUT);
+    let said = String::from_utf8_lossy(&output).into_owned();
+    match ended {
+        Ok(Ok(code)) => Outcome { exit_code: code.unwrap_or(-1), output: said },
+        Ok(Err(error)) => Outcome { exit_code: -1, output: error.to_string() },
+        Err(_) => {
+            let colon = if said.is_empty() { "" } else { ": " };
+            Outcome {
+                exit_code: -1,
+                output: format!("Health check exceeded timeout ({:?}){colon}{said}", check.timeout),
+            }
+        }
+    }
 }
 
 /// Reads to the end, but keeps only the beginning.

@@ -40,8 +40,9 @@ impl ContainerController {
         if !self.definition.has_sandbox() {
             return Ok(());
         }
-        let numbers: Vec<u32> = self.definition.free_numbers().take(self.definition.networks.len()).collect();
-        for (number, endpoint) in numbers.into_iter().zip(self.definition.networks.clone()) {
+        for (number, endpoint) in
+            self.definition.first_numbers().into_iter().zip(self.definition.networks.clone())
+        {
             let local = match networks.find(&endpoint.network) {
                 None if endpoint.network == BRIDGE_NETWORK => return Err(no_default_bridge()),
                 None => None,
