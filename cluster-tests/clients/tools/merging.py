@@ -20,6 +20,10 @@ def some(dice, items):
     return dice.choices(items, k=dice.randint(1, 3))
 
 
+def one(dice, items):
+    return [dice.choice(items)]
+
+
 def service(dice, name, keyed):
     earlier = SERVICES[:SERVICES.index(name)]
     words = [[], "", None, "run it", ["x", "y z"]]
@@ -48,19 +52,19 @@ def service(dice, name, keyed):
 def project(dice):
     """The files by their names, and those of them that are given with -f."""
     extends = dice.random() < 0.4
-    # With `extends`, what Compose makes of one key twice in a list depends on the other list. rn takes the last.
-    keyed = (lambda dice, items: [dice.choice(items)]) if extends else some
 
     def later():
-        return {"services": {name: service(dice, name, keyed) for name in sorted(set(some(dice, SERVICES)))}}
+        return {"services": {name: service(dice, name, one) for name in sorted(set(some(dice, SERVICES)))}}
 
+    # When Compose merges a list that has a key twice, the result depends on the other list. rn always takes the last.
+    keyed = one if extends else some
     first = {name: {**service(dice, name, keyed), "image": name} for name in SERVICES}
     files, main = {}, {"name": "p", "services": first}
     if dice.random() < 0.4:
         files["part.yml"] = [{"services": {"a": first.pop("a")}}]
         main["include"] = ["part.yml"]
         if dice.random() < 0.5:
-            first["a"] = service(dice, "a", keyed)
+            first["a"] = service(dice, "a", one)
     if extends:
         first["c"]["extends"] = dice.choice(["a", "b"])
     files["main.yml"] = [main] + [later() for _ in range(dice.randint(0, 1))]

@@ -111,3 +111,42 @@ fn output_of_an_exec_does_not_arrive_with_the_head() -> Result<()> {
     ensure!(rest.ends_with(b"first\n"), "{rest:?}");
     Ok(())
 }
+
+#[test]
+fn events_tell_of_a_creation_and_of_a_child_that_is_out_of_memory() -> Result<()> {
+    let cluster = cluster_tests::Cluster::without_swarm(1)?;
+    let (host, image) = (cluster.manager(), cluster_tests::image::IMAGE);
+    let actions = |name: &str| {
+        host.rnctl(&[
+            "events",
+            "--since=0",
+            "--until=0s",
+            &format!("--filter=container={name}"),
+            "--format={{.Action}}",
+        ])
+    };
+    host.rnctl(&["create", "--name=idle", image, "true"])?;
+    host.rnctl(&["rm", "idle"])?;
+    ensure!(actions("idle")? == "create\ndestroy");
+
+    host.rnctl(&[
+        "run",
+        "-d",
+        "--name=parent",
+        "--network=none",
+        "-m=16m",
+        "--memory-swap=16m",
+        image,
+        "sleep",
+        "1000",
+    ])?;
+    ensure!(host.exec("parent", &["awk", "BEGIN { s = 1; while (1) s = s s }"]).is_err());
+    cluster_tests::wait::until("the kill is reported", cluster_tests::wait::SHORT, || {
+        ensure!(actions("parent")?.lines().any(|action| action == "oom"));
+        ensure!(
+            host.rnctl(&["inspect", "-f", "{{.State.Running}} {{.State.OOMKilled}}", "parent"])?
+                == "true true"
+        );
+        Ok(())
+    })
+}

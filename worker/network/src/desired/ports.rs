@@ -65,6 +65,7 @@ impl PublishedPorts {
                 for relayed in relayed(local, s, key, port.target) {
                     all.relayed.entry(s.workload.id.clone()).or_default().push(relayed);
                 }
+                all.open_on_routed_networks(local, s, port);
                 if s.gateway_host.is_some() {
                     let to = local.gateway_addrs(s).map(|a| (a.addr, port.target));
                     let to = to.filter(|(addr, _)| listens(local, s, addr));
@@ -77,6 +78,22 @@ impl PublishedPorts {
             }
         }
         all
+    }
+
+    /// Also on those that are not its way out.
+    fn open_on_routed_networks(&mut self, local: &LocalFacts, s: &LocalSandbox, port: &PortConfig) {
+        for endpoint in &s.workload.endpoints {
+            let network =
+                s.networks.iter().find(|network| network.id == endpoint.network && !network.spec.internal);
+            let Some(NetworkDriver::Bridge(options)) = network.map(|network| &network.spec.driver) else {
+                continue;
+            };
+            let is_routed = |addr: &IpAddr| {
+                !options.mode(addr.is_ipv4()).translates() && local.bridge_settings.filters(addr.is_ipv4())
+            };
+            let addrs = endpoint.addrs.iter().map(|addr| addr.addr).filter(is_routed);
+            self.routed.extend(addrs.map(|addr| (addr, port.protocol, port.target)));
+        }
     }
 
     fn publish_on_bridge(
@@ -103,9 +120,7 @@ impl PublishedPorts {
             self.trusted.extend(options.trusted.iter().map(from));
         }
         match &network.spec.driver {
-            NetworkDriver::Bridge(options) if !options.mode(v4).translates() => {
-                self.routed.insert((addr, port.protocol, port.target));
-            }
+            NetworkDriver::Bridge(options) if !options.mode(v4).translates() => {}
             // Their driver handles published ports, if at all.
             NetworkDriver::Macvlan(_) | NetworkDriver::Ipvlan(_) | NetworkDriver::Plugin(_) => {}
             _ if !listens(local, s, &addr) => {}
