@@ -30,6 +30,7 @@ async fn daemon_role() {
     let Ok(config) = std::env::var("RN_TEST_CONFIG") else { return };
     let [data, exec, id, netns] = config.split('|').collect::<Vec<_>>().try_into().unwrap();
     let config = runtime::ShimConfig {
+        cdi: Default::default(),
         data_root: data.into(),
         exec_root: exec.into(),
         daemon_id: id.to_owned(),
