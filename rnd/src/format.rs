@@ -35,7 +35,7 @@ fn parse(text: &[u8]) -> Result<u32, &'static str> {
 pub fn check(data_root: &Path) -> Result<()> {
     // A `daemon.json` that was copied from Docker names Docker's. We would delete its containers as leftovers.
     let has = |name: &&str| data_root.join(name).exists();
-    if !has(&"daemon-id") && ["engine-id", "image/overlay2"].iter().any(has) {
+    if !["daemon-id", FILE].iter().any(has) && ["engine-id", "image/overlay2"].iter().any(has) {
         bail!(
             "data root {} is Docker's; nothing was changed: give rnd a directory of its own as data-root",
             data_root.display()

@@ -197,7 +197,7 @@ fn json_file_has_dockers_names_and_form() -> Result<()> {
         &create.split(' ').chain([IMAGE, "sh", "-c", "echo kept; sleep 600"]).collect::<Vec<_>>(),
     )?;
     let said = String::from_utf8_lossy(&made.stderr);
-    ensure!(made.status.success() && said.contains("kept on the node"), "{said}");
+    ensure!(made.status.success() && said.contains("kept as with json-file"), "{said}");
     ensure!(cluster.inspect("task", "{{.Spec.TaskTemplate.LogDriver.Name}}")? == "loki");
     wait::until("the task's line is in its file", wait::LONG, || {
         ensure!(records(&cluster.container(host, "task")?)?.iter().any(|record| record["log"] == "kept\n"));

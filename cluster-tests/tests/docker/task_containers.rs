@@ -98,7 +98,8 @@ fn task_is_ended_by_its_container_and_replaced() -> Result<()> {
         host.rnctl(&verb.split(' ').chain([task.as_str()]).collect::<Vec<_>>())?;
         if let Some(code) = code {
             ensure!(host.rnctl(&["wait", &task])? == code, "{verb}");
-            host.says(&["start", &task], &["is a task of service web"])?;
+            host.rnctl(&["start", &task])?;
+            ensure!(!host.containers()?.contains(&task), "it runs beside its successor");
         }
         ended.push(task);
     }

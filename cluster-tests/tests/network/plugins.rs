@@ -286,26 +286,22 @@ fn a_plugin_that_lies_hangs_or_dies_is_named_and_keeps_nobody_else() -> Result<(
     Ok(())
 }
 
-/// rn cannot install plugins. The error of `plugin install` and similar commands says how the daemon finds them.
 #[test]
-fn plugin_install_explains_discovery() -> Result<()> {
+fn plugin_commands_name_a_plugin_that_is_not_installed() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
     ensure!(host.rnctl(&["plugin", "ls"])? == "ID        NAME      DESCRIPTION   ENABLED");
     ensure!(host.rnctl(&["plugin", "ls", "-q", "--no-trunc", "-f", "enabled=true"])?.is_empty());
     for line in [
         "inspect vieux/sshfs",
-        "install --grant-all-permissions vieux/sshfs DEBUG=1",
         "enable --timeout 5 vieux/sshfs",
         "disable -f vieux/sshfs",
         "rm vieux/sshfs another",
-        "create --compress vieux/sshfs ./sshfs",
-        "push vieux/sshfs",
         "set vieux/sshfs DEBUG=1",
         "upgrade vieux/sshfs",
     ] {
         let args: Vec<&str> = std::iter::once("plugin").chain(line.split(' ')).collect();
-        host.says(&args, &["plugins cannot be installed in rn", "/run/docker/plugins"])?;
+        host.says(&args, &["vieux/sshfs", "not found"])?;
     }
     Ok(())
 }

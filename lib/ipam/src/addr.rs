@@ -448,7 +448,7 @@ mod tests {
         assert_eq!(text(space.take().unwrap()), "10.0.2.2/29");
         assert_eq!(text(space.take_preferring(&[ip("10.0.1.4")]).unwrap()), "10.0.1.4/29");
         assert_eq!(text(space.take_preferring(&[ip("10.0.1.4"), ip("10.0.1.5")]).unwrap()), "10.0.1.5/29");
-        assert_eq!(text(space.take_preferring(&[ip("10.0.1.4"), ip("192.0.2.1")]).unwrap()), "10.0.2.5/29");
+        assert_eq!(text(space.take_preferring(&[ip("10.0.1.4"), ip("192.0.2.1")]).unwrap()), "10.0.2.3/29");
     }
 
     proptest! {

@@ -25,7 +25,9 @@ pub use pool::AllocatedSubnet;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IpamError {
     /// The pools have no free subnet of this size.
-    #[error("no free /{prefix} left in {pools}: {networks} networks hold subnets there")]
+    #[error(
+        "no free /{prefix} left in {pools}: {networks} networks hold subnets there; prune unused networks, or add an address pool"
+    )]
     PoolExhausted {
         /// The wanted prefix length.
         prefix: u8,

@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(all[1].subnet.to_string(), "192.168.9.0/24");
         assert_eq!(
             carve(&pools, 24, &all).unwrap_err().to_string(),
-            "no free /24 left in 10.9.0.0/31, 192.168.8.0/23: 2 networks hold subnets there"
+            "no free /24 left in 10.9.0.0/31, 192.168.8.0/23: 2 networks hold subnets there; prune unused networks, or add an address pool"
         );
     }
 

@@ -320,7 +320,18 @@ fn for_log_tags(template: Template) -> Template {
 /// # Errors
 /// A sentence for the user.
 pub fn check_log_tag(text: &str) -> Result<(), String> {
-    let parse = || for_log_tags(Template::new("")).parse(text).map(drop).map_err(|error| error.to_string());
+    let parse = || {
+        let template = for_log_tags(Template::new("").max_range_iters(MAX_STEPS))
+            .parse(text)
+            .map_err(|error| error.to_string())?;
+        // The library looks for a function only when it is called.
+        match template
+            .execute_fmt(&mut Bounded { most: MAX_TEXT, ..Bounded::default() }, &Tree::default().value())
+        {
+            Err(error @ TemplateError::UndefinedFunction(_)) => Err(error.to_string()),
+            _ => Ok(()),
+        }
+    };
     balanced(text).and_then(|()| parse()).map_err(|why| format!("template {text:?}: {why}"))
 }
 

@@ -77,10 +77,13 @@ pub fn server(version: &SystemVersion) -> String {
     ])
 }
 
-/// `version --format`; `server` is unchanged.
+/// `version --format`. The API has the version of Docker that it imitates, but scripts that use rnctl compare rn's own.
 pub fn versions(client: &ClientVersion, server: Option<&Row>) -> Row {
     let server = server.map_or(Value::Null, |server| {
         let mut server = server.clone();
+        if let Some(own) = server.get("Rn").and_then(|rn| rn.get("Version")).cloned() {
+            server.insert("Version".into(), own);
+        }
         omitted::go_names(&mut server, &[("ApiVersion", "APIVersion")]);
         server.into()
     });

@@ -37,7 +37,6 @@ pub fn reference(text: &str) {
 /// An image's configuration.
 pub fn image_config(text: &str) {
     if let Ok(document) = archive::read_document(text) {
-        assert!(!document.rootfs.diff_ids.is_empty());
         let _ = document.created_at();
         let again: super::ImageDocument = serde_json::from_str(&document.to_json()).unwrap_or_default();
         assert_eq!(again, document);

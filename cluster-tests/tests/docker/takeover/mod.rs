@@ -17,7 +17,9 @@ use cluster_tests::{
     bench::dockerd::Dockerd,
     docker::CLIENT,
     http_load::{Clients, HttpLoad, describe},
-    image, probe, wait,
+    image, probe,
+    registry::{Registry, USER},
+    wait,
 };
 use nix::sys::signal::Signal;
 use skip::Need;
@@ -283,5 +285,70 @@ fn takeover_brings_locked_secrets_and_containers_turns_a_failing_group_back_and_
         host.try_rnctl(&["exec", &cluster.container(host, "later")?, "cat", "/run/secrets/unused"])?.stdout
             == SECRET
     );
+    Ok(())
+}
+
+#[test]
+#[ignore = "three dockerds are too many beside other tests"]
+fn takeover_keeps_roles_credentials_and_the_data_of_slots_on_another_file_system() -> Result<()> {
+    let lab = Lab::new(3, "")?;
+    let (cluster, manager) = (&lab.cluster, lab.cluster.manager());
+    let mut registries = Vec::new();
+    for (host, dockerd) in cluster.hosts.iter().zip(&lab.dockerds) {
+        host.ns.shell(&format!("mount -t tmpfs tmpfs {}", host.data_root().join("volumes").display()))?;
+        registries.push(Registry::start(
+            &host.ns,
+            ([127, 0, 0, 1], 5000).into(),
+            &host.dir().join("registry"),
+            true,
+        )?);
+        dockerd.docker(&["login", "-u", USER.0, "-p", USER.1, "127.0.0.1:5000"])?;
+        dockerd.run(&format!("tag {IMAGE} 127.0.0.1:5000/private"))?;
+        dockerd.run("push 127.0.0.1:5000/private")?;
+    }
+    for line in [
+        "node promote host2 host3",
+        "node update --availability drain host1",
+        "service create -d --with-registry-auth --name kept --replicas 3 --mount src=slot{{.Task.Slot}},dst=/data \
+         127.0.0.1:5000/private /bin/rn-testd",
+    ] {
+        lab.docker(line)?;
+    }
+    lab.await_dockers_tasks("3/3")?;
+    for dockerd in &lab.dockerds {
+        for task in dockerd.run("ps --format {{.Names}}")?.lines() {
+            dockerd.run(&format!("exec {task} touch /data/{}", &task[..6]))?;
+        }
+    }
+    wait::until("all daemons can be reached", wait::SHORT, || {
+        manager.rnctl(&["swarm", "takeover", "--dry-run"])
+    })?;
+    manager.rnctl(&TAKEOVER)?;
+    cluster.wait_managers(3)?;
+    ensure!(manager.rnctl(&["node", "inspect", "-f", "{{.Spec.Availability}}", "host1"])? == "drain");
+    let (tasks, listed) = cluster.running("kept")?;
+    ensure!(tasks.len() == 3, "{listed}");
+    for (task, node) in tasks {
+        ensure!(cluster.host(&node)?.exec(&task, &["ls", "/data"])? == task[..6], "{task} lacks its data");
+    }
+
+    manager.rnctl(&["node", "update", "--availability", "active", "host1"])?;
+    for host in &cluster.hosts[1..] {
+        manager.rnctl(&["node", "update", "--availability", "pause", &host.name])?;
+    }
+    manager.rnctl(&["image", "prune", "-af"])?;
+    // Without the service's credentials, this node would copy the image from another.
+    manager.rnctl(&["service", "scale", "kept=4"])?;
+    ensure!(
+        manager.rnctl(&["events", "--since=0", "--until=0s", "--filter=event=pull"])?.contains("private")
+    );
+    manager.rnctl(&["service", "scale", "kept=3"])?;
+    manager.rnctl(&[&TAKEOVER[..], &["--undo"]].concat())?;
+    lab.await_dockers_tasks("3/3")?;
+    for dockerd in &lab.dockerds {
+        for task in dockerd.run("ps --format {{.Names}}")?.lines() {
+            ensure!(dockerd.run(&format!("exec {task} ls /data"))? == task[..6], "{task} lacks its data");
+        }
+    }
     Ok(())
 }

@@ -45,7 +45,8 @@ fn endless_answers_are_refused() -> Result<()> {
         ["pages", "tags", page] => {
             let tags: Vec<String> =
                 (0..60_000).map(|k| format!("{}-{k}", &digest(page.as_bytes())[7..15])).collect();
-            answer("200 OK", json!({"tags": tags}).to_string())
+            let head = format!("200 OK\r\nLink: </v2/pages/tags/list?last={}>; rel=\"next\"", tags[0]);
+            answer(&head, json!({"tags": tags}).to_string())
         }
         _ => answer("404 No", ""),
     })?;

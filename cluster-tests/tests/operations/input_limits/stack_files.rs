@@ -131,5 +131,7 @@ fn five_hundred_services_share_two_hundred_variables() -> Result<()> {
 #[test]
 fn a_long_list_is_checked_for_duplicates_in_linear_time() -> Result<()> {
     let list = format!("cap_add: [{}c0]", each(200_000, |k| format!("c{k},")));
-    refused(&services(1, &list), "array items[0,200000] must be unique")
+    let shown = stack("config", &services(1, &list))?.map_err(anyhow::Error::msg)?;
+    ensure!(shown.matches("- c0\n").count() == 1);
+    Ok(())
 }

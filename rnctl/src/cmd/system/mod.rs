@@ -100,12 +100,13 @@ pub async fn version(host: &Endpoint, args: VersionArgs) -> Result<(), Failure> 
 /// `info`: also works outside a swarm.
 pub async fn info(rn: &Client, args: InfoArgs) -> Result<(), Failure> {
     let client = client(rn.version());
-    let request = rn.get(&["info"]);
+    let (request, version) = (rn.get(&["info"]), rn.get(&["version"]).json::<SystemVersion>().await?);
     if let Some(format) = &args.format {
-        return formatted(&view::daemon::info(request.object().await?, &client), format);
+        let mut info = request.object().await?;
+        info.insert("ServerVersion".into(), version.own().into());
+        return formatted(&view::daemon::info(info, &client), format);
     }
     let mut info: SystemInfo = request.json().await?;
-    let version: SystemVersion = rn.get(&["version"]).json().await?;
     version.own().clone_into(&mut info.server_version);
     emit(&view::daemon::info_text(&info, &client));
     for warning in &info.warnings {

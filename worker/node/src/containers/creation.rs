@@ -35,6 +35,9 @@ impl Containers {
         let mut warnings = discarded_limits(definition.limits, definition.spec.machine.shares.clone());
         warnings.extend(runtime::limit_to_own_privileges(&mut definition.spec.clone()));
         warnings.extend(discarded_ports(&definition, &self.0.networks));
+        let log_driver =
+            definition.spec.log_driver.as_ref().filter(|driver| !self.0.runtime.has_log_plugin(&driver.name));
+        warnings.extend(log_driver.and_then(LogDriver::warning));
         let mut naming = self.0.naming.lock();
         if definition.name.is_empty() {
             definition.name = names::free(|name| naming.contains_key(name) || self.holder(name).is_some());

@@ -121,7 +121,7 @@ mod tests {
         memory(&unified, 0, &Shares::default()).unwrap();
         assert_eq!(file("memory.swap.max"), "max");
         cpu(&unified, 1024).unwrap();
-        assert_eq!(file("cpu.weight"), "39");
+        assert_eq!(file("cpu.weight"), "100");
         assert_eq!((weight(2), weight(1024), weight(262_144), weight(0)), (1, 100, 10_000, 1));
     }
 }

@@ -89,7 +89,6 @@ impl ContainerConfig {
         if let Some(driver) = &log_driver {
             driver.check()?;
         }
-        let log_warning = log_driver.as_ref().and_then(model::LogDriver::warning);
         let healthcheck = self.healthcheck.filter(|h| *h != HealthConfig::default());
         let mut networks = match self.network_disabled {
             true => endpoints(NO_NETWORK, BTreeMap::new()),
@@ -172,7 +171,7 @@ impl ContainerConfig {
             ..Definition::new(ContainerId::random())
         };
         let console_size = crate::exec::console_size(&host.console_size);
-        let warnings = network_warnings(&definition).into_iter().chain(log_warning).collect();
+        let warnings = network_warnings(&definition);
         let options = CreateOptions {
             publish_all: host.publish_all_ports,
             volumes_from: host
