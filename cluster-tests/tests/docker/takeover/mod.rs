@@ -74,6 +74,10 @@ impl Lab {
             ensure!(listed.replace('\n', " ") == replicas, "{listed}");
             Ok(())
         })
+        .with_context(|| {
+            let services = self.docker("service ls -q").unwrap_or_default();
+            self.docker(&format!("service ps --no-trunc {services}")).unwrap_or_default()
+        })
     }
 }
 
@@ -293,20 +297,16 @@ fn takeover_brings_locked_secrets_and_containers_turns_a_failing_group_back_and_
 fn takeover_keeps_roles_credentials_and_the_data_of_slots_on_another_file_system() -> Result<()> {
     let lab = Lab::new(3, "")?;
     let (cluster, manager) = (&lab.cluster, lab.cluster.manager());
-    let mut registries = Vec::new();
-    for (host, dockerd) in cluster.hosts.iter().zip(&lab.dockerds) {
+    // Each host reaches the same files at its own loopback address, which needs no TLS.
+    let (files, mut registries) = (manager.dir().join("registry"), Vec::new());
+    for host in &cluster.hosts {
         host.ns.shell(&format!("mount -t tmpfs tmpfs {}", host.data_root().join("volumes").display()))?;
-        registries.push(Registry::start(
-            &host.ns,
-            ([127, 0, 0, 1], 5000).into(),
-            &host.dir().join("registry"),
-            true,
-        )?);
-        dockerd.docker(&["login", "-u", USER.0, "-p", USER.1, "127.0.0.1:5000"])?;
-        dockerd.run(&format!("tag {IMAGE} 127.0.0.1:5000/private"))?;
-        dockerd.run("push 127.0.0.1:5000/private")?;
+        registries.push(Registry::start(&host.ns, ([127, 0, 0, 1], 5000).into(), &files, true)?);
     }
+    lab.dockerds[0].docker(&["login", "-u", USER.0, "-p", USER.1, "127.0.0.1:5000"])?;
     for line in [
+        &format!("tag {IMAGE} 127.0.0.1:5000/private"),
+        "push 127.0.0.1:5000/private",
         "node promote host2 host3",
         "node update --availability drain host1",
         "service create -d --with-registry-auth --name kept --replicas 3 --mount src=slot{{.Task.Slot}},dst=/data \
@@ -323,13 +323,14 @@ fn takeover_keeps_roles_credentials_and_the_data_of_slots_on_another_file_system
     wait::until("all daemons can be reached", wait::SHORT, || {
         manager.rnctl(&["swarm", "takeover", "--dry-run"])
     })?;
-    manager.rnctl(&TAKEOVER)?;
+    println!("{}", manager.rnctl(&TAKEOVER)?);
     cluster.wait_managers(3)?;
     ensure!(manager.rnctl(&["node", "inspect", "-f", "{{.Spec.Availability}}", "host1"])? == "drain");
     let (tasks, listed) = cluster.running("kept")?;
     ensure!(tasks.len() == 3, "{listed}");
     for (task, node) in tasks {
-        ensure!(cluster.host(&node)?.exec(&task, &["ls", "/data"])? == task[..6], "{task} lacks its data");
+        let found = cluster.host(&node)?.exec(&task, &["ls", "/data"])?;
+        ensure!(found == task[..6], "{task} has {found:?}:\n{listed}");
     }
 
     manager.rnctl(&["node", "update", "--availability", "active", "host1"])?;
@@ -342,9 +343,19 @@ fn takeover_keeps_roles_credentials_and_the_data_of_slots_on_another_file_system
     ensure!(
         manager.rnctl(&["events", "--since=0", "--until=0s", "--filter=event=pull"])?.contains("private")
     );
+    manager.exec(&cluster.container(manager, "kept")?, &["touch", "/data/kept.4"])?;
+
+    // This takes a task from the node that has two, and leaves a gap among the slots.
     manager.rnctl(&["service", "scale", "kept=3"])?;
-    manager.rnctl(&[&TAKEOVER[..], &["--undo"]].concat())?;
-    lab.await_dockers_tasks("3/3")?;
+    let undo = [&TAKEOVER[..], &["--undo"]].concat();
+    manager.says(&undo, &["named after slots", "--follow-volumes --replicas 4 kept"])?;
+    for host in &cluster.hosts[1..] {
+        manager.rnctl(&["node", "update", "--availability", "active", &host.name])?;
+    }
+    cluster.update(&["--follow-volumes", "--replicas", "4", "kept"])?;
+    lab.docker("node update --availability active host1")?;
+    manager.rnctl(&undo)?;
+    lab.await_dockers_tasks("4/4")?;
     for dockerd in &lab.dockerds {
         for task in dockerd.run("ps --format {{.Names}}")?.lines() {
             ensure!(dockerd.run(&format!("exec {task} ls /data"))? == task[..6], "{task} lacks its data");

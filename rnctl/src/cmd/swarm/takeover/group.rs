@@ -157,9 +157,18 @@ impl<'a> Mover<'a> {
                     (&mut service.scale, &ours.spec.mode.replicated)
                 {
                     *replicas = mode.replicas.unwrap_or(1);
-                    let nodes = plan::placement(&tasks)
-                        .into_values()
-                        .map(|task| self.machines.by_node(Side::Rn, &task.node_id));
+                    let slots = plan::placement(&tasks);
+                    if service.is_tied_to_slots && slots.keys().copied().ne(1..=*replicas) {
+                        let (name, highest) = (&service.name, slots.keys().max().unwrap_or(replicas));
+                        let why = format!(
+                            "the volumes of service {name} are named after slots, and Docker would give its tasks 1 to {replicas}"
+                        );
+                        return Err(Failure::local(why).with_help(format!(
+                            "fill the gaps first: rnctl service update --follow-volumes --replicas {highest} {name}"
+                        )));
+                    }
+                    let nodes =
+                        slots.into_values().map(|task| self.machines.by_node(Side::Rn, &task.node_id));
                     match nodes.map(|machine| Some(machine?.id.clone())).collect() {
                         Some(placement) => service.placement = placement,
                         None if service.stops_first => {
