@@ -17,7 +17,7 @@ use cluster_tests::{
     bench::dockerd::Dockerd,
     docker::CLIENT,
     http_load::{Clients, HttpLoad, describe},
-    image, probe,
+    image, lan, probe,
     registry::{Registry, USER},
     wait,
 };
@@ -48,6 +48,7 @@ impl Lab {
             dockerd.run(&format!("swarm join --token {token} {manager}:2377"))?;
         }
         for (host, dockerd) in cluster.hosts.iter_mut().zip(&dockerds) {
+            forward_in_ingress_sandbox(dockerd)?;
             dockerd.import()?;
             dockerd.run(&format!("tag {} {IMAGE}", image::IMAGE))?;
             host.stop(Signal::SIGTERM)?;
@@ -69,7 +70,8 @@ impl Lab {
     }
 
     fn await_dockers_tasks(&self, replicas: &str) -> Result<()> {
-        wait::until("Docker's tasks run", wait::LONG, || {
+        // On user-mode Linux, two dockerds take more than a minute.
+        wait::until("Docker's tasks run", 3 * wait::LONG, || {
             let listed = self.docker("service ls --format {{.Replicas}}")?;
             ensure!(listed.replace('\n', " ") == replicas, "{listed}");
             Ok(())
@@ -79,6 +81,14 @@ impl Lab {
             self.docker(&format!("service ps --no-trunc {services}")).unwrap_or_default()
         })
     }
+}
+
+/// Docker counts on its mesh's namespace to inherit forwarding from the machine's first one, which a host of the lab is not.
+fn forward_in_ingress_sandbox(dockerd: &Dockerd) -> Result<()> {
+    let sandbox = dockerd.dir().join("exec/netns/ingress_sbox");
+    wait::until("Docker has its ingress sandbox", wait::LONG, || {
+        lan::run(lan::command(&sandbox, "sysctl").args(["-qw", "net.ipv4.ip_forward=1"])).map(drop)
+    })
 }
 
 /// Runs a command until it ends by itself, and kills it whenever it begins a step for the first time. Returns the kills.
