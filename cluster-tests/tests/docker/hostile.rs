@@ -292,6 +292,25 @@ fn a_thousand_connections_keep_nobody_out_and_are_hung_up_on() -> Result<()> {
 
 /// Requests that never end (headers, JSON, archives) are refused after a while, and are not buffered in memory.
 #[test]
+fn refusal_reaches_a_client_that_sends_its_whole_body_first() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    // More than a socket's buffer holds.
+    let body = vec![b' '; 2 << 20];
+    for (request, expected) in [
+        ("POST /commit?container=nosuch", 404),
+        ("PUT /containers/nosuch/archive?path=/", 404),
+        ("POST /nosuch", 404),
+        ("POST /v9.99/containers/create", 400),
+    ] {
+        let mut stream = cluster.manager().connect()?;
+        write!(stream, "{request} HTTP/1.1\r\nHost: rn\r\nContent-Length: {}\r\n\r\n", body.len())?;
+        stream.write_all(&body).context(request)?;
+        ensure!(status(&mut stream)? == Some(expected), "{request}");
+    }
+    Ok(())
+}
+
+#[test]
 fn endless_requests_are_not_buffered() -> Result<()> {
     const LENGTH: usize = 100 << 20;
     let cluster = Cluster::with_image(1)?;

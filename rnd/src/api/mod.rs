@@ -1,8 +1,8 @@
 //! The HTTP server for Docker's Engine API.
 //!
 //! * [`listener`]: sockets. [`tls`]: certificates. [`connection`]: connections and their limits.
-//! * [`routes`]: the table of paths. [`request`]: parses requests. [`respond`]: creates responses; an `ApiError` becomes
-//!   Docker's HTTP status and JSON by [`respond::Refusal`].
+//! * [`routes`]: the table of paths. [`request`]: parses requests. [`drain`]: reads their rest.
+//! * [`respond`]: creates responses; an `ApiError` becomes Docker's HTTP status and JSON by [`respond::Refusal`].
 //! * [`access`]: what read-only clients may ask.
 //! * [`remote`]: requests that a manager passes to another node.
 //! * One file per group of paths: [`system`], [`swarm`], …. The crate `docker-api` translates the JSON.
@@ -19,6 +19,7 @@ mod connection;
 mod containers;
 mod converged;
 mod doctor;
+mod drain;
 mod dry_run;
 mod exec;
 mod files;

@@ -31,8 +31,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Chunks of an archive buffered for the disk.
 const ARCHIVE_BUFFER: usize = 8;
-/// Maximum number of bytes read from a refused body.
-const DRAIN_LIMIT: usize = 4 << 20;
 
 /// Query parameters.
 pub struct Params(pub Query);
@@ -127,19 +125,8 @@ pub async fn with_archive<F: Future>(body: Body, work: impl FnOnce(Chunks) -> F)
             // A truncated body must not count as the complete archive.
             let piece = piece.map_err(std::io::Error::other);
             let last = piece.is_err();
-            if chunks.send(piece).await.is_err() {
-                break;
-            }
-            if last {
+            if chunks.send(piece).await.is_err() || last {
                 return;
-            }
-        }
-        // Nobody needs the rest, but a client that is still sending would not read the answer.
-        let mut left = DRAIN_LIMIT;
-        while let Some(Ok(piece)) = body.next().await {
-            match left.checked_sub(piece.len()) {
-                Some(rest) => left = rest,
-                None => return,
             }
         }
     };

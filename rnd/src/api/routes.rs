@@ -195,11 +195,14 @@ async fn not_found() -> Refusal {
 }
 
 /// Answers a request. The API version in the path does not affect routing.
-pub async fn answer(router: Router, mut request: Request<Body>) -> Result<Response, Infallible> {
-    let mut response = match versioned(&mut request) {
-        Ok(()) => stale::marked(router.oneshot(request)).await?,
-        Err(error) => Refusal(error).into_response(),
+pub async fn answer(router: Router, request: Request<Body>) -> Result<Response, Infallible> {
+    let route = |mut request| async move {
+        match versioned(&mut request) {
+            Ok(()) => stale::marked(router.oneshot(request)).await,
+            Err(error) => Ok(Refusal(error).into_response()),
+        }
     };
+    let mut response = super::drain::after(request, route).await?;
     let headers = response.headers_mut();
     let fixed = [
         ("Api-Version", ApiVersion::NEWEST.to_string()),
