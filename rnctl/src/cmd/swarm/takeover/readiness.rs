@@ -84,8 +84,10 @@ impl<'a> Watch<'a> {
             let failures =
                 tasks.iter().filter(|task| has_failed(task) && !self.earlier.contains(&task.id)).count();
             let reason = tasks.iter().rev().map(Task::reason).find(|reason| !reason.is_empty());
-            let reason =
-                reason.or(tasks.last().map(|task| task.status.state.as_str())).unwrap_or("it has no task");
+            let reason = reason
+                .or((failures > 0).then_some("its tasks end without an error"))
+                .or(tasks.last().map(|task| task.status.state.as_str()))
+                .unwrap_or("it has no task");
             laggards.push(Laggard {
                 why: format!("service {name}: {running} of {needed} tasks run in {}: {reason}", self.side),
                 has_failed: failures > 0,
