@@ -72,7 +72,7 @@ END
 
 /// Neither Debian nor conda-forge has a `buildkitd`, so the image is made of the machine's.
 #[test]
-#[ignore = "needs buildkitd, docker-buildx and docker-compose (version 2 or later) on the PATH"]
+#[ignore = "needs buildkitd, docker-compose 2 or later, and a docker-buildx that reports 0.17 or later, on the PATH"]
 fn buildx_builds_into_the_store_by_a_buildkit_container() -> Result<()> {
     let cluster = Cluster::without_swarm(1)?;
     let host = cluster.manager();
