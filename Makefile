@@ -95,7 +95,7 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
 		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp takeover transparency)))
 
-# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, packages.
+# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, takeover, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
 test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
 	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio xz-utils

@@ -26,7 +26,7 @@
 //! * [`probe`]: connections and queries from inside a namespace, without a process for each.
 //! * [`connection`]: a TCP connection of which the test holds both ends.
 //! * [`http_load`]: many clients at once; every request is accounted for. [`updates`]: updates a service under such a load.
-//! * [`shutdown`]: shuts a machine down under such a load.
+//! * [`shutdown`]: shuts a machine down under such a load. [`takeover`]: takes a Docker swarm over under it.
 //! * [`stray`]: packets of a connection that connection tracking rejects.
 //! * [`translated`]: makes connections of this process behave like those of a container.
 //! * [`wire`]: what crosses the segment, whether it is encrypted, and whether packets are lost.
@@ -70,6 +70,7 @@ pub mod shutdown;
 pub mod site;
 pub mod stand_in;
 pub mod stray;
+pub mod takeover;
 pub mod translated;
 pub mod unprivileged;
 pub mod updates;

@@ -21,6 +21,8 @@ packages=(
     busybox-static
     # other firewalls, which some tests enable
     firewalld ufw
+    # for the takeover; since Debian 13 the client is a package of its own, which the machines do not need
+    docker.io
 )
 
 version=$suite-$(cat "$here"/* /etc/os-release | sha256sum | cut -d' ' -f1)
@@ -66,7 +68,7 @@ systemctl --root="$root" --quiet mask getty.target console-getty.service systemd
     e2scrub_reap.service apt-daily.timer apt-daily-upgrade.timer
 # D-Bus is started on demand.
 rm -f "$root/usr/lib/systemd/system/multi-user.target.wants/dbus.service"
-systemctl --root="$root" --quiet disable firewalld ufw
+systemctl --root="$root" --quiet disable firewalld ufw docker.service docker.socket containerd
 systemctl --root="$root" --quiet enable rn-agent.service
 
 initrd=$work/initrd

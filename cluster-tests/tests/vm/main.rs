@@ -11,6 +11,7 @@ mod firewalls;
 mod packages;
 mod shutdown;
 mod swarm;
+mod takeover;
 
 use std::time::Instant;
 

@@ -10,7 +10,8 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
-use cluster_tests::probe;
+
+use crate::{probe, wait};
 
 /// Writes its container's name all the time, so that two of them on one volume would show.
 pub const SERVER: &str = r#"#!/bin/sh
@@ -34,8 +35,9 @@ impl Writer {
     pub fn start(ns: PathBuf, database: SocketAddr) -> Self {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
-            let numbers =
-                (0..).take_while(|_| stopped.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout));
+            let numbers = (0..).take_while(|_| {
+                stopped.recv_timeout(WRITE_INTERVAL * wait::patience()) == Err(RecvTimeoutError::Timeout)
+            });
             let is_kept = |n: &u64| {
                 probe::get_from(&ns, database, &format!("/cgi-bin/put?{n}"))
                     .is_ok_and(|answer| answer == "ok")
@@ -67,7 +69,7 @@ impl Writer {
         let gaps = acknowledged
             .windows(2)
             .map(|pair| pair[1].1 - pair[0].1)
-            .filter(|gap| *gap > 10 * WRITE_INTERVAL);
+            .filter(|gap| *gap > 10 * WRITE_INTERVAL * wait::patience());
         println!("{} writes; the database was away for {:.1?}", acknowledged.len(), Vec::from_iter(gaps));
         Ok(writers.len())
     }
