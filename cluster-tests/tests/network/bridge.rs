@@ -43,6 +43,14 @@ fn containers_on_the_default_bridge_have_addresses_and_no_names() -> Result<()> 
     Ok(())
 }
 
+#[test]
+fn usual_address_of_the_host_answers_from_another_network() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let run = |line: &str| Client::Rnctl.run(cluster.manager(), line);
+    run("network create app")?;
+    run(&format!("run --rm --network app {IMAGE} ping -c 1 172.17.0.1")).map(drop)
+}
+
 /// On a network created by the user, containers resolve each other's names, and others cannot reach them.
 #[test]
 fn user_defined_bridge_has_names_and_is_isolated() -> Result<()> {

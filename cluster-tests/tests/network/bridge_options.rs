@@ -91,6 +91,8 @@ fn gateway_mode_sets_reachability_and_source_address() -> Result<()> {
             let asks = |port| probe::get_from(&client.path(), SocketAddr::new(addr, port), "/").is_ok();
             ensure!(asks(80) == published, "{mode}: port 80 of {addr}, which is published");
             ensure!(asks(81) == other, "{mode}: port 81 of {addr}, which is not");
+            let ping = client.command("busybox").args(["ping", "-c1", "-W1", &addr.to_string()]).output()?;
+            ensure!(ping.status.success() == published, "{mode}: ping to {addr}");
             // With `routed`, nothing is translated, so the port is not published on the machine's address.
             let own = SocketAddr::new(host.port.addr(v4), 8080 + n);
             let by_machine = probe::get_from(&client.path(), own, "/");

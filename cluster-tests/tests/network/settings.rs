@@ -207,7 +207,7 @@ fn the_default_bridge_follows_its_settings_once_nobody_runs_on_it() -> Result<()
 fn there_may_be_no_default_network_or_one_on_a_bridge_of_the_administrators() -> Result<()> {
     let mut m = Machine::new(r#"{"bridge": "none"}"#)?;
     ensure!(!m.run("network ls --format {{.Name}}")?.contains("bridge"));
-    m.host().says(&["run", "-d", IMAGE, "sh"], &["network bridge not found", "none"])?;
+    ensure!(!m.run(&format!("run --rm {IMAGE} ip link"))?.contains("eth0"));
     m.run(&format!("run --rm --network none {IMAGE} true"))?;
 
     let ns = m.host().ns.name().to_owned();

@@ -123,6 +123,7 @@ fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()
         );
     }
     ensure!(mark.exists(), "the hook has not run");
+    ensure!(host.rnctl(&["info", "--format", "{{json .DiscoveredDevices}}"])?.contains("nvidia.com/gpu=1"));
     host.says(&["run", "--rm", "--device=nvidia.com/gpu=7", IMAGE, "true"], &["nvidia.com/gpu=7"])?;
 
     cluster.form(1)?;

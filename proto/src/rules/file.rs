@@ -13,16 +13,24 @@ pub const SECRETS: &str = "/run/secrets";
 pub fn file_target(object: &str, kind: &str, target: &str) -> Result<String, ApiError> {
     let base = if kind == "secret" { SECRETS } else { "" };
     let whole = if target.starts_with('/') { target.to_owned() } else { format!("{base}/{target}") };
-    let words: Vec<&str> = whole.split('/').filter(|word| !matches!(*word, "" | ".")).collect();
+    let mut words = Vec::new();
+    for word in whole.split('/') {
+        match word {
+            "" | "." => {}
+            ".." => _ = words.pop(),
+            _ => words.push(word),
+        }
+    }
     let path = format!("/{}", words.join("/"));
     if target.ends_with('/')
         || words.is_empty()
-        || words.contains(&"..")
+        || whole.ends_with("/..")
         || path == SECRETS
         || path.contains('\0')
     {
-        return Err(ApiError::invalid(format!("{object}: invalid target {target:?}"))
-            .help("give the path of a file, without \"..\""));
+        return Err(
+            ApiError::invalid(format!("{object}: invalid target {target:?}")).help("give the path of a file")
+        );
     }
     Ok(path)
 }
@@ -42,7 +50,9 @@ mod tests {
             ("config", "/etc/nginx.conf", Some("/etc/nginx.conf")),
             ("secret", "", None),
             ("config", "/", None),
-            ("secret", "../key", None),
+            ("secret", "../key", Some("/run/key")),
+            ("config", "../../key", Some("/key")),
+            ("secret", "..", None),
             ("secret", "dir/", None),
         ] {
             assert_eq!(path(kind, target).as_deref(), wanted, "{kind} {target}");

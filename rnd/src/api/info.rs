@@ -108,6 +108,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         async_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_spec_dirs: context.config.cdi.dirs.iter().map(|dir| dir.display().to_string()).collect(),
+        cdi_devices: runtime::cdi::Registry::read(&context.config.cdi.dirs).device_names(),
         insecure_registries: live.insecure_registries.clone(),
         registry_mirrors: live.registry_mirrors.iter().map(ToString::to_string).collect(),
         http_proxy: proxy(&live.proxies.http),

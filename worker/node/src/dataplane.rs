@@ -251,7 +251,9 @@ impl DataPlane {
 
     /// How a workload's resolver answers, and which name servers it uses.
     fn requester(&self, workload: &Workload, info: &SandboxInfo) -> Requester {
-        let servers = workload.spec.dns.or(&self.defaults.borrow().dns).nameservers;
+        let mut servers = workload.spec.dns.or(&self.defaults.borrow().dns).nameservers;
+        // Stack files often name the resolver itself first, which would forward to itself.
+        servers.retain(|server| *server != dns::server::ADDR);
         let links = workload.endpoints.iter().flat_map(|endpoint| {
             endpoint
                 .links

@@ -108,6 +108,18 @@ impl Registry {
         registry
     }
 
+    /// The full names of all devices, sorted.
+    pub fn device_names(&self) -> Vec<String> {
+        let mut names: Vec<String> = self
+            .specs
+            .iter()
+            .flat_map(|spec| spec.devices.iter().map(|device| format!("{}={}", spec.kind, device.name)))
+            .collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
     pub fn has_kind(&self, kind: &str) -> bool {
         self.specs.iter().any(|spec| spec.kind == kind)
     }

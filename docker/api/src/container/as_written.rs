@@ -2,6 +2,8 @@
 //! but `inspect` must return the original text: some clients compare it with their own settings, or create the container
 //! again from it.
 
+use std::path::Path;
+
 use proto::model::{BRIDGE_NETWORK, OF_CONTAINER};
 use serde_json::{Map, Value, json};
 
@@ -96,12 +98,32 @@ impl AsWritten {
     }
 
     /// The options of the entry in `Binds` with this target, such as `ro,z`.
-    pub(crate) fn bind_mode(&self, target: &str) -> Option<&str> {
+    fn bind_mode(&self, target: &str) -> Option<&str> {
         let binds = self.0.as_ref()?["HostConfig"]["Binds"].as_array()?;
         binds.iter().find_map(|bind| match bind.as_str()?.split(':').collect::<Vec<_>>()[..] {
             [_, at, mode] if at == target => Some(mode),
             _ => None,
         })
+    }
+
+    /// The entry in `Mounts` with this target.
+    fn mount(&self, target: &str) -> Option<&Value> {
+        let mounts = self.0.as_ref()?["HostConfig"]["Mounts"].as_array()?;
+        mounts.iter().find(|mount| mount["Target"].as_str().map(Path::new) == Some(Path::new(target)))
+    }
+
+    /// Docker shows the volumes of `Mounts` as labelled for sharing.
+    pub(crate) fn mode(&self, target: &str) -> Option<&str> {
+        self.bind_mode(target).or_else(|| (self.mount(target)?["Type"] == "volume").then_some("z"))
+    }
+
+    /// The model does not tell `shared` from `rshared`.
+    pub(crate) fn propagation(&self, target: &str) -> Option<&str> {
+        let is_propagation =
+            |word: &&str| ["shared", "slave", "private"].iter().any(|end| word.ends_with(end));
+        let options =
+            self.bind_mode(target).or_else(|| self.mount(target)?["BindOptions"]["Propagation"].as_str());
+        options?.split(',').find(is_propagation)
     }
 
     /// Few containers have any, so a list parses only their texts.

@@ -153,12 +153,12 @@ fn mounts(container: &ContainerView) -> Vec<Value> {
             "Type": mount.kind,
             "Source": mount.source.to_string_lossy(),
             "Destination": Some(mount.target.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/"),
-            "Mode": written.bind_mode(&mount.target).unwrap_or_default(),
+            "Mode": written.mode(&mount.target).unwrap_or_default(),
             "RW": !mount.read_only,
             "Propagation": match mount.kind {
-                MountKind::Bind if mount.is_shared => "rshared",
-                MountKind::Bind if mount.sees_later_mounts => "rslave",
-                MountKind::Bind => "rprivate",
+                MountKind::Bind if mount.is_shared => written.propagation(&mount.target).unwrap_or("rshared"),
+                MountKind::Bind if mount.sees_later_mounts => written.propagation(&mount.target).unwrap_or("rslave"),
+                MountKind::Bind => written.propagation(&mount.target).unwrap_or("rprivate"),
                 _ => "",
             },
         });

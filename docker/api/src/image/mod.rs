@@ -103,6 +103,8 @@ fn names(pattern: &str, tag: &str) -> bool {
         Some((bare, tag)) if !tag.contains('/') => bare,
         _ => name,
     };
+    let short = pattern.strip_prefix("docker.io/").map(|rest| rest.strip_prefix("library/").unwrap_or(rest));
+    let pattern = short.unwrap_or(pattern);
     fits(pattern.as_bytes(), name.as_bytes()) || fits(pattern.as_bytes(), bare.as_bytes())
 }
 
@@ -279,6 +281,12 @@ mod tests {
             (&json!("two"), &json!(0), &json!("sha256:abc"))
         );
         assert_eq!((&steps[1]["Size"], &steps[1]["Id"]), (&json!(30), &json!("<missing>")));
+    }
+
+    #[test]
+    fn reference_filter_takes_canonical_names() {
+        assert!(names("docker.io/library/busy*", "busybox:1") && names("docker.io/me/app:2", "me/app:2"));
+        assert!(!names("docker.io/library/app", "me/app:2"));
     }
 
     #[test]

@@ -207,6 +207,8 @@ pub struct SystemInfo {
     pub security_options: Vec<String>,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub discovered_devices: Vec<serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub firewall_backend: Option<FirewallInfo>,
     pub warnings: Vec<String>,
@@ -338,6 +340,7 @@ pub struct Facts {
     pub open_files: u32,
     pub async_tasks: u32,
     pub cdi_spec_dirs: Vec<String>,
+    pub cdi_devices: Vec<String>,
     /// Registries that may be used without TLS or with any certificate.
     pub insecure_registries: Vec<String>,
     /// Mirrors of Docker Hub, as URLs.
@@ -402,6 +405,11 @@ pub fn info(facts: Facts, now: Timestamp) -> SystemInfo {
             log: [words(&LOG_DRIVERS), facts.log_plugins].concat(),
         },
         cdi_spec_dirs: facts.cdi_spec_dirs,
+        discovered_devices: facts
+            .cdi_devices
+            .iter()
+            .map(|name| serde_json::json!({"Source": "cdi", "ID": name}))
+            .collect(),
         memory_limit: has("memory"),
         swap_limit: has("memory"),
         cpu_cfs_period: has("cpu"),

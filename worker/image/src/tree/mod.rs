@@ -197,7 +197,7 @@ impl Tree {
     /// Information about the file at a path.
     pub fn stat(&self, wanted: &TreePath) -> io::Result<PathStat> {
         let there = match wanted.follows {
-            true => self.open(&wanted.path, libc::O_PATH)?.metadata()?,
+            true => self.open(&wanted.path, libc::O_PATH | libc::O_DIRECTORY)?.metadata()?,
             false => self.place(&wanted.path)?.metadata()?,
         };
         let link_target = match there.is_symlink() {

@@ -155,7 +155,10 @@ impl<'a, W: Write> Packer<'a, W> {
     /// Writes the file at a path under its own name, with everything below.
     pub fn pack(mut self, wanted: &TreePath) -> io::Result<W> {
         let place = match wanted.follows {
-            true => Place { dir: self.tree.open(&wanted.path, libc::O_PATH)?, name: Default::default() },
+            true => Place {
+                dir: self.tree.open(&wanted.path, libc::O_PATH | libc::O_DIRECTORY)?,
+                name: Default::default(),
+            },
             false => self.tree.place(&wanted.path)?,
         };
         let there = place.metadata()?;

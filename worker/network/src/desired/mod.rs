@@ -239,6 +239,8 @@ pub struct Bridge {
     pub has_trusted: bool,
     /// All ports are reachable at the containers' own addresses, for hosts with a route to them.
     pub open: [bool; 2],
+    /// Such hosts reach published ports there, and get answers to pings.
+    pub routed: [bool; 2],
 }
 
 /// An interface of a sandbox.

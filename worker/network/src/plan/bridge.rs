@@ -75,6 +75,7 @@ fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
             sources: options.sources,
             has_trusted: !options.trusted.is_empty(),
             open: [true, false].map(|v4| options.mode(v4) == GatewayMode::NatUnprotected),
+            routed: [true, false].map(|v4| options.mode(v4) == GatewayMode::Routed),
         }),
     })
 }
@@ -179,9 +180,11 @@ fn has_table(desired: &NodeDesired) -> bool {
     desired.bridges().next().is_some() && desired.bridge_settings.has_rules()
 }
 
-/// Whether a bridge needs the rules for links, trusted interfaces or chosen source addresses.
+/// Whether a bridge needs the rules for links, trusted interfaces, pings from outside or chosen source addresses.
 pub(super) fn has_exceptions(desired: &NodeDesired) -> bool {
-    desired.bridges().any(|bridge| !bridge.icc || bridge.has_trusted || bridge.sources != [None; 2])
+    desired.bridges().any(|bridge| {
+        !bridge.icc || bridge.has_trusted || bridge.sources != [None; 2] || bridge.routed != [false; 2]
+    })
 }
 
 /// The table for all bridges; removed if there are none.

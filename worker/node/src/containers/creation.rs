@@ -131,6 +131,9 @@ fn complete(
     }
     // Decided now, so that `inspect` shows it, and a container that is created again from that gets the same.
     containers.0.defaults.borrow().choose_cgroup_namespace(&mut definition.spec.machine);
+    if definition.spec.machine.shm_bytes == 0 {
+        definition.spec.machine.shm_bytes = containers.0.defaults.borrow().shm_bytes;
+    }
     rules::definition::check(definition)?;
     let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
     if !runtime.has_log_plugin(&log_driver.name) {

@@ -19,6 +19,7 @@ use tokio::{
 const OUTPUT: usize = 4096;
 /// How long to wait for output after a check has ended, since processes that it left running may hold the pipe open.
 const REST: Duration = Duration::from_millis(100);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The current health.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,9 +150,14 @@ impl Outcome {
 async fn probe(runtime: &dyn Runtime, id: &ContainerId, check: &HealthCheck) -> Outcome {
     let config = ExecConfig { args: check.args.clone(), kill_on_drop: true, ..ExecConfig::default() };
     let (mut output, mut errors) = (Vec::new(), Vec::new());
+    // As in Docker, the time that a busy machine takes to start the check does not count against it.
+    let session = match timeout(START_TIMEOUT, runtime.exec(id, config)).await {
+        Ok(Ok(session)) => session,
+        Ok(Err(error)) => return Outcome { exit_code: -1, output: error.to_string() },
+        Err(_) => return Outcome { exit_code: -1, output: "timed out starting health check".into() },
+    };
     let run = async {
-        let session = runtime.exec(id, config).await?;
-        let ExecIo::Pipes { stdout, stderr, .. } = session.io else { return Ok(session.exit.await) };
+        let ExecIo::Pipes { stdout, stderr, .. } = session.io else { return session.exit.await };
         let mut exit = session.exit;
         let reading = async { tokio::join!(gather(stdout, &mut output), gather(stderr, &mut errors)) };
         tokio::pin!(reading);
@@ -159,9 +165,9 @@ async fn probe(runtime: &dyn Runtime, id: &ContainerId, check: &HealthCheck) -> 
             code = &mut exit => {
                 // Late output is optional.
                 let _ = timeout(REST, reading).await;
-                Ok(code)
+                code
             }
-            _ = &mut reading => Ok::<_, runtime::RuntimeError>(exit.await),
+            _ = &mut reading => exit.await,
         }
     };
     let ended = timeout(check.timeout, run).await;
@@ -169,8 +175,8 @@ async fn probe(runtime: &dyn Runtime, id: &ContainerId, check: &HealthCheck) -> 
     output.truncate(OUTPUT);
     let said = String::from_utf8_lossy(&output).into_owned();
     match ended {
-        Ok(Ok(code)) => Outcome { exit_code: code.unwrap_or(-1), output: said },
-        Ok(Err(error)) => Outcome { exit_code: -1, output: error.to_string() },
+        Ok(code) => Outcome { exit_code: code.unwrap_or(-1), output: said },
+
         Err(_) => {
             let colon = if said.is_empty() { "" } else { ": " };
             Outcome {

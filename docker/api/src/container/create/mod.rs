@@ -114,7 +114,11 @@ impl ContainerConfig {
             command: self.entrypoint.0,
             args: self.cmd.0,
             env: self.env,
-            dir: self.working_dir,
+            dir: std::path::Path::new(&self.working_dir)
+                .components()
+                .as_path()
+                .to_string_lossy()
+                .into_owned(),
             user: self.user,
             groups: host.group_add,
             hostname: self.hostname,

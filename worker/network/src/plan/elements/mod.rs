@@ -176,6 +176,9 @@ pub fn bridges(desired: &NodeDesired) -> Elements {
                     );
                 }
             }
+            if bridge.routed[n] {
+                put(&mut out, of_family(v4, "icmp4", "icmp6"), Element::key([device()]));
+            }
             if bridge.open[n] && !bridge.internal {
                 put(&mut out, of_family(v4, "open4", "open6"), Element::key([device()]));
             }

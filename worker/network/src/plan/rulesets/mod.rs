@@ -203,6 +203,8 @@ const BRIDGE_EXCEPTIONS: [&str; 4] = [
  set trusted6 { typeof iifname . ip6 daddr . meta l4proto . th dport; }
  set linked4 { typeof ip saddr . ip daddr . meta l4proto . th dport; }
  set linked6 { typeof ip6 saddr . ip6 daddr . meta l4proto . th dport; }
+ set icmp4 { typeof oifname; }
+ set icmp6 { typeof oifname; }
  map source4 { typeof iifname : ip saddr; }
  map source6 { typeof iifname : ip6 saddr; }
 ",
@@ -211,6 +213,8 @@ const BRIDGE_EXCEPTIONS: [&str; 4] = [
 ",
     "  iifname . ip daddr . meta l4proto . th dport @trusted4 accept
   iifname . ip6 daddr . meta l4proto . th dport @trusted6 accept
+  meta l4proto icmp oifname @icmp4 accept
+  meta l4proto ipv6-icmp oifname @icmp6 accept
 ",
     "  meta nfproto ipv4 snat ip to iifname map @source4
   meta nfproto ipv6 snat ip6 to iifname map @source6

@@ -25,7 +25,7 @@ impl ContainerController {
     /// Whether it needs the swarm's networks: any of its networks is not a local one.
     pub(super) fn needs_swarm(&self) -> bool {
         let networks = &self.containers.0.networks;
-        let is_own = |name: &str| networks.find(name).is_some();
+        let is_own = |name: &str| name == BRIDGE_NETWORK || networks.find(name).is_some();
         self.definition.has_sandbox() && !self.definition.networks.iter().all(|n| is_own(&n.network))
     }
 
@@ -44,7 +44,8 @@ impl ContainerController {
             self.definition.first_numbers().into_iter().zip(self.definition.networks.clone())
         {
             let local = match networks.find(&endpoint.network) {
-                None if endpoint.network == BRIDGE_NETWORK => return Err(no_default_bridge()),
+                // With `"bridge": "none"`, Docker starts it without that interface.
+                None if endpoint.network == BRIDGE_NETWORK => continue,
                 None => None,
                 Some(network) => {
                     let addrs = networks.join(&network.id, &self.definition.id, &endpoint).await?;
@@ -257,13 +258,6 @@ impl ContainerController {
         }
         Ok(())
     }
-}
-
-fn no_default_bridge() -> ApiError {
-    ApiError::not_found(format!(
-        "network {BRIDGE_NETWORK} not found: it is disabled in the daemon's settings (\"bridge\": \"none\")"
-    ))
-    .help("use another network: rnctl network create NAME, then --network NAME")
 }
 
 /// The changes to `/etc/hosts` that follow from a change of networks.
