@@ -27,6 +27,7 @@
 //! * [`connection`]: a TCP connection of which the test holds both ends.
 //! * [`http_load`]: many clients at once; every request is accounted for. [`updates`]: updates a service under such a load.
 //! * [`shutdown`]: shuts a machine down under such a load. [`takeover`]: takes a Docker swarm over under it.
+//! * [`front`]: who holds a floating address, by the word of its neighbours.
 //! * [`stray`]: packets of a connection that connection tracking rejects.
 //! * [`translated`]: makes connections of this process behave like those of a container.
 //! * [`wire`]: what crosses the segment, whether it is encrypted, and whether packets are lost.
@@ -51,6 +52,7 @@ pub mod doctor;
 pub mod encrypted;
 pub mod external_ca;
 pub mod flood;
+pub mod front;
 pub mod host;
 pub mod http;
 pub mod http_load;

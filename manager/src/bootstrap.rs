@@ -122,6 +122,7 @@ impl Bootstrap {
             network_keys,
             key_clock,
             removed_nodes: Vec::new(),
+            floating_addresses: Default::default(),
             epoch: 0,
             unlock_key,
             level,

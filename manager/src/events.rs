@@ -137,6 +137,15 @@ pub(crate) fn service(edit: &Edit<Service>) -> Option<ClusterEvent> {
     Some(happened)
 }
 
+/// A command changes one address at most.
+pub(crate) fn floating_address(edit: &Edit<proto::model::Cluster>) -> Option<ClusterEvent> {
+    let (old, new) = both(edit).map(|(old, new)| (&old.floating_addresses, &new.floating_addresses))?;
+    let created = new.keys().find(|addr| !old.contains_key(addr)).map(|addr| ("create", addr));
+    let removed = old.keys().find(|addr| !new.contains_key(addr)).map(|addr| ("remove", addr));
+    let (action, addr) = created.or(removed)?;
+    Some(ClusterEvent { kind: EventKind::Address, action, id: addr.to_string(), attributes: BTreeMap::new() })
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]

@@ -213,6 +213,9 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
 /// Stops all containers, then lets the managers replace the tasks.
 async fn stop_containers(engine: &Engine, swarm_state: &mut SwarmState) {
     tracing::info!("the machine goes down; stopping all containers");
+    if let SwarmState::Active(member) = swarm_state {
+        member.worker.hand_addresses_over().await;
+    }
     tokio::select! {
         () = engine.stop_all() => {}
         never = systemd::extend_stop_timeout() => match never {},

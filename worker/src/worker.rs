@@ -11,6 +11,7 @@ use std::{
 
 use certs::SharedIdentity;
 use diagnosis::facts::NodeFacts;
+use floating::Floating;
 use gossip::{Gossip, GossipConfig, Timing};
 use kernel::facts::HostFacts;
 use network::{desired::Underlay, keys::DataKeys};
@@ -33,6 +34,7 @@ use tokio::{
 
 pub use crate::underlay::Ownership;
 use crate::{
+    addresses,
     agent::Agent,
     agent::AgentConfig,
     agent::InboundTunnel,
@@ -107,6 +109,8 @@ pub struct WorkerConfig {
     pub data_path_port: Port,
     /// UDP port of WireGuard.
     pub wireguard_port: Port,
+    /// The program that moves floating addresses.
+    pub address_hook: Option<PathBuf>,
     /// The machine's engine.
     pub engine: Engine,
     /// Takes the managers' connections to this node's API.
@@ -123,6 +127,7 @@ pub struct Worker {
     leave_notice: LeaveNotice,
     gossip: Gossip,
     prober: Prober,
+    floating: Floating,
     status: watch::Receiver<AgentStatus>,
     session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     description: watch::Sender<NodeDescription>,
@@ -161,7 +166,9 @@ impl Worker {
             None => Vec::new(),
         };
         let facts = HostFacts::read().map_err(|e| internal(&e))?;
+        let held = floating::Stored::open(dir.floating_addresses());
         let gossip = GossipConfig {
+            claims: held.claims(),
             cluster,
             node: node.clone(),
             hostname: hostname.clone(),
@@ -218,7 +225,7 @@ impl Worker {
         let (reached, progress) = watch::channel(Progress { is_probing: true, ..Progress::default() });
         let own_progress = reached.clone();
         let membership = Membership {
-            node: NodeName { id: node, hostname },
+            node: NodeName { id: node.clone(), hostname },
             underlay,
             data_keys: keys.clone(),
             gossip: gossip.clone(),
@@ -251,6 +258,18 @@ impl Worker {
         work.spawn(follow_volumes(config.engine.clone(), own_progress.clone()));
         work.spawn(follow_keys(agent.session(), config.engine.clone(), keys));
         work.spawn(follower.run());
+        let (offered, offers) = watch::channel(floating::Offers::new());
+        work.spawn(addresses::follow_offers(agent.session(), agent.status(), offered));
+        let (engine, events, probes, view) =
+            (config.engine.clone(), config.engine.events().clone(), prober.status(), gossip.view());
+        let floating = floating::Config {
+            me: node,
+            gossip: gossip.clone(),
+            offers,
+            hook: config.address_hook,
+            mesh_health: Box::new(move || addresses::mesh_health(&engine, &probes.borrow(), &view.borrow())),
+            on_event: Box::new(move |event| events.publish(event)),
+        };
         let (status, session, reports) = (agent.status(), agent.session(), agent.reports());
         let (leave_notice, description) = (agent.leave_notice(), agent.description());
         let logs = config.engine.task_logs(agent.assigned());
@@ -262,6 +281,7 @@ impl Worker {
             leave_notice,
             gossip,
             prober,
+            floating: Floating::start(floating, held),
             status,
             session,
             description,
@@ -332,6 +352,11 @@ impl Worker {
         self.progress.send_if_modified(|at| std::mem::replace(&mut at.disk, warning) != at.disk);
     }
 
+    /// Lets other nodes take this one's floating addresses, before the machine goes down.
+    pub async fn hand_addresses_over(&mut self) {
+        self.floating.hand_over().await;
+    }
+
     /// Tells the managers that this node is down, so that they replace its tasks at once. The agent ends with that.
     pub async fn sign_off(&mut self) {
         if tokio::time::timeout(LAST_WORDS, self.leave_notice.send()).await.is_err() {
@@ -342,6 +367,7 @@ impl Worker {
 
     /// Stops the worker. Containers and their networks continue, and the next start adopts them.
     pub async fn shutdown(mut self) {
+        self.floating.suspend().await;
         self.engine.containers().suspend().await;
         self.agent.shutdown().await;
         self.work.shutdown().await;
@@ -352,6 +378,7 @@ impl Worker {
 
     /// Leaves the swarm: stops and removes the tasks, removes the networks, deletes the stored state.
     pub async fn leave(mut self) -> Result<(), ApiError> {
+        self.floating.leave().await;
         self.engine.containers().unplug().await;
         // So that the managers release the addresses of containers, which they would keep for a node that is down.
         let _ = tokio::time::timeout(LAST_WORDS, self.reports.delivered(|_| true)).await;

@@ -243,6 +243,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         bind: udp::addr(host),
         advertise: udp::addr(host),
         vtep: udp::addr(host).ip(),
+        claims: Default::default(),
         host_addrs: Vec::new(),
         seeds: agent
             .session()

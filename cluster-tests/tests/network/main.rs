@@ -13,6 +13,7 @@ mod encrypted;
 mod endpoints;
 mod fast_path;
 mod firewall;
+mod floating;
 mod flows;
 mod gateway_bridge;
 mod growth;

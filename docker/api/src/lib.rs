@@ -8,6 +8,7 @@
 //! We define all types ourselves. Generated ones (`bollard-stubs`) follow Docker's API description where clients differ from
 //! it (`HealthCheck`), and do not distinguish absent, null and empty values as clients do.
 
+pub mod address;
 pub mod build;
 pub mod container;
 pub mod doctor;

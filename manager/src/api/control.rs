@@ -42,6 +42,21 @@ impl Control for Api {
         Ok(Response::new(pb::RaiseLevelReply { level: self.raised_level().await?.0 }))
     }
 
+    async fn create_address(&self, request: Request<pb::CreateAddressRequest>) -> Reply<pb::AddressReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.add_address(&attempt, request).await?))
+    }
+
+    async fn move_address(&self, request: Request<pb::MoveAddressRequest>) -> Reply<pb::AddressReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.shift_address(&attempt, request).await?))
+    }
+
+    async fn remove_address(&self, request: Request<pb::RemoveRequest>) -> Reply<pb::AddressReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.drop_address(&attempt, &request.key).await?))
+    }
+
     async fn list_nodes(&self, _: Request<pb::ListNodesRequest>) -> Reply<pb::ListNodesReply> {
         let nodes = self.nodes().await?.into_iter().map(Into::into).collect();
         Ok(Response::new(pb::ListNodesReply { nodes }))

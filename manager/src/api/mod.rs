@@ -4,6 +4,7 @@
 //! checked against the rules for users ([`validate`], pure). Changes are proposed, and applied once even if they are
 //! retried (`idempotency`). The reply is read from the resulting state.
 
+mod addresses;
 pub(crate) mod auth;
 mod cluster;
 mod control;

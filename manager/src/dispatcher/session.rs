@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use proto::{
-    model::{Meta, Node, NodeId, NodeState, NodeStatus, SessionId},
+    model::{FloatingAddress, Meta, Node, NodeId, NodeState, NodeStatus, SessionId},
     pb,
 };
 
 use super::view::View;
-use crate::store::state::State;
+use crate::{scheduler::constraint, store::state::State};
 
 /// Default UDP port of gossip.
 const GOSSIP_PORT: u16 = 7946;
@@ -46,7 +46,15 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         gossip_seeds: seeds.map(|(_, addr)| addr.to_string()).collect(),
         level: state.level().0,
         challenge: 0,
+        addresses: cluster.floating_addresses.values().map(|address| offer(address, node)).collect(),
     })
+}
+
+fn offer(address: &FloatingAddress, node: &Node) -> pb::AddressOffer {
+    pb::AddressOffer {
+        address: Some(address.clone().into()),
+        meets_constraints: constraint::all_match(&address.constraints, node),
+    }
 }
 
 /// The node without fields that change by themselves (heartbeat state, versions), so that a message changes only if

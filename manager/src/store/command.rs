@@ -77,6 +77,12 @@ pub enum Command {
     BeginEpoch(u64),
     /// control API, or the leader after a wait: raises the level. Refused if a node cannot do it.
     RaiseLevel(Level),
+    /// Control API: a new floating address.
+    CreateAddress { addr: IpAddr, constraints: Vec<String> },
+    /// Control API: asks its holder to yield to a node.
+    MoveAddress { addr: IpAddr, to: NodeId },
+    /// Control API: its holder gives it up.
+    RemoveAddress(IpAddr),
     /// key manager: replaces the network keys. Refused if `clock` is not greater than the current one.
     SetNetworkKeys { keys: Vec<NetworkKey>, clock: u64 },
 

@@ -87,6 +87,13 @@ impl From<Command> for pb::Command {
             Command::SetUnlockKey(key) => Kind::SetUnlockKey(key.0),
             Command::BeginEpoch(epoch) => Kind::BeginEpoch(epoch),
             Command::RaiseLevel(level) => Kind::RaiseLevel(level.0),
+            Command::CreateAddress { addr, constraints } => {
+                Kind::CreateAddress(pb::CreateAddress { addr: addr.to_string(), constraints })
+            }
+            Command::MoveAddress { addr, to } => {
+                Kind::MoveAddress(pb::MoveAddress { addr: addr.to_string(), node_id: to.to_string() })
+            }
+            Command::RemoveAddress(addr) => Kind::RemoveAddress(addr.to_string()),
             Command::AddNodeKey { id, proven, key } => {
                 Kind::AddNodeKey(pb::AddNodeKey { id: id.to_string(), proven: proven.0, key: key.0 })
             }
@@ -242,6 +249,13 @@ impl TryFrom<pb::Command> for Command {
             Kind::SetUnlockKey(key) => Command::SetUnlockKey(UnlockKey(key)),
             Kind::BeginEpoch(epoch) => Command::BeginEpoch(epoch),
             Kind::RaiseLevel(level) => Command::RaiseLevel(Level::from_wire(level)?),
+            Kind::CreateAddress(c) => {
+                Command::CreateAddress { addr: parse("addr", &c.addr)?, constraints: c.constraints }
+            }
+            Kind::MoveAddress(c) => {
+                Command::MoveAddress { addr: parse("addr", &c.addr)?, to: parse("node_id", &c.node_id)? }
+            }
+            Kind::RemoveAddress(addr) => Command::RemoveAddress(parse("addr", &addr)?),
             Kind::AddNodeKey(c) => Command::AddNodeKey {
                 id: parse("id", &c.id)?,
                 proven: NodeKey(c.proven),

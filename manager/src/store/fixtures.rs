@@ -34,6 +34,7 @@ pub(crate) fn cluster() -> Cluster {
         removed_nodes: Vec::new(),
         epoch: 0,
         unlock_key: Default::default(),
+        floating_addresses: Default::default(),
         level: Level::NEWEST,
     }
 }

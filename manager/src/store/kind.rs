@@ -305,7 +305,11 @@ kinds! {
     }
 }
 
-impl Derived for Cluster {}
+impl Derived for Cluster {
+    fn event(edit: &Edit<Self>) -> Option<ClusterEvent> {
+        events::floating_address(edit)
+    }
+}
 
 impl Derived for Network {
     fn unique_name(&self) -> Option<&str> {

@@ -126,6 +126,9 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
     match command {
         Command::SetClaims { .. } => return Some(("claims of volumes", Level::VOLUME_CLAIMS)),
         Command::RemoveSubnet { .. } => return Some(("networks that shrink", Level::SHRINKING_NETWORKS)),
+        Command::CreateAddress { .. } | Command::MoveAddress { .. } | Command::RemoveAddress(_) => {
+            return Some(("floating addresses", Level::FLOATING_ADDRESSES));
+        }
         _ => {}
     }
     let of_level_3 = match command {
@@ -187,6 +190,9 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::ReportVolumes { .. }
         | Command::SetClaims { .. }
         | Command::RemoveSubnet { .. }
+        | Command::CreateAddress { .. }
+        | Command::MoveAddress { .. }
+        | Command::RemoveAddress(_)
         | Command::AllocateNode { .. }
         | Command::RemoveNetwork(_)
         | Command::AllocateNetwork { .. }

@@ -29,6 +29,7 @@ pub(crate) fn cluster() -> Cluster {
         removed_nodes: Vec::new(),
         epoch: 0,
         unlock_key: Default::default(),
+        floating_addresses: Default::default(),
         level: proto::model::Level::NEWEST,
     }
 }

@@ -133,6 +133,34 @@ impl TryFrom<pb::RootRotation> for model::RootRotation {
     }
 }
 
+impl From<model::FloatingAddress> for pb::FloatingAddress {
+    fn from(m: model::FloatingAddress) -> Self {
+        let (moved_to, moved_at) =
+            m.last_move.map(|last| (last.to.to_string(), last.at.0)).unwrap_or_default();
+        Self {
+            addr: m.addr.to_string(),
+            constraints: m.constraints,
+            created_at: m.created_at.0,
+            moved_to,
+            moved_at,
+        }
+    }
+}
+
+impl TryFrom<pb::FloatingAddress> for model::FloatingAddress {
+    type Error = Malformed;
+
+    fn try_from(p: pb::FloatingAddress) -> Result<Self, Malformed> {
+        let moved_to = super::parse_opt("moved_to", &p.moved_to)?;
+        Ok(Self {
+            addr: parse("floating address", &p.addr)?,
+            constraints: p.constraints,
+            created_at: model::Timestamp(p.created_at),
+            last_move: moved_to.map(|to| model::AddressMove { to, at: model::Timestamp(p.moved_at) }),
+        })
+    }
+}
+
 impl From<model::Cluster> for pb::Cluster {
     fn from(m: model::Cluster) -> Self {
         Self {
@@ -150,6 +178,7 @@ impl From<model::Cluster> for pb::Cluster {
             epoch: m.epoch,
             unlock_key: m.unlock_key.0,
             level: m.level.0,
+            floating_addresses: m.floating_addresses.into_values().map(Into::into).collect(),
         }
     }
 }
@@ -158,6 +187,7 @@ impl TryFrom<pb::Cluster> for model::Cluster {
     type Error = Malformed;
 
     fn try_from(p: pb::Cluster) -> Result<Self, Malformed> {
+        let floating: Vec<model::FloatingAddress> = try_all(p.floating_addresses)?;
         Ok(Self {
             id: parse("cluster id", &p.id)?,
             meta: meta(p.meta),
@@ -173,6 +203,7 @@ impl TryFrom<pb::Cluster> for model::Cluster {
             epoch: p.epoch,
             unlock_key: model::UnlockKey(p.unlock_key),
             level: model::Level::from_wire(p.level)?,
+            floating_addresses: floating.into_iter().map(|address| (address.addr, address)).collect(),
         })
     }
 }

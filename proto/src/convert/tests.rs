@@ -389,6 +389,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         removed_nodes: vec![NodeId::random()],
         epoch: 3,
         unlock_key: UnlockKey("SWMKEY-1-k".into()),
+        floating_addresses: Default::default(),
         level: Level::NEWEST,
     };
     assert_eq!(Cluster::try_from(pb::Cluster::from(&cluster)), Ok(cluster));

@@ -290,6 +290,7 @@ pub struct Cluster {
     /// The level, once it is [`Level::NODE_KEYS`] or higher. Lower ones are not recorded; the managers tell them from the
     /// rest of their state.
     pub level: Level,
+    pub floating_addresses: BTreeMap<std::net::IpAddr, super::FloatingAddress>,
 }
 
 #[cfg(test)]

@@ -196,6 +196,12 @@ codes! {
         "follow a connection: rnctl trace NODE:PORT";
     DuplicateHostname: "duplicate-hostname", "duplicate-hostname", Warning,
         "give each machine a name of its own: hostnamectl hostname NAME";
+    AddressNotHeld: "address-not-held", "address-not-held", Error,
+        "make a node able to hold it, or remove it: rnctl address inspect ADDRESS";
+    AddressConflict: "address-conflict", "address-conflict", Error,
+        "take the address from that machine, and out of the DHCP server's range; in a cloud, set address-hook";
+    HookFailing: "hook-failing", "hook-failing", Error,
+        "repair the program that address-hook names on that node; to try it again: rnctl address move ADDRESS NODE";
     NotChecked: "not-checked", "not-checked", Warning,
         "repair what the message names, or run the command on that node itself";
     Unknown: "unknown", "", Warning,

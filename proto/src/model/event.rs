@@ -19,6 +19,8 @@ pub enum EventKind {
     Secret,
     Config,
     Plugin,
+    /// A floating address.
+    Address,
 }
 
 impl EventKind {
@@ -30,6 +32,7 @@ impl EventKind {
             Self::Volume => "volume",
             Self::Network => "network",
             Self::Plugin => "plugin",
+            Self::Address => "address",
             Self::Daemon => "daemon",
             Self::Node => "node",
             Self::Service => "service",

@@ -33,8 +33,10 @@ impl Level {
     pub const VOLUME_CLAIMS: Self = Self(5);
     /// Networks that have grown give empty subnets back.
     pub const SHRINKING_NETWORKS: Self = Self::VOLUME_CLAIMS;
+    /// Addresses that one node at a time holds.
+    pub const FLOATING_ADDRESSES: Self = Self(6);
     /// The highest level that this version can do.
-    pub const NEWEST: Self = Self::VOLUME_CLAIMS;
+    pub const NEWEST: Self = Self::FLOATING_ADDRESSES;
 
     /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
     pub fn of_engine(version: &str) -> Option<Self> {
@@ -51,7 +53,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version that this node reports: `0.1.0+level.5`. The level is part of it because managers of all releases store and
+/// The version that this node reports: `0.1.0+level.6`. The level is part of it because managers of all releases store and
 /// show this text, while they would drop a new field.
 pub fn engine_version() -> String {
     format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)

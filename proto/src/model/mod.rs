@@ -17,6 +17,7 @@ mod endpoint;
 mod event;
 mod exec;
 mod file;
+mod floating;
 mod generic;
 mod grant;
 mod handover;
@@ -67,6 +68,9 @@ pub use endpoint::{EndpointSettings, InterfaceSysctl};
 pub use event::{Event, EventKind};
 pub use exec::{ExecSpec, ExecState, ExecView};
 pub use file::{Config, FileReference, FileSpec, Payload, Secret, Templating};
+pub use floating::{
+    AddressClaim, AddressClaims, AddressMove, ClaimState, FloatingAddress, Inability, MAX_FLOATING_ADDRESSES,
+};
 pub use generic::{GenericResource, GenericResources};
 pub use grant::{DEVICES_SETTING, Grants, PRIVILEGED_SETTING, Withheld};
 pub use handover::{HandoverStep, PortHandover, Side};

@@ -7,6 +7,7 @@
 pub mod capability;
 pub mod definition;
 mod file;
+pub mod floating;
 pub mod interface;
 pub mod listening;
 mod machine;

@@ -35,6 +35,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "rnctl network create --driver overlay --opt encrypted --subnet 10.20.0.0/24 back",
         ],
     ),
+    (
+        "address create",
+        &[
+            "rnctl address create 192.0.2.10",
+            "rnctl address create --constraint node.labels.edge==true 2001:db8::10",
+        ],
+    ),
     ("secret create", &["rnctl secret create db-password ./password.txt"]),
     ("swarm init", &["rnctl swarm init --advertise-addr 192.0.2.1"]),
     ("swarm join", &["rnctl swarm join --token SWMTKN-1-… 192.0.2.1:2377"]),

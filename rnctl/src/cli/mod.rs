@@ -19,8 +19,8 @@ use std::{ffi::OsString, path::PathBuf};
 
 use crate::{
     cmd::{
-        attach, container, context, doctor, events, exec, file, flows, image, inspect, login, network, node,
-        plugin, report, service, stack, swarm, system, trace, ui, volume, wait,
+        address, attach, container, context, doctor, events, exec, file, flows, image, inspect, login,
+        network, node, plugin, report, service, stack, swarm, system, trace, ui, volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -118,7 +118,10 @@ pub enum Command {
     /// Manage this machine's volumes
     #[command(subcommand)]
     Volume(volume::Command),
-    /// Show the daemon's plugins
+    /// Manage floating addresses
+    #[command(subcommand)]
+    Address(address::Command),
+    /// Manage the daemon's plugins
     #[command(subcommand)]
     Plugin(plugin::Command),
     /// Run a container on this machine

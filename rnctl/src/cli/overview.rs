@@ -7,7 +7,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         "Find out what is wrong",
         &["doctor", "trace", "flows", "ui", "events", "inspect", "info", "wait", "report"],
     ),
-    ("Run services on a swarm", &["service", "stack", "network", "secret", "config"]),
+    ("Run services on a swarm", &["service", "stack", "network", "address", "secret", "config"]),
     ("Run the swarm", &["swarm", "node"]),
     (
         "Run containers on this machine",

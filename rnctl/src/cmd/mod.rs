@@ -1,5 +1,6 @@
 //! The commands. Each file has the flags of its commands and their code.
 
+pub mod address;
 mod all_nodes;
 mod args;
 pub mod attach;
@@ -72,6 +73,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Config(command) => file::run(&connect().await?, file::Kind::Config, command).await,
         Command::Swarm(command) => swarm::run(&connect().await?, command).await,
         Command::Volume(command) => volume::run(&connect().await?, command).await,
+        Command::Address(command) => address::run(&connect().await?, command).await,
         Command::Plugin(command) => plugin::run(&connect().await?, command).await,
         Command::Trace(args) => trace::run(&connect().await?, args).await,
         Command::Inspect(args) => inspect::run(&connect().await?, args).await,

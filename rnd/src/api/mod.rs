@@ -11,6 +11,7 @@
 //! network. It forwards them to the leader if necessary.
 
 mod access;
+mod addresses;
 mod archive;
 mod backup;
 mod buildkit;

@@ -18,8 +18,8 @@ use tower::ServiceExt;
 
 use super::{
     access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutProbes, ReaderWithoutTokens},
-    archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows, images, info,
-    load, logs, networks, nodes, plugins, report,
+    addresses, archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows,
+    images, info, load, logs, networks, nodes, plugins, report,
     respond::Refusal,
     services, streams, swarm, system, takeover, tasks, trace, volumes, web_socket,
 };
@@ -172,6 +172,11 @@ routes! {
     get    "/rn/metrics"                    report::metrics,              Reader;
     post   "/rn/services/check"             services::check,              Admin;
     post   "/rn/services/{id}/rebalance"    services::rebalance,          Admin;
+    get    "/rn/addresses"                  addresses::list,              Reader;
+    post   "/rn/addresses"                  addresses::create,            Admin;
+    get    "/rn/addresses/{id}"             addresses::inspect,           Reader;
+    delete "/rn/addresses/{id}"             addresses::remove,            Admin;
+    post   "/rn/addresses/{id}/move"        addresses::move_to,           Admin;
     post   "/rn/dry-run"                    dry_run::run,                 Admin;
     post   "/rn/dry-run/ports"              dry_run::ports,               Admin;
     post   "/rn/trace"                      trace::run,                   Admin;

@@ -108,6 +108,9 @@ pub struct Flags {
     /// namespace [default: 51820]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub wireguard_port: Option<u16>,
+    /// Program that moves a floating address to this machine where ARP does not; it gets "acquire" or "release", and the address
+    #[arg(long, value_name = "PROGRAM")]
+    pub address_hook: Option<PathBuf>,
     /// Share this network namespace with another rnd: devices and tables get unique names [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub shared_namespace: Option<bool>,

@@ -113,6 +113,8 @@ pub struct Config {
     pub gossip_port: Option<u16>,
     /// UDP port of WireGuard.
     pub wireguard_port: u16,
+    /// The program that moves floating addresses.
+    pub address_hook: Option<PathBuf>,
     /// Generic resources of this node.
     pub generic_resources: GenericResources,
     /// Another daemon uses the same network namespace.
@@ -265,7 +267,7 @@ impl Config {
             debug "debug", tls "tls", tlsverify "tlsverify", group "group", docker_paths "docker-paths",
             data_root "data-root", exec_root "exec-root", tlscacert "tlscacert", tlscert "tlscert", tlskey "tlskey",
             pidfile "pidfile", log_level "log-level", log_format "log-format", log_driver "log-driver", gossip_port "gossip-port",
-            wireguard_port "wireguard-port",
+            wireguard_port "wireguard-port", address_hook "address-hook",
             swarm_default_advertise_addr "swarm-default-advertise-addr", shared_namespace "shared-namespace",
             network_key_rotation "network-key-rotation", unpack_limit "unpack-limit", metrics_addr "metrics-addr",
             listen_timeout "listen-timeout", max_concurrent_starts "max-concurrent-starts",
@@ -364,6 +366,7 @@ impl Config {
             gossip_port: Some(port("gossip-port", gossip_port, GOSSIP_PORT)?)
                 .filter(|port| *port != GOSSIP_PORT),
             wireguard_port: port("wireguard-port", wireguard_port, WIREGUARD_PORT)?,
+            address_hook: address_hook.filter(|path| !path.as_os_str().is_empty()),
             log_driver,
             generic_resources: generic::resources(&resources)
                 .map_err(|why| refuse("node-generic-resources", why))?,

@@ -3,7 +3,7 @@
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use diagnosis::facts::{
-    ManagerLink, Mapping, Membership, Neighbour, NextHop, NodeFacts, Paths, Route, Unheard,
+    Floating, ManagerLink, Mapping, Membership, Neighbour, NextHop, NodeFacts, Paths, Route, Unheard,
 };
 use futures::future::join_all;
 use gossip::PeerView;
@@ -71,6 +71,7 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness, with_output: bool) -> 
             (facts.id, facts.membership) = (Some(member.node_id()), membership(member, managers));
             facts.host.unheard = unheard(engine, member);
             facts.host.next_hops = concurrency::blocking(|| next_hops(member));
+            facts.floating = floating(member);
         }
     }
     facts
@@ -128,6 +129,14 @@ async fn mappings(swarm: &Swarm) -> Vec<Mapping> {
 
 fn view(member: &Member) -> Arc<PeerView> {
     member.worker.gossip().view().borrow().clone()
+}
+
+fn floating(member: &Member) -> Vec<Floating> {
+    let view = view(member);
+    let claims = view.nodes.get(&member.node_id()).map(|own| own.claims.clone()).unwrap_or_default();
+    let seen =
+        |(addr, claim)| Floating { addr, holder: view.holder(addr).map(|holder| holder.node.clone()), claim };
+    claims.into_iter().map(seen).collect()
 }
 
 fn unheard(engine: &Engine, member: &Member) -> Vec<Unheard> {

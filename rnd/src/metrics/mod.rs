@@ -3,6 +3,7 @@
 //! There are no counters here: each request reads the current values from the daemon's parts.
 
 mod docker;
+mod edge;
 
 use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::atomic::Ordering};
 
@@ -150,6 +151,7 @@ async fn own_series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
     flows_part(numbers, engine).await;
     if let SwarmState::Active(member) = &*swarm.state.read().await {
         worker_part(numbers, &member.worker, engine);
+        edge::series(numbers, member);
         let store = member.local_manager.store();
         if member.is_manager() {
             numbers.one("manager_running", "Whether this node's manager runs", i64::from(store.is_some()));

@@ -473,6 +473,7 @@ impl NodeContext {
             },
             data_path_port: membership.data_path_port,
             wireguard_port: self.config.wireguard_port,
+            address_hook: self.config.address_hook.clone(),
             engine: self.engine.clone(),
             tunnels: self.tunnels.clone(),
             tenure: self.tenure.clone(),

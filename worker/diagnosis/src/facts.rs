@@ -25,6 +25,18 @@ pub struct NodeFacts {
     pub workloads: Workloads,
     /// By how many milliseconds its clock is ahead of that of the manager that has asked.
     pub clock_offset: Option<i64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub floating: Vec<Floating>,
+}
+
+/// A floating address, as one node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Floating {
+    pub addr: IpAddr,
+    pub holder: Option<NodeId>,
+    /// The node's own.
+    pub claim: proto::model::AddressClaim,
 }
 
 /// How a node stands with its swarm.

@@ -42,11 +42,12 @@ pub enum Subject {
     Service(String),
     Network(String),
     Container(String),
+    Address(String),
 }
 
 impl Subject {
     pub fn name(&self) -> &str {
-        let (Self::Service(name) | Self::Network(name) | Self::Container(name)) = self;
+        let (Self::Service(name) | Self::Network(name) | Self::Container(name) | Self::Address(name)) = self;
         name
     }
 }
@@ -57,6 +58,7 @@ impl Display for Subject {
             Self::Service(name) => write!(f, "service {name}"),
             Self::Network(name) => write!(f, "network {name}"),
             Self::Container(name) => write!(f, "container {name}"),
+            Self::Address(addr) => write!(f, "address {addr}"),
         }
     }
 }
@@ -212,6 +214,7 @@ impl Finding {
         }
         match (self.code, effect.code) {
             (TasksFailing, UpdatePaused) | (UpdatePaused, UpdateStalled) => return is_about_same,
+            (AddressConflict | HookFailing, AddressNotHeld) => return is_about_same,
             (_, UpdatePaused) => return false,
             _ => {}
         }

@@ -5,7 +5,7 @@
 //! * The input: the [`facts`] of nodes, and the `directory` of the swarm with its `node_names` and its `parties`.
 //! * The output: a `finding` with its `evidence`.
 //! * The checks: `paths` between nodes, with the `barrier` at which packets end; `nat`; a `host` by itself; a node's
-//!   `membership`; `services`. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
+//!   `membership`; `services`; `floating` addresses. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
 //! * The checks that begin with a symptom: `tasks` that are missing or keep ending, `calls` that fail, `published` ports
 //!   that do not answer, and `mentions` of names that cannot resolve. For the last three, a trace finds where the connection ends.
 //! * [`trace`]: the way of one connection.
@@ -16,6 +16,7 @@ mod directory;
 mod evidence;
 pub mod facts;
 mod finding;
+mod floating;
 mod host;
 mod membership;
 mod mentions;
@@ -69,6 +70,7 @@ pub fn diagnose(nodes: &[NodeFacts], directory: &Directory, symptoms: &Symptoms)
         tasks::check_containers(&names.of(node), node, &mut findings);
         membership::check_node(node, names, &mut findings);
     }
+    floating::check(nodes, names, &mut findings);
     if directory.is_manager {
         membership::check_swarm(directory, nodes, &mut findings);
         services::check(directory, nodes, &mut findings);

@@ -45,7 +45,7 @@ use std::{
     time::Duration,
 };
 
-use proto::model::{ClusterId, NetworkId, NodeId, TaskId, WireguardEnd};
+use proto::model::{AddressClaims, ClusterId, NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use keyring::KeyRing;
@@ -84,6 +84,8 @@ pub struct GossipConfig {
     pub vtep: IpAddr,
     /// All addresses of this machine.
     pub host_addrs: Vec<IpAddr>,
+    /// Its claims from before this start. Without them in the first message, others would take its floating addresses.
+    pub claims: AddressClaims,
     /// Nodes through which to find all others.
     pub seeds: Vec<SocketAddr>,
     /// Number of this start of the daemon.
@@ -239,6 +241,11 @@ impl Gossip {
     /// Sets key and port of this node's WireGuard device. Contained in every notice from then on.
     pub fn set_wireguard(&self, end: Option<WireguardEnd>) {
         self.send(Command::Wireguard(end));
+    }
+
+    /// Sets this node's part in the floating addresses.
+    pub fn set_claims(&self, claims: AddressClaims) {
+        self.send(Command::Claims(claims));
     }
 
     /// Sets the machine's addresses.

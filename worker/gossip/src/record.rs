@@ -9,7 +9,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use proto::model::{NetworkId, NodeId, ServiceId, TaskId, WireguardEnd};
+use proto::model::{AddressClaims, NetworkId, NodeId, ServiceId, TaskId, WireguardEnd};
 use serde::{Deserialize, Serialize};
 
 use super::roster::Fence;
@@ -115,6 +115,9 @@ pub struct NodeFact {
     /// Key and port of its WireGuard device; none = it has none, or has not checked since its start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wireguard: Option<WireguardEnd>,
+    /// Its part in the floating addresses.
+    #[serde(default, skip_serializing_if = "AddressClaims::is_empty")]
+    pub claims: AddressClaims,
     /// Networks on which it has, or is about to have, endpoints.
     #[serde(default)]
     pub networks: BTreeSet<NetworkId>,

@@ -79,6 +79,7 @@ pub(crate) fn config(
         bind: addr,
         advertise: addr,
         vtep: addr.ip(),
+        claims: Default::default(),
         host_addrs: Vec::new(),
         seeds: seeds.to_vec(),
         generation,

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
-use proto::model::{EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
+use proto::model::{AddressClaim, EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
 
 use super::record::{EndpointRecord, EndpointState, NodeFact};
 
@@ -31,6 +32,17 @@ impl PeerView {
     /// Whether the endpoint's node is not known to be dead. Unknown nodes count as alive.
     pub fn is_alive(&self, node: &NodeId) -> bool {
         self.nodes.get(node).is_none_or(|fact| fact.alive)
+    }
+
+    /// The claims to a floating address, also those of dead nodes.
+    pub fn claims(&self, addr: IpAddr) -> impl Iterator<Item = (&NodeFact, &AddressClaim)> {
+        self.nodes.values().filter_map(move |node| Some((&**node, node.claims.get(&addr)?)))
+    }
+
+    /// The live node that holds a floating address, or that will keep it if several do.
+    pub fn holder(&self, addr: IpAddr) -> Option<&NodeFact> {
+        let holders = self.claims(addr).filter(|(node, claim)| node.alive && claim.holds());
+        holders.max_by_key(|&(node, claim)| claim.rank(&node.node)).map(|(node, _)| node)
     }
 
     /// Endpoints on one network, ordered by task id.

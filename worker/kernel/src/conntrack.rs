@@ -103,6 +103,14 @@ pub(super) fn open_connections(
     ns.netfilter().dump(all, |m| Ok(open_connection(m.payload).filter(is_wanted)))
 }
 
+/// Whether a TCP connection to this address is open.
+pub(super) fn has_connections_to(ns: &Namespace, addr: IpAddr) -> Result<bool, Cause> {
+    let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[IpFamily::of(addr).number(), 0, 0, 0]);
+    let open =
+        ns.netfilter().dump(all, |m| Ok(open_connection(m.payload).filter(|(_, to)| to.ip() == addr)))?;
+    Ok(!open.is_empty())
+}
+
 fn open_connection(payload: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
     let find =
         |within, offset, wanted| attrs(within, offset).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);

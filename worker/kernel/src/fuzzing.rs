@@ -12,7 +12,7 @@ pub fn netlink(bytes: &[u8]) {
     changes.read(bytes, 1);
     for m in messages(bytes) {
         let _ = link::read(m);
-        let _ = routing::read_addr(m);
+        let _ = routing::read_own_addr(m);
         let _ = routing::read_any_route(m, |index| Some(index.to_string()));
         let _ = routing::read_rule(m);
         let _ = forwarding::read(m);
@@ -31,6 +31,11 @@ pub fn netlink(bytes: &[u8]) {
 /// What `iptables-save` prints.
 pub fn iptables(bytes: &[u8]) {
     let _ = super::iptables::table(&String::from_utf8_lossy(bytes));
+}
+
+/// Reads any bytes as a frame of ARP or of neighbour discovery.
+pub fn neighbour_frame(bytes: &[u8]) {
+    let _ = super::neighbour_discovery::read(bytes);
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ pub(super) struct Seen {
     pub(super) master: u32,
     pub(super) port: Option<PortFlags>,
     pub(super) up: bool,
+    pub(super) has_carrier: bool,
     pub(super) alias: Option<String>,
 }
 
@@ -77,6 +78,7 @@ pub(super) fn read(m: Received<'_>) -> Option<Seen> {
         master: 0,
         port: None,
         up: header.flags.contains(LinkFlags::Up),
+        has_carrier: header.flags.contains(LinkFlags::LowerUp),
         alias: None,
     };
     for nla in nlas(m.after(&header)) {

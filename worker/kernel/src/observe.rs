@@ -96,7 +96,7 @@ fn all_links(open: &Namespace, wanted: &NamespaceScope) -> Result<NsObserved, Ca
         .collect();
 
     let addrs = socket.dump(routing::addrs_of(0), |m| {
-        Ok(routing::read_addr(m).map(|(index, addr)| (index, addr, routing::is_deprecated(m))))
+        Ok(routing::read_own_addr(m).map(|(index, addr)| (index, addr, routing::is_deprecated(m))))
     })?;
     let mut subnets = BTreeSet::new();
     for family in [IpFamily::V4, IpFamily::V6] {
@@ -158,7 +158,7 @@ fn named_links(open: &Namespace, names: &BTreeSet<String>) -> Result<BTreeMap<St
             Ok(Some(seen)) => seen,
             Err(cause) => return Err(cause),
         };
-        let addrs = open.route().dump(routing::addrs_of(seen.index), |m| Ok(routing::read_addr(m)));
+        let addrs = open.route().dump(routing::addrs_of(seen.index), |m| Ok(routing::read_own_addr(m)));
         let addrs = match addrs {
             // The link was deleted meanwhile.
             Err(cause) if cause.errno() == Some(libc::ENODEV) => continue,

@@ -50,7 +50,7 @@ pub(super) fn family(addr: IpAddr) -> AddressFamily {
 }
 
 /// `AddressMessageBuilder` would add a broadcast address.
-fn addr_message(index: u32, SubnetAddr { addr, prefix }: SubnetAddr) -> AddressMessage {
+pub(super) fn addr_message(index: u32, SubnetAddr { addr, prefix }: SubnetAddr) -> AddressMessage {
     let mut m = AddressMessage::default();
     m.header = AddressHeader { family: family(addr), prefix_len: prefix, index, ..m.header };
     m.attributes = vec![AddressAttribute::Local(addr), AddressAttribute::Address(addr)];
@@ -99,6 +99,11 @@ pub(super) fn read_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
     let addr = local.or(peer)?;
     let link_local = matches!(addr, IpAddr::V6(a) if a.is_unicast_link_local());
     (!link_local).then_some((header.index, SubnetAddr { addr, prefix: header.prefix_len }))
+}
+
+/// The same, but `None` for a floating address too: nothing may take that for the machine's own.
+pub(super) fn read_own_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
+    read_addr(m).filter(|_| !super::lease::is_leased(m))
 }
 
 pub(super) fn is_deprecated(m: Received<'_>) -> bool {

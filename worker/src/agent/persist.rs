@@ -28,6 +28,7 @@ use super::{
 const ASSIGNED: &str = "assigned.pb";
 const MEMBERS: &str = "members.pb";
 const SESSION: &str = "session.pb";
+const FLOATING: &str = "floating.json";
 const GENERATION: &str = "generation";
 
 /// The least difference between two generations. Each millisecond leaves room for a million changes of endpoints, and after a
@@ -81,7 +82,7 @@ impl WorkerDir {
             move |source| PersistError::Io { verb: "removing", path, source }
         };
         durable::discard_drafts(&assigned).map_err(failed(&assigned))?;
-        for path in [assigned, self.dir.join(MEMBERS), self.dir.join(SESSION)] {
+        for path in [assigned, self.dir.join(MEMBERS), self.dir.join(SESSION), self.floating_addresses()] {
             durable::remove(&path).map_err(failed(&path))?;
         }
         Ok(())
@@ -156,6 +157,11 @@ impl WorkerDir {
     pub fn session(&self) -> Result<Option<pb::SessionMessage>, PersistError> {
         let kept = durable::load_or_set_aside(&self.dir.join(SESSION), |b| pb::SessionMessage::decode(b))?;
         Ok(told(kept, "using the managers' addresses from init or join"))
+    }
+
+    /// The file with this node's claims to floating addresses.
+    pub(crate) fn floating_addresses(&self) -> PathBuf {
+        self.dir.join(FLOATING)
     }
 
     /// Stores a session message.

@@ -168,6 +168,7 @@ impl Sessions {
             };
             if let Some(refusal) = refusal.filter(|refusal| refusal.kind == Kind::Removed) {
                 self.end_tasks(refusal);
+                self.status.send_if_modified(|status| !std::mem::replace(&mut status.is_removed, true));
             }
             if let Some(refusal) = refusal.filter(|refusal| refusal.is(Reason::Cloned)) {
                 self.end_tasks(refusal);
@@ -269,6 +270,7 @@ impl Sessions {
         tracing::info!(manager = %addr, "connected to the managers");
         self.status.send_modify(|status| {
             (status.manager, status.error, status.lost_at) = (Some(addr), String::new(), None);
+            status.is_removed = false;
         });
         attempts.backoff.reset();
         attempts.failed.clear();

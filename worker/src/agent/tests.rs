@@ -298,6 +298,7 @@ impl Bed {
             bind: addr,
             advertise: addr,
             vtep: addr.ip(),
+            claims: Default::default(),
             host_addrs: Vec::new(),
             seeds: Vec::new(),
             generation: 1,

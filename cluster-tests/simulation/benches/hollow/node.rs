@@ -151,6 +151,7 @@ impl Machine {
             bind: self.addr,
             advertise: self.addr,
             vtep: self.addr.ip(),
+            claims: Default::default(),
             host_addrs: Vec::new(),
             seeds: Vec::new(),
             generation,

@@ -8,6 +8,7 @@ mod address;
 mod cluster;
 mod condition;
 pub(crate) mod file;
+mod floating;
 mod idempotency;
 mod network;
 mod node;
@@ -83,6 +84,9 @@ impl Applying<'_> {
             Command::SetUnlockKey(key) => self.set_unlock_key(key),
             Command::BeginEpoch(epoch) => self.begin_epoch(*epoch),
             Command::RaiseLevel(level) => self.raise_level(*level),
+            Command::CreateAddress { addr, constraints } => self.create_address(*addr, constraints),
+            Command::MoveAddress { addr, to } => self.move_address(*addr, to),
+            Command::RemoveAddress(addr) => self.remove_address(*addr),
             Command::SetNetworkKeys { keys, clock } => self.set_network_keys(keys, *clock),
             Command::CreateNode(node) => self.create_node(node),
             Command::SetNodeSpec { id, expect, spec } => self.set_node_spec(id, *expect, spec),

@@ -274,3 +274,26 @@ fn frozen_fields_of_level_5_are_read_and_kept_from_level_4() {
     let read = snapshot::decode(&frozen("snapshot_at_level_5", &snapshot::encode(&state))).unwrap();
     assert_eq!(state.diff(&read), []);
 }
+
+#[test]
+fn frozen_floating_addresses_are_read_and_kept_from_level_5() {
+    let (addr, constraints) = ("192.0.2.10".parse().unwrap(), vec!["node.role==manager".to_owned()]);
+    for (name, command) in [
+        ("create_address", Command::CreateAddress { addr, constraints: constraints.clone() }),
+        ("move_address", Command::MoveAddress { addr, to: id("node", 1) }),
+        ("remove_address", Command::RemoveAddress(addr)),
+    ] {
+        assert!(crate::store::level::fit(Level::VOLUME_CLAIMS, command.clone()).is_err(), "{name}");
+        let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+        let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+        assert_eq!(decode_proposal(&frozen(name, &bytes)), Ok(proposal), "{name}");
+    }
+
+    let last_move = Some(proto::model::AddressMove { to: id("node", 1), at: Timestamp(2) });
+    let address = proto::model::FloatingAddress { addr, constraints, created_at: Timestamp(1), last_move };
+    let mut state = State::default();
+    state.put(Cluster { level: Level(6), floating_addresses: [(addr, address)].into(), ..cluster() });
+    let read =
+        snapshot::decode(&frozen("snapshot_with_floating_address", &snapshot::encode(&state))).unwrap();
+    assert_eq!(state.diff(&read), []);
+}

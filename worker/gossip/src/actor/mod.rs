@@ -18,7 +18,7 @@ use std::{
 
 use concurrency::Pacer;
 use futures::FutureExt;
-use proto::model::{NetworkId, NodeId, TaskId, WireguardEnd};
+use proto::model::{AddressClaims, NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{sleep, sleep_until},
@@ -48,6 +48,7 @@ const VIEW_PACER: Pacer = Pacer { factor: 4, longest_pause: Duration::MAX };
 pub(super) enum Command {
     IngressAddrs(Vec<IpAddr>),
     Wireguard(Option<WireguardEnd>),
+    Claims(AddressClaims),
     Join(NetworkId),
     Leave(NetworkId),
     Publish(EndpointRecord, oneshot::Sender<ChangeHandle>),
@@ -113,6 +114,7 @@ impl Actor {
             ingress_addrs: config.ingress_addrs.clone(),
             host_addrs: config.host_addrs.clone(),
             wireguard: None,
+            claims: config.claims.clone(),
             networks: BTreeSet::new(),
             generation: config.generation,
             version: 1,
@@ -234,6 +236,7 @@ impl Actor {
         match command {
             Command::IngressAddrs(addrs) => self.change_fact(|fact| fact.ingress_addrs = addrs).await,
             Command::Wireguard(end) => self.change_fact(|fact| fact.wireguard = end).await,
+            Command::Claims(claims) => self.change_fact(|fact| fact.claims = claims).await,
             Command::Settled => self.change_fact(|fact| fact.settled = true).await,
             Command::Hostname(name) => self.change_fact(|fact| fact.hostname = name).await,
             Command::HostAddrs(addrs) => self.change_fact(|fact| fact.host_addrs = addrs).await,

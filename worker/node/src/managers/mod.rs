@@ -32,6 +32,8 @@ pub struct AgentStatus {
     pub lost_at: Option<tokio::time::Instant>,
     /// Another machine runs as this node, so the agent has given up.
     pub refusal: Option<proto::error::ApiError>,
+    /// The managers have removed this node.
+    pub is_removed: bool,
 }
 
 /// Selects log lines.

@@ -59,6 +59,7 @@ async fn gossip() -> Gossip {
         bind: addr,
         advertise: addr,
         vtep: addr.ip(),
+        claims: Default::default(),
         host_addrs: Vec::new(),
         seeds: Vec::new(),
         generation: 1,

@@ -1,0 +1,279 @@
+//! One floating address on this node: carries the election's decisions out.
+
+use std::{
+    net::IpAddr,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use kernel::{
+    ConntrackFilter, IpFamily, Kernel, KernelError, Links, LinuxKernel, NamespaceScope, Ns, Ruleset, Scope,
+    Step, facts,
+    lease::{self, Location},
+};
+use proto::model::{AddressClaim, Inability, Protocol};
+use tokio::sync::Notify;
+
+use crate::{
+    election::{Candidacy, Rival, Situation},
+    handover,
+    hook::{Action, Call},
+    lan::Lan,
+};
+
+/// For how long the kernel keeps the address without the daemon. Its mesh learns of no changes meanwhile.
+const LEASE_TIME: Duration = Duration::from_secs(40);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// After a change, announcements begin at the first interval and slow down to the second, at which they go on.
+const ANNOUNCE_INTERVALS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+/// A stranger is forgotten after it has missed two probes.
+const STRANGER_MEMORY: Duration = Duration::from_secs(25);
+/// How often a former holder looks whether it still has connections.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// For how long others get the address after the kernel has refused something.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+pub struct Address {
+    addr: IpAddr,
+    pub candidacy: Candidacy,
+    pub location: Location,
+    renewed_at: Instant,
+    refused_at: Option<Instant>,
+    stranger_heard_at: Instant,
+    /// What the current announcements are about: the term, and the numbers of live nodes and of other holders.
+    announced: (u64, usize, usize),
+    next_announcement: (Instant, Duration),
+    drain_checked_at: Instant,
+    may_have_table: bool,
+    /// What the kernel has refused, and is not asked again.
+    refused_table: Option<Ruleset>,
+    hook: Option<Call>,
+    /// The hook's last error was that of a release.
+    has_release_failed: bool,
+}
+
+impl Address {
+    /// `claim` is from before the daemon's start, if there is one. It stands only if the kernel still has the address.
+    pub fn new(addr: IpAddr, claim: AddressClaim, now: Instant) -> Self {
+        let mut address = Self {
+            addr,
+            candidacy: Candidacy::new(AddressClaim { is_restarting: false, hook_error: None, ..claim }, now),
+            location: lease::locate(addr).unwrap_or_default(),
+            renewed_at: now,
+            refused_at: None,
+            stranger_heard_at: now,
+            announced: Default::default(),
+            next_announcement: (now, ANNOUNCE_INTERVALS.0),
+            drain_checked_at: now,
+            may_have_table: true,
+            refused_table: None,
+            hook: None,
+            has_release_failed: false,
+        };
+        address.extend_lease();
+        address
+    }
+
+    pub fn claim(&self) -> &AddressClaim {
+        &self.candidacy.claim
+    }
+
+    /// Renews the lease at once, or gives the address up if there is none.
+    pub fn extend_lease(&mut self) {
+        let is_renewed = |device: &String| lease::renew(device, self.addr, LEASE_TIME).is_ok();
+        if self.candidacy.wants_address() && !self.location.leased_on.as_ref().is_some_and(is_renewed) {
+            self.candidacy.release();
+        }
+    }
+
+    /// Whether the kernel and the hook are done with the address.
+    pub fn is_released(&self) -> bool {
+        let is_done = |call: &Call| call.action == Action::Release && call.outcome() == Some(Ok(()));
+        !self.candidacy.wants_address()
+            && self.location.leased_on.is_none()
+            && self.hook.as_ref().is_none_or(is_done)
+    }
+
+    /// What the host itself has against holding the address.
+    pub fn inability(
+        &self,
+        lan: Option<&Lan>,
+        has_hook: bool,
+        has_rivals: bool,
+        now: Instant,
+    ) -> Option<Inability> {
+        let Location { interface, has_carrier, is_foreign, .. } = &self.location;
+        let is_refused = self.refused_at.is_some_and(|at| now < at + REFUSAL_PAUSE);
+        let causes = [
+            (*is_foreign, Inability::OwnAddress),
+            (interface.is_none() && !has_hook, Inability::NoSubnet),
+            (interface.is_some() && !has_carrier, Inability::LinkDown),
+            (is_refused || (lan.is_none() && !has_hook), Inability::KernelRefuses),
+            (has_rivals && !has_hook && lan.is_some_and(Lan::is_silent), Inability::CutOff),
+        ];
+        causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+    }
+
+    /// Takes in what the kernel, the LAN and the hook say.
+    pub fn observe(&mut self, lan: Option<&Lan>, situation: &Situation<'_>) {
+        let now = situation.now;
+        // The daemon was suspended, and another node has had time to take over.
+        if self.candidacy.wants_address() && now > self.renewed_at + LEASE_TIME {
+            self.candidacy.release();
+        }
+        // In a cloud, the provider answers for every address.
+        for mac in lan.filter(|_| !situation.has_hook).into_iter().flat_map(|lan| lan.answers_for(self.addr))
+        {
+            let is_rival =
+                situation.rivals.iter().any(|rival| rival.claim.neighbour.is_some_and(|(_, own)| own == mac));
+            // Only the holder can tell its own further interfaces from a stranger.
+            let is_judge = self.claim().holds() || self.candidacy.is_campaigning();
+            let stranger = Some(mac).filter(|mac| is_judge && !is_rival && !lease::is_own_mac(*mac));
+            if stranger.is_some() {
+                self.stranger_heard_at = now;
+            }
+            self.candidacy.answered(stranger, now);
+        }
+        if now > self.stranger_heard_at + STRANGER_MEMORY
+            || !(self.claim().holds() || self.candidacy.is_campaigning())
+        {
+            self.candidacy.claim.stranger = None;
+        }
+        self.observe_hook();
+
+        let claim = &mut self.candidacy.claim;
+        claim.neighbour = self.location.interface.as_ref().map(|interface| (interface.addr, interface.mac));
+        if !claim.is_draining {
+            self.drain_checked_at = now;
+        } else if now > self.drain_checked_at + DRAIN_CHECK_INTERVAL {
+            (claim.is_draining, self.drain_checked_at) =
+                (lease::has_connections(self.addr).unwrap_or(false), now);
+        }
+    }
+
+    fn observe_hook(&mut self) {
+        let Some(call) = &self.hook else { return };
+        let is_release = call.action == Action::Release;
+        match call.outcome() {
+            Some(Err(error)) => {
+                (self.candidacy.claim.hook_error, self.has_release_failed) = (Some(error), is_release)
+            }
+            // A release that works does not show that the next failover would.
+            Some(Ok(())) if !is_release || self.has_release_failed => {
+                self.candidacy.claim.hook_error = None;
+                self.candidacy.acquired();
+            }
+            _ => {}
+        }
+    }
+
+    /// The rules come first: they have to be there when the neighbours change over.
+    pub fn apply(&mut self, lan: Option<&Lan>, situation: &Situation<'_>, serving: &[Rival<'_>]) {
+        // Providers drop what a machine sends from an address that it has lost.
+        self.candidacy.claim.is_draining &=
+            !situation.has_hook && situation.inability != Some(Inability::AddressRemoved);
+        let ruleset =
+            self.location.interface.as_ref().filter(|_| !situation.has_hook).and_then(|interface| {
+                let is_loose = facts::number("net/netfilter/nf_conntrack_tcp_loose") != Some(0);
+                handover::ruleset(self.addr, &interface.name, (situation.me, self.claim()), serving, is_loose)
+            });
+        self.set_table(ruleset);
+        if let Err(error) = self.set_lease(situation.now) {
+            tracing::error!(%error, "cannot change a floating address");
+            self.refused_at = Some(situation.now);
+            self.candidacy.release();
+        }
+        if let Some(lan) = lan {
+            self.speak(lan, situation);
+        }
+    }
+
+    pub fn set_table(&mut self, ruleset: Option<Ruleset>) {
+        let ruleset = ruleset.filter(|ruleset| self.refused_table.as_ref() != Some(ruleset));
+        if !std::mem::replace(&mut self.may_have_table, ruleset.is_some()) && ruleset.is_none() {
+            return;
+        }
+        let (kernel, key) = (LinuxKernel::new(), handover::table(self.addr));
+        let tables = NamespaceScope { links: Links::NONE, ..NamespaceScope::default() };
+        let seen = kernel.observe(&Scope { namespaces: [(Ns::Host, tables)].into(), ..Scope::default() });
+        let digest = seen.ok().and_then(|seen| seen.ns(&Ns::Host)?.tables.get(&key)?.digest.clone());
+        if digest == ruleset.as_ref().map(Ruleset::digest) {
+            return;
+        }
+        let step = match ruleset.clone() {
+            Some(ruleset) => Step::ApplyRuleset { ns: Ns::Host, ruleset },
+            None => Step::DeleteTable { ns: Ns::Host, family: key.0, table: key.1 },
+        };
+        if let Err(error) = kernel.execute(&step) {
+            tracing::warn!(addr = %self.addr, %error, "open connections will not survive this move");
+            (self.refused_table, self.may_have_table) = (ruleset, true);
+        }
+    }
+
+    pub fn set_lease(&mut self, now: Instant) -> Result<(), KernelError> {
+        let device = self.location.interface.as_ref().map_or("lo", |interface| &interface.name);
+        let wanted = self.candidacy.wants_address().then(|| device.to_owned());
+        let is_changed = wanted != self.location.leased_on;
+        if let Some(device) = self.location.leased_on.as_ref().filter(|_| is_changed) {
+            lease::release(device, self.addr)?;
+            tracing::info!(addr = %self.addr, device, "released a floating address");
+        }
+        if let Some(device) =
+            wanted.as_ref().filter(|_| is_changed || now >= self.renewed_at + RENEW_INTERVAL)
+        {
+            lease::renew(device, self.addr, LEASE_TIME)?;
+            self.renewed_at = now;
+            if is_changed {
+                tracing::info!(addr = %self.addr, device, "took a floating address");
+                self.announced = Default::default();
+                self.forget_untranslated_flows();
+            }
+        }
+        self.location.leased_on = wanted;
+        Ok(())
+    }
+
+    /// A sender on this node that never pauses would keep its way to the former holder, past the published port.
+    fn forget_untranslated_flows(&self) {
+        let all = ConntrackFilter::family(IpFamily::of(self.addr));
+        let filters =
+            vec![ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(self.addr), ..all }];
+        if let Err(error) = LinuxKernel::new().execute(&Step::FlushConntrack { ns: Ns::Host, filters }) {
+            tracing::warn!(%error, "UDP flows may stay with the former holder");
+        }
+    }
+
+    fn speak(&mut self, lan: &Lan, situation: &Situation<'_>) {
+        if self.candidacy.take_probe() {
+            lan.socket.probe(self.addr);
+        }
+        if self.claim().state != proto::model::ClaimState::Holding {
+            self.announced = Default::default();
+            return;
+        }
+        let live = || situation.rivals.iter().filter(|rival| rival.is_alive);
+        let occasion =
+            (self.claim().term, live().count(), live().filter(|rival| rival.claim.holds()).count());
+        if std::mem::replace(&mut self.announced, occasion) != occasion {
+            self.next_announcement = (situation.now, ANNOUNCE_INTERVALS.0);
+        }
+        let (due, interval) = self.next_announcement;
+        if situation.now >= due {
+            lan.socket.announce(self.addr);
+            lan.socket.probe(self.addr);
+            self.next_announcement = (situation.now + interval, ANNOUNCE_INTERVALS.1.min(2 * interval));
+        }
+    }
+
+    pub fn call_hook(&mut self, program: &Path, wake: &Arc<Notify>) {
+        let action = match (self.candidacy.wants_address(), self.claim().term) {
+            (_, 0) => return,
+            (true, term) => Action::Acquire { term },
+            (false, _) => Action::Release,
+        };
+        if self.hook.as_ref().is_none_or(|call| call.action != action) {
+            self.hook = Some(Call::start(program.to_owned(), action, self.addr, wake.clone()));
+        }
+    }
+}
