@@ -27,6 +27,7 @@ mod macvlan;
 mod many_nodes;
 mod mesh;
 mod nat;
+mod nearest;
 mod one_way;
 mod overlays;
 mod path_mtu;

@@ -6,7 +6,7 @@
 
 use proto::model::{
     ClusterSpec, Grants, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription,
-    OPTION_VIP, PortConfig, Revision, SeccompProfile, ServiceSpec, TaskSpec,
+    OPTION_VIP, PortConfig, Preference, Revision, SeccompProfile, ServiceSpec, TaskSpec,
 };
 
 use super::{
@@ -129,6 +129,8 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         Command::CreateAddress { .. } | Command::MoveAddress { .. } | Command::RemoveAddress(_) => {
             return Some(("floating addresses", Level::FLOATING_ADDRESSES));
         }
+        Command::CreateService(service) if prefers_near_tasks(&service.spec) => return Some(PREFERENCES),
+        Command::SetServiceSpec { spec, .. } if prefers_near_tasks(spec) => return Some(PREFERENCES),
         _ => {}
     }
     let of_level_3 = match command {
@@ -210,6 +212,12 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetCondition { .. } => None,
     };
     Some((of_level_1?, Level::SECRETS))
+}
+
+const PREFERENCES: (&str, Level) = ("services that prefer near tasks", Level::ZONES);
+
+fn prefers_near_tasks(spec: &ServiceSpec) -> bool {
+    Preference::of(&spec.labels).is_ok_and(|preference| preference != Preference::Any)
 }
 
 fn of_service_at_3(spec: &ServiceSpec) -> Option<&'static str> {

@@ -35,6 +35,8 @@ impl Level {
     pub const SHRINKING_NETWORKS: Self = Self::VOLUME_CLAIMS;
     /// Addresses that one node at a time holds.
     pub const FLOATING_ADDRESSES: Self = Self(6);
+    /// Nodes tell each other their zones, and services can prefer near tasks.
+    pub const ZONES: Self = Self::FLOATING_ADDRESSES;
     /// The highest level that this version can do.
     pub const NEWEST: Self = Self::FLOATING_ADDRESSES;
 

@@ -27,6 +27,7 @@ mod idempotency;
 mod image;
 mod level;
 mod link;
+mod locality;
 mod log;
 mod machine;
 mod meta;
@@ -83,6 +84,7 @@ pub use idempotency::IdempotencyRecord;
 pub use image::{BuildOptions, BuildProgress, ImageView, PullProgress, PushProgress};
 pub use level::{Level, engine_version};
 pub use link::Link;
+pub use locality::{PREFER_LABEL, Preference, ZONE_LABEL};
 pub use log::{
     Fluentd, Gelf, GelfCompression, JOURNALD, JSON_FILE, LOCAL_LOG, LOG_DRIVERS, LogAddress, LogDriver,
     LogFileOptions, LogSettings, LogSink, LogTls, NO_LOG, SYSLOG, Syslog, SyslogFormat,

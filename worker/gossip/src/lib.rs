@@ -248,6 +248,11 @@ impl Gossip {
         self.send(Command::Claims(claims));
     }
 
+    /// Sets this node's zone; empty for none.
+    pub fn set_zone(&self, zone: String) {
+        self.send(Command::Zone(zone));
+    }
+
     /// Sets the machine's addresses.
     pub fn set_host_addrs(&self, addrs: Vec<IpAddr>) {
         self.send(Command::HostAddrs(addrs));

@@ -118,6 +118,9 @@ pub struct NodeFact {
     /// Its part in the floating addresses.
     #[serde(default, skip_serializing_if = "AddressClaims::is_empty")]
     pub claims: AddressClaims,
+    /// The value of its label for the zone; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// Networks on which it has, or is about to have, endpoints.
     #[serde(default)]
     pub networks: BTreeSet<NetworkId>,

@@ -46,6 +46,14 @@ impl Assigned {
         self.tasks.len() == other.tasks.len() && pairs.all(|(task, other)| Arc::ptr_eq(task, other))
     }
 
+    /// Empty if this node has none.
+    pub fn zone(&self) -> &str {
+        self.node
+            .as_ref()
+            .and_then(|node| node.spec.labels.get(proto::model::ZONE_LABEL))
+            .map_or("", String::as_str)
+    }
+
     /// This node's addresses on `ingress`.
     pub fn ingress_addrs(&self) -> Vec<IpAddr> {
         self.node.as_ref().map(|node| node.ingress_addrs.clone()).unwrap_or_default()

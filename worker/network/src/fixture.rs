@@ -254,6 +254,7 @@ impl World {
             pings: true,
             epoch: None,
             superseded: false,
+            zone: String::new(),
             claims: Default::default(),
             left: false,
             alive: true,

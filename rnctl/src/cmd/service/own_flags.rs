@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use docker_api::service::access::{self, DEVICES, PRIVILEGED};
-use proto::model::{DeviceMapping, FOLLOW_VOLUMES};
+use proto::model::{DeviceMapping, FOLLOW_VOLUMES, PREFER_LABEL, Preference};
 
 use crate::exit::Failure;
 
 type Labels = BTreeMap<String, String>;
 
 /// The labels that dockerd would store without any effect.
-pub const LABELS: [&str; 3] = [DEVICES, PRIVILEGED, FOLLOW_VOLUMES];
+pub const LABELS: [&str; 4] = [DEVICES, PRIVILEGED, FOLLOW_VOLUMES, PREFER_LABEL];
 
 /// Switches of `service create` and `service update`.
 #[derive(Debug, Args)]
@@ -22,6 +22,9 @@ pub struct Switches {
     /// Run each slot only on the node that has its local volumes; =false: let them move without a warning
     #[arg(long, help_heading = "Placement", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_possible_values = true)]
     follow_volumes: Option<bool>,
+    /// Which tasks get a connection: those on the caller's node, else in its zone (nearest); those in its zone; or any
+    #[arg(long, help_heading = "Placement", value_name = "TASKS", value_parser = Preference::NAMES)]
+    prefer: Option<String>,
 }
 
 impl Switches {
@@ -33,6 +36,7 @@ impl Switches {
             None => {}
         }
         labels.extend(self.follow_volumes.map(|follows| (FOLLOW_VOLUMES.into(), follows.to_string())));
+        labels.extend(self.prefer.clone().map(|tasks| (PREFER_LABEL.into(), tasks)));
     }
 }
 

@@ -49,6 +49,7 @@ pub(super) enum Command {
     IngressAddrs(Vec<IpAddr>),
     Wireguard(Option<WireguardEnd>),
     Claims(AddressClaims),
+    Zone(String),
     Join(NetworkId),
     Leave(NetworkId),
     Publish(EndpointRecord, oneshot::Sender<ChangeHandle>),
@@ -123,6 +124,7 @@ impl Actor {
             pings: true,
             epoch: None,
             superseded: false,
+            zone: String::new(),
             left: false,
             alive: true,
         };
@@ -237,6 +239,7 @@ impl Actor {
             Command::IngressAddrs(addrs) => self.change_fact(|fact| fact.ingress_addrs = addrs).await,
             Command::Wireguard(end) => self.change_fact(|fact| fact.wireguard = end).await,
             Command::Claims(claims) => self.change_fact(|fact| fact.claims = claims).await,
+            Command::Zone(zone) => self.change_fact(|fact| fact.zone = zone).await,
             Command::Settled => self.change_fact(|fact| fact.settled = true).await,
             Command::Hostname(name) => self.change_fact(|fact| fact.hostname = name).await,
             Command::HostAddrs(addrs) => self.change_fact(|fact| fact.host_addrs = addrs).await,

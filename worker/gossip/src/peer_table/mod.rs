@@ -561,6 +561,7 @@ fn fact_from_managers(node: &NodeId, vtep: IpAddr) -> Arc<NodeFact> {
         pings: false,
         epoch: None,
         superseded: false,
+        zone: String::new(),
         claims: Default::default(),
         left: false,
         alive: true,

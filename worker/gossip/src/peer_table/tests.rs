@@ -25,6 +25,7 @@ fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
         pings: false,
         epoch: None,
         superseded: false,
+        zone: String::new(),
         claims: Default::default(),
         left: false,
         alive: true,

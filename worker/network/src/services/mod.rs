@@ -1,8 +1,9 @@
 //! Services as seen from this node. Load balancing and DNS both use this table, so a name never resolves to something that
 //! the kernel does not serve.
 
+pub mod locality;
 pub mod machine;
-pub mod names;
+mod names;
 pub mod of_network;
 pub mod ports;
 pub mod published;

@@ -653,11 +653,12 @@ fn knows_all_endpoints(Applied { assigned, view, .. }: &Applied<'_>) -> bool {
     assigned.digests.iter().all(|(network, theirs)| view.digest_of(network).count >= theirs.count)
 }
 
-/// Forwards the assignments: to gossip first, which tells other nodes this node's ingress addresses.
+/// Forwards the assignments: to gossip first, which tells other nodes this node's ingress addresses and zone.
 async fn relay(engine: Engine, gossip: Gossip, mut assigned: watch::Receiver<Arc<Assigned>>) {
     loop {
         let now = assigned.borrow_and_update().clone();
         gossip.set_ingress_addrs(now.ingress_addrs());
+        gossip.set_zone(now.zone().to_owned());
         engine.0.assigned.send_replace(now);
         if assigned.changed().await.is_err() {
             return;

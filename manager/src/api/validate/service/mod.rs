@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proto::{
     error::ApiError,
     model::{
-        Config, EndpointSpec, FOLLOW_VOLUMES, Network, NetworkAttachmentConfig, ReplicatedJob, Secret,
-        Service, ServiceId, ServiceMode, ServiceSpec, UpdateConfig,
+        Config, EndpointSpec, FOLLOW_VOLUMES, Network, NetworkAttachmentConfig, PREFER_LABEL, Preference,
+        ReplicatedJob, Secret, Service, ServiceId, ServiceMode, ServiceSpec, UpdateConfig,
     },
     rules,
     template::Context,
@@ -84,6 +84,10 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     super::labels(&object, &spec.labels)?;
     if let Some(value) = spec.labels.get(FOLLOW_VOLUMES).filter(|_| spec.follows_volumes().is_none()) {
         return Err(ApiError::invalid(format!("{object}: label {FOLLOW_VOLUMES}={value}: true or false")));
+    }
+    if let Err(value) = Preference::of(&spec.labels) {
+        let error = ApiError::invalid(format!("{object}: label {PREFER_LABEL}={value}: unknown value"));
+        return Err(error.help(format!("use one of {}", Preference::NAMES.join(", "))));
     }
     // Check the spec as it is after a node has filled in its templates.
     let filled_in = Context::example(&spec.name, &spec.labels).container(&spec.task.container);

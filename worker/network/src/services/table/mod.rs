@@ -18,6 +18,7 @@ use gossip::{EndpointRecord, EndpointState, NodeFact, PeerView};
 use proto::model::{Network, NetworkDriver, NetworkId, NodeId, ServiceId};
 
 use super::{
+    locality::keep_nearest,
     names::{Addresses, NameIndex},
     of_network::{NetworkServices, ServiceEntry, ServicesByNetwork, has_same_services, services_by_network},
     published::{self, Published},
@@ -48,6 +49,8 @@ pub struct NetworkTable {
     pub services: Arc<NetworkServices>,
     /// Its services' ready tasks.
     pub backends: Backends,
+    /// Ready tasks that are no backends here, because nearer ones are preferred. They keep their names.
+    pub farther: Backends,
     /// Names of services that have tasks' addresses, and of containers on a local network. They precede those in `services`.
     pub names: NameIndex,
     /// Names of single tasks. They never hide a service's name, whatever host name the user has chosen.
@@ -78,7 +81,7 @@ pub struct Earlier<'a> {
 impl Earlier<'_> {
     /// Whether only endpoints may have changed since.
     fn resembles(&self, assigned: &Assigned, view: &PeerView) -> bool {
-        let alive = |(id, node): (&NodeId, &Arc<NodeFact>)| (id.clone(), node.alive);
+        let alive = |(id, node): (&NodeId, &Arc<NodeFact>)| (id.clone(), node.alive, node.zone.clone());
         has_same_services(self.assigned, assigned)
             && self.assigned.node == assigned.node
             && self.view.nodes.iter().map(alive).eq(view.nodes.iter().map(alive))
@@ -139,7 +142,11 @@ impl ServiceTable {
                     Arc::new(published::compute(services, assigned.node.as_deref()))
                 });
                 let same = same.map(|earlier| Arc::clone(&earlier.mesh_backends));
-                table.mesh_backends = same.unwrap_or_else(|| Arc::new(backends(endpoints(id), view, me)));
+                table.mesh_backends = same.unwrap_or_else(|| {
+                    let mut backends = backends(endpoints(id), view, me);
+                    keep_nearest(&mut backends, assigned, view, me);
+                    Arc::new(backends)
+                });
             } else {
                 let same = same.and_then(|earlier| earlier.networks.get(id)).cloned();
                 let here = same.unwrap_or_else(|| {
@@ -148,7 +155,9 @@ impl ServiceTable {
                     if network.is_too_narrow_for_ipv6() {
                         backends.values_mut().flatten().for_each(|task| Arc::make_mut(task).ipv4_only = true);
                     }
-                    Arc::new(network_table(network, services, endpoints(id), backends))
+                    let mut table = network_table(network, services, endpoints(id), backends);
+                    table.farther = keep_nearest(&mut table.backends, assigned, view, me);
+                    Arc::new(table)
                 });
                 table.networks.insert(id.clone(), here);
             }
