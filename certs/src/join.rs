@@ -23,6 +23,8 @@ pub struct Joined {
     pub identity: Identity,
     /// Its address as seen by the manager, used if no advertise address was given.
     pub observed_addr: Option<IpAddr>,
+    /// The swarm has WireGuard between its nodes.
+    pub has_vpn: bool,
 }
 
 /// Joins the cluster. Fetches the root certificate from `manager`, compares it with the digest in the token, and only then,
@@ -55,7 +57,7 @@ pub async fn join(
     let reply = issue(channel, request).await?;
     // Uses the roots from the verified connection, of which there are several during a rotation.
     let identity = Identity::new(&reply.root_pem, &reply.cert_pem, &key_pem)?;
-    Ok(Joined { identity, observed_addr: reply.observed_addr.parse().ok() })
+    Ok(Joined { identity, observed_addr: reply.observed_addr.parse().ok(), has_vpn: reply.has_vpn })
 }
 
 /// Requests a new certificate for the member that `channel` authenticates, with a new key and its current role.

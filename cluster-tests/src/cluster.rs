@@ -98,7 +98,9 @@ impl Cluster {
     /// Forms a swarm of the hosts, of which the first `managers` become managers, and waits until all are ready.
     pub fn form(&self, managers: usize) -> Result<()> {
         let first = &self.hosts[0];
-        first.rnctl(&["swarm", "init", "--advertise-addr", &first.advertised()])?;
+        let advertised = first.advertised();
+        let wireguard = (self.lan.site() == Site::Homes).then_some("--wireguard");
+        first.rnctl(&[&["swarm", "init", "--advertise-addr", &advertised], wireguard.as_slice()].concat())?;
         for (k, host) in self.hosts.iter().enumerate().skip(1) {
             let role = if k < managers { "manager" } else { "worker" };
             // During an election nobody can join. The client is either told so and has to retry, or the daemon joins
@@ -110,6 +112,11 @@ impl Cluster {
             })?;
         }
         self.wait_ready(self.hosts.len())?;
+        if self.lan.site() == Site::Front {
+            for addr in [crate::front::V4, crate::front::V6] {
+                first.rnctl(&["address", "create", &addr.to_string()])?;
+            }
+        }
         self.wait_managers(managers)
     }
 
@@ -117,8 +124,13 @@ impl Cluster {
     pub fn join(&self, host: &Host, role: &str) -> Result<String> {
         let manager = self.manager();
         let token = manager.rnctl(&["swarm", "join-token", "-q", role])?;
-        let (own, addr) = (host.advertised(), manager.manager_addr());
+        let (own, addr) = (host.advertised(), self.entry(manager).manager_addr());
         host.rnctl(&["swarm", "join", "--token", &token, "--advertise-addr", &own, &addr])
+    }
+
+    /// The host at which others can join: this one, unless it is in a home.
+    pub fn entry<'a>(&'a self, manager: &'a Host) -> &'a Host {
+        if self.lan.site() == Site::Homes { &self.hosts[0] } else { manager }
     }
 
     /// Waits until there are `n` managers: a leader and `n - 1` that are reachable.

@@ -305,6 +305,8 @@ impl Host {
                 let _ = run(self.ns.command("ip").args(["link", "del", name]));
             }
         }
+        // Floating addresses are the only ones with a lifetime.
+        self.ns.shell("ip addr flush dynamic")?;
         for family in ["-4", "-6"] {
             let rules = run(self.ns.command("ip").args([family, "rule"]))?;
             for line in String::from_utf8_lossy(&rules.stdout).lines().filter(|l| l.contains("fwmark")) {
@@ -466,6 +468,10 @@ pub fn sweep(dir: &Path) {
         mounts.lines().filter_map(|l| l.split(' ').nth(1)).filter(|p| p.starts_with(&dir)).collect();
     points.reverse();
     for point in points {
+        if point.ends_with("/netns/wireguard") {
+            // wireguard-go keeps its namespace alive, and ends with its device.
+            let _ = crate::lan::command(Path::new(point), "ip").args(["link", "del", "wg0"]).output();
+        }
         let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
     }
 }

@@ -123,6 +123,7 @@ impl Bootstrap {
             key_clock,
             removed_nodes: Vec::new(),
             floating_addresses: Default::default(),
+            vpn: None,
             epoch: 0,
             unlock_key,
             level,

@@ -50,6 +50,7 @@ pub mod scheduler;
 pub mod store;
 mod term;
 mod tunnels;
+mod vpn;
 
 pub use allocator::{exhausted_networks, without_ipv6};
 pub use dispatcher::faults::shown as with_conditions;

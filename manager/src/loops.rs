@@ -54,6 +54,7 @@ pub fn spawn(
     loops.start("reaper", move |state, now| orchestrator::reap::plan_by(&mut histories, state, now));
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));
     loops.start("level", move |state, now| raiser.plan(state, now, tokio::time::Instant::now()));
+    loops.start("vpn", |state, _| crate::vpn::plan(state, || proto::model::ProbeKey(rand::random())));
     loops.running
 }
 

@@ -29,7 +29,7 @@ use crate::{
     metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
-    swarm::{NodeContext, Swarm, SwarmState},
+    swarm::{LocalVpn, NodeContext, Swarm, SwarmState},
     systemd::{self, KeptSockets},
     virtual_addresses::TranslatorChoice,
 };
@@ -100,7 +100,13 @@ async fn start(
     for open in config.hosts.iter().filter(|l| l.is_open()) {
         tracing::warn!("{}", host::warning(open));
     }
+    let vpn = vpn::Config {
+        daemon: daemon_id.clone(),
+        netns_dir: paths.exec_root.join("netns"),
+        port: config.wireguard_port,
+    };
     let context = NodeContext {
+        vpn: LocalVpn::new(vpn, paths.swarm().join("vpn.pb")),
         config,
         live,
         defaults,
@@ -156,6 +162,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
     upkeep.spawn(swarm.clone().follow_addresses());
+    upkeep.spawn(swarm.clone().follow_vpn());
     upkeep.spawn(swarm.clone().keep_joining());
     upkeep.spawn(swarm.clone().keep_claim());
     upkeep.spawn(swarm.clone().watch_machine());

@@ -62,6 +62,11 @@ pub(crate) fn reported_mtu(session: &Session) -> Option<u32> {
     Some(session.as_ref()?.node.as_ref()?.description.as_ref()?.underlay_mtu).filter(|mtu| *mtu != 0)
 }
 
+/// The data-path address to which that MTU belongs.
+pub(crate) fn reported_addr(session: &Session) -> Option<IpAddr> {
+    session.as_ref()?.node.as_ref()?.description.as_ref()?.data_path_addr.parse().ok()
+}
+
 /// The MTU to report. At lower levels networks do not follow it, and a measured limit would only cost the node its tasks.
 pub(crate) fn mtu_to_report(underlay: &Underlay, path_mtu: Option<u32>, session: &Session) -> u32 {
     let is_followed = session.as_ref().is_some_and(|session| Level(session.level) >= Level::PATH_MTU);
@@ -71,6 +76,7 @@ pub(crate) fn mtu_to_report(underlay: &Underlay, path_mtu: Option<u32>, session:
 /// What the underlay follows from, and who is told.
 pub(crate) struct Follower {
     pub ownership: Ownership,
+    pub vpn: watch::Receiver<Option<network::desired::UnderlayVpn>>,
     pub session: watch::Receiver<Session>,
     pub view: watch::Receiver<Arc<PeerView>>,
     pub probes: watch::Receiver<probe::Status>,
@@ -92,6 +98,7 @@ impl Follower {
             tokio::select! {
                 Ok(()) = self.session.changed() => {}
                 Ok(()) = self.probes.changed() => {}
+                Ok(()) = self.vpn.changed() => {}
                 Ok(()) = self.view.changed(), if !has_changed => has_changed = self.peers() != known_peers,
                 () = routes_changed(&mut events), if !has_changed => has_changed = true,
                 () = &mut rest, if has_changed => {
@@ -108,7 +115,11 @@ impl Follower {
 
     fn current(&self) -> Underlay {
         let known = self.underlay.borrow().clone();
-        Underlay { port: port(&self.session.borrow()).unwrap_or(known.port), ..known }
+        Underlay {
+            port: port(&self.session.borrow()).unwrap_or(known.port),
+            vpn: self.vpn.borrow().clone(),
+            ..known
+        }
     }
 
     fn peers(&self) -> BTreeSet<IpAddr> {

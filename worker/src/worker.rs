@@ -14,7 +14,10 @@ use diagnosis::facts::NodeFacts;
 use floating::Floating;
 use gossip::{Gossip, GossipConfig, Timing};
 use kernel::facts::HostFacts;
-use network::{desired::Underlay, keys::DataKeys};
+use network::{
+    desired::{Underlay, UnderlayVpn},
+    keys::DataKeys,
+};
 use node::{
     engine::{Engine, Membership},
     managers::AgentStatus,
@@ -24,7 +27,7 @@ use node::{
 use probe::Prober;
 use proto::{
     error::ApiError,
-    model::{ClusterId, NetworkKey, NodeDescription, Port},
+    model::{ClusterId, NetworkKey, NodeDescription, Port, VpnNumber},
     pb,
 };
 use tokio::{
@@ -111,6 +114,8 @@ pub struct WorkerConfig {
     pub wireguard_port: Port,
     /// The program that moves floating addresses.
     pub address_hook: Option<PathBuf>,
+    /// The swarm's WireGuard, as it changes.
+    pub vpn: watch::Receiver<Option<UnderlayVpn>>,
     /// The machine's engine.
     pub engine: Engine,
     /// Takes the managers' connections to this node's API.
@@ -193,10 +198,13 @@ impl Worker {
         let (port, reported) =
             (underlay::port(&stored).unwrap_or(config.data_path_port), underlay::reported_mtu(&stored));
         let assumed = Underlay::at(config.data_path_addr, port, config.wireguard_port);
-        let assumed = Underlay { mtu: reported.unwrap_or(assumed.mtu), ..assumed };
+        let assumed =
+            Underlay { mtu: reported.unwrap_or(assumed.mtu), vpn: config.vpn.borrow().clone(), ..assumed };
         let underlay = underlay::observe(&assumed, config.data_path_ownership, &BTreeSet::new());
         // A restart must not widen the networks beyond what routes and probes have shown before.
-        let path_mtu = reported.filter(|mtu| *mtu < underlay.mtu);
+        let was_here = underlay::reported_addr(&stored)
+            .is_none_or(|addr| VpnNumber::of(addr) == VpnNumber::of(underlay.addr));
+        let path_mtu = reported.filter(|mtu| *mtu < underlay.mtu && was_here);
         agent
             .description()
             .send_modify(|d| d.underlay_mtu = underlay::mtu_to_report(&underlay, path_mtu, &stored));
@@ -213,6 +221,7 @@ impl Worker {
             .map_err(|e| internal(&e))?;
         let follower = Follower {
             ownership: config.data_path_ownership,
+            vpn: config.vpn,
             session: agent.session(),
             view: gossip.view(),
             probes: prober.status(),

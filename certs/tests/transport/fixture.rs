@@ -123,6 +123,7 @@ impl Ca for TestCa {
             cert_pem,
             root_pem: self.root.cert_pem().into(),
             cluster_id: self.cluster.to_string(),
+            has_vpn: false,
             observed_addr: info.remote.ip().to_string(),
         }))
     }

@@ -1,5 +1,6 @@
 //! Sites: the kinds of network between hosts. `RN_TEST_SITE` (`make test SITE=…`) chooses one for all tests that name none.
 
+mod homes;
 mod vpn;
 mod wiring;
 
@@ -27,12 +28,26 @@ pub enum Site {
     TwoNics,
     /// One Ethernet without IPv4.
     Ipv6Only,
+    /// One public host, and the others in two homes with the same private subnet. One of the routers draws its ports at random.
+    /// The swarm is inside its own WireGuard.
+    Homes,
+    /// The LAN, with a floating address of each family.
+    Front,
 }
 
 impl Site {
     /// All sites.
-    pub const ALL: [Self; 7] =
-        [Self::Lan, Self::Cloud, Self::Vpn, Self::Thin, Self::Vpc, Self::TwoNics, Self::Ipv6Only];
+    pub const ALL: [Self; 9] = [
+        Self::Lan,
+        Self::Cloud,
+        Self::Vpn,
+        Self::Thin,
+        Self::Vpc,
+        Self::TwoNics,
+        Self::Ipv6Only,
+        Self::Homes,
+        Self::Front,
+    ];
 
     /// The site that the environment names, if any.
     pub fn named() -> Result<Option<Self>> {
@@ -47,7 +62,7 @@ impl Site {
 
     /// Whether hosts and clients have addresses of this family.
     pub fn has(self, v4: bool) -> bool {
-        !(v4 && self == Self::Ipv6Only)
+        self != if v4 { Self::Ipv6Only } else { Self::Homes }
     }
 
     /// Whether overlays have this family unless somebody asks for it.
@@ -69,6 +84,8 @@ impl Site {
             Self::Vpc => "vpc",
             Self::TwoNics => "two-nics",
             Self::Ipv6Only => "ipv6-only",
+            Self::Homes => "homes",
+            Self::Front => "front",
         }
     }
 }

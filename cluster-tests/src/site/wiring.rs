@@ -10,7 +10,7 @@ use super::{Site, vpn::Tunnel};
 use crate::lan::{Lan, Namespace, Port};
 
 /// A router's setting.
-const FORWARDING: &str = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
+pub(super) const FORWARDING: &str = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
 /// The bridge of a site's second segment.
 const SECOND: &str = "second";
 /// The router of [`Site::Vpc`], on the clients' segment.
@@ -25,6 +25,7 @@ pub(crate) struct Equipment {
     tunnels: Mutex<Vec<Tunnel>>,
     /// The routers that translate a host's address.
     translators: Mutex<Vec<Namespace>>,
+    pub(super) homes: Mutex<super::homes::Homes>,
 }
 
 impl Equipment {
@@ -63,6 +64,9 @@ impl Lan {
         if self.site() == Site::Cloud {
             return self.plug_translated(ns);
         }
+        if self.site() == Site::Homes {
+            return self.plug_at_home(ns);
+        }
         let mut port = self.plug(ns)?;
         match self.site() {
             Site::Vpn => {
@@ -83,7 +87,7 @@ impl Lan {
                 ns.shell(&format!("ip addr add {private}/24 dev eth1; ip link set eth1 mtu 1450 up"))?;
                 (port.advertised, port.second_device) = (private.into(), Some(device));
             }
-            Site::Lan | Site::Cloud | Site::Vpc | Site::Ipv6Only => {}
+            Site::Lan | Site::Cloud | Site::Vpc | Site::Ipv6Only | Site::Homes | Site::Front => {}
         }
         Ok(port)
     }
@@ -137,8 +141,14 @@ sysctl -qw net.netfilter.nf_conntrack_tcp_be_liberal=1",
 
     /// The names of the switch's namespace, and of those of the site's routers.
     pub fn namespaces(&self) -> Vec<String> {
-        let translators = self.equipment.translators.lock();
-        translators.iter().chain(self.router()).chain([self.ns()]).map(|ns| ns.name().to_owned()).collect()
+        let (translators, homes) = (self.equipment.translators.lock(), self.equipment.homes.lock());
+        translators
+            .iter()
+            .chain(&homes.routers)
+            .chain(self.router())
+            .chain([self.ns()])
+            .map(|ns| ns.name().to_owned())
+            .collect()
     }
 }
 

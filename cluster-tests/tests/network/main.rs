@@ -45,3 +45,4 @@ mod transparency;
 mod virtual_addresses;
 mod vpn;
 mod vxlan;
+mod wireguard;

@@ -101,3 +101,11 @@ fn main_job_works_with_two_nics() -> Result<()> {
 fn main_job_works_without_ipv4() -> Result<()> {
     main_job(Site::Ipv6Only)
 }
+
+#[test]
+fn main_job_works_between_homes() -> Result<()> {
+    if skip::unless(&VPN) {
+        return Ok(());
+    }
+    main_job(Site::Homes)
+}

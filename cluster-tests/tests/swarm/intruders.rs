@@ -15,7 +15,7 @@ use cluster_tests::{
 use nix::sys::signal::Signal;
 
 /// The RPCs that only managers may call.
-const MANAGERS: [&str; 42] = [
+const MANAGERS: [&str; 45] = [
     "Control/GetCluster",
     "Control/UpdateCluster",
     "Control/GetUnlockKey",
@@ -64,7 +64,7 @@ const MANAGERS: [&str; 42] = [
 ];
 
 /// The RPCs that any node may call.
-const NODES: [&str; 18] = [
+const NODES: [&str; 19] = [
     "Dispatcher/Session",
     "Dispatcher/Heartbeat",
     "Dispatcher/Describe",
@@ -74,6 +74,7 @@ const NODES: [&str; 18] = [
     "Dispatcher/Attach",
     "Dispatcher/Leave",
     "Dispatcher/Claim",
+    "Dispatcher/GetVpn",
     "LogBroker/Listen",
     "LogBroker/Publish",
     "Tunnels/Listen",

@@ -83,4 +83,7 @@ pub struct Path {
     pub code: String,
     /// The duration of a TCP handshake; 0 if there was none.
     pub rtt_micros: u64,
+    /// Only in a swarm inside WireGuard: `direct`, or `via` and the node that relays.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub way: String,
 }

@@ -43,7 +43,8 @@ fn carried(underlay: u32, over_v6: bool, encryption: Option<OverlayEncryption>) 
 
 fn encryption(spec: &NetworkSpec) -> Option<OverlayEncryption> {
     match &spec.driver {
-        NetworkDriver::Overlay(options) => options.encryption,
+        // The routing mesh is only ever encrypted by the swarm's WireGuard, which the nodes have allowed for.
+        NetworkDriver::Overlay(options) if !spec.ingress => options.encryption,
         _ => None,
     }
 }
@@ -52,7 +53,9 @@ fn encryption(spec: &NetworkSpec) -> Option<OverlayEncryption> {
 pub fn overlay_mtu(node: &Node, spec: &NetworkSpec) -> Option<u32> {
     let description = node.description.as_ref().filter(|d| d.underlay_mtu != 0)?;
     let over_v6 = description.data_path_addr.is_some_and(|a| a.is_ipv6());
-    Some(carried(description.underlay_mtu, over_v6, encryption(spec)))
+    let is_inside_vpn = description.data_path_addr.and_then(proto::model::VpnNumber::of).is_some();
+    let further = encryption(spec).filter(|by| !(is_inside_vpn && *by == OverlayEncryption::Wireguard));
+    Some(carried(description.underlay_mtu, over_v6, further))
 }
 
 /// The MTU of a network whose nodes carry so much. The user's option is an upper limit. A network that was asked to have

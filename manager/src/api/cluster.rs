@@ -54,6 +54,8 @@ impl Api {
         let spec = request.spec.map(ClusterSpec::from);
         if let Some(spec) = &spec {
             validate::cluster::spec(spec, self.limits)?;
+            let state = self.store.read();
+            crate::vpn::check(&Cluster { spec: spec.clone(), ..known(&state)?.clone() }, &state)?;
         }
         let rotation = match self.next_root(spec.as_ref(), request.rotate_root).await {
             // When this is repeated, an earlier attempt may already have begun the rotation. Step 4 finds that out.
@@ -152,6 +154,7 @@ fn shown(state: &State) -> Result<Cluster, ApiError> {
     Ok(Cluster {
         root_ca: RootCa { key_pem: String::new(), rotation, ..cluster.root_ca.clone() },
         network_keys: Vec::new(),
+        vpn: cluster.vpn.clone().map(|vpn| proto::model::Vpn { secret: Default::default(), ..vpn }),
         unlock_key: UnlockKey::default(),
         ..cluster.clone()
     })

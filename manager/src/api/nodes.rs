@@ -88,7 +88,12 @@ impl Api {
         let members = self.store.metrics().members;
         let member = members.iter().find(|m| node.raft_id != 0 && m.raft_id == node.raft_id);
         let manager_status = match member {
-            Some(member) => Some(ManagerStatus::from(member)),
+            Some(member) => {
+                // Clients print this address for new nodes, which are not inside the swarm's WireGuard yet.
+                let (status, outer) =
+                    (ManagerStatus::from(member), node.vpn_report().map(|report| report.outer.advertise));
+                Some(ManagerStatus { addr: outer.or(status.addr), ..status })
+            }
             // It left by force, or a new cluster has left it behind. It is not a Raft member, but may come back.
             None if node.role == Role::Manager && node.spec.role == Role::Manager => Some(ManagerStatus {
                 raft_id: 0,

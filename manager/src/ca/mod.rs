@@ -65,6 +65,7 @@ impl Ca {
             cert_pem,
             root_pem: cluster.root_ca.trusted_pem(),
             cluster_id: cluster.id.to_string(),
+            has_vpn: cluster.wants_vpn() || cluster.vpn.is_some(),
             observed_addr: caller.remote.map(|r| r.ip().to_canonical().to_string()).unwrap_or_default(),
         })
     }

@@ -50,6 +50,11 @@ pub fn unsettled(
         let reason = "the managers are still creating or placing tasks".to_owned();
         all.push(Unsettled::Service { name: "(all)".into(), reason });
     }
+    if state.level() >= proto::model::Level::VPN
+        && state.cluster.as_ref().is_some_and(|cluster| cluster.is_switching_vpn())
+    {
+        all.push(Unsettled::Node { name: "(all)".into(), reason: "changing to or from WireGuard".into() });
+    }
     for node in state.nodes.values().filter(|n| may_run_tasks(n)) {
         let name = node.description.as_ref().map_or_else(|| node.id.to_string(), |d| d.hostname.clone());
         let blocked = node.conditions.iter().find(|c| c.kind.code() == ConditionCode::GossipBlocked);

@@ -276,6 +276,21 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(pb::ClaimReply { granted }))
     }
 
+    async fn get_vpn(
+        &self,
+        request: Request<pb::GetVpnRequest>,
+    ) -> Result<Response<pb::GetVpnReply>, Status> {
+        let caller = Caller::of(&request)?;
+        let state = self.terms.get().await?.store.read();
+        let table = crate::vpn::table(&state, caller.node()?);
+        if table.is_none()
+            && state.cluster.as_ref().is_none_or(|cluster| cluster.wants_vpn() || cluster.vpn.is_some())
+        {
+            return Err(ApiError::unavailable("this node has no address inside WireGuard yet").into());
+        }
+        Ok(Response::new(pb::GetVpnReply { table: table.map(Into::into) }))
+    }
+
     async fn list_endpoints(
         &self,
         request: Request<pb::ListEndpointsRequest>,

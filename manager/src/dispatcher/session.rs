@@ -46,6 +46,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         gossip_seeds: seeds.map(|(_, addr)| addr.to_string()).collect(),
         level: state.level().0,
         challenge: 0,
+        vpn: crate::vpn::table(state, &node.id).map(Into::into),
         addresses: cluster.floating_addresses.values().map(|address| offer(address, node)).collect(),
     })
 }

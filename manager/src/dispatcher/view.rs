@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use proto::model::{NetworkId, NodeId, Service, ServiceOutline};
+use proto::model::{NetworkId, Node, NodeId, Service, ServiceOutline};
 
 use super::{roster::Roster, session::Directory};
 use crate::store::{change::Edit, state::State};
@@ -120,7 +120,9 @@ impl View {
         let roster = self.roster.following([before, &state], &tasks, !nodes.is_empty(), soon);
         let directory =
             (!nodes.is_empty()).then(|| Directory::of(&state)).filter(|new| *new != *self.directory);
+        let outer = |node: &Option<Arc<Node>>| Some(node.as_ref()?.vpn_report()?.outer.clone());
         soon.is_everybody |= directory.is_some()
+            || nodes.iter().any(|edit| outer(&edit.old) != outer(&edit.new))
             || before.cluster != state.cluster
             || before.ingress_network().map(|n| &n.id) != state.ingress_network().map(|n| &n.id)
             || state.secrets.edits_since(&before.secrets).iter().any(|edit| edit.new.is_none())

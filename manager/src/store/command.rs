@@ -83,6 +83,8 @@ pub enum Command {
     MoveAddress { addr: IpAddr, to: NodeId },
     /// Control API: its holder gives it up.
     RemoveAddress(IpAddr),
+    /// The VPN's loop: its next state.
+    SetVpn(Option<proto::model::Vpn>),
     /// key manager: replaces the network keys. Refused if `clock` is not greater than the current one.
     SetNetworkKeys { keys: Vec<NetworkKey>, clock: u64 },
 

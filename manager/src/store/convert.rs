@@ -87,6 +87,7 @@ impl From<Command> for pb::Command {
             Command::SetUnlockKey(key) => Kind::SetUnlockKey(key.0),
             Command::BeginEpoch(epoch) => Kind::BeginEpoch(epoch),
             Command::RaiseLevel(level) => Kind::RaiseLevel(level.0),
+            Command::SetVpn(vpn) => Kind::SetVpn(pb::SetVpn { vpn: vpn.map(Into::into) }),
             Command::CreateAddress { addr, constraints } => {
                 Kind::CreateAddress(pb::CreateAddress { addr: addr.to_string(), constraints })
             }
@@ -249,6 +250,7 @@ impl TryFrom<pb::Command> for Command {
             Kind::SetUnlockKey(key) => Command::SetUnlockKey(UnlockKey(key)),
             Kind::BeginEpoch(epoch) => Command::BeginEpoch(epoch),
             Kind::RaiseLevel(level) => Command::RaiseLevel(Level::from_wire(level)?),
+            Kind::SetVpn(c) => Command::SetVpn(c.vpn.map(TryInto::try_into).transpose()?),
             Kind::CreateAddress(c) => {
                 Command::CreateAddress { addr: parse("addr", &c.addr)?, constraints: c.constraints }
             }

@@ -35,6 +35,7 @@ pub(crate) fn cluster() -> Cluster {
         epoch: 0,
         unlock_key: Default::default(),
         floating_addresses: Default::default(),
+        vpn: None,
         level: Level::NEWEST,
     }
 }

@@ -6,7 +6,7 @@
 
 use proto::model::{
     ClusterSpec, Grants, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription,
-    OPTION_VIP, PortConfig, Preference, Revision, SeccompProfile, ServiceSpec, TaskSpec,
+    OPTION_VIP, PortConfig, Preference, Revision, SeccompProfile, ServiceSpec, TaskSpec, WIREGUARD_LABEL,
 };
 
 use super::{
@@ -129,6 +129,12 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         Command::CreateAddress { .. } | Command::MoveAddress { .. } | Command::RemoveAddress(_) => {
             return Some(("floating addresses", Level::FLOATING_ADDRESSES));
         }
+        Command::SetVpn(_) => return Some(WIREGUARD),
+        Command::SetClusterSpec { spec, .. }
+            if spec.labels.get(WIREGUARD_LABEL).is_some_and(|value| value == "true") =>
+        {
+            return Some(WIREGUARD);
+        }
         Command::CreateService(service) if prefers_near_tasks(&service.spec) => return Some(PREFERENCES),
         Command::SetServiceSpec { spec, .. } if prefers_near_tasks(spec) => return Some(PREFERENCES),
         _ => {}
@@ -192,6 +198,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::ReportVolumes { .. }
         | Command::SetClaims { .. }
         | Command::RemoveSubnet { .. }
+        | Command::SetVpn(_)
         | Command::CreateAddress { .. }
         | Command::MoveAddress { .. }
         | Command::RemoveAddress(_)
@@ -214,6 +221,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
     Some((of_level_1?, Level::SECRETS))
 }
 
+const WIREGUARD: (&str, Level) = ("swarms inside WireGuard", Level::VPN);
 const PREFERENCES: (&str, Level) = ("services that prefer near tasks", Level::ZONES);
 
 fn prefers_near_tasks(spec: &ServiceSpec) -> bool {

@@ -30,6 +30,7 @@ pub(crate) fn cluster() -> Cluster {
         epoch: 0,
         unlock_key: Default::default(),
         floating_addresses: Default::default(),
+        vpn: None,
         level: proto::model::Level::NEWEST,
     }
 }

@@ -178,6 +178,7 @@ impl From<model::Cluster> for pb::Cluster {
             epoch: m.epoch,
             unlock_key: m.unlock_key.0,
             level: m.level.0,
+            vpn: m.vpn.map(Into::into),
             floating_addresses: m.floating_addresses.into_values().map(Into::into).collect(),
         }
     }
@@ -203,6 +204,7 @@ impl TryFrom<pb::Cluster> for model::Cluster {
             epoch: p.epoch,
             unlock_key: model::UnlockKey(p.unlock_key),
             level: model::Level::from_wire(p.level)?,
+            vpn: super::try_opt(p.vpn)?,
             floating_addresses: floating.into_iter().map(|address| (address.addr, address)).collect(),
         })
     }

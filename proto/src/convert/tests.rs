@@ -289,6 +289,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
             own_subnets: vec!["10.0.0.0/24".parse().unwrap(), "fd00::/64".parse().unwrap()],
             drivers: vec!["local".into()],
             grants: Grants { privileged: true, devices: vec!["/dev/dri".into()] },
+            vpn: None,
         }),
         status: NodeStatus {
             state: NodeState::Ready,
@@ -390,6 +391,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         epoch: 3,
         unlock_key: UnlockKey("SWMKEY-1-k".into()),
         floating_addresses: Default::default(),
+        vpn: None,
         level: Level::NEWEST,
     };
     assert_eq!(Cluster::try_from(pb::Cluster::from(&cluster)), Ok(cluster));

@@ -291,6 +291,7 @@ pub struct Cluster {
     /// rest of their state.
     pub level: Level,
     pub floating_addresses: BTreeMap<std::net::IpAddr, super::FloatingAddress>,
+    pub vpn: Option<super::Vpn>,
 }
 
 #[cfg(test)]

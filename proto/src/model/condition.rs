@@ -196,6 +196,8 @@ codes! {
         "follow a connection: rnctl trace NODE:PORT";
     DuplicateHostname: "duplicate-hostname", "duplicate-hostname", Warning,
         "give each machine a name of its own: hostnamectl hostname NAME";
+    NoWireguardPath: "no-wireguard-path", "no-wireguard-path", Error,
+        "open WireGuard's UDP port on a node that both can reach, and let them send UDP to it";
     AddressNotHeld: "address-not-held", "address-not-held", Error,
         "make a node able to hold it, or remove it: rnctl address inspect ADDRESS";
     AddressConflict: "address-conflict", "address-conflict", Error,
@@ -233,13 +235,21 @@ impl ConditionCode {
             (Service, Self::NotAllocated) => &[(Network, Self::NotAllocated)],
             (Service, Self::PortInUse) => &[(Node, Self::PortInUse)],
             (Node, Self::NetworkFailed) => &[(Node, Self::FeatureMissing), (Node, Self::MtuTooSmall)],
-            (Node, Self::VxlanBlocked) => {
-                &[(Node, Self::NetworkFailed), (Node, Self::AddressUnreachable), (Node, Self::BehindNat)]
-            }
+            (Node, Self::VxlanBlocked) => &[
+                (Node, Self::NetworkFailed),
+                (Node, Self::AddressUnreachable),
+                (Node, Self::BehindNat),
+                (Node, Self::NoWireguardPath),
+            ],
             (Node, Self::AddressTranslated | Self::AddressUnreachable) => &[(Node, Self::BehindNat)],
-            (Node, Self::GossipBlocked) => &[(Node, Self::AddressUnreachable), (Node, Self::BehindNat)],
+            (Node, Self::NoWireguardPath) => &[(Node, Self::NetworkFailed)],
+            (Node, Self::GossipBlocked) => {
+                &[(Node, Self::NoWireguardPath), (Node, Self::AddressUnreachable), (Node, Self::BehindNat)]
+            }
             (Node, Self::EncryptionBlocked) => &[(Node, Self::VxlanBlocked), (Node, Self::GossipBlocked)],
-            (Node, Self::ManagerUnreachable) => &[(Node, Self::NoLeader), (Node, Self::AddressUnreachable)],
+            (Node, Self::ManagerUnreachable) => {
+                &[(Node, Self::NoWireguardPath), (Node, Self::NoLeader), (Node, Self::AddressUnreachable)]
+            }
             (Service, Self::TasksFailing) => &[(Node, Self::FeatureMissing), (Node, Self::NetworkFailed)],
             (Service, Self::UpdatePaused) => &[(Service, Self::TasksFailing)],
             _ => &[],

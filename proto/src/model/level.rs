@@ -37,6 +37,8 @@ impl Level {
     pub const FLOATING_ADDRESSES: Self = Self(6);
     /// Nodes tell each other their zones, and services can prefer near tasks.
     pub const ZONES: Self = Self::FLOATING_ADDRESSES;
+    /// Everything between the nodes can be inside WireGuard.
+    pub const VPN: Self = Self::FLOATING_ADDRESSES;
     /// The highest level that this version can do.
     pub const NEWEST: Self = Self::FLOATING_ADDRESSES;
 

@@ -44,6 +44,7 @@ mod transfer;
 mod usage;
 mod view;
 mod volume;
+mod vpn;
 mod wireguard;
 mod workload;
 
@@ -115,5 +116,9 @@ pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
 pub use volume::{LocalVolumes, Volume, VolumeClaim, plugin_name};
+pub use vpn::{
+    OuterAddrs, ProbeKey, VPN_DEVICE_SUBNET, VPN_SUBNET, Vpn, VpnMember, VpnNumber, VpnPeer, VpnReport,
+    VpnStage, VpnTable, WIREGUARD_LABEL,
+};
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

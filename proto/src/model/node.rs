@@ -140,6 +140,8 @@ pub struct NodeDescription {
     pub drivers: Vec<String>,
     /// What its settings allow tasks.
     pub grants: Grants,
+    /// Only in a swarm with WireGuard.
+    pub vpn: Option<Box<super::VpnReport>>,
 }
 
 /// The dispatcher's view of a node.

@@ -19,6 +19,8 @@ interface Swarm {
 }
 
 interface SwarmNode {
+  /** The floating addresses that it holds. */
+  Holds: string[];
   Id: string;
   Name: string;
   Address: string;
@@ -115,6 +117,8 @@ interface ProbedPath {
   To: string;
   Code: string;
   RttMicros: number;
+  /** In a swarm inside WireGuard: `direct`, or `via` and the relay. */
+  Way?: string;
 }
 
 interface End {

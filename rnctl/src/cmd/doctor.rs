@@ -45,7 +45,13 @@ fn is_note(finding: &Finding) -> bool {
 
 fn lines(Diagnosis { nodes, findings, skipped, paths, unprobed }: &Diagnosis) -> Vec<String> {
     let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
-    let mut lines: Vec<_> = findings.iter().flat_map(paragraph).collect();
+    // Both directions of a pair take the same way.
+    let by_wireguard =
+        paths.iter().filter(|path| !path.way.is_empty() && path.rtt_micros != 0 && path.from < path.to);
+    let mut lines = Vec::from_iter(by_wireguard.map(|path| {
+        format!("· {} <-> {}: {}, {:.1} ms", path.from, path.to, path.way, path.rtt_micros as f64 / 1000.0)
+    }));
+    lines.extend(findings.iter().flat_map(paragraph));
     lines.extend(skipped.iter().map(|s| format!("? not checked on {}: {}: {}", s.node, s.check, s.reason)));
     if *unprobed {
         lines.push("? not checked: published ports, and the paths as they are now: a read-only client sends no probes".into());

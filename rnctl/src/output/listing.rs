@@ -120,10 +120,19 @@ impl Listing {
 
     /// Like [`Self::resolved`], with one more field in front of a table that the command line has not described.
     pub fn with_first_column(&self, field: &str, flags: &ListFlags) -> ListFlags {
+        self.with_table(flags, |table| format!("{{{{.{field}}}}}\\t{table}"))
+    }
+
+    /// The same with one more field at the end.
+    pub fn with_last_column(&self, field: &str, flags: &ListFlags) -> ListFlags {
+        self.with_table(flags, |table| format!("{table}\\t{{{{.{field}}}}}"))
+    }
+
+    fn with_table(&self, flags: &ListFlags, change: impl FnOnce(&str) -> String) -> ListFlags {
         let mut resolved = self.resolved(flags);
         if let (None | Some("table"), Style::Table(table)) = (flags.format.as_deref(), self.style(&resolved))
         {
-            resolved.format = Some(format!("table {{{{.{field}}}}}\\t{table}"));
+            resolved.format = Some(format!("table {}", change(&table)));
         }
         resolved
     }

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use docker_api::{
-    doctor::Diagnosis, flows::Flows, load::SwarmLoad, network::NetworkInspect, node::DockerNode,
-    service::Service, task::Task,
+    address::Address, doctor::Diagnosis, flows::Flows, load::SwarmLoad, network::NetworkInspect,
+    node::DockerNode, service::Service, task::Task,
 };
 use proto::model::TaskState;
 use serde::{Serialize, de::DeserializeOwned};
@@ -93,10 +93,14 @@ pub async fn swarm(rn: Client) -> Result<summary::Swarm, Failure> {
     let mut networks: Vec<NetworkInspect> = rn.get(&["networks"]).filters(&of_swarm).json().await?;
     // No spec names it; the page shows published ports instead.
     networks.retain(|network| !network.ingress);
+    // An earlier release has none, and neither has dockerd.
+    let addresses: Vec<Address> = rn.get(&["rn", "addresses"]).json().await.unwrap_or_default();
+    let mut nodes: Vec<summary::Node> = summary::all(nodes);
+    nodes.iter_mut().for_each(|node| node.note_held(&addresses));
     Ok(summary::Swarm {
         daemon: rn.host().to_owned(),
         leaderless,
-        nodes: summary::all(nodes),
+        nodes,
         services: summary::Service::all(services, &tasks),
         tasks: summary::all(tasks),
         networks: summary::all(networks),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use compose_file::translate::NAMESPACE;
 use docker_api::{
+    address::{Address, CandidateState},
     container::{frames::Output, log_line::Line},
     network::NetworkInspect,
     node::DockerNode,
@@ -53,6 +54,8 @@ pub struct Swarm {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Node {
+    /// Floating addresses.
+    holds: Vec<String>,
     id: String,
     name: String,
     address: String,
@@ -67,9 +70,19 @@ pub struct Node {
     conditions: Vec<Condition>,
 }
 
+impl Node {
+    pub fn note_held(&mut self, addresses: &[Address]) {
+        let is_held = |address: &&Address| {
+            address.nodes.iter().any(|node| node.id == self.id && node.state == CandidateState::Holding)
+        };
+        self.holds = addresses.iter().filter(is_held).map(|address| address.address.clone()).collect();
+    }
+}
+
 impl From<DockerNode> for Node {
     fn from(node: DockerNode) -> Self {
         Self {
+            holds: Vec::new(),
             id: node.id,
             name: node.description.hostname,
             address: node.status.addr,

@@ -49,13 +49,19 @@ pub async fn diagnose(State(swarm): State<Swarm>, query: Params) -> Answer {
             .collect(),
         findings: findings.into_iter().map(finding).collect(),
         skipped: skipped.into_iter().map(self::skipped).collect(),
-        paths: paths.filter(|((from, to), _)| is_meant(from) || is_meant(to)).map(path).collect(),
+        paths: paths
+            .filter(|((from, to), _)| is_meant(from) || is_meant(to))
+            .map(|(ends, result)| path(ends, result, &nodes))
+            .collect(),
     })
 }
 
-fn path(((from, to), result): ((NodeRef, NodeRef), Result<u64, ConditionCode>)) -> Path {
+fn path((from, to): (NodeRef, NodeRef), result: Result<u64, ConditionCode>, nodes: &[NodeFacts]) -> Path {
+    let vpn =
+        nodes.iter().find(|node| node.vpn.is_some() && node.id == from.id).and_then(|node| node.vpn.as_ref());
+    let way = vpn.and_then(|vpn| Some(vpn.route_to(to.id.as_ref()?)?.way())).unwrap_or_default();
     let code = result.err().map_or("", ConditionCode::as_str).into();
-    Path { from: from.label, to: to.label, code, rtt_micros: result.unwrap_or(0) }
+    Path { from: from.label, to: to.label, code, rtt_micros: result.unwrap_or(0), way }
 }
 
 fn skipped(finding: diagnosis::Finding) -> Skipped {

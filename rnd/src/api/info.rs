@@ -203,7 +203,10 @@ fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, in
     let mut managers: Vec<PeerNode> = session
         .iter()
         .flat_map(|s| &s.managers)
-        .map(|m| PeerNode { node_id: m.node_id.clone(), addr: m.addr.clone() })
+        .map(|m| PeerNode {
+            node_id: m.node_id.clone(),
+            addr: outer_addr(member, &m.node_id).unwrap_or_else(|| m.addr.clone()),
+        })
         .collect();
     if managers.is_empty() && member.is_manager() {
         // Used until the worker has a session, so that `swarm init` can print the join command.
@@ -233,4 +236,13 @@ fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, in
         info.cluster = state.cluster.as_deref().map(ClusterInfo::from);
     }
     info
+}
+
+/// Where new nodes reach a manager of a swarm that is inside WireGuard.
+fn outer_addr(member: &Member, node: &str) -> Option<String> {
+    let session = member.worker.session()?;
+    match session.vpn.as_ref()?.peers.iter().find(|peer| peer.node_id == node) {
+        Some(peer) => Some(peer.outer.as_ref()?.advertise.clone()),
+        None => (node == member.node_id().as_str()).then(|| member.membership.advertise_addr.to_string()),
+    }
 }

@@ -49,6 +49,7 @@ mod trace;
 mod upgrade;
 mod volumes;
 mod web_socket;
+mod wireguard;
 
 use std::os::fd::AsFd;
 

@@ -21,7 +21,7 @@ use super::{
     addresses, archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows,
     images, info, load, logs, networks, nodes, plugins, report,
     respond::Refusal,
-    services, streams, swarm, system, takeover, tasks, trace, volumes, web_socket,
+    services, streams, swarm, system, takeover, tasks, trace, volumes, web_socket, wireguard,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -177,6 +177,7 @@ routes! {
     get    "/rn/addresses/{id}"             addresses::inspect,           Reader;
     delete "/rn/addresses/{id}"             addresses::remove,            Admin;
     post   "/rn/addresses/{id}/move"        addresses::move_to,           Admin;
+    get    "/rn/wireguard"                  wireguard::status,            Reader;
     post   "/rn/dry-run"                    dry_run::run,                 Admin;
     post   "/rn/dry-run/ports"              dry_run::ports,               Admin;
     post   "/rn/trace"                      trace::run,                   Admin;

@@ -71,7 +71,7 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness, with_output: bool) -> 
             (facts.id, facts.membership) = (Some(member.node_id()), membership(member, managers));
             facts.host.unheard = unheard(engine, member);
             facts.host.next_hops = concurrency::blocking(|| next_hops(member));
-            facts.floating = floating(member);
+            (facts.floating, facts.vpn) = (floating(member), context.vpn.facts());
         }
     }
     facts

@@ -151,7 +151,8 @@ async fn own_series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
     flows_part(numbers, engine).await;
     if let SwarmState::Active(member) = &*swarm.state.read().await {
         worker_part(numbers, &member.worker, engine);
-        edge::series(numbers, member);
+        edge::addresses(numbers, member);
+        swarm.context.vpn.facts().inspect(|facts| edge::paths(numbers, facts));
         let store = member.local_manager.store();
         if member.is_manager() {
             numbers.one("manager_running", "Whether this node's manager runs", i64::from(store.is_some()));

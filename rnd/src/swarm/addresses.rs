@@ -122,6 +122,25 @@ impl Membership {
         (!located.other_devices.is_subset(&self.other_devices)).then_some(located)
     }
 
+    /// The addresses that apply in a swarm with WireGuard. They are never stored.
+    pub(super) fn with_vpn(&self, table: &proto::model::VpnTable) -> Self {
+        let listed = table.peers.iter().filter_map(|peer| peer.manager);
+        if !table.own.is_inside {
+            return Self { managers: listed.chain(self.managers.iter().copied()).collect(), ..self.clone() };
+        }
+        let (addr, port, device) =
+            (table.own.number.host(), self.listen_addr.port(), Some(network::plan::vpn::LINK.to_owned()));
+        Self {
+            listen_addr: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port),
+            advertise_addr: SocketAddr::new(addr, port),
+            data_path_addr: addr,
+            managers: listed.collect(),
+            advertise_device: device.clone(),
+            data_path_device: device,
+            ..self.clone()
+        }
+    }
+
     /// Where this node reaches its own manager. Few routers lead a machine's public address back to it.
     pub(super) fn own_manager(&self) -> SocketAddr {
         let ip = match self.listen_addr.ip() {

@@ -122,7 +122,12 @@ async fn refuse_rivals(backup: &Backup, identity: &SharedIdentity) -> Result<(),
     let options = DialOptions { connect_timeout: ANSWER, ..DialOptions::default() };
     let connector = Connector::member(identity.clone()).with_options(options);
     let addrs = backup.state.nodes.values();
-    let addrs = addrs.filter_map(|node| node.raft_addr.or(Some((node.status.addr?, CONTROL_PORT).into())));
+    let addrs = addrs.filter_map(|node| {
+        node.vpn_report()
+            .map(|report| report.outer.advertise)
+            .or(node.raft_addr)
+            .or(Some((node.status.addr?, CONTROL_PORT).into()))
+    });
     let ask = |addr: SocketAddr| {
         let connector = connector.clone();
         async move { connector.connect(Target::manager(addr)).await.ok().map(|_| addr) }

@@ -184,7 +184,16 @@ impl NodeContext {
         let own = membership.advertise_addr;
         let is_elsewhere = standing != Standing::Resident || membership.moved().is_some();
         let original = Some(own).filter(|_| is_elsewhere && identity.role() == Role::Manager);
-        let others = listed.chain(membership.managers.iter().copied()).filter(|addr| *addr != own);
+        let given = membership.managers.iter().copied();
+        // WireGuard is not set up before the claim is granted, or a clone would take its original's paths.
+        let others: Vec<SocketAddr> = match self.stored_vpn() {
+            None => listed.chain(given).collect(),
+            Some(table) if !is_elsewhere && kernel::facts::device_with(table.own.number.host()).is_some() => {
+                table.peers.iter().filter_map(|peer| peer.manager).collect()
+            }
+            Some(table) => table.outer_managers().chain(given).collect(),
+        };
+        let others = others.into_iter().filter(|addr| *addr != own);
         let (managers, hostname) = (others.chain(original).collect(), self.machine.hostname());
         Claim { identity: SharedIdentity::new(identity), managers, original, standing, hostname }
     }
@@ -312,6 +321,7 @@ impl Swarm {
         let stop = async move |state| {
             let SwarmState::Active(member) = state else { return (state, Ok(())) };
             member.shutdown().await;
+            context.vpn.leave().await;
             (SwarmState::Failed(context.step_aside(context.as_clone(&refusal)).await), Ok(()))
         };
         // Fails while another change is in progress; the next look finds the refusal again.

@@ -65,6 +65,7 @@ pub struct Admitted {
     membership: Membership,
     identity: SharedIdentity,
     managers: Vec<SocketAddr>,
+    has_vpn: bool,
 }
 
 /// What is needed to create a [`Member`].
@@ -94,6 +95,7 @@ pub struct NodeContext {
     pub fast_path: FastPathChoice,
     /// Whether connections are counted.
     pub counting: Counting,
+    pub vpn: super::LocalVpn,
 }
 
 /// The error for a file of the membership. Only damage is a reason to leave the swarm.
@@ -219,6 +221,10 @@ impl NodeContext {
             None,
         )?;
         let membership = Membership { gossip_port: request.gossip_port, ..membership };
+        if request.spec.labels.get(proto::model::WIREGUARD_LABEL).is_some_and(|value| value == "true") {
+            concurrency::blocking(kernel::features::wireguard)
+                .map_err(|error| ApiError::precondition(error.cause.to_string()))?;
+        }
         let defaults = InitOptions::default();
         let pools = request.default_addr_pools;
         let options = InitOptions {
@@ -240,7 +246,7 @@ impl NodeContext {
         let lock = if key.is_empty() { None } else { Some(key.parse::<UnlockKey>()) };
         let lock = lock.transpose().map_err(|e| ApiError::internal(e.to_string()))?;
         let files = self.certificates().with_unlock(lock);
-        self.begin(membership, identity, files, Start::First(Box::new(bootstrap))).await
+        self.begin(membership, identity, files, Start::First(Box::new(bootstrap)), None).await
     }
 
     /// Checks whether a manager can be reached, without asking it for anything.
@@ -292,7 +298,12 @@ impl NodeContext {
             }
             _ => early,
         };
-        Ok(Admitted { membership, identity: SharedIdentity::new(joined.identity), managers })
+        Ok(Admitted {
+            membership,
+            identity: SharedIdentity::new(joined.identity),
+            managers,
+            has_vpn: joined.has_vpn,
+        })
     }
 
     /// Makes this node a member.
@@ -300,7 +311,7 @@ impl NodeContext {
     /// # Errors
     /// The member cannot be started. Everything is undone then, also on the managers.
     pub async fn enter(&self, admitted: Admitted) -> Result<Member, ApiError> {
-        let Admitted { membership, identity, managers } = admitted;
+        let Admitted { membership, identity, managers, has_vpn } = admitted;
         let begun = async {
             // If the swarm uses autolock, a manager's files are encrypted from the beginning.
             let lock = match identity.current().role() {
@@ -308,7 +319,8 @@ impl NodeContext {
                 Role::Worker => None,
             };
             let files = self.certificates().with_unlock(lock);
-            self.begin(membership, identity.clone(), files, Start::Joining(managers.clone())).await
+            let vpn = if has_vpn { super::vpn_table::fetch_first(&managers, &identity).await? } else { None };
+            self.begin(membership, identity.clone(), files, Start::Joining(managers.clone()), vpn).await
         };
         let member = match begun.await {
             Ok(member) => member,
@@ -369,17 +381,26 @@ impl NodeContext {
         membership: Membership,
         identity: SharedIdentity,
         files: CertificateDir,
-        start: Start,
+        mut start: Start,
+        vpn: Option<proto::model::VpnTable>,
     ) -> Result<Member, ApiError> {
         // Remains of an earlier membership would be mistaken for this one's.
         self.forget()?;
         let saved = concurrency::blocking(|| files.save(&identity.current()))
             .map_err(|e| ApiError::internal(e.to_string()))
             .and_then(|()| self.save_membership(&membership));
-        let started = match saved {
-            Ok(()) => self.start(membership, identity, files, start).await,
-            Err(error) => Err(error),
+        let started = async {
+            saved?;
+            if let Some(table) = vpn {
+                self.vpn.set(table.clone(), &membership).await?;
+                start = Start::Joining(self.reach_managers(&table).await?);
+            }
+            self.start(membership, identity, files, start).await
         };
+        let started = started.await;
+        if started.is_err() {
+            self.vpn.leave().await;
+        }
         self.kept_if_started(started)
     }
 
@@ -401,6 +422,11 @@ impl NodeContext {
         start: Start,
     ) -> Result<Member, ApiError> {
         self.record_home(&membership);
+        let (stored, table) = (membership, self.stored_vpn());
+        if let Some(table) = table.clone() {
+            self.vpn.set(table, &stored).await?;
+        }
+        let membership = table.as_ref().map_or_else(|| stored.clone(), |table| stored.with_vpn(table));
         let manager_addresses = ManagerAddresses::new(&membership);
         let local_manager = LocalManager::new(
             self.paths.raft(),
@@ -441,7 +467,8 @@ impl NodeContext {
             session: worker.watch_session(),
         };
         Ok(Member {
-            membership,
+            membership: stored,
+            inside: table.filter(|table| table.own.is_inside).map(|table| table.own.number),
             identity,
             local_manager,
             worker,
@@ -474,6 +501,7 @@ impl NodeContext {
             data_path_port: membership.data_path_port,
             wireguard_port: self.config.wireguard_port,
             address_hook: self.config.address_hook.clone(),
+            vpn: self.vpn.underlay(),
             engine: self.engine.clone(),
             tunnels: self.tunnels.clone(),
             tenure: self.tenure.clone(),
@@ -491,7 +519,7 @@ impl NodeContext {
             self.config.generic_resources.clone(),
         );
         let grants = self.live.borrow().defaults.grants.clone();
-        NodeDescription { drivers: self.drivers(), grants, ..machine }
+        NodeDescription { drivers: self.drivers(), grants, vpn: self.vpn.report(), ..machine }
     }
 
     /// The volume drivers that this node may have. A plugin tells its kind only when it is activated, which is left to

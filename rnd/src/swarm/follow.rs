@@ -105,6 +105,14 @@ impl Swarm {
             .help("if that manager is the right one, set its clock, and run there: rnctl swarm init --force-new-cluster"));
         }
         let (context, node) = (self.context.clone(), renewed.node_id().clone());
+        let table = match context.vpn.table() {
+            Some(_) => {
+                super::vpn_table::fetch(&[manager], &certs::SharedIdentity::new(Identity::clone(&renewed)))
+                    .await
+                    .ok()
+            }
+            None => None,
+        };
         let is_same = |state: &SwarmState| match member_of(state)?.node_id() == node {
             true => Ok(()),
             false => Err(ApiError::precondition("this node has joined another swarm meanwhile")),
@@ -118,6 +126,12 @@ impl Swarm {
             };
             let lock = member.local_manager.unlock_key();
             member.shutdown().await;
+            match table {
+                // The start that follows tries again, and reports an error.
+                Some(Some(table)) => _ = context.vpn.set(table, &membership).await,
+                Some(None) => context.vpn.switch_off().await,
+                None => {}
+            }
             let files =
                 context.certificates().with_unlock(lock.clone().filter(|_| renewed.role() == Role::Manager));
             let saved = concurrency::blocking(|| {
@@ -189,5 +203,7 @@ fn follows(offered: u64, known: u64) -> bool {
 
 fn gossip_addr(node: &Node) -> Option<SocketAddr> {
     let described = node.description.as_ref()?;
-    Some(SocketAddr::new(described.advertise_addr?, described.gossip_port.unwrap_or(GOSSIP_PORT)))
+    // The node does not know a restored manager as a peer of WireGuard yet.
+    let outer = node.vpn_report().map(|report| report.outer.advertise.ip());
+    Some(SocketAddr::new(outer.or(described.advertise_addr)?, described.gossip_port.unwrap_or(GOSSIP_PORT)))
 }

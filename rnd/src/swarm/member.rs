@@ -28,6 +28,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Member {
     /// The parameters of its `swarm init` or `swarm join`.
     pub membership: Membership,
+    /// Set if it advertises its address in the swarm's WireGuard instead.
+    pub inside: Option<proto::model::VpnNumber>,
     /// Who it is.
     pub identity: SharedIdentity,
     /// Its manager, running or not.

@@ -4,6 +4,7 @@
 //! * [`local_manager`]: the member's manager. [`role`]: keeps certificate and role as the managers want them.
 //! * [`manager_addresses`]: where the managers may be. [`addresses`]: this node's own.
 //! * [`backup`]: taking and restoring one. [`follow`]: how the other nodes find a restored manager.
+//! * [`local_vpn`]: the swarm's WireGuard, below the member. [`vpn_table`]: keeps it as the managers want it.
 //! * [`claim`]: keeps a clone from running as this node. [`home`]: the machine on which it has last run.
 
 mod addresses;
@@ -14,11 +15,13 @@ mod events;
 mod follow;
 mod home;
 mod local_manager;
+mod local_vpn;
 mod manager_addresses;
 mod member;
 mod plugins;
 mod role;
 mod state;
+mod vpn_table;
 
 use std::{
     sync::Arc,
@@ -37,6 +40,7 @@ use self::state::{PendingJoin, SwarmStateCell};
 pub use self::{
     backup::RestoreOptions,
     context::NodeContext,
+    local_vpn::LocalVpn,
     member::Member,
     state::{Change, SwarmState},
 };
@@ -252,6 +256,7 @@ impl Swarm {
                     Err((None, error)) => tracing::warn!(%error, "leaving the swarm"),
                 }
             }
+            context.vpn.leave().await;
             match context.forget() {
                 Ok(()) => (SwarmState::Inactive, Ok(())),
                 // The remaining files would make it a member again at the next start.
@@ -317,21 +322,28 @@ impl Swarm {
             self.announce_to_missing().await;
             self.follow_announcement().await;
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };
-            if here.moved().is_none() {
-                continue;
+            if here.moved().is_some() {
+                self.restart_member().await;
             }
-            let context = self.context.clone();
-            let restart = async move |state| match state {
-                SwarmState::Active(member) => {
-                    let lock = member.local_manager.wanted_unlock_key().flatten();
-                    member.shutdown().await;
-                    (stored_state(&context, lock).await, Ok(()))
-                }
-                other => (other, Ok(())),
-            };
-            // Fails while another change is in progress; tried again in a second.
-            let _ = self.state.change(Change::Moving, |_| Ok(()), restart).await;
         }
+    }
+
+    /// Lets the member take up its new addresses. For containers this is like a restart of the daemon.
+    async fn restart_member(&self) {
+        let context = self.context.clone();
+        let restart = async move |state| match state {
+            SwarmState::Active(member) => {
+                let lock = member
+                    .local_manager
+                    .wanted_unlock_key()
+                    .unwrap_or_else(|| member.local_manager.unlock_key());
+                member.shutdown().await;
+                (stored_state(&context, lock).await, Ok(()))
+            }
+            other => (other, Ok(())),
+        };
+        // Fails while another change is in progress; the callers try again.
+        let _ = self.state.change(Change::Moving, |_| Ok(()), restart).await;
     }
 
     /// Keeps the node's condition `disk` and its description up to date. Never returns.

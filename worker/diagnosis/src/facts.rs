@@ -27,6 +27,51 @@ pub struct NodeFacts {
     pub clock_offset: Option<i64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub floating: Vec<Floating>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vpn: Option<VpnFacts>,
+}
+
+/// A node's part in the swarm's WireGuard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VpnFacts {
+    pub port: Port,
+    /// Why its device does not work.
+    pub error: Option<String>,
+    pub paths: Vec<VpnPath>,
+}
+
+impl VpnFacts {
+    pub fn route_to(&self, node: &NodeId) -> Option<&VpnRoute> {
+        self.paths.iter().find(|path| path.node == *node)?.route.as_ref()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VpnPath {
+    pub node: NodeId,
+    pub hostname: String,
+    /// None while that node's daemon answers nowhere.
+    pub route: Option<VpnRoute>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VpnRoute {
+    pub endpoint: SocketAddr,
+    /// A host name.
+    pub relay: Option<String>,
+    /// The node has named this endpoint itself.
+    pub is_published: bool,
+    pub rtt_micros: u64,
+}
+
+impl VpnRoute {
+    /// `direct`, or `via` and the relay.
+    pub fn way(&self) -> String {
+        self.relay.as_ref().map_or_else(|| "direct".to_owned(), |relay| format!("via {relay}"))
+    }
 }
 
 /// A floating address, as one node sees it.

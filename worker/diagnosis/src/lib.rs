@@ -4,7 +4,7 @@
 //!
 //! * The input: the [`facts`] of nodes, and the `directory` of the swarm with its `node_names` and its `parties`.
 //! * The output: a `finding` with its `evidence`.
-//! * The checks: `paths` between nodes, with the `barrier` at which packets end; `nat`; a `host` by itself; a node's
+//! * The checks: `paths` between nodes, with the `barrier` at which packets end; `nat`; the `vpn`; a `host` by itself; a node's
 //!   `membership`; `services`; `floating` addresses. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
 //! * The checks that begin with a symptom: `tasks` that are missing or keep ending, `calls` that fail, `published` ports
 //!   that do not answer, and `mentions` of names that cannot resolve. For the last three, a trace finds where the connection ends.
@@ -32,6 +32,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 pub mod trace;
+mod vpn;
 
 use std::collections::BTreeMap;
 
@@ -65,6 +66,7 @@ pub fn diagnose(nodes: &[NodeFacts], directory: &Directory, symptoms: &Symptoms)
             paths::check_inbound(node, names, &mut findings);
             paths::check_gossip(node, directory.is_manager.then_some(nodes), names, &mut findings);
             nat::check(node, names, &mut findings);
+            vpn::check(node, nodes, names, &mut findings);
         }
         host::check(&names.of(node), node, directory, &mut findings);
         tasks::check_containers(&names.of(node), node, &mut findings);

@@ -195,8 +195,25 @@ impl Display for Step {
                 write!(f, "ip link add {name} mtu {mtu} netns {ns} type wireguard")?;
                 write!(f, "; {} set {name} listen-port {port}", In(ns, "wg"))
             }
-            Step::SetWireguardPeer { ns, link, peer: WireguardPeer { key, endpoint, addr } } => {
-                write!(f, "{} set {link} peer {key} endpoint {endpoint} allowed-ips {addr}", In(ns, "wg"))
+            Step::RenewWireguardKey { ns, link } => {
+                write!(f, "{} set {link} private-key <(wg genkey)", In(ns, "wg"))
+            }
+            Step::CreateVpnLink { name, ns, peer, mtu, .. } => write!(
+                f,
+                "ip link add {name} index {} mtu {mtu} type veth peer name {peer} netns {ns}",
+                super::vpn_link::INDEX
+            ),
+            Step::SetVxlanSource { ns, link, local } => {
+                write!(f, "{} link set {link} type vxlan local {local}", Ip(ns))
+            }
+            Step::SetWireguardPeer { ns, link, peer: WireguardPeer { key, endpoint, addrs, .. } } => {
+                let addrs = Vec::from_iter(addrs.iter().map(ToString::to_string)).join(",");
+                write!(
+                    f,
+                    "{} set {link} peer {key}{} allowed-ips {addrs}",
+                    In(ns, "wg"),
+                    Opt("endpoint", endpoint)
+                )
             }
             Step::DelWireguardPeer { ns, link, key } => {
                 write!(f, "{} set {link} peer {key} remove", In(ns, "wg"))

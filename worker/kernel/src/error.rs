@@ -84,6 +84,11 @@ pub enum Cause {
          the package with the kernel's extra modules"
     )]
     NoEsp(&'static str),
+    /// Neither the kernel nor a program provides WireGuard.
+    #[error(
+        "this kernel does not support WireGuard: load its module (modprobe wireguard), or install wireguard-go"
+    )]
+    NoWireguard,
     /// Another program uses the port.
     #[error(
         "UDP port {0} is in use on this machine: choose another one for WireGuard (rnd --wireguard-port)"

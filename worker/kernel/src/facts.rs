@@ -320,6 +320,10 @@ pub fn holder_of_port(protocol: Protocol, port: Port) -> Option<String> {
     None
 }
 
+pub(super) fn is_udp_port_bound(port: Port) -> bool {
+    fs::read_to_string("/proc/thread-self/net/udp").is_ok_and(|table| !bound_sockets(&table, port).is_empty())
+}
+
 /// Inodes of the sockets bound to a local port, from a table in the format of `/proc/net/tcp`. Connections, which have a
 /// remote port, are left out.
 fn bound_sockets(table: &str, port: Port) -> Vec<String> {

@@ -243,11 +243,16 @@ fn try_esp(family: IpFamily) -> Result<(), KernelError> {
 /// # Errors
 /// It has not; names the missing module.
 pub fn wireguard() -> Result<(), KernelError> {
-    // Any port will do: the namespace is empty.
-    let step = Step::CreateWireguard { ns: Ns::Host, name: "wg".into(), port: 51820, mtu: 1420 };
-    let no_scratch = |error| Cause::System { what: "make a namespace", error }.of(&step);
-    let scratch = Scratch::new().map_err(no_scratch)?;
-    scratch.run(|| LinuxKernel::new().execute(&step)).map_err(no_scratch)?
+    let in_kernel = || {
+        let scratch = Scratch::new().map_err(Cause::system("make a namespace"))?;
+        let ns = super::linux::Namespace::open(&scratch.ns())?;
+        super::wireguard::netlink::create(&ns, &ns, "wg", 1420)
+    };
+    let found = match in_kernel() {
+        Err(Cause::NoModule { .. }) => super::wireguard::userspace::check(),
+        found => found,
+    };
+    found.map_err(|cause| cause.of("ip link add wg type wireguard"))
 }
 
 type Tried = (&'static str, &'static str, Result<(), KernelError>);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use netlink_packet_core::ParseableParametrized;
-use proto::model::Mac;
+use proto::model::{Mac, VpnNumber};
 use rtnetlink::packet_route::{
     AddressFamily,
     RouteNetlinkMessage::{DelNeighbour, GetNeighbour, NewNeighbour},
@@ -24,6 +24,7 @@ use super::{
     },
     routing::family,
     step::{FdbEntry, Neigh},
+    vpn_link,
 };
 
 fn message(family: AddressFamily, index: u32, attributes: Vec<NeighbourAttribute>) -> NeighbourMessage {
@@ -32,14 +33,23 @@ fn message(family: AddressFamily, index: u32, attributes: Vec<NeighbourAttribute
     m
 }
 
+/// Whether this is a host's address inside the swarm's WireGuard.
+fn is_behind_vpn_link(dst: IpAddr) -> bool {
+    VpnNumber::of(dst).is_some_and(|number| number.host() == dst)
+}
+
 fn fdb(index: u32, FdbEntry { mac, dst }: FdbEntry) -> NeighbourMessage {
-    let attributes = vec![LinkLayerAddress(mac.0.into()), Destination(dst.into())];
+    let mut attributes = vec![LinkLayerAddress(mac.0.into()), Destination(dst.into())];
+    attributes.extend(is_behind_vpn_link(dst).then_some(NeighbourAttribute::IfIndex(vpn_link::INDEX)));
     let mut m = message(AddressFamily::Bridge, index, attributes);
     (m.header.state, m.header.flags) = (NeighbourState::Permanent, NeighbourFlags::Own);
     m
 }
 
 pub(super) fn replace_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result<(), Cause> {
+    if is_behind_vpn_link(entry.dst) {
+        vpn_link::reserve_index(ns)?;
+    }
     let how = if entry.mac.0 == [0; 6] { NLM_F_APPEND } else { NLM_F_REPLACE };
     ns.request(NewNeighbour(fdb(link::index(ns, name)?, entry)), NLM_F_CREATE | how)
 }
@@ -51,7 +61,9 @@ pub(super) fn assign_mac(ns: &Namespace, port: &str, mac: Mac) -> Result<(), Cau
 }
 
 pub(super) fn del_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result<(), Cause> {
-    remove(ns, name, |index| fdb(index, entry))
+    // The link that the entry names may be gone. Without a destination, the MAC is enough.
+    let dst = if is_behind_vpn_link(entry.dst) { [0; 4].into() } else { entry.dst };
+    remove(ns, name, |index| fdb(index, FdbEntry { dst, ..entry }))
 }
 
 pub(super) fn replace_neigh(ns: &Namespace, name: &str, neigh: Neigh) -> Result<(), Cause> {

@@ -18,7 +18,7 @@ pub fn netlink(bytes: &[u8]) {
         let _ = forwarding::read(m);
         conntrack::read_any(m.payload);
         esp::read_any(&m);
-        wireguard::read(m.payload);
+        wireguard::netlink::read(m.payload);
         nft::read_any(m.payload);
         let _ = (super::counters::rule(m.payload), super::counters::ports(m.payload));
         super::packet_trace::Sightings::default().read("", m.payload);
@@ -33,9 +33,15 @@ pub fn iptables(bytes: &[u8]) {
     let _ = super::iptables::table(&String::from_utf8_lossy(bytes));
 }
 
-/// Reads any bytes as a frame of ARP or of neighbour discovery.
+/// Reads any bytes as an answer of `wireguard-go`.
+pub fn wireguard_go(bytes: &[u8]) {
+    wireguard::userspace::read(&String::from_utf8_lossy(bytes));
+}
+
+/// Reads any bytes as a frame of ARP or of neighbour discovery, and as a packet from a raw socket.
 pub fn neighbour_frame(bytes: &[u8]) {
     let _ = super::neighbour_discovery::read(bytes);
+    let _ = super::shared_port::read(bytes, ([192, 0, 2, 1], 0).into());
 }
 
 #[cfg(test)]

@@ -59,10 +59,12 @@ mod program;
 mod route_lookup;
 mod routing;
 pub mod ruleset;
+pub mod shared_port;
 mod sock_diag;
 pub mod step;
 mod sub_interface;
 mod sysctl;
+mod vpn_link;
 mod wireguard;
 
 use std::{

@@ -386,6 +386,22 @@ pub(super) fn set_up(ns: &Namespace, name: &str, up: bool) -> Result<(), Cause> 
     change(ns, name, if up { settings().up() } else { settings().down() })
 }
 
+pub(super) fn set_vxlan_source(ns: &Namespace, name: &str, local: std::net::Ipv4Addr) -> Result<(), Cause> {
+    let index = index(ns, name)?;
+    let link = LinkMessageBuilder::<LinkVxlan>::new(name).index(index).local(local);
+    ns.request(NewLink(link.build()), 0).inspect_err(|cause| {
+        // It is of IPv6, which a device without a source does not show. The next pass creates the right one.
+        if cause.errno() == Some(libc::EOPNOTSUPP) {
+            let _ = ns.request(
+                rtnetlink::packet_route::RouteNetlinkMessage::DelLink(
+                    LinkUnspec::new_with_index(index).build(),
+                ),
+                0,
+            );
+        }
+    })
+}
+
 pub(super) fn set_mtu(ns: &Namespace, name: &str, mtu: u32) -> Result<(), Cause> {
     change(ns, name, settings().mtu(mtu))
 }

@@ -333,6 +333,11 @@ impl LinuxKernel {
             Step::CreateWireguard { ns, name, port, mtu } => {
                 wireguard::create(&*at(&Ns::Host)?, &*at(ns)?, name, *port, *mtu)
             }
+            Step::RenewWireguardKey { ns, link } => wireguard::renew_key(&*at(ns)?, link),
+            Step::CreateVpnLink { name, alias, ns, peer, mtu } => {
+                super::vpn_link::create(&*at(&Ns::Host)?, name, alias, &*at(ns)?, peer, *mtu)
+            }
+            Step::SetVxlanSource { ns, link, local } => link::set_vxlan_source(&*at(ns)?, link, *local),
             Step::SetWireguardPeer { ns, link, peer } => wireguard::set_peer(&*at(ns)?, link, peer),
             Step::DelWireguardPeer { ns, link, key } => wireguard::del_peer(&*at(ns)?, link, key),
             Step::SendProbe { ns, probe } => probe::send(&*at(ns)?, probe),

@@ -445,11 +445,18 @@ pub enum Step {
     DelEspPolicy { ns: Ns, policy: EspPolicy },
     /// Makes a WireGuard device in `ns` whose UDP socket stays on the host, with a new private key, and sets it up.
     CreateWireguard { ns: Ns, name: String, port: Port, mtu: u32 },
+    /// Gives a WireGuard device a new private key, which ends its sessions.
+    RenewWireguardKey { ns: Ns, link: String },
+    /// Makes the veth pair from the host into the namespace of the swarm's WireGuard. VXLAN for addresses there leaves by it,
+    /// whatever the routes say.
+    CreateVpnLink { name: String, alias: String, ns: Ns, peer: String, mtu: u32 },
+    /// Changes the source address of a VXLAN device without a pause.
+    SetVxlanSource { ns: Ns, link: String, local: std::net::Ipv4Addr },
     /// Adds or updates a peer of a WireGuard device.
     SetWireguardPeer { ns: Ns, link: String, peer: WireguardPeer },
     /// Removes a peer.
     DelWireguardPeer { ns: Ns, link: String, key: WireguardKey },
-    /// Sends a packet that the other machine decrypts and drops. The only step that is not idempotent.
+    /// Sends a packet that the other machine decrypts and drops. Like a new key, it is not idempotent.
     SendProbe { ns: Ns, probe: VxlanProbe },
 }
 
@@ -515,6 +522,9 @@ impl Step {
             | Step::SetEspPolicy { ns, .. }
             | Step::DelEspPolicy { ns, .. }
             | Step::CreateWireguard { ns, .. }
+            | Step::RenewWireguardKey { ns, .. }
+            | Step::CreateVpnLink { ns, .. }
+            | Step::SetVxlanSource { ns, .. }
             | Step::SetWireguardPeer { ns, .. }
             | Step::DelWireguardPeer { ns, .. }
             | Step::SendProbe { ns, .. } => vec![ns.clone()],

@@ -136,6 +136,10 @@ impl Dispatcher for FakeManager {
         Err(Status::unimplemented("nobody asks this one"))
     }
 
+    async fn get_vpn(&self, _: Request<pb::GetVpnRequest>) -> Result<Response<pb::GetVpnReply>, Status> {
+        Ok(Response::new(pb::GetVpnReply::default()))
+    }
+
     async fn claim(&self, _: Request<pb::ClaimRequest>) -> Result<Response<pb::ClaimReply>, Status> {
         Err(Status::unimplemented("the daemon asks this one, before there is an agent"))
     }

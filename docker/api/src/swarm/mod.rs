@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod membership;
+pub mod wireguard;
 
 use std::collections::BTreeMap;
 

@@ -86,6 +86,7 @@ pub const ROLES: &[(&str, Access)] = {
         ("Dispatcher/Attach", Node),
         ("Dispatcher/Leave", Node),
         ("Dispatcher/Claim", Node),
+        ("Dispatcher/GetVpn", Node),
         ("LogBroker/Listen", Node),
         ("LogBroker/Publish", Node),
         ("Tunnels/Open", Manager),

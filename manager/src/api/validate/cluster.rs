@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use proto::{
     error::ApiError,
-    model::{ClusterSpec, Millis, Port},
+    model::{ClusterSpec, Millis, Port, WIREGUARD_LABEL},
     rules::network::overlap,
 };
 
@@ -35,6 +35,9 @@ pub fn spec(spec: &ClusterSpec, limits: Limits) -> Result<(), ApiError> {
         )));
     }
     super::labels("the swarm", &spec.labels)?;
+    if let Some(value) = spec.labels.get(WIREGUARD_LABEL).filter(|value| value.parse::<bool>().is_err()) {
+        return Err(ApiError::invalid(format!("the swarm: label {WIREGUARD_LABEL}={value}: true or false")));
+    }
     let (heartbeat, election) = (spec.heartbeat_tick, spec.ticks().election_timeout().0);
     if heartbeat == 0 || election < heartbeat.saturating_mul(2) {
         return Err(ApiError::invalid(format!(

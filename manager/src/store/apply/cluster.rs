@@ -126,6 +126,11 @@ impl Applying<'_> {
         Ok(())
     }
 
+    pub(super) fn set_vpn(&mut self, vpn: Option<&proto::model::Vpn>) -> Outcome {
+        self.update(self.cluster()?, |c| c.vpn = vpn.cloned());
+        Ok(())
+    }
+
     pub(super) fn set_network_keys(&mut self, keys: &[NetworkKey], clock: u64) -> Outcome {
         let cluster = self.cluster()?;
         // Two successive leaders may both decide to rotate the keys. The second must not undo the first one's rotation.

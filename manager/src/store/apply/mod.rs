@@ -84,6 +84,7 @@ impl Applying<'_> {
             Command::SetUnlockKey(key) => self.set_unlock_key(key),
             Command::BeginEpoch(epoch) => self.begin_epoch(*epoch),
             Command::RaiseLevel(level) => self.raise_level(*level),
+            Command::SetVpn(vpn) => self.set_vpn(vpn.as_ref()),
             Command::CreateAddress { addr, constraints } => self.create_address(*addr, constraints),
             Command::MoveAddress { addr, to } => self.move_address(*addr, to),
             Command::RemoveAddress(addr) => self.remove_address(*addr),

@@ -297,3 +297,52 @@ fn frozen_floating_addresses_are_read_and_kept_from_level_5() {
         snapshot::decode(&frozen("snapshot_with_floating_address", &snapshot::encode(&state))).unwrap();
     assert_eq!(state.diff(&read), []);
 }
+
+#[test]
+fn frozen_vpn_is_read_and_kept_from_level_5() {
+    use proto::model::{
+        NodeDescription, OuterAddrs, ProbeKey, Vpn, VpnMember, VpnNumber, VpnReport, VpnStage, VpnTable,
+    };
+
+    let member = |n| (id("node", usize::from(n)), VpnMember { number: VpnNumber(n), is_inside: true });
+    let vpn = Vpn {
+        secret: ProbeKey([7; 32]),
+        members: [member(1), member(2)].into(),
+        last_number: VpnNumber(2),
+        stage: VpnStage::Complete,
+    };
+    let command = Command::SetVpn(Some(vpn.clone()));
+    assert!(crate::store::level::fit(Level::VOLUME_CLAIMS, command.clone()).is_err());
+    let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+    assert_eq!(
+        decode_proposal(&frozen("set_vpn", &pb::Proposal::from(proposal.clone()).encode_to_vec())),
+        Ok(proposal)
+    );
+
+    let at = |port| std::net::SocketAddr::from(([192, 0, 2, 1], port));
+    let outer = OuterAddrs { advertise: at(2377), data_path: at(0).ip(), endpoints: vec![at(51820)] };
+    let report = VpnReport {
+        outer,
+        stage: VpnStage::Leaving,
+        unreached: [id("node", 2)].into(),
+        is_dependent: true,
+        error: "none".into(),
+    };
+    let mut state = State::default();
+    state.put(Cluster { level: Level(6), vpn: Some(vpn), ..cluster() });
+    state.put(proto::model::Node {
+        description: Some(NodeDescription { vpn: Some(report.into()), ..Default::default() }),
+        ..node(1)
+    });
+    state.put(node(2));
+    assert_eq!(
+        state.diff(&snapshot::decode(&frozen("snapshot_with_vpn", &snapshot::encode(&state))).unwrap()),
+        []
+    );
+
+    // Nodes store this, and both of a pair have to get the same key from leaders of any release.
+    let [first, second] = [1, 2].map(|n| crate::vpn::table(&state, &id("node", n)).unwrap());
+    assert_eq!(first.peers[0].key, second.peers[0].key);
+    let stored = frozen("vpn_table", &pb::VpnTable::from(second.clone()).encode_to_vec());
+    assert_eq!(VpnTable::try_from(pb::VpnTable::decode(&*stored).unwrap()), Ok(second));
+}

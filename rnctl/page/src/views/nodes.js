@@ -17,7 +17,7 @@ const NAMED_TASKS = 12;
 export function nodesView(cluster) {
   if (route.options.id) return oneNode(cluster, route.options.id);
   const nodes = cluster.Nodes.filter((node) =>
-    matches(node.Name, node.Address, node.Role, node.State, node.Availability),
+    matches(node.Name, node.Address, node.Role, node.State, node.Availability, ...node.Holds),
   );
   const waiting = cluster.tasksOn.get("");
   return [
@@ -63,6 +63,7 @@ function card(node, footer) {
       node.Unreachable && badge("error", "unreachable"),
       node.Availability !== "active" && badge("warning", node.Availability),
       [...codes].map(([code, severity]) => code && badge(severity, code)),
+      node.Holds.map((address) => badge("info", `holds ${address}`)),
       h("code.aside", {}, node.Address),
     ),
     gauges(node),

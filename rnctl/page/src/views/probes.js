@@ -108,5 +108,6 @@ function cell(pair, path, isDense) {
   // If the way back fails, this direction works but has no round trip.
   if (!path.RttMicros) return h("td.ok", { title: `${pair}: works` }, !isDense && "✓");
   const time = milliseconds(path.RttMicros);
-  return h("td.ok", { title: `${pair}: ${time} ms` }, !isDense && time);
+  const way = path.Way ? `, ${path.Way}` : "";
+  return h("td.ok", { title: `${pair}: ${time} ms${way}` }, !isDense && time + (path.Way === "direct" ? "" : way));
 }

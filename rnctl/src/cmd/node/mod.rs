@@ -132,9 +132,20 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
     let own = own_id(rn).await?;
     // Additional information, so an error does not matter.
     let swarm: Option<ClusterInfo> = rn.get(&["swarm"]).json().await.ok();
-    let rows: Vec<_> = nodes.iter().map(|n| view::node::row(n, &own, swarm.as_ref())).collect();
+    let mut rows: Vec<_> = nodes.iter().map(|n| view::node::row(n, &own, swarm.as_ref())).collect();
     let is_well = nodes.iter().all(|node| view::node::conditions(node).is_empty());
-    if is_well { LISTING } else { view::node::WITH_CONDITIONS }.print(&rows, &args.list)
+    let listing = if is_well { LISTING } else { view::node::WITH_CONDITIONS };
+    let is_inside =
+        |node: &DockerNode| node.status.addr.parse().ok().and_then(proto::model::VpnNumber::of).is_some();
+    if !(rn.is_rnd() && nodes.iter().any(is_inside)) {
+        return listing.print(&rows, &args.list);
+    }
+    let wireguard: docker_api::swarm::wireguard::Wireguard = rn.get(&["rn", "wireguard"]).json().await?;
+    for (row, node) in rows.iter_mut().zip(&nodes) {
+        let path = wireguard.paths.iter().find(|path| path.node_id == node.id);
+        row.insert("Path".into(), path.map(ToString::to_string).unwrap_or_default().into());
+    }
+    listing.print(&rows, &listing.with_last_column("Path", &args.list))
 }
 
 /// This node's id in the swarm; empty if it is not in one.

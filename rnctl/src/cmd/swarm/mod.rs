@@ -7,6 +7,7 @@ mod restore;
 mod settings;
 mod takeover;
 mod typed;
+mod wireguard;
 
 use std::path::PathBuf;
 
@@ -260,6 +261,7 @@ async fn init(rn: &Client, args: InitArgs) -> Result<(), Failure> {
     spec.ca_config.signing_ca_cert = ca::read(args.ca_cert)?;
     spec.ca_config.signing_ca_key = ca::read(args.ca_key)?;
     let root = spec.ca_config.signing_ca_cert.clone();
+    args.spec.wireguard.map_or(Ok(()), |_| rn.needs_rnd("--wireguard"))?;
     args.spec.apply(&mut spec, &root)?;
     let request = InitRequest {
         advertise_addr: args.advertise_addr,
@@ -275,6 +277,8 @@ async fn init(rn: &Client, args: InitArgs) -> Result<(), Failure> {
         ..InitRequest::default()
     };
     let node: String = rn.post(&["swarm", "init"]).body(&request).json().await?;
+    // The unlock key has to be printed even if this fails.
+    let switched = if args.spec.wireguard == Some(true) { wireguard::await_switch(rn).await } else { Ok(()) };
     let swarm = fetch(rn).await?;
     output::line(&format!(
         "Swarm initialized: current node ({node}) is now a manager.\n\n{}\n\
@@ -297,7 +301,7 @@ async fn init(rn: &Client, args: InitArgs) -> Result<(), Failure> {
     if swarm.info.spec.encryption_config.auto_lock_managers {
         output::line(&unlock_hint(&key(rn).await?));
     }
-    Ok(())
+    switched
 }
 
 /// The address at which other nodes can join through this manager.
@@ -410,6 +414,7 @@ async fn unlock_key(rn: &Client, args: UnlockKeyArgs) -> Result<(), Failure> {
 async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
     let mut swarm = fetch(rn).await?;
     let was_locked = swarm.info.spec.encryption_config.auto_lock_managers;
+    args.spec.wireguard.map_or(Ok(()), |_| rn.needs_rnd("--wireguard"))?;
     args.spec.apply(&mut swarm.info.spec, "")?;
     change(rn, &swarm, Rotate::Nothing).await?;
     output::line("Swarm updated.");
@@ -426,6 +431,9 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
     }
     if !was_locked && swarm.info.spec.encryption_config.auto_lock_managers {
         output::line(&unlock_hint(&key(rn).await?));
+    }
+    if args.spec.wireguard.is_some() {
+        wireguard::await_switch(rn).await?;
     }
     Ok(())
 }

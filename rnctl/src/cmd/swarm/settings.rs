@@ -2,7 +2,7 @@
 
 use clap::Args;
 use docker_api::swarm::SwarmSpec;
-use proto::model::{HOLD_LEVEL, Millis, OVERLAY_IPV6};
+use proto::model::{HOLD_LEVEL, Millis, OVERLAY_IPV6, WIREGUARD_LABEL};
 
 use super::ca;
 use crate::{
@@ -40,6 +40,9 @@ pub struct SpecFlags {
     /// Give new overlay networks IPv6 even if they do not ask for it [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     overlay_ipv6: Option<bool>,
+    /// Put everything between the nodes inside WireGuard, so that they can be anywhere, also behind NAT
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub(super) wireguard: Option<bool>,
     /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; may be repeated, tried in order
     #[arg(long, value_name = "SPEC", value_parser = external_ca)]
     pub(super) external_ca: Vec<ExternalCa>,
@@ -59,6 +62,7 @@ impl SpecFlags {
         if let Some(ipv6) = self.overlay_ipv6 {
             spec.labels.insert(OVERLAY_IPV6.into(), ipv6.to_string());
         }
+        spec.labels.extend(self.wireguard.map(|on| (WIREGUARD_LABEL.into(), on.to_string())));
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = nanos("--cert-expiry", expiry)?;
         }

@@ -26,7 +26,11 @@ fn device(ns: &Ns, port: u16) -> Step {
 
 fn peer(ns: &Ns, key: WireguardKey, to: &str) -> Step {
     let (endpoint, addr) = (format!("{to}:{PORT}").parse().unwrap(), to.parse().unwrap());
-    Step::SetWireguardPeer { ns: ns.clone(), link: "wg0".into(), peer: WireguardPeer { key, endpoint, addr } }
+    Step::SetWireguardPeer {
+        ns: ns.clone(),
+        link: "wg0".into(),
+        peer: WireguardPeer::at(key, endpoint, addr),
+    }
 }
 
 #[test]
@@ -55,7 +59,7 @@ fn a_device_keeps_its_key_and_an_address_has_one_peer() {
         assert_eq!(seen(k, &tunnel).peers.len(), 2);
         // One that has been replaced has nothing left.
         k.run(&[peer(&tunnel, two, "10.0.0.2")]);
-        assert_eq!(seen(k, &tunnel).peers[&one].addr, None);
+        assert_eq!(seen(k, &tunnel).peers[&one].addrs, [].into());
         let forget = Step::DelWireguardPeer { ns: tunnel.clone(), link: "wg0".into(), key: one };
         k.run(&[forget, device(&tunnel, PORT + 1)]);
         let after = seen(k, &tunnel);
@@ -110,11 +114,8 @@ fn what_has_its_socket_behind_a_device_goes_through_it_alone() {
         });
         for (k1, (name, ..)) in ends.iter().enumerate() {
             let (_, other, n) = ends[1 - k1];
-            let peer = WireguardPeer {
-                key: keys[1 - k1],
-                endpoint: format!("{other}:{}", PORT + n).parse().unwrap(),
-                addr: other.replace("127", "10").parse().unwrap(),
-            };
+            let endpoint = format!("{other}:{}", PORT + n).parse().unwrap();
+            let peer = WireguardPeer::at(keys[1 - k1], endpoint, other.replace("127", "10").parse().unwrap());
             let step = Step::SetWireguardPeer { ns: k.ns(name), link: "wg0".into(), peer };
             k.linux.execute(&step).unwrap();
         }

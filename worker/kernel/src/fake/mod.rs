@@ -408,6 +408,18 @@ impl Model {
             | Step::SetEspPolicy { .. }
             | Step::DelEspPolicy { .. } => self.apply_esp(step)?,
             Step::CreateWireguard { ns, name, port, mtu } => self.create_wireguard(ns, name, *port, *mtu)?,
+            Step::RenewWireguardKey { ns, .. } => {
+                let key = self.ns(ns)?.wireguard.as_mut().and_then(|device| device.key.as_mut());
+                key.ok_or_else(|| errno(libc::ENODEV))?.0.rotate_right(1);
+            }
+            Step::CreateVpnLink { name, alias, ns, peer, mtu } => {
+                self.ensure(&Ns::Host, name, LinkKind::Veth, None, *mtu, Some(alias))?;
+                self.ensure(ns, peer, LinkKind::Veth, None, *mtu, None)?;
+            }
+            Step::SetVxlanSource { ns, link, local } => match &mut self.link(ns, link)?.kind {
+                LinkKind::Vxlan(vxlan) => vxlan.local = (*local).into(),
+                _ => return Err(errno(libc::EOPNOTSUPP)),
+            },
             Step::SetWireguardPeer { ns, peer, .. } => self.set_wireguard_peer(ns, peer)?,
             Step::DelWireguardPeer { ns, key, .. } => {
                 if let Some(device) = &mut self.ns(ns)?.wireguard {

@@ -34,10 +34,9 @@ impl Model {
     pub(super) fn set_wireguard_peer(&mut self, ns: &Ns, peer: &WireguardPeer) -> Result<(), Cause> {
         let device = self.ns(ns)?.wireguard.as_mut();
         let peers = &mut device.ok_or_else(|| errno(libc::ENODEV))?.peers;
-        let had = peers.values_mut().filter(|seen| seen.addr == Some(peer.addr));
-        had.for_each(|seen| seen.addr = None);
+        peers.values_mut().for_each(|seen| seen.addrs.retain(|addr| !peer.addrs.contains(addr)));
         let seen = peers.entry(peer.key).or_default();
-        (seen.addr, seen.port) = (Some(peer.addr), peer.endpoint.port());
+        (seen.addrs, seen.endpoint) = (peer.addrs.clone(), peer.endpoint.or(seen.endpoint));
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::keys::DataKeys;
 
 /// The namespace of this node's WireGuard device.
-const TUNNEL_NETNS: &str = "wireguard";
+pub const TUNNEL_NETNS: &str = "wireguard";
 
 /// The node's state for ESP-encrypted overlays, beside their devices.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,6 +140,7 @@ pub(super) fn tunnel(
         ns: Ns::Path(local.netns_dir.join(TUNNEL_NETNS)),
         port: underlay.wireguard_port,
         mtu: underlay.tunnel_mtu(),
-        peers: others.into_iter().map(peer).collect(),
+        // The swarm's VPN has all nodes as peers, and probes them.
+        peers: others.into_iter().filter(|_| underlay.vpn.is_none()).map(peer).collect(),
     })
 }

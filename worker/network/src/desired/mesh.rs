@@ -229,7 +229,8 @@ pub(super) fn mesh(
         let Some(mac) = Mac::of_any(node.ingress_addrs.iter().copied()) else { continue };
         let mark = marks.from_node(mac);
         let addrs = carried(&node.ingress_addrs);
-        let host_addrs = node.host_addrs.clone();
+        let inner = proto::model::VpnNumber::of(node.vtep).map(|_| node.vtep);
+        let host_addrs = node.host_addrs.iter().copied().chain(inner).collect();
         let zone = Marks::zone(mac);
         peers.insert(id.clone(), MeshPeer { mac, vtep: node.vtep, addrs, host_addrs, mark, zone });
     }

@@ -45,12 +45,12 @@ use crate::{
 
 pub use bridge_settings::BridgeSettings;
 pub use callers::{Callers, KnownCallers, admits};
-pub use encryption::{Encryption, Pair, PairKey, Tunnel, TunnelPeer};
+pub use encryption::{Encryption, Pair, PairKey, TUNNEL_NETNS, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
 pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPorts, MeshTargets};
 pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
-pub use underlay::{Underlay, is_behind_nat, vxlan_sources};
+pub use underlay::{Underlay, UnderlayVpn, is_behind_nat, vxlan_sources};
 
 /// This machine as a member of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -542,9 +542,15 @@ pub const BORROWED_GATEWAY: &str = "rn-gateway";
 
 /// The addresses from which other members' VXLAN may arrive.
 fn senders(swarm: Swarm<'_>, local: &LocalFacts) -> BTreeSet<IpAddr> {
+    if let Some(vpn) = swarm.member.underlay.vpn.as_ref().filter(|vpn| vpn.is_complete) {
+        return vpn.senders.clone();
+    }
     let Underlay { addr, local: own, .. } = swarm.member.underlay;
+    let of_vpn = swarm.member.underlay.vpn.iter().flat_map(|vpn| &vpn.senders);
     let now = swarm.view.nodes.values().flat_map(|node| vxlan_sources(node));
-    now.chain(local.recent_members.iter().copied()).filter(|other| ![addr, own].contains(other)).collect()
+    now.chain(local.recent_members.iter().chain(of_vpn).copied())
+        .filter(|other| ![addr, own].contains(other))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! The underlay: the network that carries VXLAN between nodes.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use gossip::NodeFact;
 use kernel::{IpFamily, Vxlan};
 use proto::{
-    model::{Port, Vni},
+    model::{Port, Vni, VpnNumber},
     rules::network::V6_LEAST_MTU,
 };
 
@@ -24,6 +27,19 @@ pub struct Underlay {
     pub mtu: u32,
     /// UDP port of WireGuard, for overlays encrypted by it.
     pub wireguard_port: Port,
+    /// Set if the swarm has WireGuard between all nodes, whether this one is inside yet or not.
+    pub vpn: Option<UnderlayVpn>,
+}
+
+/// What VXLAN has to know of the swarm's WireGuard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnderlayVpn {
+    /// Some nodes may be inside and others outside, so each frame's route has to choose its source.
+    pub is_mixed: bool,
+    /// All nodes are inside, so nobody else may send.
+    pub is_complete: bool,
+    /// The addresses from which members send.
+    pub senders: BTreeSet<IpAddr>,
 }
 
 impl Underlay {
@@ -32,7 +48,7 @@ impl Underlay {
 
     /// What is assumed until the machine has been looked at: an Ethernet without NAT.
     pub const fn at(addr: IpAddr, port: Port, wireguard_port: Port) -> Self {
-        Self { addr, local: addr, dev: None, port, mtu: 1500, wireguard_port }
+        Self { addr, local: addr, dev: None, port, mtu: 1500, wireguard_port, vpn: None }
     }
 
     /// Whether this node is behind NAT.
@@ -42,7 +58,11 @@ impl Underlay {
 
     /// The source address of VXLAN. Behind NAT it is left to the routes, since some nodes may be on this side of it.
     pub fn source(&self) -> IpAddr {
-        if self.is_translated() { IpFamily::of(self.addr).all().addr() } else { self.addr }
+        if self.is_translated() || self.vpn.as_ref().is_some_and(|vpn| vpn.is_mixed) {
+            IpFamily::of(self.addr).all().addr()
+        } else {
+            self.addr
+        }
     }
 
     /// A VXLAN device on this underlay.
@@ -82,7 +102,7 @@ impl Underlay {
 
 /// Whether none of a node's interfaces has its data-path address.
 pub fn is_behind_nat(node: &NodeFact) -> bool {
-    !node.vtep.is_loopback() && !node.host_addrs.contains(&node.vtep)
+    !node.vtep.is_loopback() && VpnNumber::of(node.vtep).is_none() && !node.host_addrs.contains(&node.vtep)
 }
 
 /// The addresses from which a node's VXLAN may arrive. One that is behind NAT reaches the nodes on its own side untranslated.

@@ -8,7 +8,8 @@ use std::{
 };
 
 use kernel::{
-    ElementChange, Family, FdbEntry, Link, Neigh, Ns, NsObserved, Route, Rule, Ruleset, Step, observed::Table,
+    ElementChange, Family, FdbEntry, Link, LinkKind, Neigh, Ns, NsObserved, Route, Rule, Ruleset, Step,
+    Vxlan, observed::Table,
 };
 use proto::model::{Mac, SubnetAddr};
 
@@ -49,6 +50,19 @@ impl<'a> Diff<'a> {
     pub fn up(&mut self, name: &str, seen: Option<&Link>) {
         if !seen.is_some_and(|l| l.up) {
             self.steps.push(Step::SetUp { ns: self.ns.clone(), link: name.into(), up: true });
+        }
+    }
+
+    /// Whether an existing VXLAN device can stay. Of its settings only an IPv4 source can be changed, which this does.
+    pub fn keeps_vxlan(&mut self, name: &str, seen: &Link, want: &Vxlan) -> bool {
+        let LinkKind::Vxlan(have) = &seen.kind else { return false };
+        match (have.local, want.local) {
+            _ if *have == want.as_observed() => true,
+            (IpAddr::V4(_), IpAddr::V4(local)) if *want == (Vxlan { local: want.local, ..have.clone() }) => {
+                self.steps.push(Step::SetVxlanSource { ns: self.ns.clone(), link: name.into(), local });
+                true
+            }
+            _ => false,
         }
     }
 

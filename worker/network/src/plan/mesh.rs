@@ -26,7 +26,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{Family, IpFamily, Link, LinkKind, Ns, NsObserved, Observed, Route, Step, Table, Vxlan, alias};
+use kernel::{Family, IpFamily, Link, Ns, NsObserved, Observed, Route, Step, Table, alias};
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
@@ -92,11 +92,6 @@ pub(super) fn same_shape(old: &NodeDesired, new: &NodeDesired) -> bool {
         && same_bridges
         && old.peers == new.peers
         && (Arc::ptr_eq(&old.ports, &new.ports) || old.needs_ranges() == new.needs_ranges())
-}
-
-/// Whether an existing VXLAN device can be used. Compares what cannot be changed later.
-pub(super) fn same_vxlan(link: &Link, want: &Vxlan) -> bool {
-    link.kind == LinkKind::Vxlan(want.as_observed())
 }
 
 fn device_key(desired: &NodeDesired) -> DeviceKey {
@@ -195,7 +190,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
 
     let (vxlan, checks_reverse_paths) =
         (desired.underlay.vxlan(mesh.vni), mesh_rules::checks_reverse_paths(d.seen));
-    if let Some(other) = seen.filter(|l| !same_vxlan(l, &vxlan) || l.mac != Some(mesh.mac)) {
+    if let Some(other) = seen.filter(|l| l.mac != Some(mesh.mac) || !d.keeps_vxlan(dev, l, &vxlan)) {
         tracing::debug!(?other, "replacing the mesh device, whose settings are wrong");
         d.steps.push(Step::DeleteLink { ns: ns.clone(), link: dev.into() });
         seen = None;

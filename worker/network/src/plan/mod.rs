@@ -5,7 +5,7 @@
 //!
 //! * [`names`]: names of our kernel objects, and the packet marks of the mesh.
 //! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
-//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
+//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, [`vpn`], `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
 //!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh.
 //! * `mesh_rules`: the mesh's routing rules among those of others. `neighbours`: the size of the kernel's neighbour tables.
@@ -55,6 +55,7 @@ pub mod sockets;
 pub mod succession;
 pub(crate) mod tunnel;
 pub mod underlay;
+pub mod vpn;
 
 use diff::ChangeCache;
 pub use known::{DeviceKey, Forwarding, Known, LayerKey, Layers, TableKey};
@@ -473,7 +474,13 @@ impl Planner<'_> {
         if !desired.settled {
             return unit;
         }
-        let wanted: BTreeSet<&Path> = desired.netns_files().collect();
+        // The swarm's VPN comes before the membership, which needs it.
+        let has_vpn = desired.underlay.vpn.is_some()
+            || observed
+                .link(&Ns::Host, vpn::LINK)
+                .is_some_and(|link| link.owned_by(&desired.names.daemon).is_some());
+        let of_vpn = has_vpn.then(|| desired.netns_dir.join(crate::desired::TUNNEL_NETNS));
+        let wanted: BTreeSet<&Path> = desired.netns_files().chain(of_vpn.as_deref()).collect();
         let gone =
             observed.netns.iter().chain(&observed.stale).filter(|path| !wanted.contains(path.as_path()));
         unit.steps.extend(gone.flat_map(|path| sandbox::forget(path)));

@@ -21,7 +21,6 @@ use super::{
     DeviceKey, Forwarding, Layers, Planner, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
     driver::Driver,
-    mesh::same_vxlan,
     rulesets,
 };
 use crate::{
@@ -107,10 +106,15 @@ fn device_key(network: &DesiredNetwork) -> DeviceKey {
 }
 
 fn forwarding(desired: &NodeDesired, network: &DesiredNetwork) -> Forwarding {
-    let DriverState::Overlay { peers, answered, .. } = &network.state else { return Forwarding::default() };
+    let DriverState::Overlay { peers, answered, encryption, .. } = &network.state else {
+        return Forwarding::default();
+    };
+    let dst = |vtep| {
+        if *encryption == Some(OverlayEncryption::Wireguard) { super::tunnel::addr_of(vtep) } else { vtep }
+    };
     let near = || peers.iter().filter(|(_, peer)| desired.underlay.reaches(peer.vtep));
     Forwarding {
-        fdb: near().map(|(_, peer)| (peer.mac, peer.vtep)).collect(),
+        fdb: near().map(|(_, peer)| (peer.mac, dst(peer.vtep))).collect(),
         neighbours: near().map(|(addr, peer)| (*addr, peer.mac)).collect(),
         answered: Arc::clone(answered),
     }
@@ -177,7 +181,11 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         }
         Some(OverlayEncryption::Wireguard) => {
             let Some(tunnel) = &desired.tunnel else { return unit };
-            (Some(UnitKey::Tunnel), tunnel.ns.clone(), Vxlan { local: desired.underlay.addr, ..plain })
+            (
+                Some(UnitKey::Tunnel),
+                tunnel.ns.clone(),
+                Vxlan { local: super::tunnel::addr_of(desired.underlay.addr), ..plain },
+            )
         }
     };
     unit.after = after;
@@ -225,7 +233,7 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let crosses_nat = desired.encryption.as_ref().is_some_and(|encryption| encryption.crosses_nat);
     let earlier = Vxlan { checksums: vxlan.checksums || !crosses_nat, ..vxlan.clone() };
     let mut device = d.link(DEVICE);
-    if device.is_some_and(|l| !same_vxlan(l, &vxlan) && !same_vxlan(l, &earlier)) {
+    if device.is_some_and(|l| !d.keeps_vxlan(DEVICE, l, &vxlan) && !d.keeps_vxlan(DEVICE, l, &earlier)) {
         d.steps.push(Step::DeleteLink { ns: ns.clone(), link: DEVICE.into() });
         device = None;
     }

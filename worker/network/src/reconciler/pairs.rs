@@ -75,7 +75,7 @@ fn counts(desired: &NodeDesired, seen: &Observed, (by, other): PairKey) -> Optio
         }
         OverlayEncryption::Wireguard => {
             let device = seen.ns(&desired.tunnel.as_ref()?.ns)?.wireguard.as_ref()?;
-            let from = device.peers.iter().filter(|(_, peer)| peer.addr == Some(other));
+            let from = device.peers.iter().filter(|(_, peer)| peer.addrs.contains(&other));
             Some(from.map(|(key, peer)| (Counter::Key(*key), peer.received)).collect())
         }
     }
@@ -126,7 +126,8 @@ impl Pairs {
     pub fn probe_new_peers(&mut self, steps: &[Step]) {
         for step in steps {
             if let Step::SetWireguardPeer { peer, .. } = step
-                && let Some(seen) = self.seen.get_mut(&(OverlayEncryption::Wireguard, peer.addr))
+                && let Some(addr) = peer.addrs.first()
+                && let Some(seen) = self.seen.get_mut(&(OverlayEncryption::Wireguard, *addr))
             {
                 seen.probed = None;
             }
@@ -249,7 +250,7 @@ mod tests {
         let device = desired.tunnel.iter().map(|tunnel| {
             let key = tunnel.peers[&OTHER].end.unwrap().key;
             let counts =
-                WireguardCounts { addr: Some(OTHER), received: decrypted, ..WireguardCounts::default() };
+                WireguardCounts { addrs: [OTHER].into(), received: decrypted, ..WireguardCounts::default() };
             let device = WireguardObserved { peers: [(key, counts)].into(), ..WireguardObserved::default() };
             (tunnel.ns.clone(), NsObserved { wireguard: Some(device), ..NsObserved::default() })
         });

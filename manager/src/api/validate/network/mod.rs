@@ -144,12 +144,16 @@ fn options(state: &State, object: &str, spec: &NetworkSpec) -> Result<(), ApiErr
             .help("create it on the machine that needs it, or use -d overlay"));
         }
     };
-    if options.encryption.is_some() && spec.ingress {
+    let is_inside_vpn =
+        state.cluster.as_ref().is_some_and(|cluster| cluster.wants_vpn() && !cluster.is_switching_vpn());
+    if options.encryption.is_some() && spec.ingress && !is_inside_vpn {
         // Its device is in the host's namespace. If someone flushed the firewall there, frames would be sent unencrypted.
         return Err(ApiError::unsupported(format!(
             "{object}: the network of the routing mesh cannot be encrypted"
         ))
-        .help("leave out the option; use it for the networks between services"));
+        .help(
+            "leave out the option, or encrypt everything between the nodes: rnctl swarm update --wireguard",
+        ));
     }
     if let Some(mtu) = options.mtu.filter(|mtu| spec.ipv6 && *mtu < V6_LEAST_MTU) {
         return Err(DriverError::Mtu(mtu.to_string()).of(&spec.name));

@@ -43,7 +43,7 @@ fn no_device_is_there_before_its_only_way_out() {
     // Only the node that can be reached is a peer. Forwarding entries are the same as in other overlays.
     let other: IpAddr = "10.77.0.2".parse().unwrap();
     let peers = device(&kernel, &desired).peers;
-    assert_eq!(peers.values().map(|peer| peer.addr).collect::<Vec<_>>(), [Some(other)]);
+    assert_eq!(peers.values().flat_map(|peer| &peer.addrs).collect::<Vec<_>>(), [&other]);
     kernel.tamper(|namespaces| {
         let overlay = namespaces.iter().find(|(ns, _)| ns.to_string().ends_with("ov-app")).unwrap().1;
         assert!(overlay.links["vxlan0"].fdb.iter().all(|entry| entry.dst == other));
@@ -73,7 +73,7 @@ fn a_key_holds_until_its_node_has_said_another_one() {
     let careful = plan(&after, &observed, &Known::new(), &focus).without_removals();
     let steps: Vec<&Step> = careful.steps().collect();
     let [Step::SetWireguardPeer { peer, .. }] = steps.as_slice() else { panic!("{steps:?}") };
-    assert_eq!(peer.endpoint, "10.77.0.2:51821".parse().unwrap());
+    assert_eq!(peer.endpoint, "10.77.0.2:51821".parse().ok());
     pass(&kernel, &after, &mut Known::new(), &focus);
     let new = device(&kernel, &after);
     assert_eq!((new.key, new.peers.keys().collect::<Vec<_>>()), (old.key, vec![&end.key]));
@@ -83,8 +83,9 @@ fn a_key_holds_until_its_node_has_said_another_one() {
         w.node("b", addr, &["10.0.0.2"]);
         say(&mut w, "b", Some(WireguardEnd { port, ..end }));
         pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
-        let moved = device(&kernel, &after).peers[&end.key];
-        assert_eq!((moved.addr, moved.port), (Some(addr.parse().unwrap()), port));
+        let moved = device(&kernel, &after).peers[&end.key].clone();
+        let addr: IpAddr = addr.parse().unwrap();
+        assert_eq!((moved.addrs, moved.endpoint), ([addr].into(), Some((addr, port).into())));
     }
     assert_empty(&pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true)), "after it");
 }
@@ -112,7 +113,7 @@ proptest! {
             kernel.tamper(|namespaces| {
                 let overlay = namespaces.iter().find(|(ns, _)| ns.to_string().ends_with("ov-app")).unwrap().1;
                 let fdb = &overlay.links["vxlan0"].fdb;
-                assert!(fdb.iter().all(|entry| peers.values().any(|peer| peer.addr == Some(entry.dst))));
+                assert!(fdb.iter().all(|entry| peers.values().any(|peer| peer.addrs.contains(&entry.dst))));
             });
         }
     }

@@ -352,7 +352,7 @@ impl State {
     /// Refuses encrypted networks if the kernel does not support their encryption.
     fn must_encrypt(&mut self, network: &Network) -> Result<(), NetworkError> {
         let (Some(by), Some(member)) = (overlay::encryption(network), &self.member) else { return Ok(()) };
-        if self.encrypts.contains(&by) {
+        if self.encrypts.contains(&by) || network.spec.ingress {
             return Ok(());
         }
         let tried = match by {

@@ -109,6 +109,8 @@ impl State {
         self.send_probes(&desired);
         self.guard_connections(&desired);
         let tunnel = desired.tunnel.as_ref();
+        // The swarm's VPN renews the key.
+        self.wireguard.take_if(|_| desired.underlay.vpn.is_some());
         self.wireguard = tunnel.and_then(|tunnel| self.wireguard.or_else(|| self.read_end(tunnel)));
         self.needs_cleanup &= self.member.is_some() || !self.failed.is_empty();
         let failed_networks = self.failed_networks(&desired);

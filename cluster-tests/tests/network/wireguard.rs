@@ -1,0 +1,255 @@
+//! Swarms whose nodes have everything between them inside WireGuard.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{
+    Client, Cluster, Host, Site,
+    doctor::{Healthy, finds_nothing},
+    http_load::{Clients, HttpLoad, describe},
+    image::IMAGE,
+    lan, probe, wait,
+    wire::Pings,
+};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::sites::{client_downloads, tasks_download};
+
+fn rnctl(cluster: &Cluster, line: &str) -> Result<String> {
+    Client::Rnctl.run(cluster.manager(), line)
+}
+
+/// A task of `web` on each host, behind port 8080.
+fn serve(cluster: &Cluster) -> Result<()> {
+    cluster.import()?;
+    rnctl(cluster, "network create -d overlay --attachable app")?;
+    cluster.service(&["--name=web", "--network=app", "--mode=global", "-p8080:80"])?;
+    all_reach_all(cluster)
+}
+
+fn all_reach_all(cluster: &Cluster) -> Result<()> {
+    wait::until("all hosts reach each other", 2 * wait::LONG, || {
+        rnctl(cluster, "wait --converged")?;
+        cluster.tasks_reach_each_other("web")?;
+        tasks_download(cluster, "web")?;
+        client_downloads(cluster)
+    })
+}
+
+/// Waits until `from` reaches the node `to` directly, or by a relay.
+fn await_path(from: &Host, to: &str, is_relayed: bool) -> Result<()> {
+    wait::until(&format!("{} has the right path to {to}", from.name), wait::SHORT, || {
+        let facts: Value =
+            serde_json::from_str(&from.raw(b"GET /rn/facts?probe=false HTTP/1.0\r\n\r\n")?.body)?;
+        let paths = facts["Vpn"]["Paths"].as_array().context("no paths")?;
+        let route = &paths.iter().find(|path| path["Hostname"] == to).context("no such peer")?["Route"];
+        ensure!(route.is_object() && route["Relay"].is_string() == is_relayed, "{route}");
+        Ok(())
+    })
+}
+
+/// Notes TCP and UDP on all switches that is neither the client's nor to or from WireGuard's port.
+struct Capture<'a>(&'a Cluster);
+
+impl<'a> Capture<'a> {
+    fn start(cluster: &'a Cluster) -> Result<Self> {
+        let client = cluster.client_port.v4;
+        cluster.lan.ns().shell(&format!(
+            "nft 'table bridge capture {{
+               set seen {{ typeof ip saddr . ip daddr . th dport; flags dynamic; }}
+               chain prerouting {{
+                 type filter hook prerouting priority 0
+                 ip saddr {client} return; ip daddr {client} return; udp sport 51820 return; udp dport 51820 return
+                 meta l4proto {{ tcp, udp }} add @seen {{ ip saddr . ip daddr . th dport }}
+               }}
+             }}'"
+        ))?;
+        Ok(Self(cluster))
+    }
+
+    /// Returns what it has seen.
+    fn stop(self) -> Result<String> {
+        let switch = self.0.lan.ns();
+        let listed = String::from_utf8(
+            lan::run(switch.command("nft").args(["list", "set", "bridge", "capture", "seen"]))?.stdout,
+        )?;
+        switch.shell("nft delete table bridge capture")?;
+        Ok(listed.split_once("elements").unwrap_or_default().1.to_owned())
+    }
+}
+
+fn nothing_is_readable(cluster: &Cluster) -> Result<()> {
+    let capture = Capture::start(cluster)?;
+    all_reach_all(cluster)?;
+    let seen = capture.stop()?;
+    ensure!(seen.is_empty(), "outside of WireGuard: {seen}");
+    Ok(())
+}
+
+/// The keys of a host's device and of its peers.
+fn keys(host: &Host, which: &str) -> Result<String> {
+    let script = format!(
+        "wg show wg0 {which} 2>/dev/null || wg show $(printf rnwg%x $(stat -Lc %i /proc/self/ns/net)) {which}"
+    );
+    let shown =
+        lan::run(lan::command(&host.exec_root().join("netns/wireguard"), "sh").args(["-c", &script]))?;
+    Ok(String::from_utf8(shown.stdout)?)
+}
+
+#[test]
+fn homes_find_their_paths_and_keep_them_without_daemons() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 4, &[])?;
+    let said =
+        rnctl(&cluster, &format!("swarm init --wireguard --advertise-addr {}", cluster.manager().v4()))?;
+    let join = said
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("rnctl swarm join --token"))
+        .context(said.clone())?;
+    for host in &cluster.hosts[1..] {
+        Client::Rnctl.run(host, &format!("swarm join --token{join}"))?;
+    }
+    serve(&cluster)?;
+    for (to, is_relayed) in [("host1", false), ("host3", true), ("host4", false)] {
+        await_path(&cluster.hosts[1], to, is_relayed)?;
+    }
+    nothing_is_readable(&cluster)?;
+    finds_nothing(cluster.manager())?;
+    let shown = rnctl(&cluster, "node ls")? + "\n" + &rnctl(&cluster, "doctor")?;
+    println!("{shown}");
+    ensure!(shown.contains("direct, ") && shown.contains("via host1"));
+    cluster.manager().says(&["swarm", "update", "--wireguard=false"], &["cannot do without WireGuard"])?;
+
+    cluster.lan.deafen(&cluster.hosts[1].port, &cluster.hosts[3].port)?;
+    await_path(&cluster.hosts[1], "host4", true)?;
+    all_reach_all(&cluster)?;
+    cluster.lan.hear()?;
+    await_path(&cluster.hosts[1], "host4", false)?;
+
+    (0..2).try_for_each(|home| cluster.lan.reconnect_home(home))?;
+    all_reach_all(&cluster)?;
+
+    let frozen = cluster.hosts.iter().map(Host::freeze).collect::<Result<Vec<_>>>()?;
+    cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGKILL))?;
+    drop(frozen);
+    let answers = probe::tcp_many(&cluster.client.path(), cluster.hosts[2].first_at(8080), 80)?;
+    answers.assert_clean("without daemons")?;
+    ensure!(answers.by_task().len() == 4, "{:?}", answers.by_task());
+    cluster.hosts[..2].iter_mut().try_for_each(Host::reboot)?;
+    cluster.hosts[2..].iter_mut().try_for_each(Host::start)?;
+    all_reach_all(&cluster)
+}
+
+#[test]
+fn keys_rotate_and_a_removed_node_is_out() -> Result<()> {
+    let cluster = Healthy::daemons_at(Site::Homes, 3, &[])?;
+    cluster.form(1)?;
+    cluster.manager().answered(&["network", "rm", "ingress"], "y")?;
+    wait::until("the old one is gone", wait::SHORT, || {
+        rnctl(&cluster, "network create -d overlay --ingress --opt encrypted ingress")
+    })?;
+    serve(&cluster)?;
+
+    let before = cluster.hosts.iter().map(|host| keys(host, "public-key")).collect::<Result<Vec<_>>>()?;
+    rnctl(&cluster, "swarm ca --rotate")?;
+    wait::until("all have new keys", wait::SHORT, || {
+        for (host, old) in cluster.hosts.iter().zip(&before) {
+            ensure!(keys(host, "public-key")? != *old, "{}", host.name);
+        }
+        Ok(())
+    })?;
+    all_reach_all(&cluster)?;
+
+    let removed = &cluster.hosts[2];
+    let key = keys(removed, "public-key")?;
+    rnctl(&cluster, "node rm --force host3")?;
+    wait::until("it is nobody's peer, and has ended its task", wait::LONG, || {
+        ensure!(!(keys(&cluster.hosts[0], "peers")? + &keys(&cluster.hosts[1], "peers")?).contains(&key));
+        ensure!(removed.containers()?.is_empty());
+        Ok(())
+    })?;
+    removed.rnctl(&["swarm", "leave"])?;
+    wait::until("nothing is left", wait::SHORT, || {
+        removed.ns.shell("! (ip link; nft list tables; ss -uan) | grep -e rn-wg -e :51820")
+    })?;
+    cluster.join(removed, "worker")?;
+    all_reach_all(&cluster)
+}
+
+#[test]
+fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
+    let cluster = Healthy::daemons_at(Site::Lan, 4, &[])?;
+    cluster.form(3)?;
+    serve(&cluster)?;
+    rnctl(&cluster, "network create -d overlay --opt encryption=wireguard sealed")?;
+    cluster.service(&["--name=vault", "--network=sealed", "--mode=global"])?;
+    rnctl(&cluster, &format!("run -d --name target --network app {IMAGE} rn-testd"))?;
+    rnctl(&cluster, "wait --converged")?;
+    let pings = Pings::start(&cluster.hosts[3], "pings", "app", "target")?;
+    let (targets, think) = (cluster.everywhere(8080), Duration::from_millis(50));
+    let load = HttpLoad::start(vec![Clients {
+        ns: cluster.client.path(),
+        targets,
+        keep_alive: 8,
+        think,
+        new_per_second: 50,
+    }]);
+
+    rnctl(&cluster, "swarm update --wireguard")?;
+    all_reach_all(&cluster)?;
+    tasks_download(&cluster, "vault")?;
+    nothing_is_readable(&cluster)?;
+    finds_nothing(cluster.manager())?;
+
+    rnctl(&cluster, "swarm update --wireguard=false")?;
+    all_reach_all(&cluster)?;
+    tasks_download(&cluster, "vault")?;
+    let report = load.stop()?;
+    ensure!(report.failures.is_empty(), "{}", describe(&report.failures));
+    pings.lost_none(&cluster.hosts[3])?;
+    println!("{} requests, of which the slowest took {:?}", report.done(), report.slowest);
+    wait::until("overlays have their MTU again", wait::SHORT, || {
+        cluster.hosts.iter().try_for_each(|host| {
+            host.ns.shell("ip link show rn-ingress | grep -q 'mtu 1450'; ! ip link show rn-wg")
+        })
+    })?;
+    finds_nothing(cluster.manager())
+}
+
+#[test]
+fn no_frame_leaves_in_the_clear_whatever_is_flushed() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 2, &[])?;
+    cluster.form(1)?;
+    serve(&cluster)?;
+    let home = &cluster.hosts[1];
+    let sandbox =
+        home.rnctl(&["inspect", "-f", "{{.NetworkSettings.SandboxKey}}", &cluster.container(home, "web")?])?;
+    let far = rnctl(
+        &cluster,
+        &format!(
+            "inspect -f {{{{.NetworkSettings.Networks.app.IPAddress}}}} {}",
+            cluster.container(cluster.manager(), "web")?
+        ),
+    )?;
+    let ping = || lan::run(lan::command(sandbox.as_ref(), "ping").args(["-c3", "-i0.05", "-W0.3", &far]));
+    wait::until("the other task answers", wait::SHORT, ping)?;
+
+    cluster.hosts[1].stop(Signal::SIGKILL)?;
+    let capture = Capture::start(&cluster)?;
+    for damage in
+        ["nft flush ruleset; ip route flush dev rn-wg", "ip link set rn-wg down", "ip link del rn-wg"]
+    {
+        cluster.hosts[1].ns.shell(damage)?;
+        ensure!(ping().is_err(), "{damage} has changed nothing");
+    }
+    let seen = capture.stop()?;
+    ensure!(!seen.contains("4789"), "{seen}");
+    cluster.hosts[1].start()?;
+    all_reach_all(&cluster)?;
+
+    lan::run(
+        lan::command(&cluster.hosts[1].exec_root().join("netns/wireguard"), "ip")
+            .args(["link", "del", "wg0"]),
+    )?;
+    all_reach_all(&cluster)
+}

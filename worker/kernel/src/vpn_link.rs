@@ -1,0 +1,44 @@
+//! The host's link into the swarm's WireGuard.
+//!
+//! Forwarding entries for addresses inside name this link, by an index that never changes. So VXLAN leaves by it or not at all:
+//! without that, a flush of routes and rules would send frames to the default gateway in the clear.
+
+use std::os::fd::AsRawFd;
+
+use rtnetlink::{
+    LinkBridge, LinkUnspec, LinkVeth,
+    packet_route::link::{InfoData, InfoVeth},
+};
+
+use super::{error::Cause, link, linux::Namespace, observed::LinkKind};
+
+/// Far above those that the kernel gives out. It begins with "rn".
+pub(super) const INDEX: u32 = 0x726e_0001;
+
+pub(super) fn create(
+    host: &Namespace,
+    name: &str,
+    alias: &str,
+    ns: &Namespace,
+    peer: &str,
+    mtu: u32,
+) -> Result<(), Cause> {
+    if link::find(ns, peer)?.is_none() {
+        let place = link::place(ns)?;
+        let other =
+            link::describe(LinkUnspec::new_with_name(peer).setns_by_fd(place.as_raw_fd()), None, Some(mtu));
+        let pair =
+            LinkVeth::new(name, peer).index(INDEX).set_info_data(InfoData::Veth(InfoVeth::Peer(other)));
+        link::create(host, link::describe(pair, None, Some(mtu)))?;
+    }
+    link::settle(host, name, (None, Some(mtu), Some(alias)), |kind| *kind == LinkKind::Veth)
+}
+
+/// The kernel checks an entry's index in the namespace of the VXLAN device, although it uses it in that of the socket. So an
+/// overlay's namespace needs some device with that index. It stays down.
+pub(super) fn reserve_index(ns: &Namespace) -> Result<(), Cause> {
+    if ns.file.is_none() || link::name(ns, INDEX)?.is_some() {
+        return Ok(());
+    }
+    link::create(ns, link::describe(LinkBridge::new("placeholder").index(INDEX).down(), None, None))
+}

@@ -1,0 +1,299 @@
+//! The thread that probes the paths, and tells the device which to use.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    net::{Ipv4Addr, SocketAddr},
+    time::{Duration, Instant},
+};
+
+use diagnosis::facts::{VpnFacts, VpnPath, VpnRoute};
+use kernel::{
+    IpFamily, KernelError, WireguardPeer, facts,
+    shared_port::{Datagram, SharedPort},
+};
+use network::plan::vpn::DesiredVpn;
+use proto::model::{VpnNumber, VpnStage};
+use tokio::{sync::watch, time::sleep_until};
+
+use crate::{
+    Config, Input,
+    device::{Device, inner_mtu},
+    paths::{Answer, PATH_TIMEOUT},
+    peer::Peer,
+    probe::{self, Probe},
+};
+
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while a handshake is expected.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(40);
+/// News that comes within this time shares a pass.
+const NEWS_DELAY: Duration = Duration::from_millis(5);
+/// How many relays are tried for a node. As many others take turns while there is no path.
+const RELAYS: usize = 2;
+
+/// Stamps of probes. They begin at a random number, so that answers to an earlier daemon mean nothing.
+struct Clock {
+    start: Instant,
+    offset: u64,
+}
+
+impl Clock {
+    fn stamp(&self) -> u64 {
+        self.offset.wrapping_add(self.start.elapsed().as_micros() as u64)
+    }
+
+    fn recent(&self, stamp: u64, now: Instant) -> Option<Instant> {
+        let at = self.start.checked_add(Duration::from_micros(stamp.wrapping_sub(self.offset)))?;
+        (now.checked_duration_since(at)? < PATH_TIMEOUT).then_some(at)
+    }
+}
+
+pub struct Actor {
+    config: Config,
+    input: Input,
+    device: Device,
+    /// For IPv4 and IPv6. A machine may lack either.
+    ports: [Option<SharedPort>; 2],
+    peers: BTreeMap<VpnNumber, Peer>,
+    clock: Clock,
+    key_generation: u64,
+    passes: usize,
+}
+
+async fn receive(port: Option<&SharedPort>) -> Datagram {
+    match port {
+        Some(port) => port.receive().await,
+        None => pending().await,
+    }
+}
+
+impl Actor {
+    pub fn new(config: Config, input: Input) -> Self {
+        let open = |family| {
+            let opened = SharedPort::open(family, config.port, probe::FIRST_BYTE);
+            opened
+                .inspect_err(|error| tracing::warn!(?family, %error, "cannot probe paths for WireGuard"))
+                .ok()
+        };
+        Self {
+            device: Device::new(&config.netns_dir),
+            ports: [IpFamily::V4, IpFamily::V6].map(open),
+            peers: BTreeMap::new(),
+            clock: Clock { start: Instant::now(), offset: rand::random() },
+            key_generation: input.key_generation,
+            passes: 0,
+            config,
+            input,
+        }
+    }
+
+    /// Ends when `inputs` does.
+    pub async fn run(mut self, mut inputs: watch::Receiver<Input>, status: watch::Sender<VpnFacts>) {
+        let mut next_pass = Instant::now();
+        loop {
+            let is_news = tokio::select! {
+                changed = inputs.changed() => {
+                    let Ok(()) = changed else { return };
+                    self.input = inputs.borrow_and_update().clone();
+                    true
+                }
+                datagram = receive(self.ports[0].as_ref()) => self.hear(&datagram).unwrap_or(false),
+                datagram = receive(self.ports[1].as_ref()) => self.hear(&datagram).unwrap_or(false),
+                () = sleep_until(next_pass.into()) => {
+                    let error = self.pass().err().map(|error| error.to_string());
+                    let is_meeting = |peer: &Peer| peer.paths.current().is_some() && !peer.has_session(&self.device.seen);
+                    let is_urgent = error.is_none() && self.peers.values().any(is_meeting);
+                    next_pass = Instant::now() + if is_urgent { HANDSHAKE_INTERVAL } else { PASS_INTERVAL };
+                    self.report(error, &status);
+                    false
+                }
+            };
+            if is_news {
+                next_pass = next_pass.min(Instant::now() + NEWS_DELAY);
+            }
+        }
+    }
+
+    fn pass(&mut self) -> Result<(), KernelError> {
+        self.passes += 1;
+        self.follow_table();
+        let key = self.device.seen.key;
+        self.device.reconcile(self.desired(), Instant::now())?;
+        let now = Instant::now();
+        if self.key_generation != self.input.key_generation
+            && !self.peers.values().any(|peer| peer.is_unattended(now))
+        {
+            self.device.renew_key()?;
+            self.key_generation = self.input.key_generation;
+            tracing::info!("WireGuard has a new key");
+        }
+        if self.device.seen.key != key {
+            self.peers.values_mut().for_each(|peer| _ = peer.set_knows_us(false, now));
+        }
+        self.choose_paths(now);
+        let wanted = self.wanted_peers(now);
+        self.device.set_peers(&wanted)?;
+        let due = Vec::from_iter(self.peers.iter_mut().map(|(number, peer)| (*number, peer.paths.due(now))));
+        for (number, paths) in due {
+            paths.into_iter().for_each(|(remote, local)| self.send(number, remote, local, None));
+        }
+        Ok(())
+    }
+
+    fn follow_table(&mut self) {
+        let mut known = std::mem::take(&mut self.peers);
+        for listed in &self.input.table.peers {
+            let same = known.remove(&listed.number).filter(|peer| peer.listed.node == listed.node);
+            let mut peer = same.unwrap_or_else(|| Peer::new(listed.clone(), Instant::now()));
+            peer.listed.clone_from(listed);
+            self.peers.insert(listed.number, peer);
+        }
+    }
+
+    fn desired(&self) -> DesiredVpn {
+        let Input { table, outer, manager_listener, .. } = &self.input;
+        let port_of = |peer: &Peer| peer.endpoints().first().map_or(self.config.port, SocketAddr::port);
+        DesiredVpn {
+            daemon: self.config.daemon.clone(),
+            ns: self.device.ns.clone(),
+            own: table.own.number,
+            port: self.config.port,
+            mtu: self.mtu(),
+            outer: (table.stage != VpnStage::Complete).then_some(outer.data_path),
+            others: self.peers.iter().map(|(number, peer)| (*number, port_of(peer))).collect(),
+            manager_listener: *manager_listener,
+        }
+    }
+
+    /// It follows the routes to the peers. Until those are known, it stays as it is, or follows the node's own interface.
+    fn mtu(&self) -> u32 {
+        let used = self.device.seen.peers.values().filter_map(|peer| Some(peer.endpoint?.ip()));
+        let routed = facts::smallest_mtu(None, used.filter(|addr| VpnNumber::of(*addr).is_none()));
+        match facts::mtu(network::plan::vpn::LINK) {
+            Some(present) if routed.is_none() => present,
+            _ => inner_mtu(routed.or_else(|| facts::mtu(&facts::device_with(self.input.outer.data_path)?))),
+        }
+    }
+
+    fn choose_paths(&mut self, now: Instant) {
+        let device = &self.device.seen;
+        // A relay needs no daemon, so the device is asked instead of the probes.
+        let is_direct = |peer: &&Peer| {
+            let endpoint = peer.entry(device).and_then(|(_, entry)| entry.endpoint);
+            peer.has_session(device)
+                && endpoint.is_some_and(|endpoint| VpnNumber::of(endpoint.ip()).is_none())
+        };
+        let mut relays = Vec::from_iter(self.peers.values().filter(is_direct));
+        relays.sort_by_key(|peer| (!peer.paths.is_direct(), peer.listed.manager.is_none()));
+        let relays = Vec::from_iter(relays.into_iter().map(|peer| peer.listed.number));
+        for (number, peer) in &mut self.peers {
+            let in_turn = if peer.paths.current().is_some() { 0 } else { RELAYS };
+            let others = relays.iter().filter(|relay| *relay != number);
+            let tried = others
+                .clone()
+                .take(RELAYS)
+                .chain(others.cycle().skip(self.passes * RELAYS % relays.len().max(1)).take(in_turn));
+            let roamed = peer.entry(device).and_then(|(_, entry)| entry.endpoint);
+            let published = peer.endpoints().to_vec();
+            for endpoint in
+                published.into_iter().chain(roamed).chain(tried.map(|relay| relay.relay_to(*number)))
+            {
+                peer.paths.suggest(endpoint, now);
+            }
+            peer.paths.choose(roamed, |relay| relays.contains(&relay), now);
+        }
+    }
+
+    fn wanted_peers(&mut self, now: Instant) -> Vec<WireguardPeer> {
+        let (table, device) = (&self.input.table, &self.device.seen);
+        let mut wanted = Vec::new();
+        for peer in self.peers.values_mut() {
+            let Some(entry) = peer.wanted(table.own.number, table.stage, device, now) else { continue };
+            // The other node waits to hear that this device has its key.
+            if !device.peers.contains_key(&entry.key) {
+                peer.paths.hurry();
+            }
+            wanted.push(entry);
+        }
+        // Encrypted overlays may have peers whose daemons have not answered yet.
+        for (key, entry) in device.peers.iter().filter(|_| table.stage != VpnStage::Complete) {
+            let is_outside =
+                !entry.addrs.is_empty() && entry.addrs.iter().all(|addr| VpnNumber::of(*addr).is_none());
+            if is_outside && wanted.iter().all(|peer| peer.key != *key) {
+                wanted.push(WireguardPeer {
+                    key: *key,
+                    endpoint: None,
+                    addrs: entry.addrs.clone(),
+                    keepalive_secs: 0,
+                });
+            }
+        }
+        wanted
+    }
+
+    /// Sends a probe, or the answer to one.
+    fn send(&self, to: VpnNumber, remote: SocketAddr, local: Option<Ipv4Addr>, question: Option<&Probe>) {
+        let (Some(peer), Some(sender_key)) = (self.peers.get(&to), self.device.seen.key) else { return };
+        let (stamp, endpoint) =
+            question.map_or((self.clock.stamp(), remote), |question| (question.stamp, question.endpoint));
+        let receiver_key = peer.entry(&self.device.seen).map(|(key, _)| *key);
+        let probe = Probe { is_answer: question.is_some(), stamp, endpoint, sender_key, receiver_key };
+        if let Some(port) = &self.ports[usize::from(remote.is_ipv6())]
+            && let Some(payload) = probe.seal(self.input.table.own.number, &peer.listed.key, rand::random())
+        {
+            port.send(&Datagram { remote, local, payload });
+        }
+    }
+
+    /// Returns whether the device may have to change; none if this is no probe of a member.
+    fn hear(&mut self, Datagram { remote, local, payload }: &Datagram) -> Option<bool> {
+        let (now, number) = (Instant::now(), probe::sender(payload)?);
+        let peer = self.peers.get_mut(&number)?;
+        let probe = Probe::open(payload, &peer.listed.key)?;
+        let is_news = peer.set_knows_us(probe.receiver_key == self.device.seen.key, now);
+        if probe.is_answer {
+            let asked_at = self.clock.recent(probe.stamp, now)?;
+            peer.paths.was_answered(
+                probe.endpoint,
+                Answer { asked_at, round_trip: now - asked_at, key: probe.sender_key },
+            );
+            return Some(
+                is_news || peer.paths.current().is_none_or(|(_, known)| known.key != probe.sender_key),
+            );
+        }
+        let needs_proof = peer.paths.was_probed(*remote, *local, probe.sender_key, now);
+        // The answer goes first, so that the other node does not ask back in its turn.
+        self.send(number, *remote, *local, Some(&probe));
+        if needs_proof {
+            self.send(number, *remote, *local, None);
+        }
+        Some(is_news)
+    }
+
+    fn report(&self, error: Option<String>, status: &watch::Sender<VpnFacts>) {
+        let route = |peer: &Peer| {
+            let (endpoint, answer) = peer.paths.current().filter(|_| peer.has_session(&self.device.seen))?;
+            let relay = VpnNumber::of(endpoint.ip())
+                .and_then(|relay| Some(self.peers.get(&relay)?.listed.hostname.clone()));
+            let is_published = peer.listed.outer.is_none() || peer.endpoints().contains(&endpoint);
+            Some(VpnRoute { endpoint, relay, is_published, rtt_micros: answer.round_trip.as_micros() as u64 })
+        };
+        let path = |peer: &Peer| VpnPath {
+            node: peer.listed.node.clone(),
+            hostname: peer.listed.hostname.clone(),
+            route: route(peer),
+        };
+        let now = VpnFacts { port: self.config.port, error, paths: self.peers.values().map(path).collect() };
+        let before = status.send_replace(now.clone());
+        if let Some(error) = now.error.as_ref().filter(|_| now.error != before.error) {
+            tracing::error!(error, "cannot set WireGuard up; trying again");
+        }
+        let way = |route: Option<&VpnRoute>| route.map_or_else(|| "none".to_owned(), VpnRoute::way);
+        for path in
+            now.paths.iter().filter(|path| way(path.route.as_ref()) != way(before.route_to(&path.node)))
+        {
+            tracing::info!(node = path.hostname, path = way(path.route.as_ref()), "a path has changed");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! WireGuard between all nodes, wherever they are. It runs below the membership, which needs it to reach the managers.
+//!
+//! * Pure: the datagrams of a `probe`, the choice among the `paths` to a node, and what follows for it as a `peer`.
+//! * `device` changes the kernel, by the planner `network::plan::vpn`. `actor` runs it all.
+
+mod actor;
+mod device;
+mod paths;
+mod peer;
+mod probe;
+
+use std::{io, net::SocketAddr, path::PathBuf};
+
+use diagnosis::facts::VpnFacts;
+use kernel::KernelError;
+#[cfg(fuzzing)]
+pub use probe::fuzz;
+use proto::model::{OuterAddrs, Port, VpnTable};
+use tokio::sync::watch;
+
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The daemon's id.
+    pub daemon: String,
+    pub netns_dir: PathBuf,
+    pub port: Port,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Input {
+    pub table: VpnTable,
+    pub outer: OuterAddrs,
+    /// The manager's listen address, if that is not all of them.
+    pub manager_listener: Option<SocketAddr>,
+    /// Whenever it changes, the device gets a new key, as soon as all peers can follow.
+    pub key_generation: u64,
+}
+
+/// The running VPN. When it is dropped, packets go on along the paths that they have.
+pub struct Vpn {
+    input: watch::Sender<Input>,
+    status: watch::Receiver<VpnFacts>,
+}
+
+impl Vpn {
+    /// Returns after the first attempt to set the device up. It gets a thread of its own, so that a busy node still answers.
+    pub async fn start(config: Config, first: Input) -> io::Result<Self> {
+        let ((input, inputs), (report, mut status)) =
+            (watch::channel(first.clone()), watch::channel(VpnFacts::default()));
+        concurrency::priority::spawn_urgent("rn-vpn", async move {
+            actor::Actor::new(config, first).run(inputs, report).await
+        })?;
+        status.changed().await.map_err(io::Error::other)?;
+        Ok(Self { input, status })
+    }
+
+    pub fn input(&self) -> Input {
+        self.input.borrow().clone()
+    }
+
+    pub fn set_input(&self, input: Input) {
+        self.input.send_if_modified(|known| std::mem::replace(known, input) != *known);
+    }
+
+    pub fn status(&self) -> watch::Receiver<VpnFacts> {
+        self.status.clone()
+    }
+
+    /// Waits until the kernel is left alone.
+    pub async fn stop(mut self) {
+        drop(self.input);
+        while self.status.changed().await.is_ok() {}
+    }
+}
+
+/// Removes a VPN that has stopped. With `keeps_device`, encrypted overlays go on without a pause. Blocks.
+pub fn remove(config: &Config, keeps_device: bool) -> Result<(), KernelError> {
+    device::Device::new(&config.netns_dir).remove(&config.daemon, keeps_device)
+}
