@@ -39,7 +39,7 @@ endif
 # The linter, the type checker and the browser driver for the page of `rnctl ui`. Building needs none of them.
 PAGE_TOOLS := rnctl/page/node_modules/.package-lock.json
 
-# The network between the hosts of `demo`, `test`, `test-kernel` and `chaos`: lan, cloud, vpn, thin, vpc, two-nics or ipv6-only.
+# The network between the hosts of `demo`, `test`, `test-kernel` and `chaos`: lan, cloud, vpn, thin, vpc, two-nics, ipv6-only, homes or front.
 ifdef SITE
 export RN_TEST_SITE := $(SITE)
 endif
@@ -93,7 +93,7 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	cargo build --workspace $(STARTED) --tests
 	$(if $(TESTS)$(ONLY),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::)
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
-		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp takeover transparency)))
+		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp takeover transparency wireguard)))
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, takeover, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
@@ -138,9 +138,10 @@ fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
 # `nodes` has three parts: itself, `hollow` and `detector`.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
-           probes nodes sandbox backends kernel raft_writes control_plane
+           probes edge nodes sandbox backends kernel raft_writes control_plane
 
 bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half)
+	@deploy/scripts/deps.sh keepalived
 	cargo build --workspace --profile bench $(STARTED) --bench '*'
 	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \

@@ -77,6 +77,7 @@ pub mod translated;
 pub mod unprivileged;
 pub mod updates;
 pub mod vm;
+pub mod vpn;
 pub mod wait;
 pub mod wire;
 

@@ -319,6 +319,11 @@ pub fn there(state: &State, told: &Told, book: &LedgerEntries) -> Result<(), Bro
         let is_there = state.networks.get(told.id.as_str()).is_some();
         return if is_there || book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };
     }
+    if told.kind == "address" {
+        let mut all = state.cluster.iter().flat_map(|cluster| cluster.floating_addresses.keys());
+        let is_there = all.any(|addr| addr.to_string() == told.name);
+        return if is_there || book.removing.contains(&told.name) { Ok(()) } else { lost("absent") };
+    }
     if told.kind == "config" {
         return state.configs.get(told.id.as_str()).map_or_else(|| lost("absent"), |_| Ok(()));
     }

@@ -75,6 +75,10 @@ pub enum Op {
     Rebalance(String),
     /// Several requests, with a pause after each.
     Sequence(Vec<Op>),
+    /// Create this floating address, and move it to this node.
+    Address(String, String),
+    /// Remove this floating address.
+    RemoveAddress(String),
     /// Take a backup.
     Backup,
     /// Drain a node, or make it active again.
@@ -138,7 +142,7 @@ pub enum Change {
 /// A request that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// `network`, `secret`, `config` or `service`.
+    /// `network`, `secret`, `config`, `address` or `service`.
     pub kind: &'static str,
     /// Its name.
     pub name: String,
@@ -206,6 +210,8 @@ impl Ledger {
             | Op::RemoveNetwork(_)
             | Op::RemoveSecret(_)
             | Op::Rebalance(_)
+            | Op::Address(..)
+            | Op::RemoveAddress(_)
             | Op::Sequence(_)
             | Op::Backup
             | Op::Drain(..)
@@ -284,7 +290,8 @@ pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
         }
         return;
     }
-    if let Op::Remove(name) | Op::RemoveNetwork(name) | Op::RemoveSecret(name) = &op {
+    if let Op::Remove(name) | Op::RemoveNetwork(name) | Op::RemoveSecret(name) | Op::RemoveAddress(name) = &op
+    {
         ledger.book().removing.insert(name.clone());
     }
     let patience = if matches!(op, Op::Config { .. }) { PATIENCE * 4 } else { PATIENCE };
@@ -401,6 +408,18 @@ async fn carry_out(
             control.remove_service(pb::RemoveRequest { key: name.clone(), force: false }).await?;
             ledger.1.line(format_args!("acknowledged removal of {name}"));
             ledger.1.count("writes acknowledged", 1);
+        }
+        Op::Address(addr, node) => {
+            control
+                .create_address(pb::CreateAddressRequest { addr: addr.clone(), constraints: Vec::new() })
+                .await?;
+            let cluster = control.get_cluster(pb::GetClusterRequest::default()).await?.into_inner();
+            ledger.tell("address", addr, addr.clone(), version(cluster.meta.as_ref()), None);
+            ledger.1.count("floating addresses", 1);
+            control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node: node.clone() }).await?;
+        }
+        Op::RemoveAddress(addr) => {
+            control.remove_address(pb::RemoveRequest { key: addr.clone(), force: false }).await?;
         }
         Op::Rebalance(name) => {
             let reply =

@@ -35,6 +35,7 @@ fn ten_seeds_keep_the_rules() {
         "tasks evicted by a rebalance",
         "images fetched before the old task stopped",
         "networks pruned",
+        "floating addresses",
         "overlapping deploys",
         "restores of an older state",
     ];

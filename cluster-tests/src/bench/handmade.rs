@@ -139,3 +139,34 @@ impl Handmade {
         ))
     }
 }
+
+/// A WireGuard device. It is deleted when the value is dropped, which also ends a `wireguard-go`.
+pub struct Wireguard<'a>(&'a Namespace, String);
+
+impl Drop for Wireguard<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.shell(&format!("ip link del {}", self.1));
+    }
+}
+
+impl Handmade {
+    /// Sends the overlay's frames through WireGuard: the kernel's if it has one, as with `wg-quick`.
+    pub fn put_into_wireguard(&self) -> Result<[Wireguard<'_>; 2]> {
+        let keys = tempfile::tempdir()?;
+        let keys = keys.path().display();
+        self.first.host.shell(&format!("cd {keys}; wg genkey >1; wg genkey >2"))?;
+        let devices = [&self.first, &self.second]
+            .map(|side| Wireguard(&side.host, format!("wg{}", side.host.serial())));
+        for (Wireguard(host, wg), (own, other, endpoint)) in
+            devices.iter().zip([(1, 2, self.second.port.v4), (2, 1, self.first.port.v4)])
+        {
+            host.shell(&format!(
+"cd {keys}; ip link add {wg} type wireguard || wireguard-go {wg}
+                 wg set {wg} listen-port 51820 private-key {own} peer $(wg pubkey <{other}) endpoint {endpoint}:51820 allowed-ips 100.64.0.{other}
+                 ip addr add 100.64.0.{own}/24 dev {wg}; ip link set {wg} up
+                 ip link set vx0 type vxlan local 100.64.0.{own} remote 100.64.0.{other}"
+))?;
+        }
+        Ok(devices)
+    }
+}

@@ -50,8 +50,9 @@ fn main() -> Result<ExitCode> {
     interrupt::catch()?;
     let mut failed = Vec::new();
     for seed in options.first..options.first.saturating_add(options.seeds) {
-        let (mut plan, start) = (Plan::new(seed, options.rounds), Instant::now());
-        plan.site = Site::named()?.unwrap_or(plan.site);
+        let plan = Site::named()?
+            .map_or_else(|| Plan::new(seed, options.rounds), |site| Plan::at(site, seed, options.rounds));
+        let start = Instant::now();
         if options.only_plans {
             println!("seed {seed} on {}\n{plan}", plan.site);
             continue;

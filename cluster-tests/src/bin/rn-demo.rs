@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{
     Cluster, Host, Namespace, Site,
     doctor::{self, Healthy},
-    image, lan, probe, wait,
+    front, image, lan, probe, wait,
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,11 @@ fn demo(keep: bool) -> Result<()> {
     println!("client {} (a machine outside the cluster)", addresses(&cluster.client)?);
 
     title("Host 1 starts a swarm, the others join");
-    typed(&hosts[0], &["swarm", "init", "--advertise-addr", &hosts[0].advertised()])?;
+    let wireguard = (site == Site::Homes).then_some("--wireguard");
+    typed(
+        &hosts[0],
+        &[&["swarm", "init", "--advertise-addr", &hosts[0].advertised()], wireguard.as_slice()].concat(),
+    )?;
     let token = hosts[0].rnctl(&["swarm", "join-token", "-q", "worker"])?;
     for host in &hosts[1..] {
         let (addr, manager) = (host.advertised(), hosts[0].manager_addr());
@@ -142,6 +146,11 @@ fn demo(keep: bool) -> Result<()> {
 
     title("A firewall closes the VXLAN port of host3; rn notices, and says what to do");
     close_and_repair(&cluster)?;
+
+    if matches!(site, Site::Lan | Site::Front) {
+        title("One address in front of all nodes; it survives its holder");
+        fail_over(&cluster)?;
+    }
 
     if keep {
         return leave_up(cluster);
@@ -238,6 +247,20 @@ fn close_and_repair(cluster: &Cluster) -> Result<()> {
     }
     typed(manager, &["doctor"])?;
     shell(&cluster.hosts[2], "nft delete table inet filter")
+}
+
+fn fail_over(cluster: &Cluster) -> Result<()> {
+    let (manager, at) = (cluster.manager(), SocketAddr::new(front::V4, 8080));
+    typed(manager, &["address", "create", "--constraint", "node.role==worker", &at.ip().to_string()])?;
+    typed(manager, &["address", "ls"])?;
+    answers(cluster, at)?;
+    let holder = &cluster.hosts[front::holder(cluster, at.ip())?];
+    println!("The cable of {} is pulled.", holder.name);
+    cluster.lan.cut(&holder.port)?;
+    answers(cluster, at)?;
+    typed(manager, &["address", "ls"])?;
+    cluster.lan.heal(&holder.port)?;
+    manager.rnctl(&["wait", "--converged", "--timeout", "60s"]).map(drop)
 }
 
 fn leave_up(cluster: Healthy) -> Result<()> {

@@ -44,7 +44,8 @@ impl Move {
                 ensure!(!is("pending")?, "{host} is still joining");
                 let manager = world.any_manager()?;
                 let token = world.rnctl(manager, "swarm join-token -q worker").context("the token")?;
-                let (own, theirs) = (world.host(host).advertised(), world.host(manager).manager_addr());
+                let (own, theirs) =
+                    (world.host(host).advertised(), world.cluster.entry(world.host(manager)).manager_addr());
                 world
                     .rnctl(host, &format!("swarm join --token {token} --advertise-addr {own} {theirs}"))
                     .map(drop)

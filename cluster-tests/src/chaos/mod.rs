@@ -11,6 +11,7 @@
 mod chores;
 mod dice;
 mod disk;
+mod edge;
 mod evidence;
 mod fault;
 mod judges;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use super::{
     chores::Chores,
     dice::Dice,
+    edge,
     fault::{Blow, Damage, Outage, Process},
     membership::Move,
     operation::Operation,
@@ -31,6 +32,10 @@ pub(super) enum Step {
     /// A command that the host's read-only socket has to refuse.
     Overreach(HostId, String),
     Strike(HostId, Blow),
+    /// A router gets another public address.
+    Reconnect {
+        home: usize,
+    },
     Begin(HostId, Outage),
     End(HostId, Outage),
     Pause(Duration),
@@ -49,6 +54,7 @@ impl fmt::Display for Step {
             Self::Strike(host, blow) => write!(f, "{host}: {blow:?}"),
             Self::Begin(host, outage) => write!(f, "{host}: begin {outage}"),
             Self::End(host, outage) => write!(f, "{host}: end {outage}"),
+            Self::Reconnect { home } => write!(f, "home {home} reconnects"),
             Self::Pause(time) => write!(f, "pause for {time:?}"),
             Self::Judge(_) => write!(f, "judge"),
         }
@@ -64,7 +70,7 @@ pub struct Plan {
     pub site: Site,
     /// Every second seed gossips like a large cluster.
     pub(super) gossip_threshold: Option<usize>,
-    /// Every third seed ends with a restore of the state after the opening, and another verdict.
+    /// Every third seed of a site ends with a restore of the state after the opening, and another verdict.
     pub restores: bool,
     /// These come before any fault, so they have to succeed.
     pub(super) opening: Vec<Change>,
@@ -74,9 +80,16 @@ pub struct Plan {
 impl Plan {
     /// The plan of a seed. With more rounds it begins the same.
     pub fn new(seed: u64, rounds: usize) -> Self {
+        Self::at(Site::ALL[(seed % Site::ALL.len() as u64) as usize], seed, rounds)
+    }
+
+    /// The same on another site than the seed's.
+    pub fn at(site: Site, seed: u64, rounds: usize) -> Self {
         let has_records = seed / 2 % 2 == 1;
         let mut planner = Planner {
+            site,
             dice: Dice::new(seed),
+            edge_dice: Dice::new(!seed.rotate_left(32)),
             workload: Workload::default(),
             chores: Chores::new(seed, has_records),
             roster: Roster::default(),
@@ -90,8 +103,9 @@ impl Plan {
             opening.extend(records::creation(&reach).into_iter().filter(|_| has_records));
         }
         (0..rounds).for_each(|_| planner.round());
-        let site = Site::ALL[(seed % Site::ALL.len() as u64) as usize];
-        let (gossip_threshold, restores) = ((seed % 2 == 1).then_some(2), seed % 3 == 2);
+
+        let (gossip_threshold, restores) =
+            ((seed % 2 == 1).then_some(2), (seed + seed / Site::ALL.len() as u64) % 3 == 2);
         Self { seed, rounds, site, gossip_threshold, restores, opening, steps: planner.steps }
     }
 }
@@ -108,7 +122,9 @@ impl fmt::Display for Plan {
 }
 
 struct Planner {
+    site: Site,
     dice: Dice,
+    edge_dice: Dice,
     workload: Workload,
     chores: Chores,
     roster: Roster,
@@ -128,6 +144,8 @@ impl Planner {
             }
             while self.choose().is_none() {}
             let (services, is_calm) = (self.workload.replicated_services(), self.outages.is_empty());
+            let reaches = self.reaches();
+            self.steps.extend(edge::next(&mut self.edge_dice, self.site, reaches, services.clone()));
             self.steps.extend(self.chores.next(self.reaches(), services, is_calm));
         }
         while self.end_outage().is_some() {}
@@ -235,6 +253,8 @@ impl Planner {
             Seat::Lost => {
                 (Seat::Worker, vec![Step::End(host, Outage::PowerOff), to(Move::Leave), to(Move::Join)])
             }
+            // The only host at which others can join.
+            Seat::Manager if self.site == Site::Homes && host.0 == 0 => return self.reseat_a_worker(),
             Seat::Manager if self.roster.managers().len() > MANAGERS => {
                 (Seat::Worker, vec![to(Move::Demote)])
             }

@@ -58,6 +58,7 @@ pub struct Service {
     pub port: Option<u16>,
     pub secret: Option<String>,
     pub has_device: bool,
+    pub prefers_nearest: bool,
     pub vips: Addresses,
 }
 
@@ -201,6 +202,7 @@ impl Service {
             port: spec["EndpointSpec"]["Ports"][0]["PublishedPort"].as_u64().and_then(|n| n.try_into().ok()),
             secret: container["Secrets"][0]["SecretName"].as_str().map(str::to_owned),
             has_device: spec["Labels"]["rn.devices"].is_string(),
+            prefers_nearest: spec["Labels"]["rn.prefer"] == "nearest",
             vips,
         })
     }

@@ -5,14 +5,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Client, Cluster, Host, Site,
-    doctor::{Healthy, finds_nothing},
+    doctor::{Healthy, finds, finds_nothing},
     http_load::{Clients, HttpLoad, describe},
     image::IMAGE,
-    lan, probe, wait,
+    lan, probe,
+    vpn::await_path,
+    wait,
     wire::Pings,
 };
 use nix::sys::signal::Signal;
-use serde_json::Value;
 
 use crate::sites::{client_downloads, tasks_download};
 
@@ -34,18 +35,6 @@ fn all_reach_all(cluster: &Cluster) -> Result<()> {
         cluster.tasks_reach_each_other("web")?;
         tasks_download(cluster, "web")?;
         client_downloads(cluster)
-    })
-}
-
-/// Waits until `from` reaches the node `to` directly, or by a relay.
-fn await_path(from: &Host, to: &str, is_relayed: bool) -> Result<()> {
-    wait::until(&format!("{} has the right path to {to}", from.name), wait::SHORT, || {
-        let facts: Value =
-            serde_json::from_str(&from.raw(b"GET /rn/facts?probe=false HTTP/1.0\r\n\r\n")?.body)?;
-        let paths = facts["Vpn"]["Paths"].as_array().context("no paths")?;
-        let route = &paths.iter().find(|path| path["Hostname"] == to).context("no such peer")?["Route"];
-        ensure!(route.is_object() && route["Relay"].is_string() == is_relayed, "{route}");
-        Ok(())
     })
 }
 
@@ -195,7 +184,19 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
         new_per_second: 50,
     }]);
 
-    rnctl(&cluster, "swarm update --wireguard")?;
+    // A node whose firewall would cut it off holds the change up.
+    let guarded = &cluster.hosts[3].ns;
+    guarded.shell(
+        "nft 'table inet filter { chain input { type filter hook input priority 0; iifname rn-wg drop; }; }'",
+    )?;
+    std::thread::scope(|scope| {
+        let switch = scope.spawn(|| rnctl(&cluster, "swarm update --wireguard"));
+        wait::until("it has tried", wait::SHORT, || {
+            finds(cluster.manager(), "network-failed", &["host4", "ufw allow in on rn-wg"])
+        })?;
+        guarded.shell("nft delete table inet filter")?;
+        switch.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
     all_reach_all(&cluster)?;
     tasks_download(&cluster, "vault")?;
     nothing_is_readable(&cluster)?;

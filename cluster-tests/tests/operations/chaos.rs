@@ -7,8 +7,7 @@ use cluster_tests::{
 };
 
 fn passes(seed: u64) -> Result<()> {
-    let mut plan = Plan::new(seed, 2);
-    plan.site = Site::chosen()?;
+    let plan = Plan::at(Site::chosen()?, seed, 2);
     Run::new(&plan, false)?.execute()
 }
 

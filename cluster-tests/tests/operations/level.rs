@@ -22,7 +22,7 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
     cluster.join(second, "manager")?;
     cluster.wait_ready(2)?;
     let versions = first.rnctl(&["node", "ls", "--format", "{{.EngineVersion}}"])?;
-    ensure!(versions.lines().all(|version| version.ends_with("+level.5")), "{versions}");
+    ensure!(versions.lines().all(|version| version.ends_with("+level.6")), "{versions}");
     let held = level(first)?;
     ensure!(held.starts_with("1 ") && held.contains("level 1 is held"), "{held}");
     first.rnctl(&["swarm", "update", "--hold-level=false"])?;
@@ -30,10 +30,10 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
 
     let before = certificate(second)?;
     for _ in 0..2 {
-        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 5.");
+        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 6.");
     }
     let risen = level(first)?;
-    ensure!(risen.starts_with("5 ") && !risen.contains("level"), "{risen}");
+    ensure!(risen.starts_with("6 ") && !risen.contains("level"), "{risen}");
     wait::until("the node has renewed its certificate", wait::LONG, || {
         ensure!(certificate(second)? != before);
         Ok(())
@@ -118,14 +118,14 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     // This entry comes after the leader's verdict.
     cluster.manager().rnctl(&["swarm", "raise-level"])?;
     let said = level(&cluster.hosts[cluster.leader()?])?;
-    ensure!(said.starts_with("5 ") && !said.contains("differs"), "{said}");
+    ensure!(said.starts_with("6 ") && !said.contains("differs"), "{said}");
 
     let refusal = cluster.join(&latecomer, "worker").err().context("an old node has joined")?;
     ensure!(format!("{refusal:#}").contains("too old for the swarm"), "{refusal:#}");
     if its_level != "0" {
         let host = &mut cluster.hosts[2];
         wait::until("it has the level", wait::LONG, || {
-            ensure!(level(host)?.starts_with("5 "));
+            ensure!(level(host)?.starts_with("6 "));
             Ok(())
         })?;
         host.stop(Signal::SIGTERM)?;

@@ -31,6 +31,8 @@ const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(40);
 const NEWS_DELAY: Duration = Duration::from_millis(5);
 /// How many relays are tried for a node. As many others take turns while there is no path.
 const RELAYS: usize = 2;
+const BLOCKED: &str =
+    "the host's firewall drops what arrives on rn-wg; let it in, as by: ufw allow in on rn-wg";
 
 /// Stamps of probes. They begin at a random number, so that answers to an earlier daemon mean nothing.
 struct Clock {
@@ -102,6 +104,7 @@ impl Actor {
                 datagram = receive(self.ports[1].as_ref()) => self.hear(&datagram).unwrap_or(false),
                 () = sleep_until(next_pass.into()) => {
                     let error = self.pass().err().map(|error| error.to_string());
+                    let error = error.or_else(|| self.device.is_blocked.then(|| BLOCKED.into()));
                     let is_meeting = |peer: &Peer| peer.paths.current().is_some() && !peer.has_session(&self.device.seen);
                     let is_urgent = error.is_none() && self.peers.values().any(is_meeting);
                     next_pass = Instant::now() + if is_urgent { HANDSHAKE_INTERVAL } else { PASS_INTERVAL };

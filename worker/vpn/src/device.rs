@@ -1,6 +1,8 @@
 //! Keeps the kernel's side of the VPN as it is planned.
 
 use std::{
+    io,
+    net::UdpSocket,
     path::Path,
     time::{Duration, Instant},
 };
@@ -17,6 +19,9 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const OVERHEAD_BYTES: u32 = 80;
 const ETHERNET_MTU: u32 = 1500;
 const PADDING_BYTES: u32 = 16;
+/// A datagram from the device's namespace to the host gets so many attempts, each with so much time.
+const DELIVERY_ATTEMPTS: usize = 4;
+const DELIVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The MTU inside. `wireguard-go` pads packets beyond an MTU that is not its default, unless that is a multiple of the padding.
 pub fn inner_mtu(outer: Option<u32>) -> u32 {
@@ -32,6 +37,8 @@ pub struct Device {
     kernel: LinuxKernel,
     pub ns: Ns,
     pub seen: WireguardObserved,
+    /// The host's firewall drops what comes out of the device.
+    pub is_blocked: bool,
     applied: Option<(DesiredVpn, Instant)>,
 }
 
@@ -41,6 +48,7 @@ impl Device {
             kernel: LinuxKernel::new(),
             ns: netns_dir.join(TUNNEL_NETNS).into(),
             seen: WireguardObserved::default(),
+            is_blocked: false,
             applied: None,
         }
     }
@@ -58,9 +66,19 @@ impl Device {
         });
         if self.applied.is_none() {
             self.kernel.execute_all(&vpn::plan(&desired, &self.kernel.observe(&vpn::scope(&self.ns))?))?;
-            self.applied = Some((desired, now));
+            self.is_blocked = !self.reaches_host(&desired).unwrap_or(true);
+            // Nothing reports that a firewall has been opened.
+            self.applied = (!self.is_blocked).then_some((desired, now));
         }
         self.observe()
+    }
+
+    fn reaches_host(&self, desired: &DesiredVpn) -> io::Result<bool> {
+        let sender = kernel::netns::in_ns(&self.ns, || UdpSocket::bind((desired.own.device(), 0)))??;
+        let receiver = UdpSocket::bind((desired.own.host(), 0))?;
+        receiver.set_read_timeout(Some(DELIVERY_TIMEOUT))?;
+        sender.connect(receiver.local_addr()?)?;
+        Ok((0..DELIVERY_ATTEMPTS).any(|_| sender.send(&[0]).and(receiver.recv(&mut [0])).is_ok()))
     }
 
     fn observe(&mut self) -> Result<(), KernelError> {

@@ -59,6 +59,14 @@ impl World {
             let op = self.large_config();
             self.hosts[n].ask(op);
         }
+        let address = |number: u64| format!("2001:db8::{number:x}");
+        match self.named.last {
+            last if last % 15 == 7 => {
+                self.hosts[n].ask(Op::Address(address(last), format!("host{}", self.managers)))
+            }
+            last if last % 30 == 9 => self.hosts[n].ask(Op::RemoveAddress(address(last - 2))),
+            _ => {}
+        }
         if self.rng.random_bool(0.05) {
             self.hosts[n].ask(Op::Backup);
         }

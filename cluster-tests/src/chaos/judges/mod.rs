@@ -1,5 +1,6 @@
 //! The judges. They use what a user has: the API, packets, `/proc` and the daemons' logs.
 
+mod floating;
 mod leftovers;
 mod promises;
 mod state;
@@ -39,11 +40,14 @@ const STATE: [Judge; 4] = [
 ];
 const PORTS: Judge = ("every port answers through every node", traffic::ports);
 const NAMES: Judge = ("names and virtual IPs agree with the running tasks", traffic::names);
+const HOLDERS: Judge = ("one active host answers for each floating address", floating::holders);
 const CONVERGED: Judge = ("the swarm says that it has converged", state::converged);
 
 /// Waits until all rules hold at the same time.
 pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
-    let survey = hold(world, roster, &[PORTS, NAMES, CONVERGED])?;
+    let case = Case { world, roster, survey: hold(world, roster, &[HOLDERS, PORTS, NAMES, CONVERGED])? };
+    floating::connections_survive_a_move(&case)?;
+    let survey = case.survey;
     // Nodes without a container on a network get one only now. If it were always there, no node would ever leave a
     // network or be new to one.
     let mut visited = Vec::new();

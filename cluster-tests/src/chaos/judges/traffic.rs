@@ -8,14 +8,16 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::Case;
+use super::{Case, floating};
 use crate::{
     bench::queries::{self, Type},
     chaos::{
         ledger::Key,
-        survey::{Container, Owner},
+        roster::HostId,
+        survey::{Container, Owner, Service},
         workload::MESH_PORTS,
     },
+    front,
     probe::{self, Answer},
 };
 
@@ -98,15 +100,25 @@ fn refuted(claims: &[Claim<'_>]) -> Vec<String> {
     at_once(claims, |claim| claim.check().err().map(|error| format!("{error:#}")).into_iter().collect())
 }
 
+/// The tasks that answer callers on a host.
+fn backends<'a>(case: &'a Case<'_>, service: &Service, host: HostId) -> Vec<&'a Container> {
+    let mut tasks = case.survey.tasks_of(&service.name);
+    if service.prefers_nearest && tasks.iter().any(|task| task.host == host) {
+        tasks.retain(|task| task.host == host);
+    }
+    tasks
+}
+
 pub fn ports(case: &Case<'_>) -> Vec<String> {
     let mut claims = Vec::new();
     for port in MESH_PORTS {
         let services = case.survey.swarm().services.iter().filter(|service| service.port == Some(port));
-        let tasks: Vec<&Container> =
-            services.flat_map(|service| case.survey.tasks_of(&service.name)).collect();
         for host in case.roster.powered() {
+            let tasks = Vec::from_iter(services.clone().flat_map(|service| backends(case, service, host)));
             let tasks = if case.roster.members().contains(&host) { &tasks[..] } else { &[] };
-            for addr in case.world.host(host).in_mesh(port) {
+            let host = case.world.host(host);
+            let held = floating::addresses(case.world).into_iter().filter(|addr| front::has(host, *addr));
+            for addr in held.map(|addr| SocketAddr::new(addr, port)).chain(host.in_mesh(port)) {
                 claims.extend([Protocol::Tcp, Protocol::Udp].map(|p| Claim::Served(p, addr, tasks.to_vec())));
             }
         }
@@ -129,7 +141,7 @@ pub fn names(case: &Case<'_>) -> Vec<String> {
     for overlay in &case.survey.swarm().overlays {
         for host in case.roster.members() {
             let client = case.survey.running().find(|c| c.host == host && c.is_on(overlay));
-            views.extend(client.map(|client| (client, claims_on(case, overlay))));
+            views.extend(client.map(|client| (client, claims_on(case, overlay, host))));
         }
     }
     at_once(&views, |(client, claims)| {
@@ -138,7 +150,7 @@ pub fn names(case: &Case<'_>) -> Vec<String> {
     })
 }
 
-fn claims_on<'a>(case: &'a Case<'_>, overlay: &str) -> Vec<Claim<'a>> {
+fn claims_on<'a>(case: &'a Case<'_>, overlay: &str, host: HostId) -> Vec<Claim<'a>> {
     let swarm = case.survey.swarm();
     let carried = |addrs: Option<&BTreeSet<IpAddr>>| -> BTreeSet<IpAddr> {
         let site = case.world.cluster.lan.site();
@@ -155,7 +167,7 @@ fn claims_on<'a>(case: &'a Case<'_>, overlay: &str) -> Vec<Claim<'a>> {
             format!("tasks.{}", service.name),
             tasks.iter().flat_map(|c| addresses(c)).collect(),
         ));
-        claims.extend(vips.iter().map(|vip| served(vip, tasks.clone())));
+        claims.extend(vips.iter().map(|vip| served(vip, backends(case, service, host))));
     }
     for key in case.world.ledger.keys() {
         match key {
