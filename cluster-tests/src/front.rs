@@ -79,10 +79,13 @@ impl OpenConnections {
 
     /// Downloads on each, and returns the errors.
     pub fn broken(&mut self) -> Vec<String> {
-        let failed = |(to, connection): &mut (SocketAddr, Http)| {
-            connection.get("/bytes/20000", true).err().map(|error| format!("{to}: {error:#}"))
+        let failed = |(nth, (to, connection)): (usize, &mut (SocketAddr, Http))| {
+            connection
+                .get("/bytes/20000", true)
+                .err()
+                .map(|error| format!("number {nth}, to {to}: {error:#}"))
         };
-        self.0.iter_mut().filter_map(failed).collect()
+        self.0.iter_mut().enumerate().filter_map(failed).collect()
     }
 
     pub fn check(&mut self) -> Result<()> {

@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Reports `addr` to the leader whenever the state has another address for this manager, until `stop`.
 pub(crate) async fn run(
     store: Store,
+    peers: std::sync::Arc<dyn crate::raft::PeerTransport>,
     addr: SocketAddr,
     identity: SharedIdentity,
     stop: CancellationToken,
@@ -27,6 +28,13 @@ pub(crate) async fn run(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
         let state = store.read();
+        // Managers listen on both sides of the swarm's WireGuard, so a connection on the side that both have left would stay.
+        peers.forget(&|peer| {
+            let has_left =
+                |now: SocketAddr| !proto::model::VpnNumber::are_on_one_side(now.ip(), peer.addr.ip());
+            has_left(addr)
+                && state.nodes.get(&peer.node_id).and_then(|node| node.raft_addr).is_some_and(has_left)
+        });
         let moved = state
             .nodes
             .get(store.node_id())

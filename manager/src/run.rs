@@ -216,7 +216,7 @@ impl Manager {
         store_config.threads = Some(threads.clone());
         let over_tls = || Peers::new(identity.clone(), threads.clone(), store_config.progress.clone());
         let peers = environment.peers.unwrap_or_else(|| Arc::new(over_tls()));
-        let store = Store::open_over(store_config, peers, hints).await?;
+        let store = Store::open_over(store_config, peers.clone(), hints).await?;
         let begun = match &start {
             Start::First(bootstrap) => store.initialise(bootstrap.commands()).await,
             Start::ForceNewCluster => store.settle_alone().await,
@@ -237,7 +237,7 @@ impl Manager {
         let Services { dispatcher, logs, local, network } =
             Services::new(&store, &identity, limits, environment.plugins, &replica, &streams);
         let mut work = JoinSet::new();
-        work.spawn(address_update::run(store.clone(), addr, identity.clone(), stop.clone()));
+        work.spawn(address_update::run(store.clone(), peers, addr, identity.clone(), stop.clone()));
         let comparing = stop.clone().run_until_cancelled_owned(divergence::run(store.clone(), replica));
         work.spawn(async move {
             comparing.await;

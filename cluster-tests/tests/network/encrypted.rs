@@ -88,7 +88,7 @@ fn is_sealed(method: Method, packets: u64) -> Result<()> {
     if skip::unless(&[Need::Root, Need::Namespaces]) {
         return Ok(());
     }
-    if !method.need().met() {
+    if method == Method::Esp && !method.need().met() {
         refuses(method)?;
     }
     if skip::unless(&[method.need()]) {

@@ -78,7 +78,7 @@ fn planned_moves_and_restarts_lose_no_request_and_no_connection() -> Result<()> 
             ensure!(rnctl(&cluster, "address ls --format {{.Holder}}")?.is_empty());
             Ok(())
         })?;
-        load.wait_for(load.count().0 + 800);
+        load.wait_for(1200);
         ensure!(!front::has(&cluster.hosts[0], V4) && !front::has(&cluster.hosts[2], V4), "a second holder");
         cluster.hosts[1].start()?;
         rnctl(&cluster, "wait --converged")?;

@@ -15,7 +15,7 @@ use cluster_tests::{
 };
 use nix::sys::signal::Signal;
 
-use crate::sites::{client_downloads, tasks_download};
+use crate::sites::tasks_download;
 
 fn rnctl(cluster: &Cluster, line: &str) -> Result<String> {
     Client::Rnctl.run(cluster.manager(), line)
@@ -33,8 +33,9 @@ fn all_reach_all(cluster: &Cluster) -> Result<()> {
     wait::until("all hosts reach each other", 2 * wait::LONG, || {
         rnctl(cluster, "wait --converged")?;
         cluster.tasks_reach_each_other("web")?;
-        tasks_download(cluster, "web")?;
-        client_downloads(cluster)
+        // Full-sized packets on most paths.
+        let download = |addr| probe::get_from(&cluster.client.path(), addr, "/bytes/30000").map(drop);
+        cluster.everywhere(8080).repeat(4).into_iter().try_for_each(download)
     })
 }
 
@@ -199,6 +200,9 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
     })?;
     all_reach_all(&cluster)?;
     tasks_download(&cluster, "vault")?;
+    wait::until("the last connections outside have ended", wait::SHORT, || {
+        cluster.hosts.iter().try_for_each(|host| host.ns.shell("! ss -Htn dport 2377 | grep 10.77"))
+    })?;
     nothing_is_readable(&cluster)?;
     finds_nothing(cluster.manager())?;
 
@@ -215,6 +219,32 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
         })
     })?;
     finds_nothing(cluster.manager())
+}
+
+/// The second node has joined before, also where that has left it without a network.
+fn changes_over_at(site: Site) -> Result<()> {
+    let cluster = Healthy::daemons_at(site, 2, &[])?;
+    rnctl(&cluster, &format!("swarm init --advertise-addr {}", cluster.manager().advertised()))?;
+    cluster.join(&cluster.hosts[1], "worker")?;
+    cluster.wait_ready(2)?;
+    rnctl(&cluster, "swarm update --wireguard")?;
+    serve(&cluster)?;
+    finds_nothing(cluster.manager())
+}
+
+#[test]
+fn masqueraded_node_gets_a_network_by_the_change() -> Result<()> {
+    changes_over_at(Site::Homes)
+}
+
+#[test]
+fn cloud_with_public_addresses_changes_over() -> Result<()> {
+    changes_over_at(Site::Cloud)
+}
+
+#[test]
+fn ipv6_only_swarm_changes_over() -> Result<()> {
+    changes_over_at(Site::Ipv6Only)
 }
 
 #[test]

@@ -97,6 +97,15 @@ impl LeaderProxy {
             strangers: UnauthenticatedLimits::default(),
             leader: Mutex::new(None),
         });
+        // An idle connection to a former leader, or to its former address, would stay open.
+        let (mut leadership, weak) = (shared.store.leadership(), Arc::downgrade(&shared));
+        tokio::spawn(async move {
+            while leadership.changed().await.is_ok()
+                && let Some(shared) = weak.upgrade()
+            {
+                shared.leader.lock().take();
+            }
+        });
         Self { exposure, routes, stale: None, shared }
     }
 

@@ -123,6 +123,11 @@ impl Peers {
 
 #[async_trait]
 impl PeerTransport for Peers {
+    fn forget(&self, is_stale: &dyn Fn(&Peer) -> bool) {
+        self.channels.lock().retain(|(peer, _), _| !is_stale(peer));
+        self.idle().retain(|_, (peer, _)| !is_stale(peer));
+    }
+
     async fn call(
         &self,
         to: &Peer,

@@ -85,6 +85,9 @@ pub trait PeerTransport: Send + Sync + 'static {
         message: pb::RaftMessage,
     ) -> Result<pb::RaftMessage, PeerError>;
 
+    /// Closes the idle connections to some peers.
+    fn forget(&self, _is_stale: &dyn Fn(&Peer) -> bool) {}
+
     /// Sets the server that answers incoming messages. Only for transports that also receive; others have a separate
     /// listener.
     fn answered_by(&self, server: PeerServer) {

@@ -18,6 +18,8 @@ use super::Member;
 /// How long an address may fail before the next one is tried. A new connection over a slow link needs several round
 /// trips.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How often a member is tried on the other side of the swarm's WireGuard, if gossip has it there.
+const CROSSING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Looks up a node's address in other sources than the managers' state.
 pub type AddressLookup = Arc<dyn Fn(&NodeId) -> Option<IpAddr> + Send + Sync>;
@@ -43,6 +45,7 @@ struct AddressHints {
     said: Option<SocketAddr>,
     /// Since when `current` has failed.
     failing: Option<Instant>,
+    crossed_at: Option<Instant>,
 }
 
 impl fmt::Debug for PeerAddresses {
@@ -67,6 +70,7 @@ impl PeerAddresses {
         let mut lines = self.lines();
         let line = lines.entry(raft_id).or_default();
         let hinted = hinted.map(|ip| SocketAddr::new(ip, configured.port()));
+        hinted.inspect(|hinted| line.follow_across(*hinted, Instant::now()));
         let candidates: Vec<SocketAddr> =
             [Some(configured), line.said, hinted].into_iter().flatten().collect();
         Some(line.choose(&candidates, configured, Instant::now()))
@@ -96,6 +100,16 @@ impl PeerAddresses {
 }
 
 impl AddressHints {
+    /// A manager listens on both sides, so its old address never fails.
+    fn follow_across(&mut self, hinted: SocketAddr, now: Instant) {
+        let is_across = self
+            .current
+            .is_some_and(|current| !proto::model::VpnNumber::are_on_one_side(current.ip(), hinted.ip()));
+        if is_across && self.crossed_at.is_none_or(|at| now >= at + CROSSING_INTERVAL) {
+            (self.current, self.failing, self.crossed_at) = (Some(hinted), None, Some(now));
+        }
+    }
+
     fn choose(&mut self, candidates: &[SocketAddr], first: SocketAddr, now: Instant) -> SocketAddr {
         let at = self.current.and_then(|c| candidates.iter().position(|a| *a == c));
         let (Some(current), Some(at)) = (self.current, at) else {

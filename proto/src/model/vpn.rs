@@ -34,6 +34,11 @@ impl VpnNumber {
         VPN_SUBNET.contains(&addr).then_some(Self(u16::from_be_bytes([high, low])))
     }
 
+    /// Whether both addresses are inside, or both outside.
+    pub fn are_on_one_side(a: IpAddr, b: IpAddr) -> bool {
+        Self::of(a).is_some() == Self::of(b).is_some()
+    }
+
     /// The address that the node advertises.
     pub fn host(self) -> IpAddr {
         self.within(VPN_SUBNET)

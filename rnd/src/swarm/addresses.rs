@@ -131,7 +131,7 @@ impl Membership {
         let (addr, port, device) =
             (table.own.number.host(), self.listen_addr.port(), Some(network::plan::vpn::LINK.to_owned()));
         Self {
-            listen_addr: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port),
+            listen_addr: SocketAddr::new(any_addr(), port),
             advertise_addr: SocketAddr::new(addr, port),
             data_path_addr: addr,
             managers: listed.collect(),
@@ -190,11 +190,15 @@ impl Membership {
     }
 }
 
+/// For one socket with IPv4 and IPv6, if the kernel has both.
+fn any_addr() -> IpAddr {
+    if facts::ipv6() == Ipv6::Absent { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
 /// The address of `--listen-addr`, which may name an interface.
 fn listen_addr(facts: &HostFacts, text: &str) -> Result<SocketAddr, ApiError> {
     let any_ipv4 = IpAddr::from([0, 0, 0, 0]);
-    // One socket for IPv4 and IPv6, if the kernel has both.
-    let any = if facts::ipv6() == Ipv6::Absent { any_ipv4 } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any = any_addr();
     if text.is_empty() {
         return Ok(SocketAddr::new(any, CONTROL_PORT));
     }

@@ -227,20 +227,23 @@ impl Address {
             if is_changed {
                 tracing::info!(addr = %self.addr, device, "took a floating address");
                 self.announced = Default::default();
-                self.forget_untranslated_flows();
+                self.forget_stale_flows();
             }
         }
         self.location.leased_on = wanted;
         Ok(())
     }
 
-    /// A sender on this node that never pauses would keep its way to the former holder, past the published port.
-    fn forget_untranslated_flows(&self) {
+    /// A sender on this node that never pauses would keep its way to the former holder, past the published port. And a closed
+    /// connection from this node's last term would catch the packets of one that has taken its port since, at another holder.
+    fn forget_stale_flows(&self) {
         let all = ConntrackFilter::family(IpFamily::of(self.addr));
-        let filters =
-            vec![ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(self.addr), ..all }];
+        let filters = vec![
+            ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(self.addr), ..all },
+            ConntrackFilter { closed_to: Some(self.addr), ..all },
+        ];
         if let Err(error) = LinuxKernel::new().execute(&Step::FlushConntrack { ns: Ns::Host, filters }) {
-            tracing::warn!(%error, "UDP flows may stay with the former holder");
+            tracing::warn!(%error, "some flows may not follow the address");
         }
     }
 

@@ -39,6 +39,9 @@ pub fn ruleset(
     );
     chain.sort();
     let earlier = chain.iter().rfind(|(place, _)| *place < (own.term, me)).map(|(_, (addr, _))| *addr);
+    // Nodes that disagree about their order pass packets in a circle, and `dup` would let the hop limit wrap around.
+    let (family, table) = table(addr);
+    let hop_limit = if addr.is_ipv4() { "ip ttl" } else { "ip6 hoplimit" };
     let pass_to = |node: IpAddr| format!("dup to {node} device \"{device}\" drop");
     // Other invalid packets belong to a connection of this node, which the last one in the chain would reset.
     let closing = if is_loose { "tcp flags & (fin | rst) != 0" } else { MIDSTREAM };
@@ -76,10 +79,9 @@ pub fn ruleset(
         }
         _ => return None,
     };
-    let (family, table) = table(addr);
     // After conntrack, and before any translation.
     let body = format!(
-        " chain handover {{\n  {}\n }}
+        " chain handover {{\n  {hop_limit} <= 1 drop\n  {}\n }}
  chain prerouting {{
   type filter hook prerouting priority -160
   {family} daddr {addr} iifname \"{device}\" goto handover

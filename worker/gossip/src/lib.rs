@@ -303,6 +303,11 @@ impl Gossip {
         self.send(Command::Seeds(seeds));
     }
 
+    /// Says whether nodes are moving into the swarm's WireGuard, or out of it. Otherwise nothing is sent to the other side.
+    pub fn set_changing_sides(&self, is_changing: bool) {
+        self.send(Command::ChangingSides(is_changing));
+    }
+
     /// Sets what the managers say about tasks and nodes; none if they are too old to say it.
     pub fn set_roster(&self, roster: Option<Roster>) {
         self.send(Command::Roster(roster));

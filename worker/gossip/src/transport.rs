@@ -61,6 +61,8 @@ pub(super) struct Mux {
     channels: Arc<Channels>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     pub(super) announcement: LastAnnouncement,
+    /// Addresses on the other side of the swarm's WireGuard get nothing. chitchat would keep calling the seeds that it began with.
+    pub(super) only_side_of: Mutex<Option<std::net::IpAddr>>,
     // Dropped last: the reading task is then the only one that still has the socket.
     _reader: ReaderTask,
 }
@@ -103,6 +105,7 @@ impl Mux {
             channels,
             dropped,
             announcement,
+            only_side_of: Mutex::default(),
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
         (Arc::new(mux), direct_rx)
@@ -126,6 +129,10 @@ impl Mux {
 
     /// Sends a message to another node. Errors are ignored: gossip tolerates loss, and notices are repeated.
     pub(super) async fn send(&self, to: SocketAddr, channel: &Channel, message: &[u8]) -> usize {
+        if self.only_side_of.lock().is_some_and(|own| !proto::model::VpnNumber::are_on_one_side(own, to.ip()))
+        {
+            return 0;
+        }
         let datagrams = self.seal(channel, message);
         let mut sent = 0;
         for datagram in datagrams {

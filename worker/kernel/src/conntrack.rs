@@ -111,12 +111,20 @@ pub(super) fn has_connections_to(ns: &Namespace, addr: IpAddr) -> Result<bool, C
     Ok(!open.is_empty())
 }
 
-fn open_connection(payload: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+fn tcp_state(payload: &[u8]) -> Option<u8> {
     let find =
         |within, offset, wanted| attrs(within, offset).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);
     let tcp = find(find(payload, 4, CTA_PROTOINFO)?, 0, CTA_PROTOINFO_TCP)?;
-    find(tcp, 0, CTA_PROTOINFO_TCP_STATE)?.first().filter(|state| TCP_CONNTRACK_OPEN.contains(state))?;
-    let orig = Tuple::read(find(payload, 4, CTA_TUPLE_ORIG)?);
+    find(tcp, 0, CTA_PROTOINFO_TCP_STATE)?.first().copied()
+}
+
+fn is_closed(payload: &[u8]) -> bool {
+    tcp_state(payload).is_some_and(|state| TCP_CONNTRACK_CLOSED.contains(&state))
+}
+
+fn open_connection(payload: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    tcp_state(payload).filter(|state| TCP_CONNTRACK_OPEN.contains(state))?;
+    let orig = Tuple::read(attrs(payload, 4).find(|(kind, _)| *kind == CTA_TUPLE_ORIG)?.1);
     Some((SocketAddr::new(orig.src?, orig.sport?), SocketAddr::new(orig.dst?, orig.dport?)))
 }
 
@@ -134,9 +142,9 @@ fn is_empty(ns: &Namespace) -> Result<bool, Cause> {
 /// Lets the kernel delete all matching connections; false if it cannot match them. By IPv6 address, it deletes exactly
 /// those that do *not* match (`ctnetlink_filter_match_tuple`; seen on 6.18).
 fn flush_by_kernel(ns: &Namespace, filter: &ConntrackFilter) -> Result<bool, Cause> {
-    let ConntrackFilter { family, proto, orig_src, reply_src, ports_here, unanswered } = *filter;
+    let ConntrackFilter { family, proto, orig_src, reply_src, ports_here, unanswered, closed_to } = *filter;
     let has_addr = orig_src.is_some() || reply_src.is_some();
-    if unanswered || ports_here.is_some() || family == IpFamily::V6 && has_addr {
+    if unanswered || closed_to.is_some() || ports_here.is_some() || family == IpFamily::V6 && has_addr {
         return Ok(false);
     }
     // The kernel respects the family only in messages with a version above 0.
@@ -198,7 +206,7 @@ impl<'a> Listed<'a> {
     /// Listing takes longer than a handshake, and the tasks of a node whose daemon has died still answer. Without its entry, an
     /// established connection is reset. So one that has to be unanswered is looked at again.
     pub(super) fn delete(self) -> Result<(), Cause> {
-        let may_change = self.filters.iter().any(|filter| filter.unanswered);
+        let may_change = self.filters.iter().any(|filter| filter.unanswered || filter.closed_to.is_some());
         let mut socket = self.ns.netfilter();
         let mut delete = |family: u8, tuple: &[u8]| {
             let about = |kind| {
@@ -244,6 +252,7 @@ fn matching(payload: &[u8], filters: &[&ConntrackFilter], own: &HashSet<IpAddr>)
         filter.family.number() == family
             && (!filter.unanswered || status & IPS_SEEN_REPLY == 0)
             && fits(filter.proto, orig.proto)
+            && filter.closed_to.is_none_or(|addr| orig.dst == Some(addr) && is_closed(payload))
             && fits(filter.orig_src, orig.src)
             && fits(filter.reply_src, reply.src)
             && filter.ports_here.is_none_or(leads_to)

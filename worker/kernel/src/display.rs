@@ -288,6 +288,9 @@ impl Display for ConntrackFilter {
             write!(f, " --orig-port-dst {first}-{last} at own addresses")?;
         }
         write!(f, "{}", Opt("--reply-src", &self.reply_src))?;
+        if let Some(addr) = self.closed_to {
+            write!(f, " -d {addr} --state TIME_WAIT")?;
+        }
         f.write_str(if self.unanswered { " -u UNSET" } else { "" })
     }
 }

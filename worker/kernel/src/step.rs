@@ -319,12 +319,22 @@ pub struct ConntrackFilter {
     pub reply_src: Option<IpAddr>,
     /// Only connections without any reply so far.
     pub unanswered: bool,
+    /// Only TCP connections to this address, before translation, that have ended.
+    pub closed_to: Option<IpAddr>,
 }
 
 impl ConntrackFilter {
     /// All connections of a family; set more fields to narrow it.
     pub fn family(family: IpFamily) -> Self {
-        Self { family, proto: None, orig_src: None, ports_here: None, reply_src: None, unanswered: false }
+        Self {
+            family,
+            proto: None,
+            orig_src: None,
+            ports_here: None,
+            reply_src: None,
+            unanswered: false,
+            closed_to: None,
+        }
     }
 }
 

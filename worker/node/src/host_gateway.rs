@@ -11,18 +11,19 @@ use crate::{
 };
 
 /// The host's address on Docker's default bridge, which many stack files spell out.
-const USUAL_ADDRESS: &str = "172.17.0.1";
+const USUAL_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 17, 0, 1));
+
+fn names_usual_address(spec: &ContainerSpec) -> bool {
+    let spelt = USUAL_ADDRESS.to_string();
+    let mut words = [&spec.hosts, &spec.env, &spec.command, &spec.args].into_iter().flatten();
+    words.any(|word| word.contains(&spelt)) || spec.dns.nameservers.contains(&USUAL_ADDRESS)
+}
 
 /// Replaces `host-gateway` in a container's extra hosts. Asking for the addresses creates the default bridge.
 pub(crate) async fn fill_in(spec: &mut ContainerSpec, network: &dyn Network) -> Result<(), NetworkError> {
     if is_asked(&spec.hosts) {
         spec.hosts = resolved(&spec.hosts, &network.host_gateways().await?);
-    } else if [&spec.hosts, &spec.env, &spec.command, &spec.args]
-        .into_iter()
-        .flatten()
-        .any(|text| text.contains(USUAL_ADDRESS))
-        || spec.dns.nameservers.iter().any(|server| server.to_string() == USUAL_ADDRESS)
-    {
+    } else if names_usual_address(spec) {
         // A failure is logged, and the container may do without.
         _ = network.host_gateways().await;
     }

@@ -27,7 +27,8 @@ use proto::{
     convert::Malformed,
     error::{ApiError, Kind, Reason},
     model::{
-        ConditionCode, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, members_digest,
+        ConditionCode, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, VpnNumber,
+        VpnStage, VpnTable, members_digest,
     },
     pb::{self, dispatcher_client::DispatcherClient},
 };
@@ -82,6 +83,8 @@ pub enum SessionError {
     /// This node's description has changed, and the manager has not taken it. Those of earlier releases only do so at a registration.
     #[error("this node's description has changed")]
     Described,
+    #[error("the managers have moved into WireGuard, or out of it")]
+    OtherSide,
     /// A bug. The next session starts afresh.
     #[error("an internal error has ended the session; see the daemon's log")]
     Panicked,
@@ -277,10 +280,10 @@ impl Sessions {
         attempts.since = None;
         self.tenure.extend(&node);
         let news = async {
-            while let Some(message) = stream.message().await? {
-                self.learn(message)?;
+            while !self.is_on_other_side(addr) {
+                self.learn(stream.message().await?.ok_or(SessionError::Ended("session"))?)?;
             }
-            Err(SessionError::Ended("session"))
+            Err(SessionError::OtherSide)
         };
         let _linked = self.image_link.connect(channel.clone());
         let is_assigned = AtomicBool::new(false);
@@ -299,6 +302,17 @@ impl Sessions {
             self.describe(client.clone(), &session, description),
         )?;
         never
+    }
+
+    /// Whether this node and all managers have left the side of the swarm's WireGuard that `addr` is on. Managers listen on both.
+    fn is_on_other_side(&self, addr: SocketAddr) -> bool {
+        let has_left = |now| !VpnNumber::are_on_one_side(now, addr.ip());
+        let session = self.session.borrow();
+        let mut managers =
+            session.iter().flat_map(|s| &s.managers).filter_map(|m| m.addr.parse::<SocketAddr>().ok());
+        ![self.own_listener, self.own_manager].contains(&Some(addr))
+            && self.description.borrow().advertise_addr.is_some_and(has_left)
+            && managers.all(|manager| has_left(manager.ip()))
     }
 
     /// Sends each change of the description. A new session would do too, but it ends tunnels and streams of logs.
@@ -326,6 +340,8 @@ impl Sessions {
         if before.as_ref().is_none_or(|b| b.network_keys != message.network_keys) {
             self.keys.send_replace(KeyRing::new(&keys));
         }
+        let vpn = message.vpn.clone().map(VpnTable::try_from).transpose()?;
+        self.gossip.set_changing_sides(vpn.is_some_and(|vpn| vpn.stage != VpnStage::Complete));
         self.gossip.set_seeds(message.gossip_seeds.iter().filter_map(|s| s.parse().ok()).collect());
         if !message.root_ca_pem.is_empty() && message.root_ca_pem != self.identity.current().root_pem() {
             match self.identity.current().with_roots(&message.root_ca_pem) {

@@ -296,7 +296,7 @@ impl Actor {
         for path in
             now.paths.iter().filter(|path| way(path.route.as_ref()) != way(before.route_to(&path.node)))
         {
-            tracing::info!(node = path.hostname, path = way(path.route.as_ref()), "a path has changed");
+            tracing::info!(node = %path.node, path = way(path.route.as_ref()), "a path has changed");
         }
     }
 }

@@ -130,7 +130,9 @@ impl World {
             applied: BTreeMap::new(),
             terms: BTreeMap::new(),
             ends: Vec::new(),
-            replacement: None,
+            // The dice choose one too rarely for a few seeds to have both kinds.
+            replacement: (climate == FaultLevel::Rough && plan.seed.is_multiple_of(3))
+                .then(|| Replacement::planned(1, plan.seed.is_multiple_of(2))),
             turnover: Turnover::default(),
             over: Ends::default(),
             is_restoring: false,

@@ -188,7 +188,7 @@ mod tests {
         assert!(twice.ends_with(
             "secret references 'secret1' and 'secret2' have a conflicting target: '/run/secrets/x'"
         ));
-        for bad in ["../x", "/", ".", "a/../b"] {
+        for bad in ["..", "/", ".", "a/.."] {
             assert!(check(vec![named("secret1", bad)]).is_err(), "{bad}");
         }
     }

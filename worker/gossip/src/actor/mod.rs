@@ -59,6 +59,7 @@ pub(super) enum Command {
     HostAddrs(Vec<IpAddr>),
     Applied(u64, BTreeSet<NetworkId>),
     Seeds(Vec<SocketAddr>),
+    ChangingSides(bool),
     Roster(Option<Roster>),
     RosterConfirmed,
     ManagerListed(NetworkId, Vec<ListedEndpoint>),
@@ -263,6 +264,9 @@ impl Actor {
                 for (node, id) in self.inbox.applied(revision, &failed) {
                     self.acknowledge(&node, id).await;
                 }
+            }
+            Command::ChangingSides(is_changing) => {
+                *self.mux.only_side_of.lock() = (!is_changing).then_some(self.fact.gossip_addr.ip())
             }
             Command::Seeds(seeds) => self.background.set_seeds(seeds),
             Command::Roster(roster) => self.set_roster(roster).await,

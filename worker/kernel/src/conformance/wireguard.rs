@@ -36,7 +36,11 @@ fn peer(ns: &Ns, key: WireguardKey, to: &str) -> Step {
 #[test]
 fn a_device_keeps_its_key_and_an_address_has_one_peer() {
     let need = skip::Need::Device("wireguard");
-    if !need.met() && skip::Need::Root.met() && skip::Need::Namespaces.met() {
+    if !need.met()
+        && skip::Need::Root.met()
+        && skip::Need::Namespaces.met()
+        && crate::wireguard::userspace::check().is_err()
+    {
         // What is missing is named, with the way to get it.
         let missing = features::wireguard().unwrap_err().to_string();
         assert!(missing.contains("modprobe wireguard"), "{missing}");

@@ -152,6 +152,8 @@ pub const CTA_PROTOINFO_TCP: u16 = 1;
 pub const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 /// From `TCP_CONNTRACK_SYN_SENT` to `TCP_CONNTRACK_CLOSE_WAIT`: at least one side may still send.
 pub const TCP_CONNTRACK_OPEN: std::ops::RangeInclusive<u8> = 1..=5;
+/// `TCP_CONNTRACK_TIME_WAIT` and `TCP_CONNTRACK_CLOSE`.
+pub const TCP_CONNTRACK_CLOSED: [u8; 2] = [7, 8];
 /// Bits of `CTA_FILTER_*_FLAGS` (`nf_conntrack_netlink.c`): which parts of the tuple must match.
 pub const CTA_FILTER_F_CTA_IP_SRC: u32 = 1 << 0;
 pub const CTA_FILTER_F_CTA_PROTO_NUM: u32 = 1 << 3;

@@ -59,6 +59,10 @@ reasons! {
     UnencryptedIn "unencrypted-in",
     /// Of an encrypted network, and would have left in the clear.
     UnencryptedOut "unencrypted-out",
+/// With an address of the swarm's WireGuard, from or to where those must not be.
+WireguardBoundary "wireguard-boundary",
+/// To the manager's port, at another address than that of `--listen-addr`.
+NotListenAddr "not-listen-addr",
 }
 
 impl DropReason {

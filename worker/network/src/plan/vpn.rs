@@ -23,6 +23,7 @@ use super::{
     diff::{ChangeCache, Diff},
     tunnel,
 };
+use crate::flows::DropReason::{NotListenAddr, WireguardBoundary};
 
 /// The host's end of the link, and the name of the tables on both sides.
 pub const LINK: &str = "rn-wg";
@@ -193,11 +194,11 @@ fn relay_rules(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
 {receivers} }}
  chain postrouting {{
   type nat hook postrouting priority 100
-{senders}  ct status dnat drop
+{senders}  ct status dnat drop # {WireguardBoundary}
  }}
  chain input {{
   type filter hook input priority 0
-  ip saddr {VPN_SUBNET} ip saddr != {VPN_DEVICE_SUBNET} drop
+  ip saddr {VPN_SUBNET} ip saddr != {VPN_DEVICE_SUBNET} drop # {WireguardBoundary}
  }}
 "
     )
@@ -208,17 +209,17 @@ fn host_rules(desired: &DesiredVpn) -> String {
     let inside = format!("{{ \"lo\", \"{LINK}\" }}");
     let listener = desired.manager_listener.map_or_else(String::new, |at| {
         let (ip, addr, port) = (if at.is_ipv4() { "ip" } else { "ip6" }, at.ip(), at.port());
-        format!("  {ip} daddr {addr} accept\n  tcp dport {port} iifname != {inside} reject with tcp reset\n")
+        format!("  {ip} daddr {addr} accept\n  tcp dport {port} iifname != {inside} reject with tcp reset # {NotListenAddr}\n")
     });
     format!(
         " chain input {{
   type filter hook input priority -20
-  ip saddr {VPN_SUBNET} iifname != {inside} drop
+  ip saddr {VPN_SUBNET} iifname != {inside} drop # {WireguardBoundary}
 {listener} }}
  chain forward {{
   type filter hook forward priority -20
-  ip saddr {VPN_SUBNET} oifname \"{LINK}\" drop
-  ip daddr {VPN_DEVICE_SUBNET} drop
+  ip saddr {VPN_SUBNET} oifname \"{LINK}\" drop # {WireguardBoundary}
+  ip daddr {VPN_DEVICE_SUBNET} drop # {WireguardBoundary}
  }}
 "
     )

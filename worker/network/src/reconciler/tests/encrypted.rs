@@ -32,7 +32,8 @@ fn a_kernel_that_cannot_encrypt_gets_no_device() {
         let sandbox = world("a", by).local.sandboxes.into_values().next().unwrap();
         let request = SandboxRequest { workload: sandbox.workload, networks: sandbox.networks, guest: None };
         let admitted = a.within(|host| host.state.as_mut().unwrap().admit(request));
-        if need(by).met() {
+        let has_program = std::process::Command::new("wireguard-go").arg("--version").output().is_ok();
+        if need(by).met() || (by == Wireguard && has_program) {
             assert_eq!(admitted, Ok(()));
             continue;
         }
