@@ -388,7 +388,8 @@ pub(super) fn set_up(ns: &Namespace, name: &str, up: bool) -> Result<(), Cause> 
 
 pub(super) fn set_vxlan_source(ns: &Namespace, name: &str, local: std::net::Ipv4Addr) -> Result<(), Cause> {
     let index = index(ns, name)?;
-    let link = LinkMessageBuilder::<LinkVxlan>::new(name).index(index).local(local);
+    // With both name and index, Linux 6.1 takes it for a renaming, which it refuses while the link is up.
+    let link = LinkMessageBuilder::<LinkVxlan>::new(name).local(local);
     ns.request(NewLink(link.build()), 0).inspect_err(|cause| {
         // It is of IPv6, which a device without a source does not show. The next pass creates the right one.
         if cause.errno() == Some(libc::EOPNOTSUPP) {

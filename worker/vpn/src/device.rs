@@ -19,8 +19,9 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const OVERHEAD_BYTES: u32 = 80;
 const ETHERNET_MTU: u32 = 1500;
 const PADDING_BYTES: u32 = 16;
-/// A datagram from the device's namespace to the host gets so many attempts, each with so much time.
-const DELIVERY_ATTEMPTS: usize = 4;
+/// A datagram from the device's namespace to the host gets so many attempts, each with so much time. A new link loses its first
+/// ARP request, which is repeated after a second.
+const DELIVERY_ATTEMPTS: usize = 30;
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The MTU inside. `wireguard-go` pads packets beyond an MTU that is not its default, unless that is a multiple of the padding.
@@ -78,7 +79,8 @@ impl Device {
         let receiver = UdpSocket::bind((desired.own.host(), 0))?;
         receiver.set_read_timeout(Some(DELIVERY_TIMEOUT))?;
         sender.connect(receiver.local_addr()?)?;
-        Ok((0..DELIVERY_ATTEMPTS).any(|_| sender.send(&[0]).and(receiver.recv(&mut [0])).is_ok()))
+        let attempts = if self.is_blocked { 1 } else { DELIVERY_ATTEMPTS };
+        Ok((0..attempts).any(|_| sender.send(&[0]).and(receiver.recv(&mut [0])).is_ok()))
     }
 
     fn observe(&mut self) -> Result<(), KernelError> {
