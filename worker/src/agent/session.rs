@@ -280,7 +280,9 @@ impl Sessions {
         attempts.since = None;
         self.tenure.extend(&node);
         let news = async {
-            while !self.is_on_other_side(addr) {
+            // A session from the time of the change may pass between two managers on the old side.
+            let began_in_change = self.is_changing_sides();
+            while !self.is_on_other_side(addr) && (!began_in_change || self.is_changing_sides()) {
                 self.learn(stream.message().await?.ok_or(SessionError::Ended("session"))?)?;
             }
             Err(SessionError::OtherSide)
@@ -302,6 +304,13 @@ impl Sessions {
             self.describe(client.clone(), &session, description),
         )?;
         never
+    }
+
+    fn is_changing_sides(&self) -> bool {
+        let table = self.session.borrow().as_ref().and_then(|session| session.vpn.clone());
+        table
+            .and_then(|table| VpnTable::try_from(table).ok())
+            .is_some_and(|table| table.stage != VpnStage::Complete)
     }
 
     /// Whether this node and all managers have left the side of the swarm's WireGuard that `addr` is on. Managers listen on both.
@@ -340,8 +349,7 @@ impl Sessions {
         if before.as_ref().is_none_or(|b| b.network_keys != message.network_keys) {
             self.keys.send_replace(KeyRing::new(&keys));
         }
-        let vpn = message.vpn.clone().map(VpnTable::try_from).transpose()?;
-        self.gossip.set_changing_sides(vpn.is_some_and(|vpn| vpn.stage != VpnStage::Complete));
+
         self.gossip.set_seeds(message.gossip_seeds.iter().filter_map(|s| s.parse().ok()).collect());
         if !message.root_ca_pem.is_empty() && message.root_ca_pem != self.identity.current().root_pem() {
             match self.identity.current().with_roots(&message.root_ca_pem) {
@@ -350,6 +358,7 @@ impl Sessions {
             }
         }
         self.session.send_replace(Some(Arc::new(message)));
+        self.gossip.set_changing_sides(self.is_changing_sides());
         Ok(())
     }
 
