@@ -62,7 +62,7 @@ fn keepalived(host: &Host, at: SocketAddr) -> Result<Running> {
 }
 
 fn failover(table: &mut Table) -> Result<()> {
-    let cluster = Cluster::swarm(3)?;
+    let cluster = Cluster::with_image(3)?;
     cluster.service(&["--name=web", "-p8080:80", "--constraint=node.role==manager"])?;
     let addresses = [SocketAddr::new(front::V4, 8080), ([10, 77, 0, 251], 8080).into()];
     rnctl(&cluster, &format!("address create --constraint node.role==worker {}", front::V4))?;
@@ -99,7 +99,7 @@ fn failover(table: &mut Table) -> Result<()> {
 }
 
 fn wireguard(table: &mut Table) -> Result<()> {
-    let cluster = Cluster::swarm(3)?;
+    let cluster = Cluster::with_image(3)?;
     rnctl(&cluster, "swarm update --wireguard")?;
     rnctl(&cluster, "network create -d overlay app")?;
     cluster.service(&["--name=web", "--network=app", "--mode=global"])?;
