@@ -108,7 +108,13 @@ fn wireguard(table: &mut Table) -> Result<()> {
     let (client, server) = (Task::of(&cluster, near, "web", "app")?, Task::of(&cluster, far, "web", "app")?);
     let (_iperf, addr) = (iperf::serve(&server.netns)?, server.addr(true)?);
 
-    let handmade = Handmade::overlay(&cluster.lan, client.mtu()?, server.pid)?;
+    rnctl(
+        &cluster,
+        &format!("run -d --name plain --network none {} sleep 100000", cluster_tests::image::IMAGE),
+    )?;
+    let plain = rnctl(&cluster, "inspect -f {{.State.Pid}} plain")?.parse()?;
+    let handmade = Handmade::overlay(&cluster.lan, client.mtu()?, plain)?;
+    let _baseline = iperf::serve(&handmade.second.task.path())?;
     let _devices = handmade.put_into_wireguard()?;
     let paths = [
         path("rn", || iperf::bits(&client.netns, addr, iperf::PORT)),
