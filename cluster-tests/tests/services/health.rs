@@ -187,6 +187,7 @@ fn check_that_times_out_leaves_no_process() -> Result<()> {
     wait::until("only its program sleeps, and nothing is a zombie", wait::LONG, || {
         let processes = host.exec("web", &["ps"])?;
         ensure!(processes.matches("sleep").count() == 1 && !processes.contains('['), "{processes}");
-        Ok(())
+        let pid = host.rnctl(&["inspect", "-f", "{{.State.Pid}}", "web"])?;
+        host.ns.shell(&format!("test \"$(ps -o comm= --ppid $(ps -o ppid= {pid}))\" = sleep"))
     })
 }

@@ -87,6 +87,8 @@ pub fn make(
     let created = Creator::new(child, answer).and_then(|creator| creator.finish(console));
     let Created { pid, master, until_exec } = created.inspect_err(|_| kill_group(child))?;
     let _ = waitpid(child, None);
+    // libcontainer's intermediate process is our child too, and would stay a zombie. The container has left that group.
+    let _ = waitpid(Pid::from_raw(-child.as_raw()), None);
     match (spec.terminal, master) {
         (false, _) => Ok((pid, monitor::Streams::Pipes { stdin, stdout, stderr }, until_exec)),
         (true, Some(master)) => Ok((pid, monitor::Streams::Terminal(master), until_exec)),
