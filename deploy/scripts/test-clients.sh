@@ -171,7 +171,7 @@ run_bollard() {
             said=$(timeout 60 "$program" --exact "$test" --nocapture </dev/null 2>&1) || true
             echo "$said" >>"$log"
             case $said in
-                *" 0 passed; 0 failed; 1 ignored"*) ;;
+                *" 0 passed; 0 failed; 1 ignored"* | *"Skipping: cannot reach Docker Hub"*) ;;
                 *" 1 passed; "*) echo "PASSED $name::$test" ;;
                 *)  echo "FAILED $name::$test"
                     docker ps -aq --filter is-task=false | xargs -r docker rm -f >/dev/null 2>&1 || true
