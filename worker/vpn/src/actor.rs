@@ -181,13 +181,7 @@ impl Actor {
 
     fn choose_paths(&mut self, now: Instant) {
         let device = &self.device.seen;
-        // A relay needs no daemon, so the device is asked instead of the probes.
-        let is_direct = |peer: &&Peer| {
-            let endpoint = peer.entry(device).and_then(|(_, entry)| entry.endpoint);
-            peer.has_session(device)
-                && endpoint.is_some_and(|endpoint| VpnNumber::of(endpoint.ip()).is_none())
-        };
-        let mut relays = Vec::from_iter(self.peers.values().filter(is_direct));
+        let mut relays = Vec::from_iter(self.peers.values().filter(|peer| peer.can_relay(device)));
         relays.sort_by_key(|peer| (!peer.paths.is_direct(), peer.listed.manager.is_none()));
         let relays = Vec::from_iter(relays.into_iter().map(|peer| peer.listed.number));
         for (number, peer) in &mut self.peers {
@@ -249,9 +243,13 @@ impl Actor {
         }
     }
 
-    /// Returns whether the device may have to change; none if this is no probe of a member.
+    /// Returns whether the device may have to change; none if the datagram is ignored.
     fn hear(&mut self, Datagram { remote, local, payload }: &Datagram) -> Option<bool> {
         let (now, number) = (Instant::now(), probe::sender(payload)?);
+        // Both legs of a relayed path have to be direct. Otherwise two neighbours may each take the other as their relay.
+        if let Some(relay) = VpnNumber::of(remote.ip()) {
+            self.peers.get(&relay).filter(|relay| relay.can_relay(&self.device.seen))?;
+        }
         let peer = self.peers.get_mut(&number)?;
         let probe = Probe::open(payload, &peer.listed.key)?;
         let is_news = peer.set_knows_us(probe.receiver_key == self.device.seen.key, now);

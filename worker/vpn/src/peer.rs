@@ -48,6 +48,12 @@ impl Peer {
         self.entry(device).is_some_and(|(_, entry)| entry.has_handshake && !entry.addrs.is_empty())
     }
 
+    /// Whether packets reach it directly. A relay needs no daemon, so the device is asked instead of the probes.
+    pub fn can_relay(&self, device: &WireguardObserved) -> bool {
+        let endpoint = self.entry(device).and_then(|(_, entry)| entry.endpoint);
+        self.has_session(device) && endpoint.is_some_and(|endpoint| VpnNumber::of(endpoint.ip()).is_none())
+    }
+
     /// Whether its device sends while its daemon does not answer. It could not learn a new key.
     pub fn is_unattended(&self, now: Instant) -> bool {
         let silence = Duration::from_secs(3 * u64::from(KEEPALIVE_SECS));
