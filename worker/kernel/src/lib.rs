@@ -52,6 +52,7 @@ pub mod next_hop;
 mod nft;
 mod observe;
 pub mod observed;
+mod offload;
 pub mod packet_trace;
 mod probe;
 pub mod probe_device;

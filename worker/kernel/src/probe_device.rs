@@ -23,6 +23,7 @@ use super::{
     forwarding, link,
     linux::Namespace,
     netns::Scratch,
+    offload::{self, Offload},
     routing, sysctl,
 };
 
@@ -33,8 +34,6 @@ const BUFFER: usize = 2 << 20;
 const TCP_HEADER_BYTES: u32 = 40;
 /// The most that `TCP_MAXSEG` takes.
 const LARGEST_SEGMENT_BYTES: u32 = 32_767;
-/// Switches checksum offload, and with it segmentation offload (`linux/ethtool.h`).
-const ETHTOOL_STXCSUM: u32 = 0x17;
 
 /// The device. Its sockets do not block.
 pub struct ProbeDevice {
@@ -111,11 +110,11 @@ impl ProbeDevice {
     pub fn connect(&self, to: SocketAddr, offload: bool) -> io::Result<TcpStream> {
         let socket = self.socket(Type::STREAM)?;
         if !offload {
-            set_offload(&socket, false)?;
+            offload::set(&socket, NAME, Offload::TxChecksum, false)?;
         }
         let begun = socket.connect(&to.into());
         if !offload {
-            set_offload(&socket, true)?;
+            offload::set(&socket, NAME, Offload::TxChecksum, true)?;
         }
         match begun {
             Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => Err(error),
@@ -135,16 +134,4 @@ impl Drop for ProbeDevice {
         // Frees the VNI at once. Otherwise it goes with the namespace, only later.
         let _ = delete::link(&self.ns, NAME);
     }
-}
-
-/// `ethtool -K probe0 tx on|off`, in the socket's namespace.
-fn set_offload(socket: &Socket, on: bool) -> io::Result<()> {
-    let mut value = [ETHTOOL_STXCSUM, on.into()];
-    let mut request = libc::ifreq {
-        ifr_name: std::array::from_fn(|at| NAME.as_bytes().get(at).map_or(0, |byte| *byte as libc::c_char)),
-        ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_data: value.as_mut_ptr().cast() },
-    };
-    // SAFETY: the request points to a `struct ethtool_value`, and both outlive the call.
-    Errno::result(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) })?;
-    Ok(())
 }

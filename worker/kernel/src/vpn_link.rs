@@ -3,17 +3,28 @@
 //! Forwarding entries for addresses inside name this link, by an index that never changes. So VXLAN leaves by it or not at all:
 //! without that, a flush of routes and rules would send frames to the default gateway in the clear.
 
-use std::os::fd::AsRawFd;
+use std::{
+    os::{fd::AsRawFd, unix::net::UnixDatagram},
+    time::Duration,
+};
 
 use rtnetlink::{
     LinkBridge, LinkUnspec, LinkVeth,
     packet_route::link::{InfoData, InfoVeth},
 };
 
-use super::{error::Cause, link, linux::Namespace, observed::LinkKind};
+use super::{
+    error::Cause,
+    link,
+    linux::Namespace,
+    observed::LinkKind,
+    offload::{self, Offload},
+};
 
 /// Far above those that the kernel gives out. It begins with "rn".
 pub(super) const INDEX: u32 = 0x726e_0001;
+/// How long a full TCP segment waits for the next. Other packets, and the last segment of a message, do not wait.
+const GRO_FLUSH_TIMEOUT: Duration = Duration::from_micros(50);
 
 pub(super) fn create(
     host: &Namespace,
@@ -31,7 +42,22 @@ pub(super) fn create(
             LinkVeth::new(name, peer).index(INDEX).set_info_data(InfoData::Veth(InfoVeth::Peer(other)));
         link::create(host, link::describe(pair, None, Some(mtu)))?;
     }
+    if let Err(cause) = merge_segments(host, name, ns, peer) {
+        tracing::info!(%cause, "{name} cannot merge segments, which makes large transfers slower");
+    }
     link::settle(host, name, (None, Some(mtu), Some(alias)), |kind| *kind == LinkKind::Veth)
+}
+
+/// WireGuard delivers segments one by one. Merged, they pass the host's firewall and routes once, and need fewer acknowledgements.
+fn merge_segments(host: &Namespace, name: &str, ns: &Namespace, peer: &str) -> Result<(), Cause> {
+    // A veth merges only what comes from a peer that cannot send large segments itself.
+    let sender =
+        ns.run("enter the namespace", || offload::set(UnixDatagram::unbound()?, peer, Offload::Tso, false))?;
+    let receiver = host.run("enter the namespace", || {
+        offload::set(UnixDatagram::unbound()?, name, Offload::Gro, true)?;
+        offload::set_gro_flush_timeout(name, GRO_FLUSH_TIMEOUT)
+    })?;
+    sender.and(receiver).map_err(Cause::system("set the offloads"))
 }
 
 /// The kernel checks an entry's index in the namespace of the VXLAN device, although it uses it in that of the socket. So an
