@@ -1,6 +1,6 @@
 //! Carries out a plan.
 
-use std::{collections::VecDeque, thread};
+use std::{collections::VecDeque, fmt::Display, thread};
 
 use anyhow::{Context, Result, anyhow};
 
@@ -77,7 +77,8 @@ impl<'a> Run<'a> {
             self.step(&verdict).context("after the restore")?;
             self.note(&verdict, "after the restore");
         }
-        judges::doctor_finds_nothing(&self.world, &self.roster)?;
+        let outlasted = judges::doctor_finds_nothing(&self.world, &self.roster)?;
+        self.note(&"doctor", &outlasted);
         judges::nothing_is_left(&self.world, &self.roster)
     }
 
@@ -139,7 +140,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn note(&mut self, step: &Step, remark: &str) {
+    fn note(&mut self, step: &impl Display, remark: &str) {
         // The time of day as in the daemons' logs.
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let (seconds, millis) = (now.as_secs(), now.subsec_millis());

@@ -45,7 +45,7 @@ const CONVERGED: Judge = ("the swarm says that it has converged", state::converg
 
 /// Waits until all rules hold at the same time.
 pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
-    let case = Case { world, roster, survey: hold(world, roster, &[HOLDERS, PORTS, NAMES, CONVERGED])? };
+    let case = Case { world, roster, survey: hold(world, roster, &[CONVERGED, HOLDERS, PORTS, NAMES])? };
     floating::connections_survive_a_move(&case)?;
     let survey = case.survey;
     // Nodes without a container on a network get one only now. If it were always there, no node would ever leave a
@@ -64,7 +64,9 @@ pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
             visited.push(host);
         }
     }
-    hold(world, roster, &[NAMES])?;
+    if !visited.is_empty() {
+        hold(world, roster, &[NAMES])?;
+    }
     visited.into_iter().try_for_each(|host| dismiss(world, host))
 }
 
@@ -93,7 +95,8 @@ fn hold(world: &World, roster: &Roster, more: &[Judge]) -> Result<Survey> {
             let case = Case { world, roster, survey };
             // Packets prove nothing while it is unclear who should answer them.
             hear(&case, &STATE)?;
-            hear(&case, more)?;
+            // One at a time, since a judge's thousands of requests would delay what another is waiting for.
+            more.chunks(1).try_for_each(|judge| hear(&case, judge))?;
             Ok(case.survey)
         });
         hearing.inspect_err(|_| thread::sleep(RECESS))
@@ -113,27 +116,34 @@ fn hear(case: &Case<'_>, judges: &[Judge]) -> Result<()> {
 }
 
 /// Waits until `doctor` says nothing but what is true. It rightly tells of flushed tables for a while after the third time.
-pub fn doctor_finds_nothing(world: &World, roster: &Roster) -> Result<()> {
+/// Returns what it has said longest.
+pub fn doctor_finds_nothing(world: &World, roster: &Roster) -> Result<String> {
+    let mut last = String::new();
     wait::until("no finding is left", 3 * wait::LONG, || {
-        let survey = Survey::take(world, roster)?;
-        // The other judges have called the services without tasks, to see that nobody answers.
-        let idle = survey.swarm().services.iter().filter(|service| survey.tasks_of(&service.name).is_empty());
-        let mut expected: Vec<_> =
-            idle.map(|idle| ("calls-failing", format!("service {}", idle.name))).collect();
-        for container in survey.running() {
-            if matches!(&container.owner, Owner::User { overlay: Some(overlay), .. } if !container.is_on(overlay))
-            {
-                expected.push(("port-unreachable", format!("container {}", container.name)));
-            }
+        consult_doctor(world, roster).inspect_err(|error| {
+            last = format!("{error:#}");
+            thread::sleep(3 * RECESS);
+        })
+    })?;
+    Ok(last)
+}
+
+fn consult_doctor(world: &World, roster: &Roster) -> Result<()> {
+    let survey = Survey::take(world, roster)?;
+    // The other judges have called the services without tasks, to see that nobody answers.
+    let idle = survey.swarm().services.iter().filter(|service| survey.tasks_of(&service.name).is_empty());
+    let mut expected: Vec<_> = idle.map(|idle| ("calls-failing", format!("service {}", idle.name))).collect();
+    for container in survey.running() {
+        if matches!(&container.owner, Owner::User { overlay: Some(overlay), .. } if !container.is_on(overlay))
+        {
+            expected.push(("port-unreachable", format!("container {}", container.name)));
         }
-        let doctor::Diagnosis { mut findings, skipped, .. } =
-            doctor::diagnose(world.host(world.any_manager()?))?;
-        findings.retain(|found| {
-            !expected.iter().any(|(code, at)| found["Code"] == *code && found["Where"] == *at)
-        });
-        ensure!(findings.is_empty() && skipped.is_empty(), "{:#}", serde_json::json!([findings, skipped]));
-        Ok(())
-    })
+    }
+    let doctor::Diagnosis { mut findings, skipped, .. } = doctor::diagnose(world.host(world.any_manager()?))?;
+    findings
+        .retain(|found| !expected.iter().any(|(code, at)| found["Code"] == *code && found["Where"] == *at));
+    ensure!(findings.is_empty() && skipped.is_empty(), "{}", serde_json::json!([findings, skipped]));
+    Ok(())
 }
 
 pub fn nobody_has_panicked(world: &World) -> Result<()> {

@@ -180,7 +180,9 @@ fn claims_on<'a>(case: &'a Case<'_>, overlay: &str, host: HostId) -> Vec<Claim<'
                 let container = case.survey.running().find(|container| container.name == *name);
                 let at = container.map(addresses).unwrap_or_default();
                 claims.extend(at.iter().map(|at| served(at, container.into_iter().collect())));
-                claims.push(Claim::Named(name.clone(), at));
+                // As above: the bare name of one that is gone would be a finding for a minute.
+                let name = if at.is_empty() { format!("{name}.{overlay}") } else { name.clone() };
+                claims.push(Claim::Named(name, at));
             }
             _ => {}
         }
