@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use proto::{
     error::ApiError,
-    model::{Availability, MAX_FLOATING_ADDRESSES, NodeState},
+    model::{Availability, MAX_FLOATING_ADDRESSES, NodeDescription, NodeState},
     pb,
     rules::floating,
 };
@@ -66,8 +66,12 @@ fn check_new(state: &State, addr: IpAddr) -> Result<(), ApiError> {
         ))
         .help("let services share an address, or remove one: rnctl address rm"));
     }
-    let mut nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
-    match nodes.find(|node| [node.advertise_addr, node.data_path_addr].contains(&Some(addr))) {
+    let has_it = |node: &&NodeDescription| {
+        let mut outer =
+            node.vpn.iter().flat_map(|report| [report.outer.advertise.ip(), report.outer.data_path]);
+        [node.advertise_addr, node.data_path_addr].contains(&Some(addr)) || outer.any(|own| own == addr)
+    };
+    match state.nodes.values().filter_map(|node| node.description.as_ref()).find(has_it) {
         Some(node) => Err(ApiError::invalid(format!(
             "{addr} cannot float: it is the address of node {}",
             node.hostname
