@@ -121,7 +121,7 @@ codes! {
     NodeCloned: "node-cloned", "node-cloned", Error,
         "let the copy join as a node of its own: on that machine, rnctl swarm leave, then rnctl swarm join";
     BehindNat: "behind-nat", "behind-nat", Error,
-        "connect the nodes by a VPN, or have the router pass all UDP for the nodes' ports on to this one; then let it join with that --advertise-addr";
+        "run rnctl swarm update --wireguard on a manager; or connect the nodes by another VPN, and let this one join with its address there as --advertise-addr";
     VxlanBlocked: "vxlan-blocked", "vxlan-blocked", Error,
         "open the VXLAN port for UDP between the nodes, in both directions";
     VxlanIntercepted: "vxlan-intercepted", "vxlan-intercepted", Error,

@@ -51,7 +51,7 @@ fn is_found_behind_nat(flags: &[&str], advertised: &str) -> Result<()> {
     super::does_not_converge(&cluster, "behind NAT")?;
     for host in &cluster.hosts {
         let text = finds(host, "behind-nat", &[&format!("others see it at {PUBLIC}"), advertised, PRIVATE])?;
-        ensure!(!text.contains("open the"), "{text}");
+        ensure!(text.contains("swarm update --wireguard") && !text.contains("open the"), "{text}");
     }
     Ok(())
 }
