@@ -129,8 +129,11 @@ impl Follower {
     fn publish(&self, now: Underlay) {
         let mtu = mtu_to_report(&now, self.probes.borrow().path_mtu, &self.session.borrow());
         self.description.send_if_modified(|known| std::mem::replace(&mut known.underlay_mtu, mtu) != mtu);
-        if now != *self.underlay.borrow() {
-            tracing::info!(local = %now.local, device = now.dev, mtu = now.mtu, port = now.port, "the data path has changed");
+        let before = self.underlay.borrow().clone();
+        if now != before {
+            if now != (Underlay { vpn: now.vpn.clone(), ..before }) {
+                tracing::info!(local = %now.local, device = now.dev, mtu = now.mtu, port = now.port, "the data path has changed");
+            }
             self.engine.set_underlay(now.clone());
             self.underlay.send_replace(now);
         }

@@ -349,7 +349,6 @@ impl Sessions {
         if before.as_ref().is_none_or(|b| b.network_keys != message.network_keys) {
             self.keys.send_replace(KeyRing::new(&keys));
         }
-
         self.gossip.set_seeds(message.gossip_seeds.iter().filter_map(|s| s.parse().ok()).collect());
         if !message.root_ca_pem.is_empty() && message.root_ca_pem != self.identity.current().root_pem() {
             match self.identity.current().with_roots(&message.root_ca_pem) {

@@ -176,7 +176,6 @@ async fn probe(runtime: &dyn Runtime, id: &ContainerId, check: &HealthCheck) -> 
     let said = String::from_utf8_lossy(&output).into_owned();
     match ended {
         Ok(code) => Outcome { exit_code: code.unwrap_or(-1), output: said },
-
         Err(_) => {
             let colon = if said.is_empty() { "" } else { ": " };
             Outcome {
