@@ -206,6 +206,16 @@ mod tests {
         assert_eq!(decode::<EndpointRecord>("ep/t1", &encode(&record)).unwrap(), record);
     }
 
+    /// Nodes of different releases exchange these, and each keeps its own claims in `floating.json`.
+    #[test]
+    fn frozen_claims_and_zone_are_read_whole() {
+        let text = include_str!("../tests/frozen/node_with_claims.json");
+        let fact: NodeFact = decode("node", text).unwrap();
+        let [frozen, written] =
+            [text, &encode(&fact)].map(|text| serde_json::from_str::<serde_json::Value>(text).unwrap());
+        assert_eq!((fact.zone.as_str(), &written["claims"]), ("home", &frozen["claims"]));
+    }
+
     #[test]
     fn ids_that_are_not_ids_are_refused() {
         assert_eq!(task_of_key("ep/t1"), Some("t1".parse().unwrap()));

@@ -346,3 +346,26 @@ fn frozen_vpn_is_read_and_kept_from_level_5() {
     let stored = frozen("vpn_table", &pb::VpnTable::from(second.clone()).encode_to_vec());
     assert_eq!(VpnTable::try_from(pb::VpnTable::decode(&*stored).unwrap()), Ok(second));
 }
+
+#[test]
+fn frozen_messages_of_level_6_are_read() {
+    fn check<M: Message + Default + PartialEq + std::fmt::Debug>(name: &str, message: M) {
+        assert_eq!(M::decode(&*frozen(name, &message.encode_to_vec())), Ok(message), "{name}");
+    }
+
+    let addr = || "192.0.2.10".to_owned();
+    check(
+        "create_address_request",
+        pb::CreateAddressRequest { addr: addr(), constraints: vec!["node.role==manager".into()] },
+    );
+    check("move_address_request", pb::MoveAddressRequest { addr: addr(), node: "host2".into() });
+    check("address_reply", pb::AddressReply { warnings: vec!["why".into()] });
+    check("certificate_reply_with_vpn", pb::IssueCertificateReply { has_vpn: true, ..Default::default() });
+    check("get_vpn_reply", pb::GetVpnReply { table: Some(pb::VpnTable::default()) });
+    let address = Some(pb::FloatingAddress { addr: addr(), ..Default::default() });
+    let addresses = vec![pb::AddressOffer { address, meets_constraints: true }];
+    check(
+        "session_at_level_6",
+        pb::SessionMessage { addresses, vpn: Some(pb::VpnTable::default()), ..Default::default() },
+    );
+}
