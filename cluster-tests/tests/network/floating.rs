@@ -13,7 +13,7 @@ use cluster_tests::{
     doctor::{Healthy, finds, finds_nothing},
     front::{self, OpenConnections, V4, V6, await_holder},
     http_load::{Clients, HttpLoad, describe},
-    probe::{self, Answer},
+    probe::{self, Answer, Http},
     wait,
 };
 use nix::sys::signal::Signal;
@@ -108,6 +108,32 @@ fn planned_moves_and_restarts_lose_no_request_and_no_connection() -> Result<()> 
         ensure!(front::answering(&cluster, V4)?.is_empty() && front::answering(&cluster, V6)?.is_empty());
         cluster.hosts[..2].iter().try_for_each(|host| host.ns.shell("! nft list tables | grep rn-floating"))
     })
+}
+
+#[test]
+fn connection_survives_a_move_to_a_node_that_remembers_its_port() -> Result<()> {
+    let cluster = serving(Site::Lan, 3, &["--metrics-addr=127.0.0.1:9323"])?;
+    rnctl(&cluster, &format!("address create {V4}"))?;
+    let move_to = |host: &str| rnctl(&cluster, &format!("address move {V4} {host}"));
+    let connect = || {
+        wait::until("the port is free", wait::SHORT, || {
+            cluster.client.enter(|| Http::connect_from(20_000, BOTH[0]))?
+        })
+    };
+
+    move_to("host2")?;
+    connect()?.get("/", false)?;
+    move_to("host3")?;
+    let mut connection = connect()?;
+    connection.get("/", true)?;
+    move_to("host2")?;
+    connection.get("/bytes/20000", true)?;
+
+    for (host, held) in cluster.hosts.iter().zip([0, 1, 0]) {
+        let metrics = probe::get_from(&host.ns.path(), ([127, 0, 0, 1], 9323).into(), "/metrics")?;
+        ensure!(metrics.contains(&format!("rn_address_held{{address=\"{V4}\"}} {held}")), "{metrics}");
+    }
+    Ok(())
 }
 
 #[test]

@@ -14,6 +14,7 @@ use cluster_tests::{
     wire::Pings,
 };
 use nix::sys::signal::Signal;
+use skip::Need;
 
 use crate::sites::tasks_download;
 
@@ -89,7 +90,7 @@ fn keys(host: &Host, which: &str) -> Result<String> {
 
 #[test]
 fn homes_find_their_paths_and_keep_them_without_daemons() -> Result<()> {
-    let mut cluster = Healthy::daemons_at(Site::Homes, 4, &[])?;
+    let mut cluster = Healthy::daemons_at(Site::Homes, 4, &["--metrics-addr=127.0.0.1:9323"])?;
     let said =
         rnctl(&cluster, &format!("swarm init --wireguard --advertise-addr {}", cluster.manager().v4()))?;
     let join = said
@@ -106,8 +107,9 @@ fn homes_find_their_paths_and_keep_them_without_daemons() -> Result<()> {
     nothing_is_readable(&cluster)?;
     finds_nothing(cluster.manager())?;
     let shown = rnctl(&cluster, "node ls")? + "\n" + &rnctl(&cluster, "doctor")?;
-    println!("{shown}");
-    ensure!(shown.contains("direct, ") && shown.contains("via host1"));
+    ensure!(shown.contains("direct, ") && shown.contains("via host1"), "{shown}");
+    let metrics = probe::get_from(&cluster.hosts[1].ns.path(), ([127, 0, 0, 1], 9323).into(), "/metrics")?;
+    ensure!(metrics.contains("rn_wireguard_peers{path=\"relayed\"} 1"), "{metrics}");
     cluster.manager().says(&["swarm", "update", "--wireguard=false"], &["cannot do without WireGuard"])?;
 
     cluster.lan.deafen(&cluster.hosts[1].port, &cluster.hosts[3].port)?;
@@ -176,13 +178,15 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
     rnctl(&cluster, &format!("run -d --name target --network app {IMAGE} rn-testd"))?;
     rnctl(&cluster, "wait --converged")?;
     let pings = Pings::start(&cluster.hosts[3], "pings", "app", "target")?;
-    let (targets, think) = (cluster.everywhere(8080), Duration::from_millis(50));
+    // User-mode Linux has one slow CPU for all hosts.
+    let slowdown = if std::env::var_os("RN_KERNEL").is_some() { 20 } else { 1 };
+    let (targets, think) = (cluster.everywhere(8080), slowdown * Duration::from_millis(50));
     let load = HttpLoad::start(vec![Clients {
         ns: cluster.client.path(),
         targets,
         keep_alive: 8,
         think,
-        new_per_second: 50,
+        new_per_second: 50 / slowdown,
     }]);
 
     // A node whose firewall would cut it off holds the change up.
@@ -205,6 +209,7 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
     })?;
     nothing_is_readable(&cluster)?;
     finds_nothing(cluster.manager())?;
+    cluster.manager().says(&["address", "create", &cluster.hosts[1].v4().to_string()], &["of node host2"])?;
 
     rnctl(&cluster, "swarm update --wireguard=false")?;
     all_reach_all(&cluster)?;
@@ -221,9 +226,9 @@ fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
     finds_nothing(cluster.manager())
 }
 
-/// The second node has joined before, also where that has left it without a network.
-fn changes_over_at(site: Site) -> Result<()> {
-    let cluster = Healthy::daemons_at(site, 2, &[])?;
+#[test]
+fn masqueraded_node_gets_a_network_by_the_change() -> Result<()> {
+    let cluster = Healthy::daemons_at(Site::Homes, 2, &[])?;
     rnctl(&cluster, &format!("swarm init --advertise-addr {}", cluster.manager().advertised()))?;
     cluster.join(&cluster.hosts[1], "worker")?;
     cluster.wait_ready(2)?;
@@ -232,19 +237,64 @@ fn changes_over_at(site: Site) -> Result<()> {
     finds_nothing(cluster.manager())
 }
 
-#[test]
-fn masqueraded_node_gets_a_network_by_the_change() -> Result<()> {
-    changes_over_at(Site::Homes)
+fn pair_at(site: Site) -> Result<Healthy> {
+    let cluster = Healthy::daemons_at(site, 2, &[])?;
+    cluster.form(1)?;
+    serve(&cluster)?;
+    Ok(cluster)
+}
+
+/// The service's tasks have to reach each other on both sides.
+fn changes_over_and_back(cluster: &Cluster, service: &str) -> Result<()> {
+    for is_wanted in [true, false] {
+        rnctl(cluster, &format!("swarm update --wireguard={is_wanted}"))?;
+        all_reach_all(cluster)?;
+        tasks_download(cluster, service)?;
+        finds_nothing(cluster.manager())?;
+    }
+    Ok(())
 }
 
 #[test]
 fn cloud_with_public_addresses_changes_over() -> Result<()> {
-    changes_over_at(Site::Cloud)
+    changes_over_and_back(&*pair_at(Site::Cloud)?, "web")
 }
 
 #[test]
 fn ipv6_only_swarm_changes_over() -> Result<()> {
-    changes_over_at(Site::Ipv6Only)
+    changes_over_and_back(&*pair_at(Site::Ipv6Only)?, "web")
+}
+
+#[test]
+fn swarm_in_another_vpn_changes_over() -> Result<()> {
+    changes_over_and_back(&*pair_at(Site::Vpn)?, "web")
+}
+
+#[test]
+fn routed_vpc_changes_over() -> Result<()> {
+    changes_over_and_back(&*pair_at(Site::Vpc)?, "web")
+}
+
+#[test]
+fn hosts_with_two_interfaces_change_over() -> Result<()> {
+    changes_over_and_back(&*pair_at(Site::TwoNics)?, "web")
+}
+
+#[test]
+fn thin_lines_change_over() -> Result<()> {
+    changes_over_and_back(&*pair_at(Site::Thin)?, "web")
+}
+
+#[test]
+fn overlay_with_esp_changes_over() -> Result<()> {
+    if skip::unless(&[Need::Esp]) {
+        return Ok(());
+    }
+    let cluster = pair_at(Site::Lan)?;
+    rnctl(&cluster, "network create -d overlay --opt encrypted sealed")?;
+    cluster.service(&["--name=vault", "--network=sealed", "--mode=global"])?;
+    rnctl(&cluster, "wait --converged")?;
+    changes_over_and_back(&cluster, "vault")
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{env, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
-    Cluster, Host, bench::packages::unpacked, host::binary, image, lan::run, repository, wait,
+    Cluster, Host, bench::packages::unpacked, front, host::binary, image, lan::run, repository, wait,
 };
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
@@ -167,6 +167,13 @@ fn guides_to_networks_run_as_written() -> Result<()> {
 #[test]
 fn guides_to_services_run_as_written() -> Result<()> {
     follow_guides(&["health", "placement", "jobs", "autolock"])
+}
+
+#[test]
+fn guides_to_the_edge_run_as_written() -> Result<()> {
+    let mut reader = Reader::new(Cluster::daemons(2)?)?;
+    reader.follow(&page("docs/guides/nodes-anywhere.md")?)?;
+    reader.follow(&page("docs/guides/floating-addresses.md")?.replace("192.0.2.80", &front::V4.to_string()))
 }
 
 /// `make test-kernel` runs the tests of modules with these names.

@@ -3,7 +3,7 @@
 use std::{env, fs, os::unix::fs::PermissionsExt, process::Command};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, host::binary, image::IMAGE, repository};
+use cluster_tests::{Site, doctor::Healthy, front, host::binary, image::IMAGE, repository};
 use skip::Need;
 
 /// The command that runs a file of tests; `None` if this machine cannot.
@@ -39,7 +39,9 @@ fn page_shows_what_the_daemon_says() -> Result<()> {
 #[test]
 fn page_follows_a_swarm_over_ssh() -> Result<()> {
     let Some(mut script) = script("cluster.test.js")? else { return Ok(()) };
-    let cluster = Cluster::with_image(2)?;
+    let cluster = Healthy::daemons_at(Site::Lan, 2, &[])?;
+    cluster.form(1)?;
+    cluster.import()?;
     let (manager, worker) = (cluster.manager(), cluster.host("host2")?);
     worker.says(&["ui", "--no-open"], &["manager"])?;
 
@@ -53,6 +55,7 @@ fn page_follows_a_swarm_over_ssh() -> Result<()> {
         .env("RN_HOST", "ssh://localhost")
         .env("RN_CONFIG", programs.path())
         .env("IMAGE", IMAGE)
+        .env("FREE_ADDRESS", front::V4.to_string())
         .env("RECEIVER_NETNS", worker.ns.path());
     passes(script)
 }

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { RNCTL, go, launch, see, serve, visit } from "./harness.js";
 
-const { RN_HOST = "", IMAGE = "", RECEIVER_NETNS = "" } = process.env;
+const { RN_HOST = "", IMAGE = "", RECEIVER_NETNS = "", FREE_ADDRESS = "" } = process.env;
 const run = promisify(execFile);
 
 /** @type {(words: string, ...rest: string[]) => Promise<unknown>} */
@@ -51,5 +51,12 @@ test("the page follows a swarm", async (t) => {
     }
     await nft("delete table inet closed");
     await see(page, ".empty", "No findings");
+
+    await rnctl("swarm update --wireguard");
+    await go(page, "probes");
+    await page.locator('td.ok[title^="host1 → host2"][title$="ms, direct"]').waitFor();
+    await rnctl(`address create --constraint node.role==worker ${FREE_ADDRESS}`);
+    await go(page, "nodes");
+    await see(page, ".card", new RegExp(`host2.*holds ${FREE_ADDRESS}`));
   });
 });

@@ -145,8 +145,12 @@ fn a_server_in_a_container_is_asked_for_all_others() -> Result<()> {
     let socket = lan::enter(&namespace(host, "names")?, || UdpSocket::bind("0.0.0.0:53"))??;
     socket.set_read_timeout(Some(Duration::from_secs(10)))?;
     for client in Client::all() {
-        client
-            .run(host, &format!("run -d --name asks --network app --dns 10.50.0.53 {IMAGE} sleep 100000"))?;
+        client.run(
+            host,
+            &format!(
+                "run -d --name asks --network app --dns 127.0.0.11 --dns 10.50.0.53 {IMAGE} sleep 100000"
+            ),
+        )?;
         let ns = namespace(host, "asks")?;
         let name = format!("{client:?}.example");
         let found = std::thread::scope(|scope| {

@@ -133,3 +133,6 @@ pub(crate) fn table(state: &State, of: &NodeId) -> Option<VpnTable> {
     let peers = nodes(state).filter(|node| node.id != *of).filter_map(peer).collect();
     Some(VpnTable { own: *vpn.members.get(of)?, stage: vpn.stage, peers })
 }
+
+#[cfg(test)]
+mod tests;
