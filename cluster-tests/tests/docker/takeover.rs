@@ -119,6 +119,9 @@ fn takeover_brings_locked_secrets_and_containers_turns_a_failing_group_back_and_
     let in_docker = answers(8083)?;
 
     host.says(&["swarm", "takeover"], &["--yes"])?;
+    host.says(&["swarm", "takeover", "--yes", "--stack", "shop"], &["no stack", "shop"])?;
+    host.rnctl(&[&TAKEOVER[..], &["--stack", "pet"]].concat())?;
+    ensure!(host.containers()? == ["pet"] && host.rnctl(&["service", "ls", "-q"])?.is_empty());
     fs::write(flags.join("broken"), "")?;
     host.says(&TAKEOVER, &["picky goes back to Docker", "still in Docker: picky"])?;
     swarm.await_tasks("1/1")?;

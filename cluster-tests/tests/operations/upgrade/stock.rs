@@ -41,10 +41,11 @@ const MARK: &str =
     "[ -e /marked ] || for f in /marked /named/mark /anonymous/mark; do echo $$ $(date) >$f; done";
 
 /// A script that serves, with a client in the background for each name, which logs whether its requests are answered.
+/// Its lookups wait longer than the usual 10 s, since a test keeps a daemon stopped for a whole election.
 pub fn asking(names: &str) -> String {
     format!(
         "for name in {names}; do while sleep 0.5; do \
-         if said=$(rn-testd get $name:80 2>&1); then echo answered; else echo failed $(date) $name $said; fi; \
+         if said=$(RES_OPTIONS=attempts:5 rn-testd get $name:80 2>&1); then echo answered; else echo failed $(date) $name $said; fi; \
          done & done; exec rn-testd"
     )
 }
