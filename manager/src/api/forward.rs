@@ -166,7 +166,9 @@ impl LeaderProxy {
 
     /// Answers reads from this manager's own state, and refuses everything else.
     async fn without_leader(self, error: ApiError, request: Request<Body>) -> Response<Body> {
-        match self.stale {
+        // A manager that has not been sent the state yet would say that nothing exists.
+        let knows_swarm = self.shared.store.read().cluster.is_some();
+        match self.stale.filter(|_| knows_swarm) {
             Some(stale) if error.kind == Kind::Unavailable && only_reads(request.uri().path()) => {
                 let silence = self.shared.store.leader_silence().as_millis().to_string();
                 let mut response = answer(stale, request).await;
