@@ -40,12 +40,14 @@ const PORT_OF_INTERFACE: &str = "-p published=8083,target=80,interface=eth0";
 const MARK: &str =
     "[ -e /marked ] || for f in /marked /named/mark /anonymous/mark; do echo $$ $(date) >$f; done";
 
+/// Lookups wait longer than the usual 10 s, since an upgrade test keeps a daemon stopped for a whole election.
+const PATIENT_RESOLVER: &str = "export RES_OPTIONS=attempts:5";
+
 /// A script that serves, with a client in the background for each name, which logs whether its requests are answered.
-/// Its lookups wait longer than the usual 10 s, since a test keeps a daemon stopped for a whole election.
 pub fn asking(names: &str) -> String {
     format!(
         "for name in {names}; do while sleep 0.5; do \
-         if said=$(RES_OPTIONS=attempts:5 rn-testd get $name:80 2>&1); then echo answered; else echo failed $(date) $name $said; fi; \
+         if said=$(rn-testd get $name:80 2>&1); then echo answered; else echo failed $(date) $name $said; fi; \
          done & done; exec rn-testd"
     )
 }
@@ -124,7 +126,7 @@ impl Released {
             let run = "run -d --restart always -v /anonymous --name";
             let overlaid = format!("{run} overlaid-{} --network app -p 9080:80 -v first:/named", host.name);
             let overlaid = format!("{overlaid} --ip 10.6.0.{}", 200 + host.port.v4.octets()[3]);
-            let script = format!("{MARK}; {}", asking("web"));
+            let script = format!("{MARK}; {PATIENT_RESOLVER}; {}", asking("web"));
             rnctl_with(host, &format!("{overlaid} {IMAGE} sh -c"), &script)?;
             rnctl_with(
                 host,
@@ -146,7 +148,7 @@ impl Released {
             rnctl(manager, &format!("stack deploy --detach -c {} shop", dir.join("stack.yml").display()))?;
         }
         // The last is a container by hand. Released daemons do not know its name in their first moments.
-        let script = asking(&format!("web {MOVING} 10.6.0.205"));
+        let script = format!("{PATIENT_RESOLVER}; {}", asking(&format!("web {MOVING} 10.6.0.205")));
         rnctl_with(manager, &format!("{create} caller --mode global {IMAGE} sh -c"), &script)?;
         Ok(released)
     }
