@@ -1,5 +1,5 @@
 //! How long a swarm of three managers with default settings accepts no writes after its leader was killed
-//! (kill -9), as seen by a user of another manager. Compared with a swarm of Debian's `dockerd`.
+//! (kill -9) or told to stop, as seen by a user of another manager. Compared with a swarm of Debian's `dockerd`.
 //!
 //! `make bench BENCHES=failover`
 
@@ -11,9 +11,9 @@ use cluster_tests::{
     bench::{
         self,
         dockerd::Dockerd,
+        failover::{next_write, outage},
         table::{Aim, Samples, Table, Unit},
     },
-    host::timed,
     wait,
 };
 use nix::{
@@ -32,31 +32,19 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let mut cluster = Cluster::managed(3, 3)?;
     let (mut ours, mut dockers) = (Samples::new(Unit::Time), Samples::new(Unit::Time));
+    let mut handovers = Samples::new(Unit::Time);
     for round in 0..ROUNDS {
-        let leader = cluster.leader()?;
-        cluster.ask((leader + 1 + round % 2) % 3);
-        cluster.hosts[leader].stop(Signal::SIGKILL)?;
-        ours.push_time(next_write(round, |args| cluster.manager().rnctl(args))?);
-        cluster.hosts[leader].start()?;
-        cluster.wait_managers(3)?;
+        ours.push_time(outage(&mut cluster, Signal::SIGKILL)?);
+        handovers.push_time(outage(&mut cluster, Signal::SIGTERM)?);
         if round % BASELINE_EVERY == 0 {
             dockers.push_time(docker_failover()?);
         }
     }
     let mut table = Table::new();
     table.beside("leader killed -> next write", &ours, "dockerd", &dockers, Aim::None);
+    table.figure("leader told to stop -> next write", &handovers, Aim::Below(0.1));
     table.end();
     Ok(())
-}
-
-/// The time until a client's write is accepted. Each attempt has its own name: a failed one may yet be applied.
-fn next_write(round: usize, client: impl Fn(&[&str]) -> Result<String>) -> Result<Duration> {
-    let mut attempt = 0;
-    let write = || {
-        attempt += 1;
-        client(&["network", "create", "-d", "overlay", &format!("r{round}a{attempt}")])
-    };
-    Ok(timed(|| wait::until("a write is accepted", wait::LONG, write))?.0)
 }
 
 fn docker_failover() -> Result<Duration> {
@@ -78,5 +66,5 @@ fn docker_failover() -> Result<Duration> {
         Ok(())
     })?;
     kill(Pid::from_raw(leader.pid()?), Signal::SIGKILL)?;
-    next_write(0, client)
+    next_write(client)
 }

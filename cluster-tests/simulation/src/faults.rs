@@ -7,6 +7,8 @@ use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 pub enum Fault {
     /// The process on this host is killed (SIGKILL).
     Kill(usize),
+    /// A manager stops in good order (SIGTERM), and is killed if it has not by the time that it is to start again.
+    Terminate(usize),
     /// A host loses power.
     Power(usize),
     /// All hosts lose power at once.
@@ -64,6 +66,7 @@ impl Fault {
     pub fn kind(&self) -> &'static str {
         match self {
             Fault::Kill(_) => "fault: crash (kill -9)",
+            Fault::Terminate(_) => "fault: manager stopped",
             Fault::Power(_) => "fault: crash (power)",
             Fault::Blackout => "fault: crash (power, all hosts)",
             Fault::Partition(_) => "fault: partition",
@@ -90,7 +93,8 @@ impl Fault {
             if rng.random_bool(0.7) { rng.random_range(0..managers) } else { rng.random_range(0..hosts) }
         };
         let fault = match rng.random_range(0..114) {
-            0..16 => Fault::Kill(any(rng)),
+            0..11 => Fault::Kill(any(rng)),
+            11..16 => Fault::Terminate(rng.random_range(0..managers)),
             16..32 => Fault::Power(any(rng)),
             32..34 => Fault::Blackout,
             34..50 => {

@@ -172,12 +172,15 @@ async fn manage(
             Some(op) = ops.recv() => {
                 let (gate, ledger) = (gate.clone(), ledger.clone());
                 match op {
+                    Op::Terminate => break,
                     Op::Backup => tokio::spawn(backups::take(manager.store().clone(), gate, identity.clone(), ledger)),
                     op => tokio::spawn(users::ask(op, gate, ledger)),
                 };
             }
         }
     }
+    manager.shutdown().await;
+    Ok(())
 }
 
 /// The parameters of an agent's process.

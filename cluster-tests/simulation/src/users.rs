@@ -79,6 +79,8 @@ pub enum Op {
     Address(String, String),
     /// Remove this floating address.
     RemoveAddress(String),
+    /// Stop the manager in good order.
+    Terminate,
     /// Take a backup.
     Backup,
     /// Drain a node, or make it active again.
@@ -214,6 +216,7 @@ impl Ledger {
             | Op::RemoveAddress(_)
             | Op::Sequence(_)
             | Op::Backup
+            | Op::Terminate
             | Op::Drain(..)
             | Op::Role(_)
             | Op::Forget(_)
@@ -444,7 +447,7 @@ async fn carry_out(
             control.remove_node(pb::RemoveRequest { key: node.clone(), force: true }).await?;
             ledger.1.count("writes acknowledged", 1);
         }
-        Op::Run(_) | Op::Leave | Op::Backup | Op::Sequence(_) => {
+        Op::Run(_) | Op::Leave | Op::Backup | Op::Terminate | Op::Sequence(_) => {
             return Err(ApiError::unsupported("this is no call of the managers' API"));
         }
     }

@@ -11,10 +11,11 @@
 //! * [`dockerd`], [`podman`]: Debian's packages, to run the same commands. [`packages`]: unpacks them. [`requests`]:
 //!   HTTP requests to a daemon's socket.
 //! * [`watch`]: measures when something becomes true. [`task`]: a task as seen from outside. [`cores`], [`memory`]:
-//!   resources of processes.
+//!   resources of processes. [`failover`]: the time without a leader.
 
 pub mod cores;
 pub mod dockerd;
+pub mod failover;
 pub mod handmade;
 pub mod iperf;
 pub mod memory;

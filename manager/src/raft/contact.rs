@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use super::{Vote, timing::RaftTiming};
 
@@ -21,6 +22,7 @@ const STUCK: Duration = Duration::from_secs(3);
 pub(crate) struct LeaderContact {
     pace: RaftTiming,
     last: Arc<Mutex<LastContact>>,
+    resignation: Arc<Notify>,
 }
 
 /// Which leader was last heard, and when.
@@ -29,12 +31,15 @@ struct LastContact {
     at: Instant,
     /// The leader's term and Raft id.
     by: Option<(u64, u64)>,
+    /// Whom that leader has named, if it has resigned.
+    successor: Option<u64>,
 }
 
 impl LeaderContact {
     /// Starts as if a leader had just been heard, so that a manager that starts gives the others time.
     pub(crate) fn new(pace: RaftTiming) -> Self {
-        Self { pace, last: Arc::new(Mutex::new(LastContact { at: Instant::now(), by: None })) }
+        let last = LastContact { at: Instant::now(), by: None, successor: None };
+        Self { pace, last: Arc::new(Mutex::new(last)), resignation: Arc::default() }
     }
 
     /// Records a message from the leader with this vote.
@@ -52,7 +57,33 @@ impl LeaderContact {
     }
 
     fn set(&self, vote: &Vote) -> LastContact {
-        std::mem::replace(&mut *self.last.lock(), LastContact { at: Instant::now(), by: by(vote) })
+        let mut last = self.last.lock();
+        // A resignation may have overtaken this message.
+        let successor = last.successor.filter(|_| last.by == by(vote));
+        std::mem::replace(&mut *last, LastContact { at: Instant::now(), by: by(vote), successor })
+    }
+
+    /// Records that the leader with this vote has stopped, unless another has been heard since.
+    pub(crate) fn resigned(&self, vote: &Vote, successor: u64) {
+        let mut last = self.last.lock();
+        if last.by == by(vote) {
+            (last.at, last.successor) = (Instant::now(), Some(successor));
+            self.resignation.notify_one();
+        }
+    }
+
+    pub(crate) async fn next_resignation(&self) {
+        self.resignation.notified().await;
+    }
+
+    /// Whom the last leader has named, if it has resigned.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        self.last.lock().successor
+    }
+
+    /// Whether the last leader may still count on this manager to vote for nobody else.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.successor().is_none() && self.silence() <= self.pace.lease()
     }
 
     /// Time since the last message from a leader.

@@ -6,7 +6,7 @@
 //!
 //! A manager that gets no replies from a majority was cut off itself. Once it gets them again, it waits for one election
 //! timeout to hear the current leader. It does not stand for election while another manager leads with a majority. The
-//! last leader may stand before the others.
+//! last leader may stand before the others, and so may the successor that it has named.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ use super::{
     contact::LeaderContact,
     log_store::LogStore,
     peer::{Network, PeerCall},
-    wire::{Ballot, Knows, Opinion},
+    wire::{Ballot, BallotKind, Knows, Opinion},
 };
 
 /// Whether `granted`, which includes this manager, contains a majority of each set of voters.
@@ -110,7 +110,13 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
     let period = pace.heartbeat().div_f32(2.0).max(Duration::from_millis(5));
     let (mut isolation, mut backoff) = (Isolation::default(), ElectionBackoff::new(pace.election()));
     let mut leader = contact.leader();
-    while stop.run_until_cancelled(pace.wait(period)).await.is_some() {
+    loop {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = contact.next_resignation() => backoff = ElectionBackoff::new(Duration::ZERO),
+            () = pace.wait(period) => {}
+        }
         // Otherwise a manager that has drawn a long timeout keeps it, and loses every election.
         if std::mem::replace(&mut leader, contact.leader()) != leader {
             backoff.share = ElectionBackoff::random_share();
@@ -126,10 +132,14 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
             continue;
         }
         let alone = membership.voter_ids().count() == 1;
-        // The last leader stands earlier than the others, so that it leads again before they notice.
-        let led = contact.leader() == Some(network.own_id);
-        let borne = if led { pace.lease() } else { pace.election() };
-        if !backoff.is_over() || (!alone && contact.silence() <= borne.mul_f32(backoff.share)) {
+        let borne = match contact.successor() {
+            Some(successor) if successor == network.own_id => Duration::ZERO,
+            Some(_) => pace.heartbeat() * 2,
+            // The last leader stands earlier than the others, so that it leads again before they notice.
+            None if contact.leader() == Some(network.own_id) => pace.lease(),
+            None => pace.election(),
+        };
+        if !backoff.is_over() || (!alone && contact.silence() < borne.mul_f32(backoff.share)) {
             continue;
         }
         let verdict = if alone {
@@ -144,7 +154,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
             PreVoteResult::Wait => {}
             PreVoteResult::Rejoined => backoff = ElectionBackoff::new(pace.election()),
             // A leader was heard during the poll.
-            PreVoteResult::Stand if !alone && contact.silence() <= borne => {}
+            PreVoteResult::Stand if !alone && contact.has_lease() => {}
             PreVoteResult::Stand => {
                 tracing::info!(silence = ?contact.silence(), "no leader is heard: starting an election");
                 if raft.trigger().elect().await.is_err() {
@@ -223,7 +233,7 @@ async fn ask(
     time_limit: Duration,
 ) -> Option<Opinion> {
     let next = Vote::new(vote.leader_id.term + 1, network.own_id);
-    let ballot = Ballot { request: VoteRequest { vote: next, last_log_id }, pre_vote: true };
+    let ballot = Ballot { request: VoteRequest { vote: next, last_log_id }, kind: BallotKind::PreVote };
     let asked = network.ask::<_, Opinion>(id, member, PeerCall::Vote, &ballot);
     timeout(time_limit, asked).await.ok()?.ok()
 }

@@ -7,6 +7,7 @@
 //! * `replication`: which entries and parts of snapshots a peer is sent, and how long they may take.
 //! * `heartbeat`: the leader's heartbeats, separate from replication. `contact`: when a leader was last heard.
 //! * `election`: pre-vote and elections. `timing`: election timeout and lease. `threads`: the threads for all this.
+//! * `resignation`: how a leader that stops hands over.
 //! * `membership`: adds and removes members. `peer_addresses`: where each member is reached.
 //! * `reachability`: counts failed messages, and logs when a peer becomes unreachable.
 
@@ -21,6 +22,7 @@ pub(crate) mod peer;
 pub(crate) mod peer_addresses;
 pub(crate) mod reachability;
 pub(crate) mod replication;
+pub(crate) mod resignation;
 mod runtime;
 pub(crate) mod server;
 pub(crate) mod threads;

@@ -21,7 +21,7 @@ use super::{
     peer::{PeerCall, PeerError},
     peer_addresses::PeerAddresses,
     timing::RaftTiming,
-    wire::{Ballot, Knows, Opinion, SnapshotReply, Wire},
+    wire::{Ballot, BallotKind, Knows, Opinion, SnapshotReply, Wire},
 };
 
 /// Answers Raft's messages. Their senders have already been authorised as managers.
@@ -74,12 +74,16 @@ impl PeerServer {
             }
             PeerCall::Vote => {
                 let ballot = Ballot::from_bytes(&message.body).map_err(|e| refused(&e))?;
-                if ballot.pre_vote {
-                    self.pre_vote(ballot).await?.to_bytes()
-                } else if let Some(refusal) = self.believes(&ballot.request) {
-                    refusal.to_bytes()
-                } else {
-                    self.raft.vote(ballot.request).await.map_err(|e| refused(&e))?.to_bytes()
+                match ballot.kind {
+                    BallotKind::Vote => match self.believes(&ballot.request) {
+                        Some(refusal) => refusal.to_bytes(),
+                        None => self.raft.vote(ballot.request).await.map_err(|e| refused(&e))?.to_bytes(),
+                    },
+                    BallotKind::PreVote => self.pre_vote(ballot).await?.to_bytes(),
+                    BallotKind::Resignation { successor } => {
+                        self.contact.resigned(&ballot.request.vote, successor);
+                        self.pre_vote(ballot).await?.to_bytes()
+                    }
                 }
             }
             PeerCall::InstallSnapshot => {
@@ -157,12 +161,11 @@ impl PeerServer {
         Ok(AppendEntriesResponse::Success)
     }
 
-    /// Refuses a vote during the lease of another leader. Openraft checks a lease too, but a fixed one, starting when its
-    /// core processed the last message.
+    /// Refuses a vote during the lease of another leader.
     fn believes(&self, request: &VoteRequest<u64>) -> Option<VoteResponse<u64>> {
         let candidate = request.vote.leader_id.node_id;
         let leader = self.contact.leader().filter(|leader| *leader != candidate);
-        let believed = leader.is_some() && self.contact.silence() <= self.pace.lease();
+        let believed = leader.is_some() && self.contact.has_lease();
         let vote = self.raft.server_metrics().borrow().vote;
         believed.then_some(VoteResponse { vote, vote_granted: false, last_log_id: None })
     }
@@ -173,7 +176,7 @@ impl PeerServer {
     async fn pre_vote(&self, ballot: Ballot) -> Result<Opinion, PeerError> {
         let refused = |e: &dyn std::fmt::Display| PeerError::Refused(e.to_string());
         let candidate = ballot.request.vote.leader_id.node_id;
-        let silent = self.contact.silence() > self.pace.lease();
+        let silent = !self.contact.has_lease();
         let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.server_state));
         let (vote, state) = state.await.map_err(|e| refused(&e))?;
         let leads = state == ServerState::Leader;

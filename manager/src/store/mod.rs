@@ -77,7 +77,7 @@ use self::{
 };
 use crate::raft::{
     Failure, Member, Membership, Network, PeerServer, Raft, Threads, contact::LeaderContact,
-    election::RelayPeers,
+    election::RelayPeers, resignation::Resignation,
 };
 
 /// How long a proposal waits for a majority while no entries are on their way (swarmkit: 5 s plus two election timeouts).
@@ -278,7 +278,8 @@ impl Store {
     /// Whether several heartbeats are missing, so that the leader may have failed.
     pub fn leader_is_late(&self) -> bool {
         let pace = &self.inner.network.pace;
-        self.inner.contact.silence() > (pace.heartbeat() * 3).max(pace.election() / 2)
+        self.inner.contact.successor().is_some()
+            || self.inner.contact.silence() > (pace.heartbeat() * 3).max(pace.election() / 2)
     }
 
     /// Whether `--force-new-cluster` has created a new cluster without this manager, which must join again.
@@ -595,11 +596,15 @@ impl Store {
         }
     }
 
-    /// Stops Raft and the tasks around it. Acknowledged writes are already on disk.
+    /// Stops Raft and the tasks around it; a leader hands over. Acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
+        let resignation = Resignation::of(&self.inner.raft.metrics().borrow(), &self.inner.network);
         self.inner.stop.cancel();
         if let Err(e) = self.inner.raft.shutdown().await {
             tracing::warn!(error = %e, "raft did not stop cleanly");
+        }
+        if let Some(resignation) = resignation {
+            resignation.announce(&self.inner.network).await;
         }
         self.inner.tasks.close();
         self.inner.tasks.wait().await;

@@ -64,16 +64,14 @@ impl Timing {
 
     fn raft(self) -> Result<Config, OpenError> {
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-        // Timeouts and elections are up to `RaftTiming` and `raft::election`. Two of openraft's own settings still
-        // matter: its heartbeats tell the commit index to members that get no new entries, and for `election_timeout_max`
-        // after the last message of a leader, a voter refuses all other candidates whatever we decide. So that must be
-        // less than our shortest lease.
+        // Timeouts and elections are up to `RaftTiming` and `raft::election`. Openraft's own heartbeats tell the commit index to
+        // members that get no new entries.
         let heartbeat = ms(self.heartbeat);
         let config = Config {
             cluster_name: "rn".into(),
             heartbeat_interval: heartbeat,
             election_timeout_min: heartbeat + 1,
-            election_timeout_max: ms(self.election.mul_f32(0.6)).max(heartbeat + 2),
+            election_timeout_max: heartbeat + 2,
             snapshot_max_chunk_size: 1 << 20,
             // `compaction` does both, according to the cluster's current settings.
             snapshot_policy: SnapshotPolicy::Never,
@@ -82,7 +80,9 @@ impl Timing {
             enable_elect: false,
             ..Config::default()
         };
-        config.validate().map_err(|e| OpenError::Raft(e.to_string()))
+        let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
+        // Without its elections, openraft uses these only as a second lease, which no resignation could end.
+        Ok(Config { election_timeout_min: 0, election_timeout_max: 1, ..config })
     }
 }
 

@@ -7,11 +7,15 @@ use manager::store::Leadership;
 use rand::Rng;
 
 use super::{World, replacement::Replacement};
-use crate::faults::{Fault, FaultLevel};
+use crate::{
+    faults::{Fault, FaultLevel},
+    users::Op,
+};
 
 /// How a fault is ended.
 pub(super) enum End {
     Restart(usize),
+    KillAndRestart(usize),
     Rejoin(usize),
     Mend,
     Quick(usize),
@@ -66,6 +70,10 @@ impl World {
             Fault::Kill(n) => {
                 self.hosts[n].kill(&self.net);
                 End::Restart(n)
+            }
+            Fault::Terminate(n) => {
+                self.hosts[n].ask(Op::Terminate);
+                End::KillAndRestart(n)
             }
             Fault::Power(n) => {
                 let lost = self.hosts[n].lose_power(&self.net);
@@ -143,6 +151,10 @@ impl World {
         for (_, end) in due {
             match end {
                 End::Restart(n) => self.restart(n)?,
+                End::KillAndRestart(n) => {
+                    self.hosts[n].kill(&self.net);
+                    self.restart(n)?;
+                }
                 End::Rejoin(n) => self.rejoin(n)?,
                 End::Mend => self.net.mend(),
                 End::Quick(n) => self.net.set_slow(n, 0),

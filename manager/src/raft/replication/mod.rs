@@ -30,7 +30,7 @@ use tokio::{sync::oneshot, time::timeout};
 pub(crate) use self::transfers::Transfers;
 use super::{
     LogId, MAX_MESSAGE, Member, Network, PeerCall, PeerError, TypeConfig, Vote, entry_cache,
-    wire::{Ballot, SnapshotReply, Wire},
+    wire::{Ballot, BallotKind, SnapshotReply, Wire},
 };
 
 /// Entries of more bytes are worth a round trip, to ask whether the peer needs them.
@@ -298,7 +298,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
-        let ballot = Ballot { request, pre_vote: false };
+        let ballot = Ballot { request, kind: BallotKind::Vote };
         self.ask(PeerCall::Vote, RPCTypes::Vote, &ballot, self.network.pace.limit()).await
     }
 

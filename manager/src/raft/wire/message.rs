@@ -112,13 +112,26 @@ pub(crate) struct VoteRequestMessage {
     /// Whether this is a pre-vote: it asks whether the vote would be granted, and changes nothing. Openraft 0.9 has none.
     #[prost(bool, tag = "3")]
     pre_vote: bool,
+    /// Makes a pre-vote a resignation. Earlier releases answer it as a pre-vote, which does no harm.
+    #[prost(uint64, optional, tag = "4")]
+    successor: Option<u64>,
 }
 
-/// A request for a vote or a pre-vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BallotKind {
+    Vote,
+    PreVote,
+    /// The leader with the request's vote has stopped.
+    Resignation {
+        successor: u64,
+    },
+}
+
+/// A message about an election.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Ballot {
     pub(crate) request: VoteRequest<u64>,
-    pub(crate) pre_vote: bool,
+    pub(crate) kind: BallotKind,
 }
 
 impl Wire for Ballot {
@@ -129,13 +142,22 @@ impl Wire for Ballot {
         VoteRequestMessage {
             vote: Some(self.request.vote.to_message()),
             last_log: optional(&self.request.last_log_id),
-            pre_vote: self.pre_vote,
+            pre_vote: self.kind != BallotKind::Vote,
+            successor: match self.kind {
+                BallotKind::Resignation { successor } => Some(successor),
+                BallotKind::Vote | BallotKind::PreVote => None,
+            },
         }
     }
 
     fn from_message(m: VoteRequestMessage) -> Result<Self, Malformed> {
         let request = VoteRequest { vote: required(m.vote)?, last_log_id: optional_from(m.last_log)? };
-        Ok(Self { request, pre_vote: m.pre_vote })
+        let kind = match (m.pre_vote, m.successor) {
+            (false, _) => BallotKind::Vote,
+            (true, None) => BallotKind::PreVote,
+            (true, Some(successor)) => BallotKind::Resignation { successor },
+        };
+        Ok(Self { request, kind })
     }
 }
 

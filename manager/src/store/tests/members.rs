@@ -63,11 +63,15 @@ impl Three {
     /// machine change the leader.
     async fn restart_electing(&mut self, managers: &[usize]) {
         for i in managers {
-            self.mesh.leave(self.stores[*i].raft_id());
-            self.stores.remove(*i).shutdown().await;
-            self.homes[*i].election = ELECTION;
-            self.stores.insert(*i, self.homes[*i].open(&self.mesh).await);
+            self.restart(*i, ELECTION).await;
         }
+    }
+
+    async fn restart(&mut self, manager: usize, election: Millis) {
+        self.mesh.leave(self.stores[manager].raft_id());
+        self.stores.remove(manager).shutdown().await;
+        self.homes[manager].election = election;
+        self.stores.insert(manager, self.homes[manager].open(&self.mesh).await);
     }
 
     /// Creates configs of [`CONFIG`] bytes through the first manager.
@@ -150,6 +154,20 @@ async fn three_managers_replicate_and_survive_the_loss_of_the_leader() {
     three.agree().await;
     assert_eq!(three.stores[0].read().networks.len(), 11);
     assert!(three.stores[0].metrics().members.iter().all(|m| m.voter));
+    three.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_that_stops_is_replaced_without_an_election_timeout() {
+    let mut three = Three::new(ClusterSpec::default(), &[]).await;
+    for follower in [1, 2] {
+        three.restart(follower, Millis(86_400_000)).await;
+    }
+    three.decide(0, &[]).await;
+    three.come_to_rest().await;
+    three.stores[0].shutdown().await;
+    three.decide(1, &[0]).await;
+    assert_eq!(three.stores[three.leader(&[0]).await].read().networks.len(), 2);
     three.shutdown().await;
 }
 
