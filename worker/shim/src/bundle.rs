@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use nix::unistd::Pid;
-use oci_spec::runtime::{LinuxNamespaceType, Mount, Spec};
+use oci_spec::runtime::{Mount, Spec};
 use shim_wire::{
     ShimSpec,
     cgroup::{Hierarchy, hierarchies},
@@ -37,6 +37,8 @@ pub fn split(shim: &ShimSpec) -> Result<(PathBuf, Restrictions)> {
     }
     let hierarchies = hierarchies();
     if hierarchies.iter().any(|hierarchy| !hierarchy.controllers.is_empty()) {
+        // The container inherits these groups, also as the roots of a cgroup namespace. The shim checks that, and reports errors.
+        let _ = cgroup::join_uncontrolled(&shim.cgroup, Pid::this());
         show_cgroups_v1(&mut spec, &hierarchies, &shim.cgroup);
     }
     let dir = shim.run_dir.join("bundle");
@@ -51,11 +53,6 @@ pub fn split(shim: &ShimSpec) -> Result<(PathBuf, Restrictions)> {
 /// Replaces the mount of the type `cgroup` by the container's own group of each hierarchy. libcontainer would mount them
 /// writable whatever the options say, and the container could lift its limits.
 fn show_cgroups_v1(spec: &mut Spec, hierarchies: &[Hierarchy], cgroup: &str) {
-    let mut namespaces = spec.linux().iter().flat_map(|linux| linux.namespaces().iter().flatten());
-    if namespaces.any(|namespace| namespace.typ() == LinuxNamespaceType::Cgroup) {
-        // The roots of the new namespace are the groups that its creator is in. The shim joins again, and reports errors.
-        let _ = cgroup::join_uncontrolled(cgroup, Pid::this());
-    }
     let expand = |mount: Mount| match mount.typ().as_deref() {
         Some("cgroup") => own_groups(&mount, hierarchies, cgroup),
         _ => vec![mount],

@@ -31,6 +31,11 @@ fn unified_group_of(pid: Pid) -> Option<String> {
 /// Moves a process into the group in the hierarchies that libcontainer leaves out: named ones, and on hybrid hosts the
 /// unified one. Only an error of the unified one is returned.
 pub fn join_uncontrolled(cgroup: &str, pid: Pid) -> Result<()> {
+    // Even a move that changes nothing waits for an RCU grace period, unless another one has just done so.
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"));
+    if groups.is_ok_and(|groups| is_in_uncontrolled(&groups, cgroup)) {
+        return Ok(());
+    }
     let mut joined = Ok(());
     for hierarchy in hierarchies() {
         if hierarchy.controllers.is_empty() {
@@ -43,6 +48,14 @@ pub fn join_uncontrolled(cgroup: &str, pid: Pid) -> Result<()> {
         }
     }
     joined
+}
+
+/// Whether a process with this `/proc/PID/cgroup` is in the group in the unified hierarchy and in all named ones.
+fn is_in_uncontrolled(groups: &str, cgroup: &str) -> bool {
+    let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    groups.all(|(controllers, path)| {
+        path == cgroup || !(controllers.is_empty() || controllers.starts_with("name="))
+    })
 }
 
 fn enter(group: &Path, pid: Pid) -> Result<()> {

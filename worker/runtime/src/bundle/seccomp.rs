@@ -117,8 +117,8 @@ pub fn profile(capabilities: &Capabilities) -> oci_spec::Result<LinuxSeccomp> {
         .build()
 }
 
-/// Without x32, which distributions leave out or switch off. The filter is built for each start and each exec, and takes
-/// half the time without it.
+/// Without x32, which distributions leave out or switch off. The filter is built for each start and each exec, which is
+/// much slower with it.
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURES: [Arch; 2] = [Arch::ScmpArchX86_64, Arch::ScmpArchX86];
 #[cfg(target_arch = "x86_64")]

@@ -3,6 +3,10 @@
 //! libcontainer's own code has no answer for calls that are newer than the profile, and confuses mask and value of masked
 //! comparisons, which lets `clone` create namespaces.
 
+mod prologue;
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -10,23 +14,18 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JGT, BPF_JMP, BPF_LD, BPF_RET, BPF_W, sock_filter};
-use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall};
+use libc::sock_filter;
+use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall};
 use nix::{
     errno::Errno,
     sys::memfd::{MFdFlags, memfd_create},
 };
 use oci_spec::runtime::{
-    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
+    LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
     LinuxSyscall,
 };
 
-/// The architectures whose new calls get `ENOSYS`. Their values are those of `seccomp_data.arch`.
-const ARCHITECTURES: [Arch; 4] =
-    [Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchAarch64, Arch::ScmpArchArm];
-
-/// From here on, numbers are not given out in order: they are ARM's private calls, or those of the x32 ABI.
-const IRREGULAR: u32 = 0xf_0000;
+use self::prologue::Prologue;
 
 /// A compiled profile.
 pub struct Filter {
@@ -37,25 +36,22 @@ pub struct Filter {
 impl Filter {
     /// Calls that this machine's libseccomp does not know are left out, as by runc.
     pub fn compile(profile: &LinuxSeccomp) -> Result<Self> {
+        let mut prologue = Prologue::of(profile)?;
+        prologue.take_plain_calls();
+        Self::after(&prologue, profile)
+    }
+
+    fn after(prologue: &Prologue<'_>, profile: &LinuxSeccomp) -> Result<Self> {
         let default = action(profile.default_action(), profile.default_errno_ret())?;
         let mut context = ScmpFilterContext::new(default)?;
         for arch in profile.architectures().iter().flatten() {
             context.add_arch(arch.to_string().parse()?).with_context(|| format!("add {arch}"))?;
         }
-        let rules = profile.syscalls().as_deref().unwrap_or_default();
-        for rule in rules {
-            add(&mut context, rule, default)?;
+        for rule in profile.syscalls().iter().flatten() {
+            add(&mut context, rule, default, prologue)?;
         }
-        let mut program = Vec::new();
-        if !matches!(default, ScmpAction::Allow | ScmpAction::Log | ScmpAction::Trace(_)) {
-            for arch in ARCHITECTURES {
-                let token = arch.to_string().parse()?;
-                if context.is_arch_present(token)? {
-                    program
-                        .extend(newest(rules, token).into_iter().flat_map(|last| enosys_above(arch, last)));
-                }
-            }
-        }
+        let denies = !matches!(default, ScmpAction::Allow | ScmpAction::Log | ScmpAction::Trace(_));
+        let mut program = prologue.instructions(denies)?;
         program.extend(export(&context)?);
         let flags = profile.flags().iter().flatten().map(|flag| match flag {
             LinuxSeccompFilterFlag::SeccompFilterFlagLog => libc::SECCOMP_FILTER_FLAG_LOG,
@@ -96,7 +92,12 @@ fn action(action: LinuxSeccompAction, errno: Option<u32>) -> Result<ScmpAction> 
     })
 }
 
-fn add(context: &mut ScmpFilterContext, rule: &LinuxSyscall, default: ScmpAction) -> Result<()> {
+fn add(
+    context: &mut ScmpFilterContext,
+    rule: &LinuxSyscall,
+    default: ScmpAction,
+    prologue: &Prologue<'_>,
+) -> Result<()> {
     let action = action(rule.action(), rule.errno_ret())?;
     // libseccomp refuses a rule that changes nothing.
     if action == default {
@@ -108,7 +109,7 @@ fn add(context: &mut ScmpFilterContext, rule: &LinuxSyscall, default: ScmpAction
     let indices: BTreeSet<usize> = args.iter().map(LinuxSeccompArg::index).collect();
     let alternatives: Vec<&[ScmpArgCompare]> =
         if indices.len() < args.len() { conditions.chunks(1).collect() } else { vec![&conditions] };
-    for name in rule.names() {
+    for name in rule.names().iter().filter(|name| !prologue.allows(name)) {
         let Ok(call) = ScmpSyscall::from_name(name) else { continue };
         for conditions in &alternatives {
             context
@@ -132,30 +133,6 @@ fn condition(arg: &LinuxSeccompArg) -> Result<ScmpArgCompare> {
         }
     };
     Ok(ScmpArgCompare::new(arg.index().try_into()?, operator, value))
-}
-
-/// The highest number among the calls that the rules name.
-fn newest(rules: &[LinuxSyscall], arch: ScmpArch) -> Option<u32> {
-    let names = rules.iter().flat_map(LinuxSyscall::names);
-    let calls = names.filter_map(|name| ScmpSyscall::from_name_by_arch(name, arch).ok());
-    calls.filter_map(|call| u32::try_from(i32::from(call)).ok()).filter(|number| *number < IRREGULAR).max()
-}
-
-/// Instructions that answer calls above `last` with `ENOSYS`, and go on for all others. The profile's author cannot have
-/// meant them, and C libraries fall back to older calls only after this error.
-fn enosys_above(arch: Arch, last: u32) -> [sock_filter; 6] {
-    // Offsets in `seccomp_data`.
-    const NUMBER: u32 = 0;
-    const ARCH: u32 = 4;
-    let op = |code: u32, k, jt, jf| sock_filter { code: u16::try_from(code).unwrap_or(u16::MAX), jt, jf, k };
-    [
-        op(BPF_LD | BPF_W | BPF_ABS, ARCH, 0, 0),
-        op(BPF_JMP | BPF_JEQ, arch as u32, 0, 4),
-        op(BPF_LD | BPF_W | BPF_ABS, NUMBER, 0, 0),
-        op(BPF_JMP | BPF_JGT, last, 0, 2),
-        op(BPF_JMP | BPF_JGE, IRREGULAR, 1, 0),
-        op(BPF_RET, libc::SECCOMP_RET_ERRNO | libc::ENOSYS.unsigned_abs(), 0, 0),
-    ]
 }
 
 fn export(context: &ScmpFilterContext) -> Result<Vec<sock_filter>> {
