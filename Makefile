@@ -1,5 +1,6 @@
-# `make` lists the targets. All except `install`, `bench` and the packages use the same profile and target directory. All use --workspace,
-# because Cargo resolves features over the selected packages: another selection would compile the dependencies, including RocksDB, again.
+# `make` lists the targets. All except `install`, `bench` and the packages use the same profile and target directory, and --workspace:
+# Cargo resolves features over the selected packages, so another selection would compile the dependencies again. What is installed
+# selects only its own packages, which keeps the features of tests out of it.
 
 SHELL := /bin/bash
 # Use a target directory outside the clone if there is one (kept by CI, or shared by several clones).
@@ -45,14 +46,14 @@ export RN_TEST_SITE := $(SITE)
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release install dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install dist deb clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 deps: ## install missing Debian packages, and Rust with rustup
 	@deploy/scripts/deps.sh --tests
-	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-cargo
+	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-tests
 
 # Without the tests' packages: on a machine that runs a cluster, nobody wants their services (a registry, Prometheus, a resolver).
 build-deps:
@@ -63,7 +64,9 @@ $(PAGE_TOOLS): rnctl/page/package-lock.json
 	@command -v npm >/dev/null || deploy/scripts/deps.sh nodejs npm
 	cd rnctl/page && npm ci --include=dev --no-audit --no-fund
 
-build: build-deps ## build the programs for development; `install` builds optimised ones
+build: ## build the programs for development; `install` builds optimised ones
+	@deploy/scripts/deps.sh
+	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-tests
 	cargo build --workspace $(PROGRAMS)
 
 demo: deps ## run a swarm of three hosts with a service that answers on every node (KEEP=1 keeps it running; SITE=cloud: behind NAT)
@@ -128,40 +131,47 @@ chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n
 
 # Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
 # it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.
-fuzz: ## fuzz a parser: TARGET=name, RUNS=n (1000000); without TARGET, list the targets
-	@cargo fuzz --version >/dev/null 2>&1 || { echo "install it first: cargo install cargo-fuzz" >&2; exit 1; }
+fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000), DURATION=seconds; without TARGET, list the targets
+	@$(call cargo-tool,fuzz,0.13.1)
 	@cd cluster-tests/fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
 	  cp ../../Cargo.lock . && mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
 	  cargo fuzz run --sanitizer none $(TARGET) corpus/$(TARGET) seeds/$(TARGET) -- \
-	    -runs=$(or $(RUNS),1000000) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
+	    -runs=$(or $(RUNS),1000000) -max_total_time=$(or $(DURATION),0) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
 # `nodes` has three parts: itself, `hollow` and `detector`.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
            probes edge nodes sandbox backends kernel raft_writes control_plane
 
-bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half)
+ifdef QUICK
+bench: bench-release
+else
+bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half; QUICK=1: only bench-release)
 	@deploy/scripts/deps.sh keepalived
 	cargo build --workspace --profile bench $(STARTED) --bench '*'
 	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \
 	if [ -n "$$failed" ]; then echo "could not measure:$$failed" >&2; exit 1; fi
+endif
 
 bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
 	@deploy/scripts/deps.sh flex bison bc ipvsadm
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
 
-# Not optimised, like the released programs beside it. The packets pass only through the kernel.
-bench-release: deps ## compare the throughput of virtual IPs with that of the last release
-	@deploy/scripts/releases.sh $(RN_RELEASES)
-	cargo build --workspace $(STARTED)
-	cargo test --workspace --bench release
+bench-release: deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)
+	@deploy/scripts/releases.sh $(RN_RELEASES)/optimised --last-optimised
+	cargo build --workspace --profile bench $(STARTED) --bench release
+	RN_RELEASES=$(RN_RELEASES)/optimised cargo bench -q --workspace --bench release
+
+release-check: ## run every check on this commit and print a table; goes on where it was interrupted (CHECKS="sim chaos": only these)
+	@deploy/scripts/release-check.sh $(CARGO_TARGET_DIR) $(CHECKS)
 
 check: deps $(PAGE_TOOLS) ## check formatting, lints, dependencies and licences without changing anything
 	cargo fmt --all --check
 	@deploy/scripts/deps.sh shellcheck flake8
-	shellcheck deploy/scripts/{message-decisions,releases,unused-deps}.sh cluster-tests/clients/tools/*.sh
+	shellcheck deploy/scripts/{message-decisions,release-check,releases,unused-deps}.sh cluster-tests/clients/tools/*.sh
+	@if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 	flake8 --max-line-length 150 cluster-tests/clients
 	cd rnctl/page && npm run --silent check
 	@$(call cargo-tool,machete,0.9.1)
@@ -176,7 +186,7 @@ fmt: $(PAGE_TOOLS) ## format the code
 	cargo fmt --all
 
 install: build-deps ## build optimised programs and install them with the systemd unit below PREFIX (/usr/local)
-	cargo build --release --workspace $(PROGRAMS)
+	cargo build --release $(subst --bin,--package,$(PROGRAMS))
 	@deploy/scripts/install.sh $(RELEASE) '$(DESTDIR)' $(PREFIX)
 	@echo "installed; start it, or replace the old one, with: systemctl daemon-reload && systemctl enable rnd && systemctl restart rnd"
 

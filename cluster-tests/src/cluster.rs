@@ -52,6 +52,16 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Like [`Self::daemons`], with the programs in this directory.
+    pub fn daemons_of_release(n: usize, programs: &Path) -> Result<Self> {
+        Self::of(n, |lan, dir, name| {
+            let mut host = Host::new(lan, dir, name)?;
+            host.release = Some(programs.to_owned());
+            host.start()?;
+            Ok(host)
+        })
+    }
+
     /// `n` hosts, each created by `make` from the segment, the directory for its files, and its name.
     pub(crate) fn of(n: usize, make: impl FnMut(&Lan, &Path, &str) -> Result<Host>) -> Result<Self> {
         Self::at(Site::chosen()?, n, make)

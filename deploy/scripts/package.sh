@@ -25,8 +25,7 @@ if [ -e "$rocksdb/librocksdb.a" ]; then
 else
     export ROCKSDB_COMPILE=1
 fi
-# shellcheck disable=SC2046 # several words
-cargo build --release --workspace $(printf -- '--bin %s ' "${programs[@]}")
+cargo build --release "${programs[@]/#/--package=}"
 
 # Linked dynamically: only the C library, and libseccomp because of its licence (LGPL) and security updates.
 for program in "${programs[@]}"; do

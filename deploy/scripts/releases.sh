@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # Builds the released commits that cluster-tests/data/releases lists, each once.
 #
-#   deploy/scripts/releases.sh DIR    leaves rnd, rn-shim and rnctl in DIR/COMMIT
+#   deploy/scripts/releases.sh DIR                    leaves rnd, rn-shim and rnctl in DIR/COMMIT
+#   deploy/scripts/releases.sh DIR --last-optimised   only the last release, optimised like the benchmarks
 set -euo pipefail
 mkdir -p "$1"
 dir=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 programs=(rnd rn-shim rnctl)
+releases=$(cat cluster-tests/data/releases) profile=dev output=debug
+[ "${2-}" != --last-optimised ] || releases=$(tail -1 <<<"$releases") profile=bench output=release
 
 rocksdb() { # the version in a lock file
     grep -A1 '^name = "librocksdb-sys"' "$1"
@@ -26,9 +29,9 @@ while read -r commit _; do
     # Started in this clone, Cargo links the RocksDB of deploy/scripts/rocksdb.sh instead of compiling it again.
     from=$source
     [ "$(rocksdb Cargo.lock)" != "$(rocksdb "$source/Cargo.lock")" ] || from=$PWD
-    (cd "$from" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --workspace "${programs[@]/#/--bin=}" \
+    (cd "$from" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --workspace --profile $profile "${programs[@]/#/--bin=}" \
         --manifest-path "$source/Cargo.toml" --target-dir "$dir/build/target" </dev/null)
-    cp "${programs[@]/#/$dir/build/target/debug/}" "$source/programs"
+    cp "${programs[@]/#/$dir/build/target/$output/}" "$source/programs"
     mv "$source/programs" "$dir/$commit"
-done <cluster-tests/data/releases
+done <<<"$releases"
 rm -rf "$dir/build"
