@@ -237,6 +237,29 @@ fn masqueraded_node_gets_a_network_by_the_change() -> Result<()> {
     finds_nothing(cluster.manager())
 }
 
+/// The first node has joined through nobody, so it has no address to fall back on.
+#[test]
+fn first_manager_finds_a_swarm_that_changed_sides_without_it() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Lan, 3, &[])?;
+    cluster.form(3)?;
+    cluster.ask(1);
+    rnctl(&cluster, "swarm update --dispatcher-heartbeat 2s")?;
+    for is_wanted in [true, false] {
+        cluster.hosts[0].stop(Signal::SIGTERM)?;
+        wait::until("it is down", wait::LONG, || {
+            ensure!(rnctl(&cluster, "node inspect --format {{.Status.State}} host1")? == "down");
+            Ok(())
+        })?;
+        rnctl(&cluster, &format!("swarm update --wireguard={is_wanted}"))?;
+        cluster.hosts[0].start()?;
+        // It waits in vain at each of the old addresses before it asks outside.
+        wait::until("it is back", 2 * wait::LONG, || cluster.wait_ready(3))?;
+        cluster.wait_managers(3)?;
+    }
+    wait::until("it has left WireGuard", wait::SHORT, || cluster.hosts[0].ns.shell("! ip link show rn-wg"))?;
+    serve(&cluster)
+}
+
 fn pair_at(site: Site) -> Result<Healthy> {
     let cluster = Healthy::daemons_at(site, 2, &[])?;
     cluster.form(1)?;

@@ -4,6 +4,7 @@
 //! peers changed, asks a manager's outer address.
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -17,7 +18,7 @@ use diagnosis::facts::VpnFacts;
 use futures::{StreamExt, stream::FuturesUnordered};
 use proto::{
     error::{ApiError, Kind},
-    model::{VpnPeer, VpnTable},
+    model::{VpnMember, VpnPeer, VpnStage, VpnTable},
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use tokio::time::{sleep, timeout};
@@ -153,10 +154,12 @@ impl Swarm {
         let asked_as = self.with_member(Member::node_id).await;
         let told = match (message, &known) {
             (Some(message), _) => message.vpn.clone().map(VpnTable::try_from).transpose().ok(),
-            (None, Some(known)) if is_lost && is_due => self.ask_outside(known).await,
+            (None, Some(known)) if is_lost && is_due => self.ask_outside(known).await.map(Some),
             (None, _) => None,
         };
         let table = told.unwrap_or_else(|| known.clone());
+        // A member takes the managers from its table when it starts, and later from its session.
+        let misses_managers = is_lost && table.as_ref().map(managers_in) != known.as_ref().map(managers_in);
 
         // No change of the membership may begin meanwhile: it would start or remove the VPN too.
         let state = self.state.read().await;
@@ -186,36 +189,43 @@ impl Swarm {
         let has_to_move =
             member.inside != table.filter(|table| table.own.is_inside).map(|table| table.own.number);
         drop(state);
-        if has_to_move {
+        if has_to_move || misses_managers {
             self.restart_member().await;
         }
     }
 
     /// None if nobody has answered.
-    async fn ask_outside(&self, known: &VpnTable) -> Option<Option<VpnTable>> {
+    async fn ask_outside(&self, known: &VpnTable) -> Option<VpnTable> {
         let (identity, given) =
             self.with_member(|member| (member.identity.clone(), member.membership.managers.clone())).await?;
-        let managers =
-            Vec::from_iter(std::collections::BTreeSet::from_iter(known.outer_managers().chain(given)));
+        let managers = Vec::from_iter(BTreeSet::from_iter(known.outer_managers().chain(given)));
         match fetch(&managers, &identity).await {
-            Ok(table) => Some(table),
+            Ok(Some(table)) => Some(table),
+            // The swarm has left WireGuard. Until there is a session, only the table knows where the managers are now.
+            Ok(None) => Some(VpnTable { stage: VpnStage::Leaving, ..moved_outside(known) }),
             // Its agent then asks outside too, is refused, and ends its tasks.
-            Err(error) if error.kind == Kind::Removed => {
-                let outside = |peer: &VpnPeer| VpnPeer {
-                    manager: peer.manager.and(peer.outer.as_ref().map(|outer| outer.advertise)),
-                    ..peer.clone()
-                };
-                let own = proto::model::VpnMember { is_inside: false, ..known.own };
-                Some(Some(VpnTable {
-                    own,
-                    stage: known.stage,
-                    peers: known.peers.iter().map(outside).collect(),
-                }))
-            }
+            Err(error) if error.kind == Kind::Removed => Some(moved_outside(known)),
             Err(error) => {
                 tracing::debug!(%error, "no manager answers outside of WireGuard either");
                 None
             }
         }
+    }
+}
+
+fn managers_in(table: &VpnTable) -> BTreeSet<SocketAddr> {
+    table.peers.iter().filter_map(|peer| peer.manager).collect()
+}
+
+/// The table with this node and the managers at their outer addresses.
+fn moved_outside(table: &VpnTable) -> VpnTable {
+    let outside = |peer: &VpnPeer| VpnPeer {
+        manager: peer.manager.and(peer.outer.as_ref().map(|outer| outer.advertise)),
+        ..peer.clone()
+    };
+    VpnTable {
+        own: VpnMember { is_inside: false, ..table.own },
+        stage: table.stage,
+        peers: table.peers.iter().map(outside).collect(),
     }
 }
