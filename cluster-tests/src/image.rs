@@ -55,7 +55,11 @@ pub fn copy_program(program: &Path, root: &Path) -> Result<()> {
     fs::create_dir_all(root.join("bin"))?;
     fs::copy(program, root.join("bin").join(program.file_name().context("the program's name")?))?;
     for library in libraries(program)? {
-        let target = root.join(library.strip_prefix("/")?);
+        // Tests list and replace /var, where the packaged RocksDB and its libgcc are. The loader also looks in /lib.
+        let target = match library.file_name() {
+            Some(name) if library.starts_with("/var") => root.join("lib").join(name),
+            _ => root.join(library.strip_prefix("/")?),
+        };
         fs::create_dir_all(target.parent().context("library path")?)?;
         fs::copy(&library, &target)?;
     }
