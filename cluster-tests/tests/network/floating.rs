@@ -13,6 +13,7 @@ use cluster_tests::{
     doctor::{Healthy, finds, finds_nothing},
     front::{self, OpenConnections, V4, V6, await_holder},
     http_load::{Clients, HttpLoad, describe},
+    image::IMAGE,
     probe::{self, Answer, Http},
     wait,
 };
@@ -62,6 +63,8 @@ fn planned_moves_and_restarts_lose_no_request_and_no_connection() -> Result<()> 
         think,
         new_per_second: 100,
     }]);
+    // For a port like this one, the daemon keeps a list of the machine's addresses.
+    cluster.hosts[1].rnctl(&["run", "-d", "-p8081:80", IMAGE, "rn-testd"])?;
     let (mut open, sender) =
         (OpenConnections::default(), cluster.client.enter(|| probe::udp_from(0, BOTH[0]))??);
     for to in [0, 1, 2, 1] {
@@ -70,6 +73,12 @@ fn planned_moves_and_restarts_lose_no_request_and_no_connection() -> Result<()> 
         BOTH.iter().try_for_each(|at| open.open(&cluster, *at, 2))?;
         open.check().and(probe::ask(&sender)).with_context(|| format!("after the move to {to}"))?;
     }
+
+    let log = std::fs::read_to_string(cluster.hosts[1].log())?;
+    ensure!(
+        !log.contains("another program has changed: virtual addresses"),
+        "a move was taken for damage: {log}"
+    );
 
     // The holder's daemon stays away until the others have missed it, and have had their turns.
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {

@@ -55,6 +55,8 @@ pub(super) struct AtSockets {
     source: Option<(Arc<ServiceTable>, BTreeSet<NetworkId>)>,
     /// The marks in it, by which UDP is left to load balancers.
     marks: BTreeSet<Vip>,
+    /// The machine's addresses in it.
+    machine: Vec<IpAddr>,
     /// Checks since the maps were read.
     unread: usize,
     /// Cookies of the sandboxes' namespaces.
@@ -74,6 +76,7 @@ impl AtSockets {
             known: None,
             source: None,
             marks: BTreeSet::new(),
+            machine: Vec::new(),
             unread: 0,
             cookies: BTreeMap::new(),
             has_others: true,
@@ -130,6 +133,8 @@ impl AtSockets {
         // Only evaluated if ports are published. If the kernel does not tell, its normal rules apply.
         let machine = iter::once_with(|| addresses().unwrap_or_default()).flatten().map(|(_, a)| a.addr);
         let machine = machine.filter(|addr| !addr.is_loopback());
+        let mut machine_now = Vec::new();
+        let machine = machine.inspect(|addr| machine_now.push(*addr));
         let balanced = networks(desired, &self.cookies).into_iter().filter(|network| balances(network));
         let mut marks = datagram_marks(desired, balanced);
         // A load balancer that is new to running containers may not know all backends yet.
@@ -158,7 +163,9 @@ impl AtSockets {
         if warm && std::mem::take(&mut self.has_others) {
             sockets.retire_others();
         }
-        Ok(steps.len())
+        // The machine's addresses are no part of the desired state, so following them would look like a repair.
+        let has_moved = std::mem::replace(&mut self.machine, machine_now) != self.machine;
+        Ok(if has_moved { 0 } else { steps.len() })
     }
 
     /// The services whose tasks have changed since the last update, if nothing else has that matters for services.
