@@ -18,14 +18,18 @@ fn a_shutdown_loses_no_request_and_nothing_that_is_being_flushed() -> Result<()>
     cluster.manager().rnctl(&["wait", "--converged"])?;
 
     cluster.hosts[1].stop(Signal::SIGPWR)?;
-    let node = cluster.manager().rnctl(&[
-        "node",
-        "inspect",
-        "-f",
-        "{{.Status.State}} {{.Status.Message}}",
-        "host2",
-    ])?;
-    ensure!(node.starts_with("down") && node.contains("shut down"), "the managers were told: {node}");
+    // The daemon waits only two seconds for their answer. Missed heartbeats would leave another message.
+    wait::until("the managers were told", wait::LONG, || {
+        let node = cluster.manager().rnctl(&[
+            "node",
+            "inspect",
+            "-f",
+            "{{.Status.State}} {{.Status.Message}}",
+            "host2",
+        ])?;
+        ensure!(node.starts_with("down") && node.contains("shut down"), "{node}");
+        Ok(())
+    })?;
     cluster.wait_running("web", 2)?;
     cluster.hosts[1].reboot()?;
     shutdown::end(&cluster, load)

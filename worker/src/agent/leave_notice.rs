@@ -3,12 +3,13 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
+use certs::transport::explain;
 use proto::pb::{self, dispatcher_client::DispatcherClient};
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
     time::timeout,
 };
-use tonic::{Status, transport::Channel};
+use tonic::transport::Channel;
 
 /// Sends the notice.
 #[derive(Debug, Clone)]
@@ -25,33 +26,38 @@ pub(super) fn channel() -> (LeaveNotice, Inbox) {
 }
 
 impl LeaveNotice {
-    /// Sends the notice and returns once a manager has received it, or the session has ended. Waits if there is no session.
-    /// The agent has to stop afterwards, or it would register again.
+    /// Sends the notice and returns once the managers have recorded it, or have failed to. Waits if there is no session. The agent
+    /// does nothing afterwards.
     pub async fn send(&self) {
         let (answer, heard) = oneshot::channel();
         if self.0.send(answer).await.is_ok() {
-            // An error means that the session has ended, which the managers do after a leave notice.
+            // An error means that the agent has stopped.
             let _ = heard.await;
         }
     }
 }
 
 impl Inbox {
-    /// Forwards the notice to the manager.
-    pub(super) async fn serve(
+    /// Runs a session's `work` until there is a notice to deliver. The manager ends the session before it answers, which must neither
+    /// cancel the call nor lead to a new registration.
+    pub(super) async fn serve<E>(
         &self,
         mut client: DispatcherClient<Channel>,
         session: &str,
         limit: Duration,
-    ) -> Result<Infallible, Status> {
-        let mut wanted = self.0.lock().await;
-        let Some(answer) = wanted.recv().await else { pending().await };
+        work: impl Future<Output = Result<Infallible, E>>,
+    ) -> Result<Infallible, E> {
+        let mut notices = self.0.lock().await;
+        let answer = tokio::select! {
+            biased;
+            ended = work => return ended,
+            Some(answer) = notices.recv() => answer,
+        };
         let call = client.leave(pb::LeaveRequest { session_id: session.to_owned() });
-        let said = timeout(limit, call).await;
-        let _ = answer.send(());
-        match said {
-            Ok(Err(status)) => Err(status),
-            Ok(Ok(_)) | Err(_) => pending().await,
+        if let Ok(Err(status)) = timeout(limit, call).await {
+            tracing::warn!(error = %explain(&status), "the managers have not recorded that this node goes");
         }
+        let _ = answer.send(());
+        pending().await
     }
 }

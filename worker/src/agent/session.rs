@@ -6,6 +6,7 @@ use std::{
     future::pending,
     net::SocketAddr,
     panic::AssertUnwindSafe,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -290,20 +291,22 @@ impl Sessions {
         let _linked = self.image_link.connect(channel.clone());
         let is_assigned = AtomicBool::new(false);
         // If one of them fails, the whole session ends and the next one starts afresh.
-        let (never, ..) = tokio::try_join!(
-            news,
-            self.heartbeats(client.clone(), &session, self.progress.clone(), &is_assigned),
-            self.assignments(client.clone(), &session, &is_assigned),
-            self.report(client.clone(), &session),
-            async { Ok(attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL).await?) },
-            async { Ok(self.leave_notice.serve(client.clone(), &session, CALL).await?) },
-            self.settle_doubts(client.clone(), &session),
-            tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
-            images::serve(channel.clone(), self.images.as_ref()).map(Ok),
-            logs::serve(channel, session.clone(), self.logs.clone()),
-            self.describe(client.clone(), &session, description),
-        )?;
-        never
+        let work = async {
+            let (never, ..) = tokio::try_join!(
+                news,
+                self.heartbeats(client.clone(), &session, self.progress.clone(), &is_assigned),
+                self.assignments(client.clone(), &session, &is_assigned),
+                self.report(client.clone(), &session),
+                async { Ok(attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL).await?) },
+                self.settle_doubts(client.clone(), &session),
+                tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
+                images::serve(channel.clone(), self.images.as_ref()).map(Ok),
+                logs::serve(channel, session.clone(), self.logs.clone()),
+                self.describe(client.clone(), &session, description),
+            )?;
+            never
+        };
+        self.leave_notice.serve(client.clone(), &session, CALL, pin!(work)).await
     }
 
     fn is_changing_sides(&self) -> bool {

@@ -41,6 +41,7 @@ struct Heard {
     withholds_replies: bool,
     descriptions: Vec<pb::DescribeRequest>,
     is_of_an_earlier_release: bool,
+    has_recorded_leave: bool,
     reports: Vec<(String, i32)>,
     attachments: Vec<pb::AttachRequest>,
     chunks: Vec<pb::PublishLogsRequest>,
@@ -133,7 +134,11 @@ impl Dispatcher for FakeManager {
     }
 
     async fn leave(&self, _: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveReply>, Status> {
-        Err(Status::unimplemented("nobody asks this one"))
+        self.0.lock().keep.clear();
+        // The write to raft outlasts an agent's pause before its next session.
+        tokio::time::sleep(timeouts::BACKOFF.0 * 3).await;
+        self.0.lock().has_recorded_leave = true;
+        Ok(Response::new(pb::LeaveReply {}))
     }
 
     async fn get_vpn(&self, _: Request<pb::GetVpnRequest>) -> Result<Response<pb::GetVpnReply>, Status> {
@@ -312,8 +317,19 @@ impl Bed {
         let (assigned, status, reports, session) =
             (agent.assigned(), agent.status(), agent.reports(), agent.session());
         let (attachments, description) = (agent.attachments(), agent.description());
+        let leave_notice = agent.leave_notice();
         let tasks = agent.start(gossip.clone(), Arc::new(TestLogs), watch::channel(Progress::default()).1);
-        Running { assigned, status, reports, attachments, description, session, gossip, _tasks: tasks }
+        Running {
+            assigned,
+            status,
+            reports,
+            attachments,
+            description,
+            leave_notice,
+            session,
+            gossip,
+            _tasks: tasks,
+        }
     }
 
     async fn until(&self, what: &str, done: impl Fn(&Heard) -> bool) {
@@ -333,6 +349,7 @@ struct Running {
     attachments: Attachments,
     description: watch::Sender<NodeDescription>,
     session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
+    leave_notice: LeaveNotice,
     gossip: Gossip,
     _tasks: JoinSet<()>,
 }
@@ -483,4 +500,16 @@ async fn what_gossip_has_lost_comes_from_the_managers() {
     assert_eq!(view.nodes[&node].vtep.to_string(), "10.77.0.26");
     assert!(view.is_alive(&node));
     assert_eq!(view.nodes[&node].networks, BTreeSet::from([key.0]));
+}
+
+#[tokio::test]
+async fn leave_notice_outlasts_its_session_and_no_other_follows() {
+    let bed = Bed::new().await;
+    let agent = bed.agent().await;
+    bed.until("the period is long", |heard| heard.beats >= 3).await;
+    let sessions = bed.manager.0.lock().sessions.len();
+    agent.leave_notice.send().await;
+    let heard = bed.manager.0.lock();
+    assert!(heard.has_recorded_leave);
+    assert_eq!(heard.sessions.len(), sessions);
 }
