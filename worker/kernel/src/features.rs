@@ -257,6 +257,22 @@ pub fn wireguard() -> Result<(), KernelError> {
 
 type Tried = (&'static str, &'static str, Result<(), KernelError>);
 
+/// Starting `nft` costs more than all else in a probe, so the tables are only tried one by one if they fail together.
+fn refused_tables(kernel: &LinuxKernel, tables: &[(&'static str, &'static str, &str)]) -> Vec<Tried> {
+    let run = |script| kernel.execute(&Step::RunNft { ns: Ns::Host, script });
+    let numbered =
+        tables.iter().enumerate().map(|(n, (.., table))| table.replacen(" t {", &format!(" t{n} {{"), 1));
+    let scripts: Vec<_> = numbered.map(|table| script(&table)).collect();
+    if run(scripts.concat()).is_ok() {
+        return Vec::new();
+    }
+    let tried = tables
+        .iter()
+        .zip(scripts)
+        .map(|(&(feature, consequence, _), script)| (feature, consequence, run(script)));
+    tried.filter(|(.., result)| result.is_err()).collect()
+}
+
 /// All that is tried in the temporary namespaces.
 fn in_scratch(inner: &Ns) -> Vec<Tried> {
     let kernel = LinuxKernel::new();
@@ -287,13 +303,8 @@ fn in_scratch(inner: &Ns) -> Vec<Tried> {
         "overlay networks and the routing mesh do not work",
         kernel.execute(&vxlan),
     ));
-    for (feature, consequence, table) in TABLES.iter().copied().chain([mesh_replies(header_writes())]) {
-        let step = Step::RunNft { ns: Ns::Host, script: script(table) };
-        tried.push((feature, consequence, kernel.execute(&step)));
-        for family in [super::Family::Inet, super::Family::Netdev] {
-            let _ = kernel.execute(&Step::DeleteTable { ns: Ns::Host, family, table: "t".into() });
-        }
-    }
+    let tables: Vec<_> = TABLES.iter().copied().chain([mesh_replies(header_writes())]).collect();
+    tried.extend(refused_tables(&kernel, &tables));
     let flush = Step::FlushConntrack { ns: Ns::Host, filters: vec![ConntrackFilter::family(IpFamily::V4)] };
     tried.push((
         "connection tracking by netlink",
@@ -325,5 +336,15 @@ mod tests {
             return;
         }
         assert_eq!(probe(), []);
+    }
+
+    #[test]
+    fn refused_table_is_named_alone() {
+        if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
+            return;
+        }
+        let tables = [TABLES[0], ("jumps", "", "table inet t { chain c { jump nowhere; } }"), TABLES[1]];
+        let refused = Scratch::new().unwrap().run(|| refused_tables(&LinuxKernel::new(), &tables)).unwrap();
+        assert_eq!(refused.iter().map(|(feature, ..)| *feature).collect::<Vec<_>>(), ["jumps"]);
     }
 }
