@@ -2,15 +2,22 @@
 //!
 //! The kernel counts the nftables transactions of each namespace, and we count our own. Of links, addresses, routes and the like
 //! it sends notifications, which wait in a socket until somebody asks. Those include our own changes, at the price of one
-//! needless look; except for neighbours, which change with every task in the cluster.
+//! needless look; except for neighbours and forwarding entries, which change with every task in the cluster.
 
-use std::{io, path::PathBuf};
+use std::{collections::HashSet, io, path::PathBuf};
 
 use libc::{RTM_DELLINK, RTM_DELNEIGH, RTM_DELTFILTER, RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWQDISC};
 use netlink_sys::Socket;
 use rtnetlink::MulticastGroup::{self, *};
 
-use super::{forwarding, link, linux::Namespace, netlink::wire::messages, nft, observed::Links};
+use super::{
+    forwarding, link,
+    linux::Namespace,
+    netlink::wire::{Received, messages},
+    nft,
+    observed::Links,
+    step::FdbEntry,
+};
 
 const GROUPS: [MulticastGroup; 11] = [
     Link,
@@ -29,6 +36,22 @@ const GROUPS: [MulticastGroup; 11] = [
 const MOST: usize = 1024;
 /// Room for one notification.
 const ROOM: usize = 32 * 1024;
+
+/// A change of a forwarding entry. The kernel's notification does not say who has made it.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct FdbChange {
+    /// `RTM_NEWNEIGH` or `RTM_DELNEIGH`.
+    pub kind: u16,
+    pub link: u32,
+    pub entry: FdbEntry,
+}
+
+impl FdbChange {
+    fn read(m: Received<'_>) -> Option<Self> {
+        let (link, dst, mac) = forwarding::read(m)?;
+        Some(Self { kind: m.kind, link, entry: FdbEntry { mac, dst } })
+    }
+}
 
 /// What may have changed in a namespace since the last time that somebody asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,8 +73,9 @@ impl Changes {
     pub const NONE: Self =
         Self { tables: false, links: Links::NONE, filters: false, routing: false, unmounted: None };
 
-    /// Adds what the notifications in a datagram say. `own`: the port of the socket by which we make changes.
-    pub(super) fn read(&mut self, datagram: &[u8], own: u32) {
+    /// Adds what the notifications in a datagram say. `own`: the port of the socket by which we make changes. Each of the
+    /// `expected` ones is ignored once.
+    pub(super) fn read(&mut self, datagram: &[u8], own: u32, expected: &mut HashSet<FdbChange>) {
         for m in messages(datagram) {
             match m.kind {
                 RTM_NEWLINK | RTM_DELLINK => {
@@ -61,6 +85,9 @@ impl Changes {
                 RTM_NEWNEIGH | RTM_DELNEIGH if m.port == own => {}
                 // The kernel resolves neighbours all the time. One that a program deletes is no longer permanent either.
                 RTM_NEWNEIGH | RTM_DELNEIGH if m.port == 0 && forwarding::permanent(m).is_none() => {}
+                RTM_NEWNEIGH | RTM_DELNEIGH if m.port == 0 => {
+                    self.routing |= !FdbChange::read(m).is_some_and(|change| expected.remove(&change));
+                }
                 _ => self.routing = true,
             }
         }
@@ -73,6 +100,8 @@ pub(super) struct Watch {
     notifications: Socket,
     /// The number of other programs' nftables transactions, when it was read last.
     transactions: Option<u32>,
+    /// Our own changes since then.
+    expected: HashSet<FdbChange>,
 }
 
 impl Watch {
@@ -88,7 +117,17 @@ impl Watch {
             Some(file) => super::netns::in_file(file, subscribe)?,
             None => subscribe(),
         }?;
-        Ok(Self { notifications, transactions: nft::foreign_transactions(open).ok() })
+        Ok(Self {
+            notifications,
+            transactions: nft::foreign_transactions(open).ok(),
+            expected: HashSet::new(),
+        })
+    }
+
+    pub(super) fn expect(&mut self, change: FdbChange) {
+        if self.expected.len() < MOST {
+            self.expected.insert(change);
+        }
     }
 
     /// The changes since the last call. Takes some microseconds if there are none.
@@ -96,10 +135,11 @@ impl Watch {
         let before = std::mem::replace(&mut self.transactions, nft::foreign_transactions(open).ok());
         let mut changes = Changes { tables: self.transactions != before, ..Changes::NONE };
         let (mut room, own) = (Vec::with_capacity(ROOM), open.route().port);
+        let mut expected = std::mem::take(&mut self.expected);
         for _ in 0..MOST {
             room.clear();
             match self.notifications.recv(&mut room, libc::MSG_DONTWAIT) {
-                Ok(_) => changes.read(&room, own),
+                Ok(_) => changes.read(&room, own, &mut expected),
                 // The queue has overflowed, so anything may have changed.
                 Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => {
                     changes = Changes { links: Links::All, filters: true, routing: true, ..changes };
@@ -114,8 +154,10 @@ impl Watch {
 #[cfg(test)]
 mod tests {
     use libc::{NUD_FAILED, NUD_PERMANENT};
+    use proto::model::{Mac, Vni};
 
     use super::*;
+    use crate::{Kernel, LinuxKernel, Ns, Step, netns::Scratch, step::Vxlan};
 
     #[test]
     fn neighbours_count_if_another_program_has_changed_them() {
@@ -126,10 +168,42 @@ mod tests {
             datagram[12..16].copy_from_slice(&port.to_ne_bytes());
             datagram[24..26].copy_from_slice(&state.to_ne_bytes());
             let mut changes = Changes::NONE;
-            changes.read(&datagram, 7);
+            changes.read(&datagram, 7, &mut HashSet::new());
             changes.routing
         };
         assert!(counts(8, NUD_FAILED) && counts(8, NUD_PERMANENT) && counts(0, NUD_PERMANENT));
         assert!(!counts(7, NUD_PERMANENT) && !counts(0, NUD_FAILED));
+    }
+
+    #[test]
+    fn forwarding_entries_count_if_another_program_has_changed_them() {
+        if skip::unless(&[skip::Need::Root, skip::Need::Namespaces]) {
+            return;
+        }
+        let in_scratch = || {
+            let (ours, other) = (LinuxKernel::new(), LinuxKernel::new());
+            let vxlan = Vxlan {
+                vni: Vni::FIRST,
+                port: 4789,
+                local: [127, 0, 0, 1].into(),
+                proxy: true,
+                checksums: true,
+            };
+            let (ns, name, socket) = (Ns::Host, "vx".into(), Ns::Host);
+            ours.execute(&Step::CreateVxlan { ns, name, socket, vxlan, mac: None, mtu: 1400, alias: None })
+                .unwrap();
+            ours.changes();
+            let entry = FdbEntry { mac: Mac([2, 0, 0, 0, 0, 1]), dst: [192, 0, 2, 1].into() };
+            let add = Step::ReplaceFdb { ns: Ns::Host, link: "vx".into(), entry };
+            let delete = Step::DelFdb { ns: Ns::Host, link: "vx".into(), entry };
+            let count = |steps: &[(&LinuxKernel, &Step)]| {
+                steps.iter().for_each(|(who, step)| who.execute(step).unwrap());
+                ours.changes().values().any(|changes| changes.routing)
+            };
+            assert!(!count(&[(&ours, &add), (&ours, &delete)]));
+            assert!(count(&[(&ours, &add), (&other, &delete)]));
+            assert!(count(&[(&ours, &add), (&ours, &delete), (&other, &add)]));
+        };
+        Scratch::new().unwrap().run(in_scratch).unwrap();
     }
 }

@@ -15,6 +15,7 @@ use rtnetlink::packet_route::{
 };
 
 use super::{
+    changes::FdbChange,
     error::{Cause, unless},
     link,
     linux::Namespace,
@@ -51,7 +52,10 @@ pub(super) fn replace_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result
         vpn_link::reserve_index(ns)?;
     }
     let how = if entry.mac.0 == [0; 6] { NLM_F_APPEND } else { NLM_F_REPLACE };
-    ns.request(NewNeighbour(fdb(link::index(ns, name)?, entry)), NLM_F_CREATE | how)
+    let link = link::index(ns, name)?;
+    ns.request(NewNeighbour(fdb(link, entry)), NLM_F_CREATE | how)?;
+    ns.note_own(FdbChange { kind: libc::RTM_NEWNEIGH, link, entry });
+    Ok(())
 }
 
 pub(super) fn assign_mac(ns: &Namespace, port: &str, mac: Mac) -> Result<(), Cause> {
@@ -63,7 +67,10 @@ pub(super) fn assign_mac(ns: &Namespace, port: &str, mac: Mac) -> Result<(), Cau
 pub(super) fn del_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result<(), Cause> {
     // The link that the entry names may be gone. Without a destination, the MAC is enough.
     let dst = if is_behind_vpn_link(entry.dst) { [0; 4].into() } else { entry.dst };
-    remove(ns, name, |index| fdb(index, FdbEntry { dst, ..entry }))
+    remove(ns, name, |link| {
+        ns.note_own(FdbChange { kind: libc::RTM_DELNEIGH, link, entry });
+        fdb(link, FdbEntry { dst, ..entry })
+    })
 }
 
 pub(super) fn replace_neigh(ns: &Namespace, name: &str, neigh: Neigh) -> Result<(), Cause> {

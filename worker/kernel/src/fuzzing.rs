@@ -9,7 +9,7 @@ use super::{
 /// A datagram from a netlink socket.
 pub fn netlink(bytes: &[u8]) {
     let mut changes = Changes::NONE;
-    changes.read(bytes, 1);
+    changes.read(bytes, 1, &mut Default::default());
     for m in messages(bytes) {
         let _ = link::read(m);
         let _ = routing::read_own_addr(m);

@@ -15,7 +15,7 @@ use rtnetlink::packet_route::RouteNetlinkMessage;
 
 use super::{
     Kernel, KernelError, Observed, Scope, Step,
-    changes::{Changes, Watch},
+    changes::{Changes, FdbChange, Watch},
     conntrack, delete,
     error::Cause,
     esp,
@@ -97,6 +97,13 @@ impl Namespace {
         Changes {
             unmounted: file.map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()),
             ..changes
+        }
+    }
+
+    /// Keeps a change that we have made out of [`Changes`].
+    pub(super) fn note_own(&self, change: FdbChange) {
+        if let Some(watch) = &mut *self.watch.lock() {
+            watch.expect(change);
         }
     }
 
