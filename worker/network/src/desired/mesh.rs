@@ -35,6 +35,8 @@ pub struct MeshPeer {
     pub zone: u16,
 }
 
+pub type MeshPeers = BTreeMap<NodeId, MeshPeer>;
+
 /// The routing mesh on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
@@ -51,7 +53,7 @@ pub struct Mesh {
     /// The subnets of `ingress`.
     pub subnets: Vec<IpNet>,
     /// Other nodes.
-    pub peers: BTreeMap<NodeId, MeshPeer>,
+    pub peers: Arc<MeshPeers>,
     /// Ingress addresses of tasks on other nodes, with the MAC of their node.
     pub remote_tasks: BTreeMap<IpAddr, Mac>,
     /// Ingress addresses of tasks on this node, with their addresses on the gateway bridge.
@@ -224,7 +226,7 @@ pub(super) fn mesh(
     let own = &assigned.node.as_ref()?.ingress_addrs;
     let (addrs, mac) = (carried(own), Mac::of_any(own.iter().copied())?);
 
-    let mut peers = BTreeMap::new();
+    let mut peers = Vec::new();
     for (id, node) in view.nodes.iter().filter(|(id, _)| *id != me) {
         let Some(mac) = Mac::of_any(node.ingress_addrs.iter().copied()) else { continue };
         let mark = marks.from_node(mac);
@@ -232,8 +234,9 @@ pub(super) fn mesh(
         let inner = proto::model::VpnNumber::of(node.vtep).map(|_| node.vtep);
         let host_addrs = node.host_addrs.iter().copied().chain(inner).collect();
         let zone = Marks::zone(mac);
-        peers.insert(id.clone(), MeshPeer { mac, vtep: node.vtep, addrs, host_addrs, mark, zone });
+        peers.push((id.clone(), MeshPeer { mac, vtep: node.vtep, addrs, host_addrs, mark, zone }));
     }
+    let peers = Arc::new(MeshPeers::from_iter(peers));
 
     let mut local_tasks = BTreeMap::new();
     for s in local.sandboxes.values() {

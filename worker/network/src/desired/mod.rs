@@ -48,7 +48,7 @@ pub use callers::{Callers, KnownCallers, admits};
 pub use encryption::{Encryption, Pair, PairKey, TUNNEL_NETNS, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
-pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPorts, MeshTargets};
+pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPeers, MeshPorts, MeshTargets};
 pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
 pub use underlay::{Underlay, UnderlayVpn, is_behind_nat, vxlan_sources};
 

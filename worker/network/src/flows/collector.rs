@@ -105,12 +105,16 @@ impl Collector {
         earlier: &Directory,
         desired: &NodeDesired,
     ) -> Result<(), Box<dyn Error>> {
-        let mut counted = counter.take()?;
-        if let Some(translator) = &self.translator {
-            counted.extend(translator.take_refused()?);
+        // Even an empty map takes time, since the kernel looks into each of its buckets.
+        if earlier.has_sandboxes() || self.directory.has_sandboxes() {
+            let mut counted = counter.take()?;
+            if let Some(translator) = &self.translator {
+                counted.extend(translator.take_refused()?);
+            }
+            self.flows.add(
+                counted.iter().flat_map(|counted| directory::flows([earlier, &self.directory], counted)),
+            );
         }
-        self.flows
-            .add(counted.iter().flat_map(|counted| directory::flows([earlier, &self.directory], counted)));
         if desired.mesh.is_some() {
             self.collect_refused(earlier, &desired.names.mesh_table)?;
         }

@@ -57,6 +57,10 @@ impl Directory {
         directory
     }
 
+    pub fn has_sandboxes(&self) -> bool {
+        !self.sandboxes.is_empty()
+    }
+
     /// The subnets in which addresses can have names.
     pub fn subnets(&self) -> BTreeSet<IpNet> {
         self.sandboxes.values().flat_map(|resident| &resident.subnets).map(|(subnet, _)| *subnet).collect()

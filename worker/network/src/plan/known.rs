@@ -13,7 +13,7 @@ use proto::model::Mac;
 
 use super::elements::Elements;
 use crate::{
-    desired::MeshPorts,
+    desired::{MeshPeers, MeshPorts},
     services::{NetworkTable, PortRange},
 };
 
@@ -25,6 +25,8 @@ pub type TableKey = (Ns, Family, String);
 pub enum LayerKey {
     /// A part that every such table has.
     Fixed(usize),
+    /// Those of the mesh's other nodes.
+    Peers,
     /// Those of one published port of the mesh.
     Port(PortRange, Option<IpAddr>),
     /// Those of the service with this virtual IP.
@@ -69,6 +71,8 @@ pub struct Known {
     pub(super) tables: BTreeMap<TableKey, Layers>,
     /// The published ports from which the mesh's layers were made.
     pub(super) mesh_ports: Option<Arc<MeshPorts>>,
+    /// The same for the other nodes.
+    pub(super) mesh_peers: Option<Arc<MeshPeers>>,
     /// The services from which the layers of each overlay's load balancer were made.
     pub(super) balanced: BTreeMap<Ns, Arc<NetworkTable>>,
     /// Forwarding entries of each device.
@@ -90,6 +94,7 @@ impl Known {
     pub fn extend(&mut self, written: Self) {
         self.tables.extend(written.tables);
         self.mesh_ports = written.mesh_ports.or(self.mesh_ports.take());
+        self.mesh_peers = written.mesh_peers.or(self.mesh_peers.take());
         self.balanced.extend(written.balanced);
         self.devices.extend(written.devices);
     }

@@ -90,7 +90,6 @@ pub(super) fn same_shape(old: &NodeDesired, new: &NodeDesired) -> bool {
     (&old.id, old.vni, old.mtu, old.mac, &old.addrs, &old.subnets)
         == (&new.id, new.vni, new.mtu, new.mac, &new.addrs, &new.subnets)
         && same_bridges
-        && old.peers == new.peers
         && (Arc::ptr_eq(&old.ports, &new.ports) || old.needs_ranges() == new.needs_ranges())
 }
 
@@ -111,17 +110,29 @@ fn forwarding(desired: &NodeDesired, mesh: &Mesh) -> Forwarding {
     }
 }
 
-/// The elements of both tables. Those of ports whose backends have not changed are the same objects as before.
-fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
+fn has_known_peers(p: &Planner<'_>, mesh: &Mesh) -> bool {
+    p.known.mesh_peers.as_ref() == Some(&mesh.peers)
+}
+
+fn egress_layers(desired: &NodeDesired, mesh: &Mesh) -> Layers {
+    known::layers([Arc::new(mesh_replies::elements(desired, mesh))])
+}
+
+/// The elements of the `inet` table. Those of ports whose backends have not changed are the same objects as before.
+fn layers(p: &Planner<'_>, mesh: &Mesh) -> Layers {
     let table = (Ns::Host, Family::Inet, p.desired.names.mesh_table.clone());
     let before = p.known.mesh_ports.as_ref().zip(p.known.tables.get(&table));
     let fixed = Arc::new(elements::mesh(p.desired, mesh));
-    let egress = known::layers([Arc::new(mesh_replies::elements(p.desired, mesh))]);
+    let peers = match before.and_then(|(_, layers)| layers.get(&LayerKey::Peers)) {
+        Some(known) if has_known_peers(p, mesh) => Arc::clone(known),
+        _ => Arc::new(elements::mesh_peers(mesh)),
+    };
+    let common = [(LayerKey::Fixed(0), fixed), (LayerKey::Peers, peers)];
     // Free if they are the same object.
     if let Some((_, layers)) = before.filter(|(ports, _)| **ports == mesh.ports) {
         let mut inet = layers.clone();
-        inet.insert(LayerKey::Fixed(0), fixed);
-        return [inet, egress];
+        inet.extend(common);
+        return inet;
     }
     let mut before = before.map(|(ports, layers)| (Cursor::new(ports), Cursor::new(layers)));
     let ports = mesh.ports.iter().map(|(port, to)| {
@@ -131,7 +142,7 @@ fn layers(p: &Planner<'_>, mesh: &Mesh) -> [Layers; 2] {
             .and_then(|(ports, layers)| layers.get(&key).filter(|_| ports.get(port) == Some(to)).cloned());
         (key, same.unwrap_or_else(|| Arc::new(elements::mesh_port(port, to))))
     });
-    [known::layers([fixed]).into_iter().chain(ports).collect(), egress]
+    common.into_iter().chain(ports).collect()
 }
 
 fn routes(desired: &NodeDesired, mesh: &Mesh) -> BTreeSet<Route> {
@@ -234,7 +245,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     }
     d.rules(&mesh_rules::wanted(desired, mesh, d.seen), |r| names.is_mesh_table(r.table));
 
-    let [inet, netdev] = layers(p, mesh);
+    let (inet, netdev) = (layers(p, mesh), egress_layers(desired, mesh));
     // Deleting the device removes its hook, but not the rest of the table.
     let ruleset = mesh_replies::ruleset(desired);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
@@ -247,6 +258,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     d.routes(&client_routes(desired, d.seen), |r| r.table == names.client_routes);
     unit.known.tables.extend([egress, table]);
     unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
+    unit.known.mesh_peers = Some(Arc::clone(&mesh.peers));
     unit
 }
 
@@ -286,7 +298,7 @@ fn remove(d: &mut Diff<'_>, desired: &NodeDesired) {
     }
 }
 
-/// Updates only published ports, and where tasks are.
+/// Updates only published ports, and where nodes and tasks are.
 pub(super) fn update(p: &mut Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Mesh);
     if let Some(mesh) = &p.desired.mesh {
@@ -297,11 +309,15 @@ pub(super) fn update(p: &mut Planner<'_>) -> Unit {
             d.forwarding(&key.1, known, &wanted);
             unit.known.devices.insert(key, Arc::new(wanted));
         }
-        let [inet, netdev] = layers(p, mesh);
-        let table = &p.desired.names.mesh_table;
-        p.known_update(&mut unit, (Ns::Host, Family::Inet, table.clone()), inet);
-        p.known_update(&mut unit, (Ns::Host, Family::Netdev, table.clone()), netdev);
+        let table = |family| (Ns::Host, family, p.desired.names.mesh_table.clone());
+        let (netdev, inet) = (table(Family::Netdev), table(Family::Inet));
+        // The way back to a new node comes first.
+        if !has_known_peers(p, mesh) {
+            p.known_update(&mut unit, netdev, egress_layers(p.desired, mesh));
+        }
+        p.known_update(&mut unit, inet, layers(p, mesh));
         unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
+        unit.known.mesh_peers = Some(Arc::clone(&mesh.peers));
     }
     unit
 }

@@ -233,6 +233,10 @@ impl Focus {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Focus::Units(keys) if keys.is_empty())
+    }
+
     /// The units that differ between two desired states in more than their elements.
     pub fn between(old: &NodeDesired, new: &NodeDesired) -> Self {
         if old.underlay != new.underlay || old.ipv6 != new.ipv6 || old.shares_ports != new.shares_ports {

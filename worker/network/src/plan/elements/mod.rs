@@ -217,7 +217,7 @@ pub fn shadowed(desired: &NodeDesired) -> Elements {
     out
 }
 
-/// Local tasks, marks and zones of other nodes, the hairpin cases that need source NAT, and the subnets that may hide clients.
+/// Local tasks, the hairpin cases that need source NAT, and the subnets that may hide clients.
 pub fn mesh(desired: &NodeDesired, mesh: &Mesh) -> Elements {
     let mut out = Elements::new();
     // Sets with intervals have keys of several fields.
@@ -228,10 +228,6 @@ pub fn mesh(desired: &NodeDesired, mesh: &Mesh) -> Elements {
     for (mesh_addr, gateway_addr) in &mesh.local_tasks {
         let set = of_family(mesh_addr.is_ipv4(), "task4", "task6");
         put(&mut out, set, Element::map([Part::from(*mesh_addr)], [Part::from(*gateway_addr)]));
-    }
-    for peer in mesh.peers.values() {
-        put(&mut out, "node_mark", Element::map([Part::Mac(peer.mac)], [Part::U32(peer.mark)]));
-        put(&mut out, "node_zone", Element::map([Part::Mac(peer.mac)], [Part::U16(peer.zone)]));
     }
     let nodes: BTreeMap<Mac, &MeshPeer> = mesh.peers.values().map(|peer| (peer.mac, peer)).collect();
     for (task, mac) in &mesh.remote_tasks {
@@ -266,6 +262,16 @@ pub fn bridges_of_containers(desired: &NodeDesired) -> Elements {
 pub fn segments(segments: &BTreeSet<Vni>) -> Elements {
     let keys = segments.iter().map(|vni| Element::key([Part::Vni(*vni)])).collect();
     Elements::from([("segments".to_owned(), keys)])
+}
+
+/// The mark and the conntrack zone for each node's MAC.
+pub fn mesh_peers(mesh: &Mesh) -> Elements {
+    let mut out = Elements::new();
+    for peer in mesh.peers.values() {
+        put(&mut out, "node_mark", Element::map([Part::Mac(peer.mac)], [Part::U32(peer.mark)]));
+        put(&mut out, "node_zone", Element::map([Part::Mac(peer.mac)], [Part::U16(peer.zone)]));
+    }
+    out
 }
 
 /// The node's MAC for each mark.

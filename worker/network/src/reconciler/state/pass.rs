@@ -175,6 +175,11 @@ impl State {
         let steps = self.plan_and_execute(desired, &observed, &focus, may_remove);
         self.count_repairs(depth, steps);
 
+        // Only elements and forwarding entries have changed, which do not concern the fast path.
+        if focus.is_empty() && self.failed.is_empty() {
+            return;
+        }
+
         // The kernel's state was not as expected: look again once at what failed.
         if depth == Depth::Changes && !self.failed.is_empty() {
             let focus = Focus::Units(self.failed.keys().cloned().collect());
@@ -388,7 +393,7 @@ impl State {
     }
 
     fn observe(&self, desired: &NodeDesired, focus: &Focus) -> Result<Observed, UnitError> {
-        if matches!(focus, Focus::Units(keys) if keys.is_empty()) {
+        if focus.is_empty() {
             return Ok(Observed::default());
         }
         Ok(self.kernel.observe(&plan::scope(desired, &self.known, focus))?)
