@@ -6,8 +6,10 @@ mod blocking;
 mod keyed_locks;
 mod pacer;
 pub mod priority;
+mod ticks;
 
 pub use backoff::Backoff;
 pub use blocking::blocking;
 pub use keyed_locks::KeyedLocks;
-pub use pacer::Pacer;
+pub use pacer::{Pacer, ScaledPause};
+pub use ticks::{aligned_interval, next_tick};

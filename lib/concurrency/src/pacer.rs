@@ -21,3 +21,17 @@ impl Pacer {
         (pause >= TIMER_RESOLUTION).then_some(pause)
     }
 }
+
+/// A pause that grows with the size of a group, so that the work of all its members together follows time, however many changes
+/// there are.
+#[derive(Debug, Clone, Copy)]
+pub struct ScaledPause {
+    pub per_member: Duration,
+    pub longest: Duration,
+}
+
+impl ScaledPause {
+    pub fn among(self, members: usize) -> Duration {
+        self.per_member.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX)).min(self.longest)
+    }
+}

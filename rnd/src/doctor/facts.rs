@@ -17,7 +17,7 @@ use proto::{
 };
 use tokio::{
     net::TcpStream,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::nat;
@@ -95,8 +95,9 @@ pub async fn watch(swarm: Swarm) {
                 loop {
                     let status = probes.borrow_and_update().clone();
                     report(&swarm, status).await;
-                    if let Ok(Err(_)) = timeout(INTERVAL, probes.changed()).await {
-                        sleep(INTERVAL).await;
+                    tokio::select! {
+                        () = concurrency::next_tick(INTERVAL) => {}
+                        Ok(()) = probes.changed() => {}
                     }
                 }
             };

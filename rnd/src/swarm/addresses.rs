@@ -188,6 +188,14 @@ impl Membership {
         };
         Some(moved.located(&facts))
     }
+
+    /// Whether the kernel confirms all addresses that were on a device.
+    pub fn has_its_addresses(&self) -> bool {
+        let Ok(all) = facts::addresses() else { return false };
+        [(self.advertise_addr.ip(), &self.advertise_device), (self.data_path_addr, &self.data_path_device)]
+            .iter()
+            .all(|(addr, device)| device.is_none() || all.iter().any(|(_, own)| own.addr == *addr))
+    }
 }
 
 /// For one socket with IPv4 and IPv6, if the kernel has both.

@@ -269,7 +269,7 @@ impl Swarm {
     pub async fn keep_claim(self) {
         let mut restarted: Option<Instant> = None;
         loop {
-            sleep(LOOK_INTERVAL).await;
+            concurrency::next_tick(LOOK_INTERVAL).await;
             let (failure, refusal, generation) = match &*self.state.read().await {
                 SwarmState::Failed(error) => (error.reason, None, None),
                 SwarmState::Active(member) => (None, member.worker.status().refusal, member.outranked_by()),

@@ -30,6 +30,7 @@ use std::{
 
 use certs::UnlockKey;
 use docker_api::swarm::membership::{Init, JoinRequest};
+use kernel::{Ns, events::Events};
 use manager::store::error::Shortage;
 use proto::{
     error::{ApiError, Kind, Reason},
@@ -269,7 +270,7 @@ impl Swarm {
     /// Continues unanswered joins, and a membership that could not be resumed. Never returns.
     pub async fn keep_joining(self) {
         loop {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            concurrency::next_tick(RETRY_INTERVAL).await;
             self.resume_again().await;
             let request = match &*self.state.read().await {
                 SwarmState::Pending(pending) => pending.request.clone(),
@@ -317,12 +318,20 @@ impl Swarm {
     /// Restarts the member when the machine's addresses change, or a restored manager announces itself. For containers this is
     /// like a restart of the daemon.
     pub async fn follow_addresses(self) {
+        let (mut events, mut memberships) = (Events::of_routing(&Ns::Host).ok(), self.state.changes());
+        let mut is_confirmed = false;
         loop {
-            tokio::time::sleep(ADDRESS_INTERVAL).await;
+            concurrency::next_tick(ADDRESS_INTERVAL).await;
             self.announce_to_missing().await;
             self.follow_announcement().await;
+            is_confirmed &= events.as_mut().is_some_and(|events| !events.has_changed());
+            is_confirmed &= !memberships.borrow_and_update().has_changed();
+            if is_confirmed {
+                continue;
+            }
             let Some(here) = self.with_member(|member| member.membership.clone()).await else { continue };
-            if here.moved().is_some() {
+            is_confirmed = here.has_its_addresses();
+            if !is_confirmed && here.moved().is_some() {
                 self.restart_member().await;
             }
         }
@@ -376,7 +385,7 @@ impl Swarm {
                 });
             })
             .await;
-            tokio::time::sleep(WATCH_INTERVAL).await;
+            concurrency::next_tick(WATCH_INTERVAL).await;
         }
     }
 }

@@ -15,7 +15,7 @@ use proto::{
     model::{Level, Node, Role},
     pb::{self, control_client::ControlClient},
 };
-use tokio::{sync::watch, time::MissedTickBehavior};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{local_manager::LocalManager, manager_addresses::ManagerAddresses};
@@ -71,8 +71,7 @@ impl RoleReconciler {
     pub async fn run(mut self, stop: CancellationToken) {
         let mut memory = ReconcileState { jitter: rand::random(), ..ReconcileState::default() };
         let mut identity = self.identity.subscribe();
-        let mut tick = tokio::time::interval(PERIOD);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = concurrency::aligned_interval(PERIOD);
         loop {
             self.keep(&mut memory);
             self.local_manager.supervise().await;

@@ -90,7 +90,7 @@ pub async fn serve(swarm: Swarm, router: Router) {
                 Err(_) => {}
             }
         }
-        sleep(CHECK_INTERVAL).await;
+        concurrency::next_tick(CHECK_INTERVAL).await;
     }
 }
 

@@ -441,7 +441,7 @@ fn refused(container: &CniContainer, error: &NetworkError) -> ApiError {
 /// Finds containers whose runtime has died, or never removed their interfaces.
 async fn watch(shared: Weak<Shared>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        concurrency::next_tick(LOOK).await;
         let Some(all) = shared.upgrade().map(CniContainers) else { return };
         for container in all.list().into_iter().filter(|c| is_gone(c)) {
             let (all, id) = (all.clone(), container.id.clone());
