@@ -1,7 +1,8 @@
 //! Tells the prober what to probe.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
+use concurrency::ScaledPause;
 use diagnosis::facts;
 use gossip::PeerView;
 use network::{assigned::Assigned, desired::Underlay};
@@ -11,6 +12,10 @@ use proto::{
     pb,
 };
 use tokio::sync::watch;
+
+/// Most views only change endpoints, which are no targets.
+const PAUSE: ScaledPause =
+    ScaledPause { per_member: Duration::from_millis(5), longest: Duration::from_millis(500) };
 
 /// What the targets follow from.
 pub(crate) struct Sources {
@@ -54,7 +59,9 @@ impl Sources {
     pub async fn follow(mut self, targets: watch::Sender<Targets>) {
         loop {
             let now = self.targets();
+            let pause = PAUSE.among(now.peers.len());
             targets.send_if_modified(|targets| std::mem::replace(targets, now) != *targets);
+            tokio::time::sleep(pause).await;
             tokio::select! {
                 Ok(()) = self.session.changed() => {}
                 Ok(()) = self.assigned.changed() => {}

@@ -20,7 +20,7 @@ const MAX_SEEDS: usize = 32;
 pub struct Directory {
     managers: Vec<pb::ManagerPeer>,
     /// One more than a node gets, since it may be among them.
-    seeds: Vec<(NodeId, SocketAddr)>,
+    seeds: Vec<(NodeId, String)>,
 }
 
 impl Directory {
@@ -43,7 +43,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         root_ca_pem: cluster.root_ca.trusted_pem(),
         cluster_id: cluster.id.to_string(),
         data_path_port: cluster.data_path_port.into(),
-        gossip_seeds: seeds.map(|(_, addr)| addr.to_string()).collect(),
+        gossip_seeds: seeds.map(|(_, addr)| addr.clone()).collect(),
         level: state.level().0,
         challenge: 0,
         vpn: crate::vpn::table(state, &node.id).map(Into::into),
@@ -81,12 +81,12 @@ fn managers(state: &State) -> Vec<pb::ManagerPeer> {
 
 /// Nodes from which to join the gossip: managers, since they are the most stable, and then the oldest. So a new node does not change
 /// the list, which would wake all others.
-fn seeds(state: &State) -> Vec<(NodeId, SocketAddr)> {
+fn seeds(state: &State) -> Vec<(NodeId, String)> {
     let there =
         state.nodes.values().filter(|n| matches!(n.status.state, NodeState::Ready | NodeState::Unknown));
     let mut nodes: Vec<_> = there.filter_map(|node| Some((node, gossip_addr(node)?))).collect();
     nodes.sort_by_cached_key(|(node, _)| (node.raft_id == 0, node.meta.created_in));
-    nodes.into_iter().take(MAX_SEEDS + 1).map(|(node, addr)| (node.id.clone(), addr)).collect()
+    nodes.into_iter().take(MAX_SEEDS + 1).map(|(node, addr)| (node.id.clone(), addr.to_string())).collect()
 }
 
 /// Where other nodes reach a node's gossip.

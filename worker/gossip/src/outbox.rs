@@ -20,6 +20,8 @@ const BACKLOG: usize = 64;
 /// While more notices are open, one is only repeated on a sign that it was lost. Repeating them all would fill a thin line many
 /// times over, just when its queue makes the answers late.
 const BURST: usize = 8;
+/// While more receivers are silent, and others have just answered, they are taken to be slow. A repetition would slow them further.
+const PLAUSIBLE_LOSSES: usize = 8;
 /// A receiver that has seen a notice gets one in so many repetitions, in case its acknowledgement was lost.
 const REMINDER: u32 = 4;
 /// So many missed notices of a node are remembered, in case it is only slow and answers them after all.
@@ -45,12 +47,20 @@ struct Pending {
     missing: watch::Sender<BTreeSet<NodeId>>,
     retry: Retry,
     sent: u32,
+    /// How many receivers had not answered at all when it was due last.
+    silent: usize,
     is_awaited: bool,
     next: Instant,
     end: Instant,
 }
 
 impl Pending {
+    /// Whether many are silent, but fewer than at the last call.
+    fn are_answers_queued(&mut self) -> bool {
+        let silent = self.receivers.values().filter(|seen| !**seen).count();
+        std::mem::replace(&mut self.silent, silent) > silent && silent > PLAUSIBLE_LOSSES
+    }
+
     /// Removes a receiver. Returns whether it had seen the notice, if it was one.
     fn settle(&mut self, node: &NodeId) -> Option<bool> {
         let seen = self.receivers.remove(node)?;
@@ -138,8 +148,18 @@ impl Outbox {
             let retry =
                 Retry { first: self.retry.first * slower, max: self.retry.max * slower, ..self.retry };
             let (message, end) = (message.into(), now + retry.give_up);
-            let pending =
-                Pending { message, network, receivers, missing, retry, sent: 0, is_awaited, next: now, end };
+            let pending = Pending {
+                message,
+                network,
+                receivers,
+                missing,
+                retry,
+                sent: 0,
+                silent: 0,
+                is_awaited,
+                next: now,
+                end,
+            };
             self.pending.insert(id, pending);
             self.timers.insert((now, id));
         }
@@ -227,13 +247,15 @@ impl Outbox {
                 self.give_up(id, pending, &mut due.silent);
                 continue;
             }
+            let can_wait =
+                pending.are_answers_queued() || (!pending.is_awaited && self.pending.len() >= BACKLOG);
             let reminds = pending.sent.is_multiple_of(REMINDER);
             let to =
                 pending.receivers.iter().filter(|(node, seen)| **node != self.me && (reminds || !**seen));
             let is_selective = pending.sent > 0 && pending.is_awaited && self.pending.len() >= BURST;
             let may_be_lost = |node| self.progress.get(node).is_none_or(|at| at.may_have_lost(id));
             let to = to.filter(|(node, _)| !is_selective || may_be_lost(*node));
-            if pending.sent == 0 || pending.is_awaited || self.pending.len() < BACKLOG {
+            if pending.sent == 0 || !can_wait {
                 due.messages.extend(to.map(|(node, _)| (node.clone(), pending.message.clone())));
             }
             let pause = pending.retry.first.saturating_mul(2_u32.saturating_pow(pending.sent));
@@ -349,6 +371,18 @@ mod tests {
         assert_eq!(receivers(outbox.due(t0 + 150 * MS)), ["a", "a", "a", "b"].map(node));
         outbox.acked(&node("b"), ids[99]);
         assert_eq!(receivers(outbox.due(t0 + 350 * MS)).iter().filter(|to| **to == node("b")).count(), 99);
+    }
+
+    #[test]
+    fn notice_to_many_is_not_repeated_while_answers_keep_coming() {
+        let (mut outbox, t0) = (outbox(), Instant::now());
+        let (id, all): (_, Vec<_>) = (outbox.number(), (0..40).map(|n| node(&format!("n{n}"))).collect());
+        outbox.post((id, None), b"x".to_vec(), (all.clone(), Vec::new()), t0);
+        let mut sent_after = |answers: &[NodeId]| {
+            answers.iter().for_each(|node| outbox.acked(node, id));
+            outbox.due(outbox.next().unwrap()).messages.len()
+        };
+        assert_eq!([&[], &all[..10], &[], &all[10..38]].map(&mut sent_after), [40, 0, 30, 2]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use concurrency::Pacer;
+use concurrency::{Pacer, ScaledPause};
 use futures::FutureExt;
 use proto::model::{AddressClaims, NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::{
@@ -44,6 +44,9 @@ use super::{
 /// Messages that are processed before the next view is published.
 const BURST: usize = 256;
 const VIEW_PACER: Pacer = Pacer { factor: 4, longest_pause: Duration::MAX };
+/// Each view costs its readers a pass over all nodes. After a calm, one is published at once.
+const VIEW_PAUSE: ScaledPause =
+    ScaledPause { per_member: Duration::from_micros(500), longest: Duration::from_millis(250) };
 
 pub(super) enum Command {
     IngressAddrs(Vec<IpAddr>),
@@ -215,7 +218,8 @@ impl Actor {
         let began = Instant::now();
         if self.is_view_outdated() && began >= self.next_view {
             self.view.send_replace(Arc::new(self.peers.view()));
-            self.next_view = began + VIEW_PACER.pause_after(began.elapsed()).unwrap_or_default();
+            let least = VIEW_PAUSE.among(self.peers.members_listed());
+            self.next_view = began + VIEW_PACER.pause_after(began.elapsed()).unwrap_or_default().max(least);
         }
     }
 

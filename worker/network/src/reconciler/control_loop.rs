@@ -6,7 +6,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use concurrency::Pacer;
+use concurrency::{Pacer, ScaledPause, aligned_interval};
 use proto::model::WorkloadId;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,11 @@ const ELEMENTS_EVERY: u64 = 120;
 
 /// Leaves the machine time for its tasks.
 const PACER: Pacer = Pacer { factor: 1, longest_pause: Duration::from_millis(200) };
+/// A pass of the warm-up reads everything back from the kernel, and each other node brings a reason for one. So the pauses may
+/// grow with their number, but stay well below the time for which a drain waits.
+const WARM_UP_PAUSE: ScaledPause =
+    ScaledPause { per_member: Duration::from_millis(15), longest: Duration::from_millis(1500) };
+const WARM_UP_FACTOR: u32 = 4;
 
 pub(super) struct ControlLoop {
     /// Taken while a pass runs on a blocking thread.
@@ -39,6 +44,8 @@ pub(super) struct ControlLoop {
     firewall_watch: FirewallWatch,
     table: Arc<ArcSwap<ServiceTable>>,
     status: watch::Sender<Arc<Status>>,
+    /// Replaces [`PACER`] for as long as that lasts.
+    warm_up_pacer: Option<Pacer>,
 }
 
 impl ControlLoop {
@@ -55,13 +62,13 @@ impl ControlLoop {
             firewall_watch: FirewallWatch::listen(),
             table,
             status,
+            warm_up_pacer: None,
         }
     }
 
     /// Runs until `shutdown`, and leaves the kernel as it is.
     pub(super) async fn run(mut self, shutdown: CancellationToken) {
-        let mut clock = tokio::time::interval(LIGHT);
-        clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut clock = aligned_interval(LIGHT);
         let mut ticks = 0u64;
         let mut waiting = Vec::new();
         let mut rest = tokio::time::Instant::now();
@@ -85,6 +92,9 @@ impl ControlLoop {
                 () = changed => {}
                 () = self.firewall_watch.changed() => depth = Depth::Light,
                 _ = clock.tick() => {
+                    if self.warm_up_pacer.is_some() && tokio::time::Instant::now() < rest {
+                        continue;
+                    }
                     ticks += 1;
                     depth = match ticks {
                         t if t.is_multiple_of(ELEMENTS_EVERY) => Depth::Elements,
@@ -137,7 +147,8 @@ impl ControlLoop {
             if !self.pass(std::mem::take(&mut waiting), depth).await {
                 return;
             }
-            rest = tokio::time::Instant::now() + PACER.pause_after(began.elapsed()).unwrap_or_default();
+            let pacer = self.warm_up_pacer.unwrap_or(PACER);
+            rest = tokio::time::Instant::now() + pacer.pause_after(began.elapsed()).unwrap_or_default();
         }
     }
 
@@ -198,6 +209,8 @@ impl ControlLoop {
             (state, replies, outcome, assigned, view)
         });
         let Some((state, replies, outcome, assigned, view)) = job.await else { return false };
+        let longest_pause = WARM_UP_PAUSE.among(view.nodes.len()).max(PACER.longest_pause);
+        self.warm_up_pacer = outcome.is_warming_up.then_some(Pacer { factor: WARM_UP_FACTOR, longest_pause });
         self.table.store(outcome.table);
         let mut status = state.status();
         let failed = status.failed.first().cloned().or_else(|| state.unheard(&view));

@@ -57,7 +57,7 @@ impl PluginNetworks {
         let mut wanted: BTreeMap<String, watch::Sender<Machines>> = BTreeMap::new();
         loop {
             let now = assigned.borrow_and_update().clone();
-            let there = machines(&view.borrow_and_update().clone(), &me, own);
+            let peers = view.borrow_and_update().clone();
             let here = drivers(&now);
             for driver in &here {
                 wanted.entry((*driver).to_owned()).or_insert_with(|| {
@@ -67,15 +67,17 @@ impl PluginNetworks {
                 });
             }
             for (driver, sender) in &wanted {
-                let new = if here.contains(driver.as_str()) { there.clone() } else { Machines::new() };
+                let new =
+                    if here.contains(driver.as_str()) { machines(&peers, &me, own) } else { Machines::new() };
                 sender.send_if_modified(|old| {
                     let is_new = *old != new;
                     *old = new;
                     is_new
                 });
             }
+            drop(peers);
             let changed = tokio::select! {
-                changed = view.changed() => changed,
+                changed = view.changed(), if !here.is_empty() => changed,
                 changed = assigned.changed() => changed,
             };
             if changed.is_err() {
