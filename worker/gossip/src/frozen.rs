@@ -39,7 +39,7 @@ async fn released_datagrams_are_read_whole() {
             if received.channel != Channel::DirectMessage {
                 codec.decode(&received.message).await.expect("a message of chitchat");
                 rounds += 1;
-            } else if let Message::Notice(notice) = serde_json::from_slice(&received.message).unwrap() {
+            } else if let Message::Notice(notice) = Message::decode(&received.message).unwrap() {
                 let Notice { fact, changes, .. } = *notice;
                 assert_eq!((fact.hostname.as_str(), fact.vtep.to_string().as_str()), ("host2", "10.77.0.2"));
                 for change in changes {

@@ -33,9 +33,9 @@ pub fn pieces(mut bytes: &[u8]) {
 
 /// A message from a member.
 pub fn message(bytes: &[u8]) {
-    if let Ok(message) = serde_json::from_slice::<notice::Message>(bytes) {
+    if let Ok(message) = notice::Message::decode(bytes) {
         let text = serde_json::to_vec(&message).unwrap_or_default();
-        assert_eq!(serde_json::from_slice::<notice::Message>(&text).ok(), Some(message));
+        assert_eq!(notice::Message::decode(&text).ok(), Some(message));
     }
 }
 

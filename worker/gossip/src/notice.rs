@@ -84,7 +84,7 @@ pub(super) enum Message {
     Ack {
         id: NoticeId,
     },
-    /// The answer to a repeated notice that has arrived, but is not in the kernel yet.
+    /// The answer to a notice that is not in the kernel yet, if it is repeated or has a [`Coverage`].
     Seen {
         id: NoticeId,
     },
@@ -114,4 +114,14 @@ pub(super) enum Message {
     Probe {
         body: serde_json::Value,
     },
+}
+
+impl Message {
+    pub(super) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
+        // To find a tag, serde would first copy the whole message into a tree.
+        if bytes.starts_with(br#"{"k":"notice","#) {
+            return serde_json::from_slice(bytes).map(Self::Notice);
+        }
+        serde_json::from_slice(bytes)
+    }
 }

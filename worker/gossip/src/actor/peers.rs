@@ -28,7 +28,7 @@ impl Actor {
         if message == OUTDATED {
             return self.send(from, &Message::Outranked { generation }).await;
         }
-        let Ok(message) = serde_json::from_slice::<Message>(&message) else {
+        let Ok(message) = Message::decode(&message) else {
             tracing::debug!(%node, "direct message of an unknown kind");
             return;
         };
@@ -88,7 +88,7 @@ impl Actor {
 
     /// A removed node hears nothing, unless it is in an earlier epoch. It would take the silence for a firewall.
     async fn answer_removed(&self, from: SocketAddr, message: &[u8]) {
-        if let Ok(Message::Notice(notice)) = serde_json::from_slice(message)
+        if let Ok(Message::Notice(notice)) = Message::decode(message)
             && notice.fact.is_behind(&self.fact)
         {
             self.send(from, &Message::Notice(Box::new(Notice::of(&self.fact)))).await;
@@ -106,9 +106,9 @@ impl Actor {
         let Some(network) = network.filter(|network| self.fact.networks.contains(network)) else {
             return self.send(from, &Message::Ack { id }).await;
         };
-        if let Some(covers) = covers {
+        if let Some(covers) = &covers {
             let present = changes.iter().map(|change| &change.task).collect();
-            self.peers.covered((&node, generation), &network, &covers, &present);
+            self.peers.covered((&node, generation), &network, covers, &present);
         }
         for change in changes {
             self.peers.change(&node, &network, &change.task, change.seq, change.record);
@@ -116,6 +116,8 @@ impl Actor {
         match self.inbox.defer_ack(&network, &node, id, self.peers.changed_at(&network)) {
             Receipt::Applied => self.send(from, &Message::Ack { id }).await,
             Receipt::Repeated => self.send(from, &Message::Seen { id }).await,
+            // A busy sender does not repeat its whole state, but takes silence for a loss, and begins again.
+            Receipt::Deferred if covers.is_some() => self.send(from, &Message::Seen { id }).await,
             Receipt::Deferred => {}
         }
     }
