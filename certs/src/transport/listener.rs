@@ -153,12 +153,17 @@ impl Listener {
     }
 }
 
+/// Calls that were cancelled before the server got to them. Beyond that it closes the connection, and a follower's carries the sessions of
+/// all its nodes. They cancel many at once when the leader is slow.
+const MAX_CANCELLED_STREAMS: usize = 1024;
+
 /// A tonic server with our keep-alive settings: a peer that has vanished is noticed within 10 s.
 pub fn server_builder() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE.interval))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .max_concurrent_streams(Some(MAX_STREAMS))
+        .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_STREAMS))
 }
 
 /// Connections that have completed the handshake.
