@@ -46,6 +46,26 @@ impl Assigned {
         self.tasks.len() == other.tasks.len() && pairs.all(|(task, other)| Arc::ptr_eq(task, other))
     }
 
+    /// Whether this follows `earlier`, and only says more about other nodes and their tasks. The desired state takes those from gossip.
+    pub fn changes_only_roster_of(&self, earlier: &Self) -> bool {
+        let Self {
+            epoch,
+            generation,
+            node,
+            tasks: _,
+            networks,
+            services,
+            secrets: _,
+            configs: _,
+            digests: _,
+            roster: _,
+        } = self;
+        (1..*generation).contains(&earlier.generation)
+            && (epoch, node, networks) == (&earlier.epoch, &earlier.node, &earlier.networks)
+            && Arc::ptr_eq(services, &earlier.services)
+            && self.has_tasks_of(earlier)
+    }
+
     /// Empty if this node has none.
     pub fn zone(&self) -> &str {
         self.node
@@ -57,5 +77,30 @@ impl Assigned {
     /// This node's addresses on `ingress`.
     pub fn ingress_addrs(&self) -> Vec<IpAddr> {
         self.node.as_ref().map(|node| node.ingress_addrs.clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::World;
+
+    #[test]
+    fn assignments_need_a_pass_unless_only_their_roster_is_new() {
+        let before = Assigned { generation: 7, ..World::new().assigned };
+        let next = || Assigned { generation: 8, roster: Some(Roster::default()), ..before.clone() };
+        assert!(next().changes_only_roster_of(&before));
+        assert!(
+            !next().changes_only_roster_of(&Assigned { generation: 0, ..before.clone() }),
+            "the first ones"
+        );
+        for other in [
+            Assigned { epoch: before.epoch + 1, ..next() },
+            Assigned { node: None, ..next() },
+            Assigned { networks: BTreeMap::new(), ..next() },
+            Assigned { services: Arc::default(), ..next() },
+        ] {
+            assert!(!other.changes_only_roster_of(&before));
+        }
     }
 }

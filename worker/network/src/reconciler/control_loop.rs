@@ -7,7 +7,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use concurrency::{Pacer, ScaledPause, aligned_interval};
-use proto::model::WorkloadId;
+use gossip::PeerView;
+use proto::model::{WireguardEnd, WorkloadId};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,7 @@ use super::{
     request::{PendingReply, Request, accept, adopt, send_reply},
     state::{Depth, State},
 };
-use crate::services::ServiceTable;
+use crate::{assigned::Assigned, services::ServiceTable};
 
 /// Interval of checks. Most are [`Depth::Light`], and only made if there is a reason;
 const LIGHT: Duration = Duration::from_secs(1);
@@ -46,6 +47,14 @@ pub(super) struct ControlLoop {
     status: watch::Sender<Arc<Status>>,
     /// Replaces [`PACER`] for as long as that lasts.
     warm_up_pacer: Option<Pacer>,
+    complete: Option<CompletePass>,
+}
+
+/// The last pass, if it has left nothing to do.
+struct CompletePass {
+    assigned: Arc<Assigned>,
+    view: Arc<PeerView>,
+    wireguard: Option<WireguardEnd>,
 }
 
 impl ControlLoop {
@@ -63,6 +72,7 @@ impl ControlLoop {
             table,
             status,
             warm_up_pacer: None,
+            complete: None,
         }
     }
 
@@ -89,7 +99,7 @@ impl ControlLoop {
                         return;
                     }
                 },
-                () = changed => {}
+                () = changed => if self.confirm_without_pass() { continue },
                 () = self.firewall_watch.changed() => depth = Depth::Light,
                 _ = clock.tick() => {
                     if self.warm_up_pacer.is_some() && tokio::time::Instant::now() < rest {
@@ -150,6 +160,27 @@ impl ControlLoop {
             let pacer = self.warm_up_pacer.unwrap_or(PACER);
             rest = tokio::time::Instant::now() + pacer.pause_after(began.elapsed()).unwrap_or_default();
         }
+    }
+
+    /// Reports the inputs as applied if they ask for nothing new, and says so. Most assignments only confirm what gossip has told.
+    fn confirm_without_pass(&mut self) -> bool {
+        let (assigned, view) = self.inputs.now();
+        let (Some(last), Inputs::Swarm { on_applied, .. }) = (&self.complete, &self.inputs) else {
+            return false;
+        };
+        let is_same = Arc::ptr_eq(&view, &last.view) && assigned.changes_only_roster_of(&last.assigned);
+        if is_same {
+            on_applied(Applied {
+                assigned: &assigned,
+                view: &view,
+                failed_networks: Default::default(),
+                failed: None,
+                faults: Vec::new(),
+                wireguard: last.wireguard,
+                is_warming_up: false,
+            });
+        }
+        is_same
     }
 
     async fn needs_check(&mut self) -> bool {
@@ -215,6 +246,10 @@ impl ControlLoop {
         let mut status = state.status();
         let failed = status.failed.first().cloned().or_else(|| state.unheard(&view));
         let faults = status.faults();
+        let is_complete = failed.is_none()
+            && faults.is_empty()
+            && outcome.failed_networks.is_empty()
+            && !outcome.is_warming_up;
         if let Inputs::Swarm { on_applied, .. } = &self.inputs {
             on_applied(Applied {
                 assigned: &assigned,
@@ -226,6 +261,7 @@ impl ControlLoop {
                 is_warming_up: outcome.is_warming_up,
             });
         }
+        self.complete = is_complete.then_some(CompletePass { assigned, view, wireguard: outcome.wireguard });
         status.last_pass = began.elapsed();
         tracing::trace!(?depth, took = ?status.last_pass, "network pass");
         self.status.send_replace(Arc::new(status));

@@ -92,3 +92,22 @@ fn inherited_sandbox_keeps_its_table_until_the_resolvers_ports_are_known() {
     let next = planned(&served, &Focus::between(&inherited, &served));
     assert!(next.steps().next().is_some(), "the table must follow the new ports");
 }
+
+#[test]
+fn nodes_join_move_and_leave_without_a_look_at_the_kernel() {
+    let (mut w, kernel, mut known) = (World::seen_by("a"), kernel(), Known::new());
+    let mut before = desired(&w);
+    pass(&kernel, &before, &mut known, &Focus::All(true));
+    for vtep in [Some("10.77.0.9"), Some("10.77.0.10"), None] {
+        match vtep {
+            Some(vtep) => w.node("z", vtep, &["10.0.0.99"]),
+            None => drop(w.view.nodes.remove("z")),
+        }
+        let after = desired(&w);
+        let focus = Focus::between(&before, &after);
+        assert!(focus.is_empty(), "{focus:?}");
+        assert!(!pass(&kernel, &after, &mut known, &focus).is_empty());
+        assert_empty(&pass(&kernel, &after, &mut Known::new(), &Focus::All(true)), "a complete pass");
+        before = after;
+    }
+}
