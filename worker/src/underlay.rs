@@ -92,6 +92,7 @@ impl Follower {
             .inspect_err(|error| tracing::warn!(%error, "cannot watch the routes for changes"))
             .ok();
         let (mut known_peers, mut has_changed) = (BTreeSet::new(), true);
+        let mut are_routes_known = false;
         let mut rest = std::pin::pin!(sleep(Duration::ZERO));
         loop {
             self.publish(self.current());
@@ -100,12 +101,17 @@ impl Follower {
                 Ok(()) = self.probes.changed() => {}
                 Ok(()) = self.vpn.changed() => {}
                 Ok(()) = self.view.changed(), if !has_changed => has_changed = self.peers() != known_peers,
-                () = routes_changed(&mut events), if !has_changed => has_changed = true,
+                () = routes_changed(&mut events), if are_routes_known => (has_changed, are_routes_known) = (true, false),
                 () = &mut rest, if has_changed => {
-                    (known_peers, has_changed) = (self.peers(), false);
-                    let (before, ownership, peers) = (self.current(), self.ownership, known_peers.clone());
+                    let (before, ownership, all) = (self.current(), self.ownership, self.peers());
+                    // New peers can only lower the MTU, so the routes to the others need no second look.
+                    let (peers, limit) = match are_routes_known && all.is_superset(&known_peers) {
+                        true => (&all - &known_peers, before.mtu),
+                        false => (all.clone(), u32::MAX),
+                    };
+                    (known_peers, has_changed, are_routes_known) = (all, false, true);
                     if let Ok(now) = spawn_blocking(move || observe(&before, ownership, &peers)).await {
-                        self.publish(now);
+                        self.publish(Underlay { mtu: now.mtu.min(limit), ..now });
                     }
                     rest.set(sleep(MIN_POLL_INTERVAL));
                 }
