@@ -11,8 +11,10 @@ use tokio::time::{Instant, sleep};
 use super::{Answer, request::Params, respond::json_lines};
 use crate::managers::Managers;
 
-/// Interval between two checks.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between two checks is this part of the time waited so far, within these bounds.
+const INTERVAL_DIVISOR: u32 = 4;
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(25);
+const LONGEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The revision that is waited for, and what is missing.
 type Look = (u64, Convergence);
@@ -29,7 +31,8 @@ pub async fn watch(State(managers): State<Managers>, query: Params) -> Answer {
         "" => None,
         text => Some(duration::millis(text).map_err(ApiError::invalid)?),
     };
-    let end = timeout.and_then(|timeout| Instant::now().checked_add(timeout.into()));
+    let began = Instant::now();
+    let end = timeout.and_then(|timeout| began.checked_add(timeout.into()));
     // The first check determines the HTTP status. Only changes made before the request count, not later ones.
     let (revision, first) = look(&managers, 0).await?;
     json_lines(stream::unfold(Some((managers, first, None)), move |state| async move {
@@ -38,7 +41,7 @@ pub async fn watch(State(managers): State<Managers>, query: Params) -> Answer {
             if end.is_some_and(|end| Instant::now() >= end) {
                 return None;
             }
-            sleep(INTERVAL).await;
+            sleep((began.elapsed() / INTERVAL_DIVISOR).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL)).await;
             now = match look(&managers, revision).await {
                 Ok((_, now)) => now,
                 Err(error) => return Some((Err(error), None)),

@@ -24,7 +24,7 @@ pub(super) const PATIENT_CALL: Duration = Duration::from_secs(30);
 /// How often the timeouts for heartbeats and the registration may double.
 const DOUBLINGS: u32 = 3;
 /// Interval between heartbeats when there is something new to report,
-const EARLY_BEAT: Duration = Duration::from_millis(100);
+const EARLY_BEAT: Duration = Duration::from_millis(25);
 /// or so much for each node, since a change may make all report.
 const EARLY_BEAT_PER_NODE: Duration = Duration::from_millis(2);
 
