@@ -80,7 +80,8 @@ impl Model {
         }
         for change in changes {
             if let Some(set) = sets.get_mut(&change.set) {
-                set.retain(|e| !change.del.iter().chain(&change.add).any(|c| c.key == e.key));
+                let keys: BTreeSet<_> = change.del.iter().chain(&change.add).map(|e| &e.key).collect();
+                set.retain(|e| !keys.contains(&e.key));
             }
         }
         for change in changes {
