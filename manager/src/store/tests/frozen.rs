@@ -3,12 +3,15 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::{CommittedLeaderId, EntryPayload, raft::VoteRequest};
 use prost::Message;
 
 use super::*;
 use crate::{
-    raft::{Encoded, Entry, LogId, Member, Membership, wire::Wire},
+    raft::{
+        Encoded, Entry, LogId, Member, Membership, Vote,
+        wire::{Ballot, BallotKind, Wire},
+    },
     store::{
         command::Proposal,
         convert::decode_proposal,
@@ -51,6 +54,19 @@ fn frozen_entries_are_read() {
     ] {
         let entry = Entry { log_id, payload };
         assert_eq!(Entry::from_bytes(&frozen(name, &entry.to_bytes())), Ok(entry), "{name}");
+    }
+}
+
+#[test]
+fn frozen_ballots_are_read() {
+    for (name, kind) in [
+        ("ballot_vote", BallotKind::Vote),
+        ("ballot_pre_vote", BallotKind::PreVote),
+        ("ballot_resignation", BallotKind::Resignation { successor: 8 }),
+    ] {
+        let last_log_id = Some(LogId::new(CommittedLeaderId::new(3, 7), 42));
+        let ballot = Ballot { request: VoteRequest { vote: Vote::new(4, 7), last_log_id }, kind };
+        assert_eq!(Ballot::from_bytes(&frozen(name, &ballot.to_bytes())), Ok(ballot), "{name}");
     }
 }
 
