@@ -19,6 +19,7 @@ use cluster_tests::{
         memory,
         podman::Podman,
         requests::post,
+        runc::Bundle,
         table::{Aim, Samples, Table, Unit},
     },
     host::{binary, timed},
@@ -62,7 +63,7 @@ fn run() -> Result<()> {
     all.podman.podman(&["network", "create", "app"])?;
 
     let mut table = Table::new();
-    all.starts(&mut table)?;
+    all.starts(&mut table, &Bundle::new(Path::new(&archive))?)?;
     all.memory(&mut table)?;
     all.commands(&mut table)?;
     all.ports(&mut table)?;
@@ -84,7 +85,7 @@ fn times<const N: usize>() -> [Samples; N] {
 
 impl Machines<'_> {
     /// `run --rm IMAGE true` on each kind of network, and the part of that time that the network takes.
-    fn starts(&self, table: &mut Table) -> Result<()> {
+    fn starts(&self, table: &mut Table, bundle: &Bundle) -> Result<()> {
         // Podman's default bridge is called `podman`.
         let kinds = [
             ("none", "none", 0.06),
@@ -95,7 +96,7 @@ impl Machines<'_> {
         let mut none = Vec::new();
         for (network, of_podman, aim) in kinds {
             let args = |network| ["run", "--rm", "--network", network, IMAGE, "true"];
-            let [mut rnctl, mut client, mut dockerd, mut podman] = times();
+            let [mut rnctl, mut client, mut dockerd, mut podman, mut runc] = times();
             let mut part = Samples::new(Unit::Time);
             for n in 0..RUNS {
                 let (took, _) = timed(|| quiet(&mut self.ours.rnctl_command(&args(network))?).map(drop))?;
@@ -107,10 +108,12 @@ impl Machines<'_> {
                 time(&mut client, self.ours.docker_command(&args(network)))?;
                 time(&mut dockerd, self.docker.command(&args(network)))?;
                 time(&mut podman, self.podman.command(&args(of_podman)))?;
+                time(&mut runc, bundle.command())?;
             }
             let what = format!("run --rm --network {network} true");
             table.beside(&format!("rnctl {what}"), &rnctl, "docker, dockerd", &dockerd, Aim::Below(aim));
             table.beside(&format!("rnctl {what}"), &rnctl, "podman", &podman, Aim::AtMost(0.5));
+            table.beside(&format!("rnctl {what}"), &rnctl, "runc run", &runc, Aim::AtMost(1.0));
             table.beside(
                 &format!("docker {what}, at rnd"),
                 &client,

@@ -182,16 +182,30 @@ impl Trial<'_> {
         )
     }
 
-    fn change(&mut self) -> Result<()> {
-        let mut times = Samples::new(Unit::Time);
+    /// Creates a small service. Most nodes run none of its tasks, so the median is what the news of them costs.
+    fn create(&mut self, what: &str, flags: &[&str]) -> Result<()> {
+        let [mut times, mut cpu_times, mut packets] = [Unit::Time, Unit::Time, Unit::Count].map(Samples::new);
+        let args = [&["--name", "few", "--replicas", "3"], flags].concat();
+        let look = || self.cluster.hosts.iter().map(spent).collect::<Result<Vec<_>>>();
         for _ in 0..3 {
-            let create =
-                || self.cluster.service(&["--name", "few", "--replicas", "3"]).and_then(|_| self.converge());
-            times.push_time(timed(create)?.0);
+            let before = look()?;
+            times.push_time(timed(|| self.cluster.service(&args).and_then(|_| self.converge()))?.0);
+            let after = look()?;
+            let growth = |figure: usize| after.iter().zip(&before).map(move |(a, b)| a[figure] - b[figure]);
+            growth(0).for_each(|time| cpu_times.push(time));
+            packets.push(growth(1).sum());
             self.cluster.manager().rnctl(&["service", "rm", "few"])?;
             self.converge()?;
         }
-        self.show("3 replicas created -> converged", &times, Aim::None);
+        self.show(&format!("{what} created -> converged"), &times, Aim::None);
+        self.show("a node's CPU time meanwhile", &cpu_times, Aim::None);
+        self.show("packets of all meanwhile", &packets, Aim::None);
+        Ok(())
+    }
+
+    fn change(&mut self) -> Result<()> {
+        self.create("3 replicas", &[])?;
+        self.create("3 replicas with a port", &["--publish", "8081:80"])?;
         self.unharmed("a rolling update", Aim::Below(1.0), |trial| {
             trial.cluster.service(&["--name", "few", "--replicas", "10", "--publish", "8081:80"])?;
             trial.converge()?;

@@ -8,7 +8,7 @@
 //! * [`iperf`], [`wrk`]: packaged traffic generators. [`queries`]: our own generator for DNS. [`running`]: programs in
 //!   the background.
 //! * [`handmade`]: a network of plain `ip` and `nft` commands. [`nameserver`]: packaged name servers with the cluster's names.
-//! * [`dockerd`], [`podman`]: Debian's packages, to run the same commands. [`packages`]: unpacks them. [`requests`]:
+//! * [`dockerd`], [`podman`], [`runc`]: Debian's packages, to run the same commands. [`packages`]: unpacks them. [`requests`]:
 //!   HTTP requests to a daemon's socket.
 //! * [`watch`]: measures when something becomes true. [`task`]: a task as seen from outside. [`cores`], [`memory`]:
 //!   resources of processes. [`failover`]: the time without a leader.
@@ -25,6 +25,7 @@ pub mod paths;
 pub mod podman;
 pub mod queries;
 pub mod requests;
+pub mod runc;
 pub mod running;
 pub mod table;
 pub mod task;
