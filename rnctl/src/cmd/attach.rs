@@ -160,9 +160,9 @@ async fn run_ended(rn: &Client, id: &str) -> Result<i32, Failure> {
 }
 
 /// Forwards size changes of this terminal, if the container has one.
-pub fn follow_size(rn: &Client, how: &AttachConfig, now: bool) -> Option<tokio::task::JoinHandle<()>> {
+pub fn follow_size(rn: &Client, how: &AttachConfig) -> Option<tokio::task::JoinHandle<()>> {
     let of = Sized("containers", how.container.clone());
-    how.tty.then(|| tokio::spawn(stdio::follow_size(rn.clone(), of, now)))
+    how.tty.then(|| tokio::spawn(stdio::follow_size(rn.clone(), of)))
 }
 
 /// Checks that standard input is a terminal if the container needs one; Docker's message.
@@ -224,7 +224,7 @@ pub async fn run(rn: &Client, args: AttachArgs) -> Result<(), Failure> {
     check_terminal(how.streams.stdin, how.tty)?;
     let id = how.container.clone();
     let session = Session::open(rn, how.clone(), "not-running").await?;
-    let _size = follow_size(rn, &how, true);
+    let _size = follow_size(rn, &how);
     let signals = (args.sig_proxy && !how.tty).then(|| tokio::spawn(pass_signals(rn.clone(), id)));
     let ended = session.carry(rn).await;
     if let Some(signals) = signals {

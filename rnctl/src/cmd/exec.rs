@@ -95,7 +95,7 @@ pub async fn run_in(rn: &Client, container: &str, args: ExecArgs) -> Result<(), 
     // From here on the command controls the terminal; the guard restores it.
     let raw = if tty && stdin { RawMode::enter() } else { None };
     if tty {
-        tokio::spawn(stdio::follow_size(rn.clone(), Sized("exec", id.clone()), false));
+        tokio::spawn(stdio::follow_size(rn.clone(), Sized("exec", id.clone())));
     }
     // Keep the other half too; otherwise the connection would be closed.
     let (input, kept) = if stdin { (Some(input), None) } else { (None, Some(input)) };

@@ -90,19 +90,19 @@ where
     }
 }
 
-/// Sends the size of this terminal to the daemon, now and whenever it changes, until the future is dropped.
-pub async fn follow_size(rn: Client, of: Sized, now: bool) {
+/// Sends the size of this terminal to the daemon, now and whenever it changes, until the future is dropped. The program must
+/// have started, and the size that it was created with may be outdated by then.
+pub async fn follow_size(rn: Client, of: Sized) {
     let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
-    let mut first = now;
     loop {
-        if !std::mem::take(&mut first) && changes.recv().await.is_none() {
-            return;
-        }
         let (rows, cols) = window();
         if rows > 0 && cols > 0 {
             let resize = rn.post(&[of.0, &of.1, "resize"]).query("h", rows).query("w", cols);
             // The program may have ended meanwhile.
             let _ = resize.done().await;
+        }
+        if changes.recv().await.is_none() {
+            return;
         }
     }
 }

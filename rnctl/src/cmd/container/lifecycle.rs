@@ -133,7 +133,7 @@ pub async fn start(rn: &Client, args: StartArgs) -> Result<(), Failure> {
         let _ = carried.await;
         return Err(failure);
     }
-    let _size = attach::follow_size(rn, &how, true);
+    let _size = attach::follow_size(rn, &how);
     let ended = carried.await.map_err(|e| Failure::local(e.to_string()))?;
     signals.abort();
     match ended? {

@@ -125,8 +125,6 @@ pub async fn run(rn: &Client, args: RunArgs) -> Result<(), Failure> {
     // Both before the start, so that output and exit code of a short-lived container are not missed.
     let session = Session::open(rn, how.clone(), until).await.map_err(not_run)?;
     let signals = args.sig_proxy.then(|| tokio::spawn(attach::pass_signals(rn.clone(), id.clone())));
-    // The initial size was sent when it was created.
-    let size = attach::follow_size(rn, &how, false);
     let client = rn.clone();
     let carried = tokio::spawn(async move { session.carry(&client).await });
     if let Err(failure) = start(id).await {
@@ -135,6 +133,7 @@ pub async fn run(rn: &Client, args: RunArgs) -> Result<(), Failure> {
         let _ = carried.await;
         return Err(not_started(failure));
     }
+    let size = attach::follow_size(rn, &how);
     let ended = carried.await.map_err(|e| Failure::local(e.to_string()))?.map_err(not_run)?;
     for task in signals.into_iter().chain(size) {
         task.abort();
