@@ -45,7 +45,7 @@ pub(super) struct ControlLoop {
     firewall_watch: FirewallWatch,
     table: Arc<ArcSwap<ServiceTable>>,
     status: watch::Sender<Arc<Status>>,
-    /// Replaces [`PACER`] for as long as that lasts.
+    /// Replaces [`PACER`] during the warm-up.
     warm_up_pacer: Option<Pacer>,
     complete: Option<CompletePass>,
 }
