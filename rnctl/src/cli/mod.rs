@@ -4,6 +4,7 @@
 mod examples;
 #[cfg(test)]
 mod flag_values;
+mod frequent;
 mod hints;
 mod overview;
 #[cfg(test)]
@@ -34,6 +35,9 @@ Start a swarm, run a service on it, and reach it on any node:
   rnctl service ps web";
 
 /// The whole command line.
+pub type Cli = CommandLine<Command>;
+
+/// The options of the program, and one of the commands `C`.
 #[derive(Debug, Parser)]
 #[command(
     name = "rnctl",
@@ -48,7 +52,7 @@ Start a swarm, run a service on it, and reach it on any node:
     // As with Docker's client: who puts "$@" behind options of a script's own replaces these.
     args_override_self = true
 )]
-pub struct Cli {
+pub struct CommandLine<C: Subcommand> {
     /// Directory of the client's settings, credentials and contexts [env: RN_CONFIG] [default: ~/.rn]
     #[arg(long, value_name = "DIR")]
     pub config: Option<PathBuf>,
@@ -57,7 +61,7 @@ pub struct Cli {
     pub connection: Connection,
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: C,
 }
 
 /// Options before the command that need no code. Scripts for Docker set the level of the client's log, which this client does
@@ -287,6 +291,11 @@ fn parse_from(args: &[OsString]) -> Result<Cli, clap::Error> {
         let mut names = command.get_all_aliases().chain([command.get_name()]);
         names.any(|name| args.iter().any(|arg| arg == name))
     };
+    if let Ok(matches) = with_any_values(frequent::tree(&is_named), &is_named).try_get_matches_from(args)
+        && let Ok(cli) = Cli::from_arg_matches(&matches)
+    {
+        return Ok(cli);
+    }
     let wants_help = args.len() < 2 || args.iter().any(|arg| arg == "-h" || arg == "--help" || arg == "help");
     let command = || with_any_values(if wants_help { documented() } else { Cli::command() }, &is_named);
     let error = match command().try_get_matches_from(args) {
