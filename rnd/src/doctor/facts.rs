@@ -82,7 +82,7 @@ pub async fn watch(swarm: Swarm) {
     let engine = &swarm.context.engine;
     let name_servers = async {
         loop {
-            sleep(INTERVAL).await;
+            concurrency::next_tick(INTERVAL).await;
             engine.check_name_servers(false).await;
         }
     };

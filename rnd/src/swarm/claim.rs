@@ -29,8 +29,10 @@ const RESIDENT_TIMEOUT: Duration = Duration::from_millis(1500);
 const MOVED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a start waits for the node's old machine to stay silent. After that the claim goes on in the background.
 const MOVE_TIME: Duration = Duration::from_secs(20);
-/// Interval between the questions of a start, and between looks at a member.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between the questions of a start,
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// and between looks at a member. The daemon wakes that often anyway.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between the calls of a machine that waits, or was refused.
 const CALL_INTERVAL: Duration = Duration::from_secs(4);
 /// Any member can make another restart for a higher generation, so that is not done more often.
@@ -97,7 +99,7 @@ impl Claim {
         let began = Instant::now();
         loop {
             match self.ask(began.elapsed()).await {
-                Answer::Deferred if began.elapsed() < MOVE_TIME => sleep(LOOK_INTERVAL).await,
+                Answer::Deferred if began.elapsed() < MOVE_TIME => sleep(ASK_INTERVAL).await,
                 open @ (Answer::None | Answer::Denied) => {
                     return self.meet_original().await.map_or(open, Answer::Refused);
                 }

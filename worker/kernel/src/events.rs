@@ -35,6 +35,8 @@ const TOLD: [u16; 6] = [
 pub struct Events {
     socket: AsyncFd<Fd>,
     counts: fn(u16) -> bool,
+    /// Kept, because the allocator would wake up to return so large a buffer to the kernel after each look.
+    room: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -74,7 +76,7 @@ impl Events {
         })??;
         // SAFETY: `Fd` owns one socket, which stays the same and open until it is dropped.
         let watched = unsafe { AsyncFd::register_with_interest(Fd(socket), Interest::READABLE) };
-        Ok(Self { socket: watched?, counts })
+        Ok(Self { socket: watched?, counts, room: Vec::with_capacity(ROOM) })
     }
 
     /// Waits for a change. Changes between two calls are not lost; they are reported once. Cancel safe.
@@ -84,7 +86,7 @@ impl Events {
     pub async fn changed(&mut self) -> io::Result<()> {
         loop {
             let mut ready = self.socket.readable().await?;
-            let told = drain(&ready.get_inner().0, self.counts)?;
+            let told = drain(&ready.get_inner().0, self.counts, &mut self.room)?;
             ready.clear_ready();
             if told {
                 return Ok(());
@@ -94,17 +96,17 @@ impl Events {
 
     /// Whether there was a change since the last call, without waiting. In doubt there was.
     pub fn has_changed(&mut self) -> bool {
-        drain(&self.socket.get_ref().0, self.counts).unwrap_or(true)
+        drain(&self.socket.get_ref().0, self.counts, &mut self.room).unwrap_or(true)
     }
 }
 
 /// Reads all queued messages; returns whether one of them counts.
-fn drain(socket: &Socket, counts: fn(u16) -> bool) -> io::Result<bool> {
-    let (mut told, mut room) = (false, Vec::with_capacity(ROOM));
+fn drain(socket: &Socket, counts: fn(u16) -> bool, room: &mut Vec<u8>) -> io::Result<bool> {
+    let mut told = false;
     loop {
         room.clear();
-        match socket.recv(&mut room, libc::MSG_DONTWAIT) {
-            Ok(_) => told |= messages(&room).any(|message| counts(message.kind)),
+        match socket.recv(room, libc::MSG_DONTWAIT) {
+            Ok(_) => told |= messages(room).any(|message| counts(message.kind)),
             // The queue overflowed, so some changes were lost: assume that one of them counted.
             Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => told = true,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
