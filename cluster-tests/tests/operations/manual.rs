@@ -137,7 +137,7 @@ fn matches(pattern: &str, line: &str) -> bool {
 
 #[test]
 fn quick_start_serves_and_cleans_up() -> Result<()> {
-    let mut reader = Reader::new(Cluster::daemons(1)?)?;
+    let mut reader = Reader::new(Cluster::daemons(2)?)?;
     reader.follow(&page("README.md")?)?;
     reader.assert_clean()
 }
