@@ -7,6 +7,7 @@ use anyhow::Result;
 use tempfile::TempDir;
 
 use crate::{
+    bench::packages::unpacked_from,
     host::target_dir,
     lan::{Namespace, run},
     repository,
@@ -57,9 +58,7 @@ impl Apart {
     /// # Errors
     /// A package cannot be downloaded.
     pub fn upgrade(&self, suite: &str, packages: &[&str]) -> Result<()> {
-        let dir = target_dir()?.join("apart").join(suite);
-        let script = repository::path("deploy/scripts/unpack.sh");
-        run(Command::new(script).env("SUITE", suite).arg(&dir).args(packages))?;
+        let dir = unpacked_from(suite, packages)?;
         run(Command::new("cp").args(["-a", "--remove-destination"]).arg(dir.join(".")).arg(self.root()))
             .map(drop)
     }

@@ -1,4 +1,5 @@
 //! Debian's `dockerd`, as a baseline or as another daemon on the same machine. It is unpacked but not installed.
+//! `RN_DOCKERD_SUITE=trixie` takes it from that release of Debian.
 
 use std::{
     os::unix::net::UnixStream,
@@ -15,7 +16,7 @@ use nix::{
 };
 use tempfile::TempDir;
 
-use super::packages::{search_path, unpacked};
+use super::packages::{search_path, unpacked, unpacked_from};
 use crate::{
     host::{Host, append, binary, sweep},
     image::{self, IMAGE},
@@ -58,7 +59,11 @@ impl Dockerd {
     }
 
     fn named(hostname: &str, ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
-        let path = search_path(&unpacked(&["docker.io", "containerd", "runc"])?)?;
+        let path = search_path(&match std::env::var("RN_DOCKERD_SUITE") {
+            // Debian 13's runc needs a newer C library than Debian 12 has, so that is the machine's own.
+            Ok(suite) => unpacked_from(&suite, &["docker.io", "docker-cli", "containerd"])?,
+            Err(_) => unpacked(&["docker.io", "containerd", "runc"])?,
+        })?;
         let dir = tempfile::tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
         let log = append(&dir.path().join("log"))?;

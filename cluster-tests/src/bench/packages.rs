@@ -21,6 +21,17 @@ pub fn unpacked(packages: &[&str]) -> Result<PathBuf> {
     Ok(dir)
 }
 
+/// The same from another release of Debian, into a directory of its own.
+///
+/// # Errors
+/// A package cannot be downloaded.
+pub fn unpacked_from(suite: &str, packages: &[&str]) -> Result<PathBuf> {
+    let dir = target_dir()?.join("packages").join(suite).join(packages.first().unwrap_or(&""));
+    let script = repository::path("deploy/scripts/unpack.sh");
+    run(Command::new(script).env("SUITE", suite).arg(&dir).args(packages))?;
+    Ok(dir)
+}
+
 /// A `PATH` in which the unpacked programs come first.
 ///
 /// # Errors
