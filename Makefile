@@ -45,8 +45,14 @@ ifdef SITE
 export RN_TEST_SITE := $(SITE)
 endif
 
+# With OPTIMISED=1 the slow tests run the programs of the packages, which saves most on emulated processors.
+ifdef OPTIMISED
+test-kernel test-vm test-upgrade test-clients chaos: export RN_PROGRAMS := $(PACKAGES)/build/release
+test-kernel test-vm test-upgrade test-clients chaos: packaged-programs
+endif
+
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -86,6 +92,8 @@ test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: tho
 	if [ -s $(SKIPS) ]; then echo "$$(wc -l <$(SKIPS)) tests were skipped:"; sort $(SKIPS); fi; exit $$status
 
 # Builds Debian's kernel, with ESP, netem, ipvlan, 802.1q and so on, as user-mode Linux (x86-64), and runs test programs on it.
+# `libraries` stands for the crates' own tests; the other names are modules of the cluster tests.
+TESTS ?= libraries lossy_links encrypted ipvlan macvlan sctp takeover transparency wireguard
 test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel/linux
 test-kernel bench-kernel: export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER = $(CURDIR)/cluster-tests/kernel/run.sh
 test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions)
@@ -94,11 +102,11 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 	@# That kernel has no network, so what its tests would download is fetched here.
 	@deploy/scripts/unpack.sh $(PACKAGES) nginx nginx-common docker.io containerd runc
 	cargo build --workspace $(STARTED) --tests
-	$(if $(TESTS)$(ONLY),,cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::)
+	$(if $(ONLY),,$(if $(filter libraries,$(TESTS)),cargo test --workspace --no-fail-fast --lib -- --test-threads=1 conformance:: ::encrypted::))
 	cargo test --workspace --no-fail-fast $(addprefix --test ,$(SUBJECTS)) -- --test-threads=1 \
-		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(or $(TESTS),lossy_links encrypted ipvlan macvlan sctp takeover transparency wireguard)))
+		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(TESTS)))
 
-# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, swarm, firewalls, doctor, encrypted, shutdown, takeover, packages.
+# Slower than all other tests together, and each machine takes a full CPU. THEME: alone, confinement, swarm, firewalls, doctor, encrypted, shutdown, takeover, packages.
 # `packages` tests the Debian package, which is only built if this theme is named.
 test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
 	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio xz-utils
@@ -121,7 +129,7 @@ test-clients: deps ## let docker-py, bollard, Traefik, compose, Ansible and dock
 
 # Each simulation runs a whole cluster in one process, on a simulated network, disk and clock. The same seed gives the same run.
 sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands
-	cargo build --workspace $(if $(OPTIMISED),--profile bench) --bin rn-sim
+	cargo build --workspace $(if $(OPTIMISED),--release) --bin rn-sim
 	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
 
 # A seed determines the steps, not their timing. The logs of a failed seed are kept in the target directory, below `chaos`.
@@ -134,7 +142,7 @@ chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n
 fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000), DURATION=seconds; without TARGET, list the targets
 	@$(call cargo-tool,fuzz,0.13.1)
 	@cd cluster-tests/fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
-	  cp ../../Cargo.lock . && mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
+	  cp --update ../../Cargo.lock . && mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
 	  cargo fuzz run --sanitizer none $(TARGET) corpus/$(TARGET) seeds/$(TARGET) -- \
 	    -runs=$(or $(RUNS),1000000) -max_total_time=$(or $(DURATION),0) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
@@ -146,9 +154,10 @@ BENCHES := containers published docker_api convergence throughput round_trips co
 ifdef QUICK
 bench: bench-release
 else
+bench: export RN_DOCKERD_SUITE ?= trixie
 bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half; QUICK=1: only bench-release)
 	@deploy/scripts/deps.sh keepalived
-	cargo build --workspace --profile bench $(STARTED) --bench '*'
+	cargo build --workspace --release $(STARTED) --bench '*'
 	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \
 	if [ -n "$$failed" ]; then echo "could not measure:$$failed" >&2; exit 1; fi
@@ -161,7 +170,7 @@ bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=th
 
 bench-release: deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)
 	@deploy/scripts/releases.sh $(RN_RELEASES)/optimised --last-optimised
-	cargo build --workspace --profile bench $(STARTED) --bench release
+	cargo build --workspace --release $(STARTED) --bench release
 	RN_RELEASES=$(RN_RELEASES)/optimised cargo bench -q --workspace --bench release
 
 release-check: ## run every check on this commit and print a table; goes on where it was interrupted (CHECKS="sim chaos": only these)
@@ -190,11 +199,15 @@ install: build-deps ## build optimised programs and install them with the system
 	@deploy/scripts/install.sh $(RELEASE) '$(DESTDIR)' $(PREFIX)
 	@echo "installed; start it, or replace the old one, with: systemctl daemon-reload && systemctl enable rnd && systemctl restart rnd"
 
-# Uses a build directory of its own and takes longer than install: the C++ library and RocksDB are linked statically.
-dist: build-deps ## build an archive for other machines: programs, manual pages, systemd unit, deploy/scripts/install.sh
+# Uses a build directory of its own, because the C++ library is linked statically.
+packaged-programs:
+	@deploy/scripts/deps.sh
+	@deploy/scripts/package.sh programs $(PACKAGES) $(ROCKSDB)
+
+dist: packaged-programs ## build an archive for other machines: programs, manual pages, systemd unit, deploy/scripts/install.sh
 	@deploy/scripts/package.sh archive $(PACKAGES) $(ROCKSDB)
 
-deb: build-deps ## build a Debian package for this release of Debian and newer ones
+deb: packaged-programs ## build a Debian package for this release of Debian and newer ones
 	@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB)
 
 clean: ## remove the build directory

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds an archive for any distribution, or a Debian package, with the same programs.
 #
-#   deploy/scripts/package.sh archive|deb DIR ROCKSDB     writes it to DIR; DIR/build is kept for the next build. For ROCKSDB, see
-#                                                  deploy/scripts/rocksdb.sh
+#   deploy/scripts/package.sh archive|deb DIR ROCKSDB     writes it to DIR. For ROCKSDB, see deploy/scripts/rocksdb.sh
+#   deploy/scripts/package.sh programs DIR ROCKSDB        only builds them, in DIR/build/release
 set -euo pipefail
 what=$1
 source=$(realpath "$(dirname "$0")/../..")
@@ -15,7 +15,8 @@ programs=(rnd rnctl rn-shim rn-cni)
 # Ignores this machine's Cargo configuration, including its flags and its RocksDB. The C++ library is linked statically, because the linker
 # finds only the static one in its directory.
 ln -sf "$(g++ -print-file-name=libstdc++.a)" "$dir/static/libstdc++.a"
-export CARGO_TARGET_DIR=$dir/build CARGO_ENCODED_RUSTFLAGS=-Lnative=$dir/static CARGO_PROFILE_RELEASE_STRIP=symbols
+export CARGO_TARGET_DIR=$dir/build CARGO_ENCODED_RUSTFLAGS=-Lnative=$dir/static
+unset RUSTC_WORKSPACE_WRAPPER
 # jemalloc works with pages up to the size that it was built for, by default this machine's. arm64 kernels have up to 64 KiB.
 [ "$(uname -m)" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=16
 cd "$source"
@@ -26,6 +27,7 @@ else
     export ROCKSDB_COMPILE=1
 fi
 cargo build --release "${programs[@]/#/--package=}"
+[ "$what" != programs ] || exit 0
 
 # Linked dynamically: only the C library, and libseccomp because of its licence (LGPL) and security updates.
 for program in "${programs[@]}"; do
@@ -49,7 +51,7 @@ make_archive() {
     tree=$dir/$name
     rm -rf "$tree"
     mkdir -p "$tree"/{bin,scripts}
-    cp "${programs[@]/#/$bin/}" "$tree/bin"
+    install --strip "${programs[@]/#/$bin/}" "$tree/bin"
     ln -s ../deploy/scripts/install.sh "$tree/scripts"
     cp -r LICENSE ./*.md docs deploy "$tree"
     # These only work in a clone of the repository.

@@ -24,12 +24,14 @@ results=$target/release-check/$commit
 mkdir -p "$results"
 # These would narrow a check down.
 unset MAKEFLAGS ONLY TESTS THEME COMMIT SITE SEED FIRST RN_TEST_SITE
+export OPTIMISED=1
 
 parts() { # of a check
     case $1 in
         test-upgrade) cut -d' ' -f1 cluster-tests/data/releases ;;
         sim) seq 0 100 1900 ;;
         chaos) seq 0 199 ;;
+        test-kernel) sed -n 's/^TESTS ?= //p' Makefile | tr ' ' '\n' ;;
         test-vm) sed -n '/packages/!s/^mod \(.*\);$/\1/p' cluster-tests/tests/vm/main.rs ;;
         fuzz) basename -s .rs cluster-tests/fuzz/fuzz_targets/*.rs ;;
         packages) printf '%s\n' archive deb ;;
@@ -41,8 +43,9 @@ run() { # a check's part
     case $1/$2 in
         test/*) RN_REQUIRE=1 make test ;;
         test-upgrade/*) make test-upgrade COMMIT="$2" ;;
-        sim/*) make sim OPTIMISED=1 FIRST="$2" SEEDS=100 ;;
-        chaos/*) "$target/debug/rn-chaos" --seed "$2" ;;
+        sim/*) make sim FIRST="$2" SEEDS=100 ;;
+        chaos/*) RN_PROGRAMS=$target/packages/build/release "$target/debug/rn-chaos" --seed "$2" ;;
+        test-kernel/*) make test-kernel TESTS="$2" ;;
         test-vm/*) make test-vm THEME="$2::" ;;
         fuzz/*) make fuzz TARGET="$2" RUNS=-1 DURATION=60 ;;
         packages/archive) make dist ;;
@@ -107,12 +110,14 @@ export -f run cargo_install record
 trap table EXIT
 for check in "${checks[@]}"; do
     [ -n "$(open_parts "$check")" ] || continue
-    at_once=1
-    if [ "$check" = chaos ]; then
-        # Its seeds mostly wait, so they are built once and run side by side.
-        make chaos SEEDS=0
-        at_once=$(nproc)
-    fi
+    # Parts that need one core at most are built once, and then run side by side.
+    at_once=$(nproc)
+    case $check in
+        chaos) make chaos SEEDS=0 ;;
+        test-kernel) make test-kernel TESTS=none ;;
+        fuzz) make fuzz TARGET=token RUNS=0 ;;
+        *) at_once=1 ;;
+    esac
     open_parts "$check" | xargs -n 1 -P "$at_once" bash -c 'record "$@"' record "$check"
 done
 for check in "${checks[@]}"; do

@@ -26,7 +26,9 @@ sources() { # of a crate
 }
 configure() { # writes its input as Cargo's configuration
     mkdir -p "$(dirname "$config")"
-    { echo "$marker Without it, the crate librocksdb-sys compiles RocksDB." && cat; } >"$config"
+    { echo "$marker Without it, the crate librocksdb-sys compiles RocksDB." && cat; } >"$config.$$"
+    # Another make may be starting Cargo.
+    mv "$config.$$" "$config"
 }
 crate=$(sources librocksdb-sys)
 

@@ -208,7 +208,7 @@ inside() {
     export DOCKER_HOST=unix:///run/docker.sock HOME=$work/home
     case $at in
         rnd) export READ_ONLY_SOCKET=$work/exec/rn-ro.sock
-            "$bin/rnd" --data-root "$work/data" --exec-root "$work/exec" -H unix:///run/docker.sock >"$cache/rnd-$suite.log" 2>&1 & ;;
+            "${RN_PROGRAMS:-$bin}/rnd" --data-root "$work/data" --exec-root "$work/exec" -H unix:///run/docker.sock >"$cache/rnd-$suite.log" 2>&1 & ;;
         dockerd) start_dockerd "$work" "$DOCKER_HOST" >"$cache/dockerd-$suite.log" 2>&1 & ;;
     esac
     daemon=$!
