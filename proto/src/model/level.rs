@@ -57,7 +57,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version that this node reports: `0.1.0+level.6`. The level is part of it because managers of all releases store and
+/// The version that this node reports: `1.0.0+level.6`. The level is part of it because managers of all releases store and
 /// show this text, while they would drop a new field.
 pub fn engine_version() -> String {
     format!("{}{MARK}{}", env!("CARGO_PKG_VERSION"), Level::NEWEST)
