@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use cluster_tests::{Client, image::IMAGE, vm};
 
-use crate::step;
+use crate::{REMOVE_DOCKER, step};
 
 /// The profile of the process that reads this.
 const CURRENT: &str = "cat /proc/self/attr/current";
@@ -61,7 +61,8 @@ fn containers_are_confined_as_dockers() -> Result<()> {
             ensure!(run("exec nested cat /proc/self/cgroup")? == "0::/init");
             run("rm -f nested").map(drop)
         })?;
-        step("Docker's socket is rnd's", || {
+        step("Docker's socket is rnd's once Docker is gone", || {
+            machine.sh(&format!("test ! -e /run/docker.sock; {REMOVE_DOCKER}; systemctl restart rnd"))?;
             machine.sh("rnctl -H unix:///var/run/docker.sock version").map(drop)
         })
     })

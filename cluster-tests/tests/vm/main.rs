@@ -22,6 +22,9 @@ use cluster_tests::{
     wait,
 };
 
+/// The machines have Docker for the takeover, and rn leaves Docker's socket alone while that is installed.
+const REMOVE_DOCKER: &str = "rm /usr/sbin/dockerd";
+
 /// Runs a part of a scenario. Prints its name and duration, and adds the name to its error.
 fn step<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let start = Instant::now();

@@ -12,7 +12,7 @@ use cluster_tests::{
     wait,
 };
 
-use crate::{answers, step};
+use crate::{REMOVE_DOCKER, answers, step};
 
 /// A script that lists everything that a daemon could leave on a machine.
 const INVENTORY: &str = "
@@ -78,6 +78,7 @@ fn upgrade(machines: &Machines) -> Result<()> {
 fn a_package_is_installed_upgraded_under_traffic_removed_and_purged() -> Result<()> {
     let package = disk::package()?;
     vm::bare(1, &[skip::Need::Made { path: &package, target: "deb" }], |machines| {
+        sh(machines, REMOVE_DOCKER)?;
         let clean = sh(machines, INVENTORY)?;
         step("install", || {
             sh(machines, "dpkg -i /opt/rn/rn.deb >&2; systemctl is-enabled rnd")?;
