@@ -3,7 +3,7 @@
 use std::{
     cell::RefCell,
     net::SocketAddr,
-    rc::Rc,
+    rc::{Rc, Weak},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -18,7 +18,7 @@ use gossip::{Gossip, NodeFact};
 use kernel::{facts::route_to, packet_trace::Selector};
 use proto::model::NodeId;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{Mutex, mpsc, oneshot, watch},
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
@@ -51,6 +51,9 @@ pub(crate) struct Actor {
     path_mtu: RefCell<PathMtu>,
     /// Opened on first use. A failure is remembered until the next tick.
     endpoint: RefCell<Option<Result<Rc<Endpoint>, String>>>,
+    /// Probes that have begun keep the last endpoint, and with it the VNI, after it has been given up.
+    last_endpoint: RefCell<Weak<Endpoint>>,
+    burst_turn: Mutex<()>,
     /// Queries that ask the same share one run of probes.
     waiting: RefCell<Vec<(Freshness, oneshot::Sender<Paths>)>>,
 }
@@ -66,6 +69,8 @@ impl Actor {
             schedule,
             path_mtu,
             endpoint: RefCell::default(),
+            last_endpoint: RefCell::default(),
+            burst_turn: Mutex::default(),
             waiting: RefCell::default(),
         }
     }
@@ -134,9 +139,14 @@ impl Actor {
     }
 
     fn endpoint(&self) -> Result<Rc<Endpoint>, String> {
+        if self.endpoint.borrow().is_none() && self.last_endpoint.borrow().strong_count() > 0 {
+            return Err("the node's data path is changing".into());
+        }
         let open = || {
             let end = self.schedule.borrow().targets.end.clone().ok_or("the node has no overlay")?;
-            Endpoint::open(&self.me, end).map(Rc::new)
+            let endpoint = Rc::new(Endpoint::open(&self.me, end)?);
+            self.last_endpoint.replace(Rc::downgrade(&endpoint));
+            Ok(endpoint)
         };
         self.endpoint.borrow_mut().get_or_insert_with(open).clone()
     }
@@ -159,7 +169,7 @@ impl Actor {
         how: impl AsyncFnOnce(&PathCheck<'_>) -> Result<Verdict, Undecided>,
     ) -> Result<Verdict, Undecided> {
         let endpoint = self.endpoint().map_err(Undecided::Receiver)?;
-        let path = PathCheck { exchange: &self.exchange, endpoint: &endpoint, peer };
+        let path = PathCheck { exchange: &self.exchange, endpoint: &endpoint, peer, turn: &self.burst_turn };
         let verdict = how(&path).await?;
         let is_limited = self.path_mtu.borrow().limit().is_some();
         if let Verdict::TooLarge { largest, .. } = verdict {

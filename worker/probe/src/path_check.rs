@@ -1,11 +1,17 @@
 //! Judges the path from one node: small frames, full-size frames, TCP. A symptom counts once it has shown three times in a
 //! row; further probes then look for its cause.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use diagnosis::facts::{Passage, Verdict};
 use gossip::NodeFact;
-use tokio::time::sleep;
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
 use super::{
     endpoint::{Arrivals, Endpoint},
@@ -22,6 +28,10 @@ const LOSSY: usize = 5;
 const HEAVY: usize = 30;
 /// How much later than the sender's answer its packets may arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(400);
+/// A request for more frames waits for its turn.
+const MAX_FRAMES_OUT_OF_TURN: usize = 3;
+/// How long it waits at most, behind silent or distant nodes. The time varies so that not all stop waiting at once.
+const TURN_TIMEOUT: Range<Duration> = Duration::from_millis(300)..Duration::from_millis(700);
 const CONFIRMATIONS: usize = 3;
 /// Sizes tried at once in the search for the MTU.
 const SIZES_PER_ROUND: u32 = 24;
@@ -59,6 +69,8 @@ pub(crate) struct PathCheck<'a> {
     pub exchange: &'a Exchange,
     pub endpoint: &'a Endpoint,
     pub peer: &'a NodeFact,
+    /// Held while a burst is on its way to this node.
+    pub turn: &'a Mutex<()>,
 }
 
 impl PathCheck<'_> {
@@ -111,11 +123,21 @@ impl PathCheck<'_> {
         self.endpoint.underlay.overlay_mtu
     }
 
+    /// Bursts from three nodes at once overflow a socket of the default size, such as a VPN's, which then drops the tasks'
+    /// packets too. The answer travels behind the frames, so with it they have left the queues.
+    async fn ask_in_turn(&self, request: Request) -> Result<Sent, Undecided> {
+        let _turn = match request.sizes.len() > MAX_FRAMES_OUT_OF_TURN {
+            true => timeout(rand::random_range(TURN_TIMEOUT), self.turn.lock()).await.ok(),
+            false => None,
+        };
+        self.exchange.ask(&self.peer.node, request).await
+    }
+
     /// One request. Waits until all that was sent is here, or should be.
     async fn round(&self, mut request: Request) -> Result<(Sent, Arrivals), Undecided> {
         let mut arrivals = self.endpoint.expect(self.peer, &mut request).map_err(Undecided::Receiver)?;
         let frames = request.sizes.len();
-        let sent = self.exchange.ask(&self.peer.node, request).await?;
+        let sent = self.ask_in_turn(request).await?;
         let answered = Instant::now();
         loop {
             let waited = answered.elapsed();
