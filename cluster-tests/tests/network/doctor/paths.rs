@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use cluster_tests::{
     doctor::{Healthy, diagnose, finds, finds_nothing, repair, shell},
-    probe,
+    probe, wait,
 };
 use skip::Need;
 
@@ -156,4 +156,19 @@ fn data_path_of_ipv6_is_probed_too() -> Result<()> {
     worker.rnctl(&["swarm", "join", "--token", &token, "--advertise-addr", &own, &addr])?;
     does_not_converge(&cluster, "4790/udp")?;
     repair(&cluster, &finds(manager, "vxlan-blocked", &["host1 -> host2", "chain input"])?)
+}
+
+#[test]
+fn bursts_of_probes_do_not_overflow_a_short_queue() -> Result<()> {
+    let cluster = Healthy::swarm(1, 5, &[])?;
+    let switch = cluster.lan.ns();
+    // Turns time out while the machine stalls, so there may be several attempts.
+    wait::until("nothing is dropped on the way to host2", wait::LONG, || {
+        // It holds two of the four bursts.
+        switch.shell("tc qdisc add dev p2 root tbf rate 3mbit burst 2kb limit 40kb")?;
+        let outcome = (0..3)
+            .try_for_each(|_| diagnose(cluster.manager()).map(drop))
+            .and_then(|()| switch.shell("tc -s qdisc show dev p2 | grep 'dropped 0,'"));
+        switch.shell("tc qdisc del dev p2 root").and(outcome)
+    })
 }
