@@ -39,6 +39,13 @@ pub(crate) enum Step {
     Move(u64, Member),
 }
 
+/// Whether a member's vote counts for every majority. During a promotion, the old voters still need a majority among
+/// themselves, so the new one cannot yet stand in for one that fails.
+pub(crate) fn is_full_voter(membership: &Membership, id: u64) -> bool {
+    let sets = membership.get_joint_config();
+    !sets.is_empty() && sets.iter().all(|voters| voters.contains(&id))
+}
+
 /// Plans the next change. `matched` is the index of the last entry that each member is known to have, `required` that which a voter
 /// must have.
 pub(crate) fn plan(

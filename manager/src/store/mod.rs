@@ -77,7 +77,7 @@ use self::{
 };
 use crate::raft::{
     Failure, Member, Membership, Network, PeerServer, Raft, Threads, contact::LeaderContact,
-    election::RelayPeers, resignation::Resignation,
+    election::RelayPeers, membership::is_full_voter, resignation::Resignation,
 };
 
 /// How long a proposal waits for a majority while no entries are on their way (swarmkit: 5 s plus two election timeouts).
@@ -433,7 +433,7 @@ impl Store {
         let window = self.inner.network.pace.patience();
         let members = membership.nodes().map(|(id, member)| {
             let own = *id == self.inner.raft_id;
-            let voter = membership.voter_ids().any(|v| v == *id);
+            let voter = is_full_voter(membership, *id);
             let reachability = match leadership {
                 // A learner is still catching up and does not count yet.
                 _ if !voter => Reachability::Unknown,
@@ -490,10 +490,8 @@ impl Store {
     pub(crate) async fn wait_voter(&self, limit: Duration) -> bool {
         let own = self.inner.raft_id;
         let wait = self.inner.raft.wait(Some(limit));
-        let votes = wait.metrics(
-            |m| m.membership_config.membership().voter_ids().any(|v| v == own),
-            "this manager votes",
-        );
+        let votes =
+            wait.metrics(|m| is_full_voter(m.membership_config.membership(), own), "this manager votes");
         votes.await.is_ok()
     }
 

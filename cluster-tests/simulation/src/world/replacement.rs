@@ -53,14 +53,20 @@ impl World {
         self.replacement.as_ref().is_some_and(|r| r.host == host && !r.is_planned())
     }
 
-    /// Whether there are no faults, and all managers are voters.
+    /// Whether there are no faults, and all managers know each other as voters.
     fn is_whole(&self) -> bool {
-        let leader = self.leader().and_then(|n| self.hosts[n].store());
-        let members = leader.map(|store| store.metrics().members).unwrap_or_default();
+        let stores = self.stores();
+        let knows_all = |store: &Store| {
+            let status = store.metrics();
+            status.members.len() == self.managers
+                && stores
+                    .iter()
+                    .all(|other| status.member(other.raft_id()).is_some_and(|member| member.voter))
+        };
         self.ends.is_empty()
-            && self.stores().len() == self.managers
-            && members.len() == self.managers
-            && members.iter().all(|member| member.voter)
+            && self.leader().is_some()
+            && stores.len() == self.managers
+            && stores.iter().all(knows_all)
     }
 
     /// Begins the planned replacement if there are no other faults.

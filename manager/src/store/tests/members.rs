@@ -431,3 +431,22 @@ async fn a_leader_that_nobody_answered_for_a_while_does_nothing_twice() {
     planning.await.unwrap().unwrap();
     three.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn third_manager_that_has_joined_stands_in_for_the_leader_at_once() {
+    let (mesh, homes) = (Mesh::default(), Vec::from_iter((1..=3).map(Home::new)));
+    let mut stores = vec![homes[0].initialise(&mesh, 3, ClusterSpec::default()).await];
+    for home in &homes[1..] {
+        let config = home.config();
+        let raft_id = stores[0].add_member(&config.node_id, config.addr).await.unwrap();
+        let store = home.open_as(&mesh, Some(raft_id)).await;
+        assert!(store.wait_voter(Duration::from_secs(60)).await);
+        stores.push(store);
+    }
+    mesh.cut(&stores[0]);
+
+    let mut three = Three { mesh, homes, stores };
+    three.restart_electing(&[1, 2]).await;
+    three.decide(0, &[0]).await;
+    three.shutdown().await;
+}
