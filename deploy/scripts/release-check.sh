@@ -55,15 +55,14 @@ run() { # a check's part
     esac
 }
 
-# As in docs/install.md, but with --debug: the packages have shown that the same code compiles optimised.
+# As in docs/install.md.
 cargo_install() {
     deploy/scripts/rocksdb.sh "$target/rocksdb" || return
     if [ -e "$target/rocksdb/librocksdb.a" ]; then
         export ROCKSDB_LIB_DIR=$target/rocksdb ROCKSDB_INCLUDE_DIR=$target/rocksdb/include ROCKSDB_STATIC=1
     fi
     local root=$target/cargo-install
-    cargo install --locked --debug --force --root "$root" --target-dir "$root/build" --git "file://$PWD" --rev "$commit" \
-        rnd rnctl rn-shim &&
+    cargo install --locked --force --root "$root" --target-dir "$root/build" --git "file://$PWD" --rev "$commit" rnd rnctl rn-shim &&
         "$root/bin/rnd" --version && "$root/bin/rnctl" --version && "$root/bin/rn-shim" version
 }
 
