@@ -45,6 +45,8 @@ pub fn build(path: &Path, server: bool) -> Result<()> {
     }
     let mut archive = tar::Builder::new(File::create(path)?);
     archive.follow_symlinks(false);
+    // A new file may have no blocks for a moment, and the library would then store zeros.
+    archive.sparse(false);
     archive.append_dir_all(".", root)?;
     archive.finish()?;
     Ok(())

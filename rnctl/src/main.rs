@@ -11,6 +11,7 @@
 //!   [`exit`]: errors and exit codes.
 
 mod api;
+mod archive;
 mod cli;
 mod cmd;
 mod config;

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 
 use super::place::{Chosen, Target};
-use crate::exit::Failure;
+use crate::{archive, exit::Failure};
 
 /// How many pieces of an archive are buffered for the daemon.
 const AHEAD: usize = 8;
@@ -55,8 +55,7 @@ pub fn pack(
 }
 
 fn write(writer: &mut Pieces, path: &Path, name: &str) -> io::Result<()> {
-    let mut builder = tar::Builder::new(io::BufWriter::with_capacity(64 << 10, writer));
-    builder.follow_symlinks(false);
+    let mut builder = archive::builder(io::BufWriter::with_capacity(64 << 10, writer));
     match fs::symlink_metadata(path)?.is_dir() || name == "." {
         true => builder.append_dir_all(name, path)?,
         false => builder.append_path_with_name(path, name)?,

@@ -10,7 +10,7 @@ use std::{
 use dockerignore::Patterns;
 use tar::{Builder, Header};
 
-use crate::exit::Failure;
+use crate::{archive, exit::Failure};
 
 /// The name under which a Dockerfile is sent that is not among the context's files.
 const ADDED: &str = ".dockerfile.rnctl";
@@ -67,8 +67,7 @@ impl Context {
 
     /// Writes the tar. Blocks.
     pub fn write(&self, out: impl Write) -> io::Result<()> {
-        let mut tar = Builder::new(out);
-        tar.follow_symlinks(false);
+        let mut tar = archive::builder(out);
         if let Some(root) = &self.root {
             self.append_below(&mut tar, root, Path::new(""))?;
         }
