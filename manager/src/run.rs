@@ -12,6 +12,7 @@ use certs::{
     Connector, Listener, SharedIdentity, Target, UnlockKey,
     transport::{self, Lane},
 };
+use futures::{Stream, StreamExt};
 use proto::{
     error::{ApiError, Reason, with_causes},
     model::Cluster,
@@ -129,6 +130,9 @@ pub enum ManagerError {
     /// Raft has stopped, after a failed write for example.
     #[error(transparent)]
     Stopped(ProposeError),
+    /// It has given up the lead, because nobody could connect to it.
+    #[error("the leader cannot accept connections: {0}")]
+    Accept(#[source] Arc<io::Error>),
     /// The gRPC server failed.
     #[error("the manager's server stopped: {}", with_causes(.0))]
     Serve(#[from] tonic::transport::Error),
@@ -163,6 +167,7 @@ impl From<ManagerError> for ApiError {
             ),
             ManagerError::Threads(_)
             | ManagerError::Store(_)
+            | ManagerError::Accept(_)
             | ManagerError::Serve(_)
             | ManagerError::Ended(_) => ApiError::internal(error.to_string()),
         }
@@ -247,7 +252,9 @@ impl Manager {
         let gate = layer_fn(move |routes| {
             LeaderProxy::new(Exposure::Network, routes, gated.clone(), gate_identity.clone())
         });
-        let sorted = lanes::sort(listener.incoming_until(cut.clone()), store.progress().clone());
+        let incoming = listener.incoming_until(cut.clone());
+        work.spawn(fail_unreachable_leader(incoming.lasting_errors(), store.clone(), stop.clone()));
+        let sorted = lanes::sort(incoming, store.progress().clone());
         for (lane, connections) in sorted.lanes {
             let raft = Routes::new(RaftService::server(&store, &streams));
             let server = transport::server_builder()
@@ -351,6 +358,21 @@ impl Manager {
         self.cut.cancel();
         self.store.shutdown().await;
     }
+}
+
+/// A leader that accepts no connections still sends heartbeats on those that it has, so nobody would replace it. One that the
+/// others cannot do without goes on, and serves the nodes that are connected.
+async fn fail_unreachable_leader(
+    mut accept_errors: impl Stream<Item = Arc<io::Error>> + Unpin,
+    store: Store,
+    stop: CancellationToken,
+) -> Result<(), ManagerError> {
+    while let Some(error) = stop.run_until_cancelled(accept_errors.next()).await.flatten() {
+        if store.leadership().borrow().is_leader() && store.others_are_majority() {
+            return Err(ManagerError::Accept(error));
+        }
+    }
+    Ok(())
 }
 
 /// The services of a manager.

@@ -11,11 +11,12 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::watch,
     task::JoinSet,
     time::{Instant, Sleep, sleep, timeout},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use tokio_stream::{Stream, wrappers::WatchStream};
+use tokio_stream::{Stream, StreamExt, wrappers::WatchStream};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Server, server::Connected};
 
@@ -49,6 +50,8 @@ const MAX_STREAMS: u32 = 100_000;
 const ACCEPTED_AT_ONCE: usize = 64;
 /// Delay after a failed `accept`, which means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// When `accept` has only failed for so long, clients have given up.
+const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 
 /// Who is at the other end of a connection. Attached to every request on it, as an extension.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,6 +144,8 @@ impl Listener {
             tcp: self.tcp,
             handshakes: JoinSet::new(),
             pause: None,
+            failing_since: None,
+            outage: watch::Sender::new(None),
             rate: Rate::new(HANDSHAKE_RATE.0, HANDSHAKE_RATE.1),
             context: HandshakeContext {
                 identity: self.identity,
@@ -173,6 +178,8 @@ pub struct Incoming {
     /// One task per handshake, so that a stalled client blocks nobody.
     handshakes: JoinSet<Option<Conn>>,
     pause: Option<Pin<Box<Sleep>>>,
+    failing_since: Option<Instant>,
+    outage: watch::Sender<Option<Arc<io::Error>>>,
     rate: Rate,
     context: HandshakeContext,
 }
@@ -204,6 +211,11 @@ impl Stream for Incoming {
 }
 
 impl Incoming {
+    /// The errors of `accept` while it has not worked for some seconds. It is tried again all the same.
+    pub fn lasting_errors(&self) -> impl Stream<Item = Arc<io::Error>> + Unpin + use<> {
+        WatchStream::from_changes(self.outage.subscribe()).filter_map(|error| error)
+    }
+
     /// Starts a handshake for each waiting client; this task is polled again when one completes.
     fn poll_accept(&mut self, cx: &mut Context<'_>) {
         for _ in 0..ACCEPTED_AT_ONCE {
@@ -213,6 +225,7 @@ impl Incoming {
                 }
                 self.pause = None;
             }
+            let failing_since = self.failing_since.take();
             match self.tcp.poll_accept(cx) {
                 Poll::Ready(Ok((stream, remote))) => {
                     let source = Source::of(remote.ip());
@@ -226,6 +239,10 @@ impl Incoming {
                 Poll::Ready(Err(error)) => {
                     tracing::warn!(%error, "cannot accept connections");
                     self.pause = Some(Box::pin(sleep(ACCEPT_PAUSE)));
+                    let since = self.failing_since.insert(failing_since.unwrap_or_else(Instant::now));
+                    if since.elapsed() >= OUTAGE_AFTER {
+                        self.outage.send_replace(Some(Arc::new(error)));
+                    }
                 }
                 Poll::Pending => return,
             }

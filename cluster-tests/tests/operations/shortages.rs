@@ -47,6 +47,17 @@ fn free(host: &Host, bytes: u64) -> Result<()> {
     Ok(filler.set_len(filler.metadata()?.len().saturating_sub(bytes))?)
 }
 
+fn limit_descriptors(host: &Host, limit: u32) -> Result<()> {
+    let pid = host.pid().context("no daemon")?.to_string();
+    run(Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={limit}:")])).map(drop)
+}
+
+fn has_stopped(host: &Host, cause: &str) -> Result<()> {
+    let log = fs::read_to_string(host.log())?;
+    ensure!(log.lines().any(|l| l.contains("has stopped") && l.contains(cause)), "it goes on");
+    Ok(())
+}
+
 /// Large configs, which soon use up what the database has allocated ahead.
 #[derive(Default)]
 struct Writes {
@@ -127,11 +138,6 @@ fn two_managers_that_run_short_in_turn_keep_the_quorum() -> Result<()> {
     let (first, mut writes) = (cluster.leader()?, Writes::default());
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
     let [full, starved, well] = [first, second, third].map(|k| &cluster.hosts[k]);
-    let has_stopped = |host: &Host, cause: &str| {
-        let log = fs::read_to_string(host.log())?;
-        ensure!(log.lines().any(|l| l.contains("has stopped") && l.contains(cause)), "it goes on");
-        Ok(())
-    };
 
     wait::until("the leader's disk fails it", wait::LONG, || {
         fill(full)?;
@@ -140,17 +146,13 @@ fn two_managers_that_run_short_in_turn_keep_the_quorum() -> Result<()> {
     })?;
     free(full, u64::MAX)?;
 
-    let limit = |descriptors: &str| {
-        let pid = starved.pid().context("no daemon")?.to_string();
-        run(Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={descriptors}:")]))
-    };
     wait::until("the first is back", wait::LONG, || writes.one(full))?;
-    limit("3")?;
+    limit_descriptors(starved, 3)?;
     wait::until("the next cannot open a file", wait::LONG, || {
         writes.one(well)?;
         has_stopped(starved, "Too many open files")
     })?;
-    limit("1024")?;
+    limit_descriptors(starved, 1024)?;
 
     cluster.hosts[third].stop(Signal::SIGKILL)?;
     for k in [first, second] {
@@ -158,6 +160,24 @@ fn two_managers_that_run_short_in_turn_keep_the_quorum() -> Result<()> {
         writes.are_all_on(&cluster.hosts[k])?;
     }
     Ok(())
+}
+
+#[test]
+fn leader_that_accepts_no_connections_gives_way() -> Result<()> {
+    let mut cluster = Cluster::daemons_with(3, &[])?;
+    cluster.form(3)?;
+    let (leader, mut writes) = (cluster.leader()?, Writes::default());
+    let follower = (leader + 1) % 3;
+    limit_descriptors(&cluster.hosts[leader], 3)?;
+    cluster.hosts[follower].stop(Signal::SIGKILL)?;
+    cluster.hosts[follower].start()?;
+
+    let (leader, follower) = (&cluster.hosts[leader], &cluster.hosts[follower]);
+    wait::until("the leader stops", wait::LONG, || has_stopped(leader, "Too many open files"))?;
+    wait::until("the others go on", wait::LONG, || writes.one(follower))?;
+    limit_descriptors(leader, 1024)?;
+    wait::until("it is back", wait::LONG, || writes.one(leader))?;
+    writes.are_all_on(leader)
 }
 
 #[test]

@@ -76,8 +76,11 @@ use self::{
     publisher::StatePublisher,
 };
 use crate::raft::{
-    Failure, Member, Membership, Network, PeerServer, Raft, Threads, contact::LeaderContact,
-    election::RelayPeers, membership::is_full_voter, resignation::Resignation,
+    Failure, Member, Membership, Network, PeerServer, Raft, Threads,
+    contact::LeaderContact,
+    election::{RelayPeers, is_majority},
+    membership::is_full_voter,
+    resignation::Resignation,
 };
 
 /// How long a proposal waits for a majority while no entries are on their way (swarmkit: 5 s plus two election timeouts).
@@ -273,6 +276,13 @@ impl Store {
     /// Who leads the managers.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
+    }
+
+    /// Whether the other voters can elect a leader, if they all run.
+    pub(crate) fn others_are_majority(&self) -> bool {
+        let config = self.inner.raft.server_metrics().borrow().membership_config.clone();
+        let others = config.voter_ids().filter(|id| *id != self.inner.raft_id).collect();
+        is_majority(config.membership(), &others)
     }
 
     /// Whether several heartbeats are missing, so that the leader may have failed.
