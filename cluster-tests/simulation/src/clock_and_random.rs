@@ -10,8 +10,9 @@ use std::{
     sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
 };
 
-/// 2026-01-01: the start of every simulation.
-const EPOCH: i64 = 1_767_225_600;
+/// 2070-01-01: the start of every simulation. Before the date of the build, certificates would last longer than the cluster
+/// asks. The root is valid from that date, so digests of two builds agree only with the same `SOURCE_DATE_EPOCH`.
+const EPOCH: i64 = 3_155_760_000;
 /// The monotonic clock starts early, so that a wait measured against it is never long.
 const BOOT: i64 = 1;
 

@@ -47,9 +47,14 @@ fn ten_seeds_keep_the_rules() {
 #[test]
 fn a_seed_is_replayed_exactly() {
     for seed in ["3", "16"] {
-        let told = [(), ()].map(|()| text(&rn_sim(&["--seed", seed])));
-        assert!(told[0].contains("digest "));
-        assert_eq!(told[0], told[1]);
+        let [first, second] = [(), ()].map(|()| {
+            let output = rn_sim(&["--seed", seed]);
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(text(&output).contains("digest "), "seed {seed}: {}: {errors}", output.status);
+            text(&output)
+        });
+        let difference = first.lines().zip(second.lines()).find(|(first, second)| first != second);
+        assert!(first == second, "the runs of seed {seed} part at {difference:#?}");
     }
 }
 

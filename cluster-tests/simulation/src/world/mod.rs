@@ -71,8 +71,8 @@ pub struct World {
     ledger: Ledger,
     invariants: Invariants,
     climate: FaultLevel,
-    /// For each manager: the last revision that was checked, and a pointer that identifies the process.
-    shown: BTreeMap<usize, (u64, *const State)>,
+    /// For each manager: the last state that was checked. It is kept, so that no other one gets the same address.
+    shown: BTreeMap<usize, Arc<State>>,
     /// For each manager: the term of the last applied entry at the previous step.
     applied: BTreeMap<usize, u64>,
     /// For each term: since when it has had a leader, and which host that is.
@@ -212,8 +212,7 @@ impl World {
             let state = store.read();
             let term = store.applied_term();
             let before = self.applied.insert(host.n, term);
-            let now = (state.revision.0, Arc::as_ptr(&state));
-            if self.shown.insert(host.n, now) == Some(now) {
+            if self.shown.insert(host.n, Arc::clone(&state)).is_some_and(|last| Arc::ptr_eq(&last, &state)) {
                 continue;
             }
             // The leader who wrote these entries is only certain if the term has not changed since the previous step.
