@@ -3,7 +3,8 @@
 //! * direct: to the container's own address, without translation. From outside and from the machine, this goes to a
 //!   second container, on a network with gateway mode `routed`. If both ways led from one client to the same container,
 //!   they would compete for the client's source ports.
-//! * dockerd: a port published by Debian's dockerd, on a machine of the same segment.
+//! * dockerd: a port published by Debian's dockerd, on a machine of the same segment. It leaves an IPv6 client of a container
+//!   without IPv6 to docker-proxy, which is the baseline of our relay.
 //!
 //! iperf3 uses one TCP connection, wrk 32. Client and server have one core each.
 //!
@@ -35,6 +36,7 @@ use cluster_tests::{
 const ROUNDS: usize = 5;
 const WEB: u16 = 80;
 const PORT: u16 = 8080;
+const RELAYED_PORT: u16 = 5202;
 /// The least acceptable part of the direct way's performance.
 const AIM: Aim = Aim::Share(0.9);
 
@@ -133,7 +135,35 @@ fn run() -> Result<()> {
         way(&asks.netns, published.addr(true)?, WEB),
         None,
     )?;
+    relay(&mut table, &cluster, docker_port.addr(false))?;
     table.end();
+    Ok(())
+}
+
+fn relay(table: &mut Table, cluster: &Cluster, docker_addr: IpAddr) -> Result<()> {
+    let (host, outside) = (cluster.manager(), cluster.client.path());
+    let port = format!("{RELAYED_PORT}:{}", iperf::PORT);
+    host.rnctl(&["network", "create", "--ipv6=false", "old"])?;
+    host.rnctl(&[
+        "run",
+        "-d",
+        "--name",
+        "relayed",
+        "--network",
+        "old",
+        "-p",
+        &port,
+        IMAGE,
+        "sleep",
+        "10000",
+    ])?;
+    let _server = iperf::serve(&Task::read("relayed", &host.rnctl(&["inspect", "relayed"])?, "old")?.netns)?;
+    let paths = [
+        path("relay", || iperf::bits(&outside, host.v6(), RELAYED_PORT)),
+        path("docker-proxy", || iperf::bits(&outside, docker_addr, iperf::PORT)),
+    ];
+    let [[ours], [theirs]] = in_turn([Unit::Bits], ROUNDS, paths)?;
+    table.beside("port, IPv6 to a container without it: TCP", &ours, "docker-proxy", &theirs, Aim::None);
     Ok(())
 }
 
