@@ -147,7 +147,7 @@ fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000)
 	    -runs=$(or $(RUNS),1000000) -max_total_time=$(or $(DURATION),0) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
-# `nodes` has three parts: itself, `hollow` and `detector`.
+# `nodes` has three parts: itself, `hollow` and `detector`. RocksDB is linked as in `install`, since that decides the memory figures.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
            probes edge nodes sandbox backends kernel raft_writes control_plane
 
@@ -155,20 +155,21 @@ ifdef QUICK
 bench: bench-release
 else
 bench: export RN_DOCKERD_SUITE ?= trixie
-bench: deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half; QUICK=1: only bench-release)
-	@deploy/scripts/deps.sh keepalived
+bench: build-deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half; QUICK=1: only bench-release)
+	@deploy/scripts/deps.sh --tests keepalived
 	cargo build --workspace --release $(STARTED) --bench '*'
 	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \
 	  cargo bench -q --workspace --bench $$bench || failed="$$failed $$bench"; done; \
 	if [ -n "$$failed" ]; then echo "could not measure:$$failed" >&2; exit 1; fi
 endif
 
-bench-kernel: deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
+bench-kernel: build-deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
 	@deploy/scripts/deps.sh flex bison bc ipvsadm
 	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
 
-bench-release: deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)
+bench-release: build-deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)
+	@deploy/scripts/deps.sh --tests
 	@deploy/scripts/releases.sh $(RN_RELEASES)/optimised --last-optimised
 	cargo build --workspace --release $(STARTED) --bench release
 	RN_RELEASES=$(RN_RELEASES)/optimised cargo bench -q --workspace --bench release
