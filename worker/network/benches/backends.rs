@@ -3,6 +3,9 @@
 //! with 10,000 services and a hundred sandboxes too: on one node, and on three that learn of the change at the same time, until
 //! the last of them has it. 1,000 of the services publish a port. `make bench BENCHES=backends` (root).
 //!
+//! A backend is removed without a drain, as after a crash. That costs more than adding it, because the sockets or the conntrack
+//! entries of each sandbox are searched for half-open connections to it.
+//!
 //! For comparison: adding and deleting the same element with the `nft` command in one sandbox's table, which is the least
 //! that a daemon pays that calls `nft` for each.
 
@@ -62,13 +65,14 @@ fn main() {
 }
 
 /// When each change began and ended on a node: of a published service, of one with only a virtual IP, by the `nft` command.
+/// Additions and removals alternate.
 type Times = [Vec<(Instant, Instant)>; 3];
 
 fn sh(line: &str) {
     assert!(Command::new("sh").args(["-ec", line]).status().unwrap().success(), "{line}");
 }
 
-/// Measures with each node in a network namespace of its own, and returns the greater of the two medians. `with_translator`
+/// Measures with each node in a network namespace of its own, and returns the greater median of an addition. `with_translator`
 /// provides a node's translator.
 fn report(
     size: Size,
@@ -96,11 +100,14 @@ fn report(
             let (began, ended): (Vec<Instant>, Vec<Instant>) = times.unzip();
             Some(*ended.iter().max()? - *began.iter().min()?)
         };
-        let mut times: Vec<Duration> = (0..).map_while(everywhere).collect();
-        times.sort();
-        let (worst, median) = (times.last()?, times[times.len() / 2]);
-        println!("{what:<66} median {median:>9.2?}  worst {worst:>9.2?}");
-        Some(median)
+        let [added, _] = [(0, "added"), (1, "removed")].map(|(first, change)| {
+            let mut times: Vec<Duration> = (first..).step_by(2).map_while(everywhere).collect();
+            times.sort();
+            let (worst, median) = (times.last()?, times[times.len() / 2]);
+            println!("{what:<62} {change:<8} median {median:>9.2?}  worst {worst:>9.2?}");
+            Some(median)
+        });
+        added
     };
     let Size { services, sandboxes, nodes } = size;
     println!(
