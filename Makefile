@@ -147,9 +147,10 @@ fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000)
 	    -runs=$(or $(RUNS),1000000) -max_total_time=$(or $(DURATION),0) -max_len=$(or $(MAX_LEN),65536) -rss_limit_mb=1024 -timeout=10; fi
 
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
-# `nodes` has three parts: itself, `hollow` and `detector`. RocksDB is linked as in `install`, since that decides the memory figures.
+# `nodes` has three parts: itself, `hollow` and `detector`. It comes last, because it enlarges the kernel's neighbour table, which is
+# slower to read until the next boot. RocksDB is linked as in `install`, since that decides the memory figures.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
-           probes edge nodes sandbox backends kernel raft_writes control_plane
+           probes edge sandbox backends kernel raft_writes control_plane nodes
 
 ifdef QUICK
 bench: bench-release
