@@ -156,7 +156,7 @@ ifdef QUICK
 bench: bench-release
 else
 bench: export RN_DOCKERD_SUITE ?= trixie
-bench: build-deps ## run the benchmarks, each with a baseline (needs root; about an hour and a half; QUICK=1: only bench-release)
+bench: build-deps ## run the benchmarks, each with a baseline (needs root; about two hours; QUICK=1: only bench-release)
 	@deploy/scripts/deps.sh --tests keepalived
 	cargo build --workspace --release $(STARTED) --bench '*'
 	@failed=; for bench in $(patsubst nodes,nodes hollow detector,$(BENCHES)); do \

@@ -49,7 +49,7 @@ CONFIG
 fi
 
 if [ "$(cat "$dir/built" 2>/dev/null)" != "$crate" ]; then
-    echo "building RocksDB, once: about five minutes on two cores"
+    echo "building RocksDB, once: five to ten minutes on two cores"
     rm -rf "$dir/build"
     mkdir -p "$dir/build"
     tr -s ' ' '\n' <"$crate/rocksdb_lib_sources.txt" | grep '\.cc' |
