@@ -113,7 +113,8 @@ for check in "${checks[@]}"; do
     # Parts that need one core at most are built once, and then run side by side.
     at_once=$(nproc)
     case $check in
-        chaos) make chaos SEEDS=0 ;;
+        # A seed mostly waits for timeouts.
+        chaos) make chaos SEEDS=0; at_once=$((2 * at_once + 1)) ;;
         test-kernel) make test-kernel TESTS=none ;;
         fuzz) make fuzz TARGET=token RUNS=0 ;;
         *) at_once=1 ;;
