@@ -10,6 +10,10 @@ cd "$(dirname "$0")/../.."
 programs=(rnd rn-shim rnctl)
 releases=$(cat cluster-tests/data/releases) profile=dev output=debug
 [ "${2-}" != --last-optimised ] || releases=$(tail -1 <<<"$releases") profile=bench output=release
+# The releases' own profiles optimise more than the upgrade tests need, which takes long.
+fast=(debug=false debug-assertions=false opt-level=0 'package."*".opt-level=1')
+# Today's lints do not apply to released code.
+unset RUSTC_WORKSPACE_WRAPPER
 
 rocksdb() { # the version in a lock file
     grep -A1 '^name = "librocksdb-sys"' "$1"
@@ -29,7 +33,7 @@ while read -r commit _; do
     # Started in this clone, Cargo links the RocksDB of deploy/scripts/rocksdb.sh instead of compiling it again.
     from=$source
     [ "$(rocksdb Cargo.lock)" != "$(rocksdb "$source/Cargo.lock")" ] || from=$PWD
-    (cd "$from" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --workspace --profile $profile "${programs[@]/#/--bin=}" \
+    (cd "$from" && cargo build --locked --workspace --profile $profile "${fast[@]/#/--config=profile.dev.}" "${programs[@]/#/--bin=}" \
         --manifest-path "$source/Cargo.toml" --target-dir "$dir/build/target" </dev/null)
     cp "${programs[@]/#/$dir/build/target/$output/}" "$source/programs"
     mv "$source/programs" "$dir/$commit"
