@@ -40,7 +40,9 @@ fn takeover_goes_there_and_back_and_survives_a_reboot_beside_docker() -> Result<
         ];
         step("Docker's swarm", || {
             machines.each(|machine| machine.sh("systemctl enable --now docker").map(drop))?;
-            swarm.docker(&format!("swarm init --advertise-addr {}", manager.v4()))?;
+            // An emulated machine that starts containers under traffic misses heartbeats, and Docker would stop its tasks.
+            swarm
+                .docker(&format!("swarm init --advertise-addr {} --dispatcher-heartbeat 2m", manager.v4()))?;
             let token = swarm.docker("swarm join-token -q worker")?;
             at_worker.docker(&format!("swarm join --token {token} {}", manager.manager_addr()))?;
             let archive = manager.dir().join("testweb.tar");
