@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Runs all checks of a release on the current commit, and prints a table. A check has parts, such as seeds. Those that have passed on
-# this commit are not run again, so the same command goes on after an interruption or a failure.
+# Runs all checks of a release on the current commit, and prints a table. A check has parts, such as seeds. One that has passed is
+# not run again until a file changes that it may read. So the same command goes on after an interruption, or after a test was mended.
 #
-#   deploy/scripts/release-check.sh TARGET_DIR [CHECK...]     the logs are in TARGET_DIR/release-check/COMMIT
+#   deploy/scripts/release-check.sh TARGET_DIR [CHECK...]     the logs are in TARGET_DIR/release-check
 set -euo pipefail
 target=$(realpath -m "$1")
 shift
@@ -20,7 +20,7 @@ if [ -n "$(git status --porcelain)" ]; then
     exit 2
 fi
 commit=$(git rev-parse --short=8 HEAD)
-results=$target/release-check/$commit
+results=$target/release-check
 mkdir -p "$results"
 # These would narrow a check down.
 unset MAKEFLAGS ONLY TESTS THEME COMMIT SITE SEED FIRST RN_TEST_SITE
@@ -66,8 +66,30 @@ cargo_install() {
         "$root/bin/rnd" --version && "$root/bin/rnctl" --version && "$root/bin/rn-shim" version
 }
 
-record() { # runs a check's part, and leaves its seconds in a file that is named for the outcome
-    local file=$results/$1.$2 began=$SECONDS outcome=passed
+# Every file counts for every part, except for the documents and tests that only some read.
+inputs() { # of a check's part, as a digest
+    local special=('*.md' docs cluster-tests/{benches,fuzz,tests} deploy/scripts/release-check.sh) read=()
+    case $1 in
+        check | test | packages) read=(.) ;;
+        test-upgrade) read=(cluster-tests/tests/operations) ;;
+        test-kernel) read=(docs/guides cluster-tests/tests ':!cluster-tests/tests/vm') ;;
+        test-vm) read=(cluster-tests/tests/vm/{main,"$2"}.rs) ;;
+        fuzz) read=(cluster-tests/fuzz) ;;
+    esac
+    {
+        declare -f run cargo_install
+        git ls-files --stage . "${special[@]/#/:!}"
+        [ ${#read[@]} = 0 ] || git ls-files --stage "${read[@]}"
+    } | sha256sum | cut -c1-8
+}
+
+stem() { # of the files with the log and the outcome of a check's part
+    echo "$results/$1.$2.$(inputs "$1" "$2")"
+}
+
+record() { # runs a check's part, and leaves its seconds and the commit in a file that is named for the outcome
+    local file began=$SECONDS outcome=passed
+    file=$(stem "$1" "$2")
     # Without a trap, the shell would go on after a program that handles the signal, and record a failure.
     trap 'exit 255' INT TERM
     run "$1" "$2" >"$file.log" 2>&1 || outcome=failed
@@ -77,36 +99,41 @@ record() { # runs a check's part, and leaves its seconds in a file that is named
     fi
     # A failure stays on record even if the part passes later: it has found a fault.
     [ $outcome = passed ] || cat "$file.log" >>"$file.failures"
-    echo $((SECONDS - began)) >"$file.$outcome"
+    echo "$((SECONDS - began)) $commit" >"$file.$outcome"
     echo "$1 $2: $outcome"
 }
 
 open_parts() { # of a check
     local part
     for part in $(parts "$1"); do
-        [ -e "$results/$1.$part.passed" ] || echo "$part"
+        [ -e "$(stem "$1" "$part").passed" ] || echo "$part"
     done
 }
 
 table() {
-    local check passed failed total result row='%-14s %-10s %-12s %-14s %s\n'
-    shopt -s nullglob
+    local check part file passed failed total result row='%-14s %-10s %-12s %-14s %-9s %s\n'
     # shellcheck disable=SC2059 # one format for all rows
-    printf "\n$row" CHECK RESULT PASSED "EVER FAILED" MINUTES
+    printf "\n$row" CHECK RESULT PASSED "EVER FAILED" MINUTES "RAN ON"
     for check in "${all[@]}"; do
-        passed=("$results/$check".*.passed) failed=("$results/$check".*.failed) total=$(parts "$check" | wc -l)
+        passed=() failed=() total=$(parts "$check" | wc -l)
+        for part in $(parts "$check"); do
+            file=$(stem "$check" "$part")
+            [ ! -e "$file.passed" ] || passed+=("$file.passed")
+            [ ! -e "$file.failed" ] || failed+=("$file.failed")
+        done
         result=open
         [ ${#failed[@]} = 0 ] || result=FAILED
         [ ${#passed[@]} != "$total" ] || result=passed
         # shellcheck disable=SC2059
         printf "$row" "$check" $result "${#passed[@]} of $total" ${#failed[@]} \
-            "$(awk '{ seconds += $1 } END { printf "%.0f", seconds / 60 }' /dev/null "${passed[@]}")"
+            "$(awk '{ seconds += $1 } END { printf "%.0f", seconds / 60 }' /dev/null "${passed[@]}")" \
+            "$(awk '!seen[$2]++ { print $2 }' /dev/null "${passed[@]}" | xargs)"
     done
     echo "commit $commit; logs in $results"
 }
 
 export target commit results
-export -f run cargo_install record
+export -f run cargo_install inputs stem record
 trap table EXIT
 for check in "${checks[@]}"; do
     [ -n "$(open_parts "$check")" ] || continue
