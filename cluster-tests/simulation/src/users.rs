@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use manager::api::forward::LeaderProxy;
+use manager::api::forward::{LeaderProxy, STALE};
 use node::managers::{AttachmentRequest, Attachments};
 use parking_lot::{Mutex, MutexGuard};
 use proto::{
@@ -416,8 +416,11 @@ async fn carry_out(
             control
                 .create_address(pb::CreateAddressRequest { addr: addr.clone(), constraints: Vec::new() })
                 .await?;
-            let cluster = control.get_cluster(pb::GetClusterRequest::default()).await?.into_inner();
-            ledger.tell("address", addr, addr.clone(), version(cluster.meta.as_ref()), None);
+            let read = control.get_cluster(pb::GetClusterRequest::default()).await?;
+            // A manager that has lost its leader since may not have the entry. Then only the final state is sure to.
+            let is_stale = read.metadata().contains_key(STALE);
+            let entry = if is_stale { u64::MAX } else { version(read.get_ref().meta.as_ref()) };
+            ledger.tell("address", addr, addr.clone(), entry, None);
             ledger.1.count("floating addresses", 1);
             control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node: node.clone() }).await?;
         }
