@@ -29,7 +29,8 @@ fn faults_of_real_machines_are_named_and_repaired() -> Result<()> {
             finds_nothing(manager)
         })?;
         step("the table of connections is full", || {
-            let fill = "bash -c 'for port in {2000..2300}; do echo >/dev/udp/127.0.0.1/$port; done'";
+            // The kernel refuses the last datagrams if the daemon's own connections have taken the rest of the table.
+            let fill = "bash -c 'for port in {2000..2300}; do echo >/dev/udp/127.0.0.1/$port || break; done'";
             let limit =
                 "sysctl -w net.netfilter.nf_conntrack_udp_timeout=600 net.netfilter.nf_conntrack_max=320";
             repaired(&format!("{limit}; {fill}"), "table-full", "tracked connections")
