@@ -46,7 +46,6 @@ impl Channel {
         let socket = socket2::SockRef::from(&stream);
         let probes = TcpKeepalive::new().with_time(SILENCE / 3).with_interval(SILENCE / 15).with_retries(10);
         socket.set_tcp_keepalive(&probes)?;
-        socket.set_tcp_user_timeout(Some(SILENCE))?;
         stream.write_all(request.as_bytes())?;
         Ok(stream)
     }
@@ -58,6 +57,8 @@ impl Channel {
     pub fn run(&self, words: &[&str]) -> Result<Output> {
         let command: String = words.iter().map(|word| format!("{word}\0")).collect();
         let mut stream = self.connect(&format!("run {}\n", command.len()))?;
+        // Not for forwarded connections: it would also end one whose server reads nothing for that long.
+        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(SILENCE))?;
         stream.write_all(command.as_bytes())?;
         let mut answer = BufReader::new(stream);
         let mut line = String::new();

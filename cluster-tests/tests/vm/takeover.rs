@@ -48,10 +48,7 @@ fn takeover_goes_there_and_back_and_survives_a_reboot_beside_docker() -> Result<
             let archive = manager.dir().join("testweb.tar");
             image::build(&archive, true)?;
             let import = format!("import {} {IMAGE}", archive.display());
-            // An emulated dockerd can stop reading for so long that the channel takes the machine to be switched off.
-            [&swarm, &at_worker].into_iter().try_for_each(|docker| {
-                wait::until("Docker imports the image", wait::LONG, || docker.docker(&import)).map(drop)
-            })
+            swarm.docker(&import).and(at_worker.docker(&import))
         })?;
         step("there and back under traffic, killed at each step", || {
             takeover::there_and_back(&swarm, "ingress", takeover::killed, || {
