@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds Debian's kernel as a program (user-mode Linux), with all features that rn can use: ESP, WireGuard, ipvlan,
 # 802.1q, SCTP, IPVS, netem. Debian's own package of user-mode Linux lacks NAT by nftables. This takes
-# eight minutes on two CPUs, and is repeated only if this directory or Debian's kernel changes.
+# 20 minutes on two slow CPUs, and is repeated only if this directory or Debian's kernel changes.
 #
 #   cluster-tests/kernel/build.sh DIR     creates DIR/linux
 set -euo pipefail
@@ -12,7 +12,7 @@ dir=$(realpath "$1")
 source=$(apt-cache depends linux-source | awk '/Depends: linux-source/ { print $2; exit }')
 version=$({ cat "$here"/{config,build.sh}; apt-cache policy "$source" | grep Candidate; } | sha256sum | cut -d' ' -f1)
 [ "$(cat "$dir/version" 2>/dev/null)" = "$version" ] && exit 0
-echo "building $source as a program in $dir: eight minutes, once"
+echo "building $source as a program in $dir: up to 20 minutes, once"
 work=$(mktemp -d --tmpdir="$dir")
 trap 'rm -rf "$work"' EXIT
 
