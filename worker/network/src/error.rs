@@ -106,6 +106,9 @@ pub enum NetworkError {
     /// The assignments do not contain the network.
     #[error("network {0} has not been assigned to this node")]
     NoNetwork(NetworkId),
+    /// The request for this container's sandbox has outlived the membership.
+    #[error("container {0} needs the swarm, which this node has left")]
+    NoSwarm(String),
     /// This machine does not support the network's encryption.
     #[error("network {network} is encrypted, but this node cannot encrypt its traffic: {cause}")]
     Encrypted {
@@ -145,7 +148,7 @@ impl From<NetworkError> for ApiError {
         let message = error.to_string();
         match error {
             NetworkError::NoNetwork(_) => Self::not_found(message),
-            NetworkError::Stopping => Self::unavailable(message),
+            NetworkError::NoSwarm(_) | NetworkError::Stopping => Self::unavailable(message),
             NetworkError::Port(PortConflict { cause: ConflictCause::InUse(_), .. }) => {
                 // Docker's words, which clients look for.
                 Self::internal(format!("port is already allocated: {message}"))

@@ -26,8 +26,8 @@ use gossip::PeerView;
 use ipam::network::Pool;
 use kernel::Kernel;
 use proto::model::{
-    HandoverStep, Network, NetworkId, Port, PortConfig, Protocol, SubnetAddr, Timestamp, WireguardEnd,
-    Workload, WorkloadId,
+    HandoverStep, Network, NetworkId, NetworkScope, Port, PortConfig, Protocol, SubnetAddr, Timestamp,
+    WireguardEnd, Workload, WorkloadId,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -131,6 +131,11 @@ impl SandboxRequest {
             guest: None,
         })
     }
+}
+
+/// Whether a workload's sandbox on these networks ends with the membership.
+fn needs_swarm(workload: &Workload, networks: &[Arc<Network>]) -> bool {
+    workload.task().is_some() || networks.iter().any(|n| n.spec.scope() == NetworkScope::Swarm)
 }
 
 /// A working sandbox.

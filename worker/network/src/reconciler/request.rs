@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::model::{HandoverStep, Network, NetworkId, NetworkScope, Port, PortConfig, Protocol, WorkloadId};
+use proto::model::{HandoverStep, Network, NetworkId, Port, PortConfig, Protocol, WorkloadId};
 use tokio::sync::oneshot;
 
-use super::{Adopted, Membership, SandboxInfo, SandboxRequest, state::State};
+use super::{Adopted, Membership, SandboxInfo, SandboxRequest, needs_swarm, state::State};
 use crate::{
     desired::{DnsPorts, Underlay},
     error::{NetworkError, UnitFailure},
@@ -33,10 +33,7 @@ impl Request {
     /// Whether it can be handled before it is known whether there is a swarm, because it only concerns local networks.
     pub(super) fn needs_no_swarm(&self) -> bool {
         match self {
-            Request::Ensure(SandboxRequest { workload, networks, .. }, _) => {
-                let is_own = |n: &Arc<Network>| n.spec.scope() == NetworkScope::Local;
-                workload.task().is_none() && networks.iter().all(is_own)
-            }
+            Request::Ensure(request, _) => !needs_swarm(&request.workload, &request.networks),
             Request::Dns(workload, ..)
             | Request::HostPorts(workload, ..)
             | Request::Remove(workload, _)

@@ -18,14 +18,14 @@ use kernel::{
     guard::TranslationGuard,
 };
 use proto::model::{
-    HandoverStep, Network, NetworkId, NetworkScope, OverlayEncryption, Owner, Port, PortConfig, Protocol,
-    WireguardEnd, Workload, WorkloadId,
+    HandoverStep, Network, NetworkId, OverlayEncryption, Owner, Port, PortConfig, Protocol, WireguardEnd,
+    Workload, WorkloadId,
 };
 
 use super::{
     Config, RecentRepairs, SandboxInfo, SandboxRequest, Status, chosen_gateway, fast_path::FastPath,
-    gateway::GatewayStore, pairs::Pairs, ports::Ports, table::TableCache, translation::AtSockets,
-    warm_up::WarmUp,
+    gateway::GatewayStore, needs_swarm, pairs::Pairs, ports::Ports, table::TableCache,
+    translation::AtSockets, warm_up::WarmUp,
 };
 use crate::{
     desired::{
@@ -203,10 +203,7 @@ impl State {
 
     /// Resets the state that belongs to another membership, or to none.
     fn forget(&mut self, keep: &[WorkloadId]) {
-        let of_swarm = |s: &&LocalSandbox| {
-            s.workload.task().is_some() || s.networks.iter().any(|n| n.spec.scope() == NetworkScope::Swarm)
-        };
-        let gone = self.local.sandboxes.values().filter(of_swarm);
+        let gone = self.local.sandboxes.values().filter(|s| needs_swarm(&s.workload, &s.networks));
         let gone = gone.map(|s| s.workload.id.clone()).filter(|id| !keep.contains(id));
         for id in gone.collect::<Vec<_>>() {
             self.dismiss(&id);
@@ -303,6 +300,10 @@ impl State {
 
     /// Adds a sandbox to the desired state; an existing one gets the new workload.
     pub fn admit(&mut self, request: SandboxRequest) -> Result<(), NetworkError> {
+        // Whoever has asked was stopped with the membership, so nobody would remove this sandbox.
+        if self.member.is_none() && needs_swarm(&request.workload, &request.networks) {
+            return Err(NetworkError::NoSwarm(request.workload.name.clone()));
+        }
         self.add(request, false)
     }
 

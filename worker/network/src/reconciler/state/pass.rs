@@ -533,29 +533,11 @@ mod tests {
     use kernel::FakeKernel;
 
     use super::*;
-    use crate::{
-        fixture::World,
-        reconciler::{Config, Translator},
-    };
+    use crate::reconciler::tests::plain_config;
 
     #[test]
     fn failed_steps_and_those_after_them_do_not_count() {
-        let local = World::new().local;
-        let config = Config {
-            names: local.names,
-            state_dir: "/nonexistent".into(),
-            netns_dir: local.netns_dir,
-            gateway: None,
-            firewall_compat: false,
-            bridge_settings: local.bridge_settings,
-            pools: Vec::new(),
-            vxlan_members_only: false,
-            fast_path: None,
-            connection_counter: None,
-            networks: BTreeMap::new(),
-            translator: Translator::Tables(None),
-        };
-        let mut state = State::new(config, Arc::new(FakeKernel::new()));
+        let mut state = State::new(plain_config(Path::new("/nonexistent")), Arc::new(FakeKernel::new()));
         let up = |link: &str| Step::SetUp { ns: Ns::Host, link: link.into(), up: true };
         let steps = vec![up("lo"), up("absent"), up("lo")];
         let unit = Unit { key: UnitKey::User, steps, known: Known::new(), obstacle: None, after: None };

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeSet,
     io::{self, Read, Write},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     sync::Arc,
     thread,
@@ -28,6 +28,7 @@ mod bridges;
 mod encrypted;
 mod firewalls;
 mod lans;
+mod leaving;
 mod reach;
 mod repair;
 mod timed;
@@ -52,6 +53,25 @@ fn sh(line: &str) {
 
 fn root() -> bool {
     !skip::unless(&[skip::Need::Root, skip::Need::Namespaces])
+}
+
+/// Without eBPF programs, so that it suits a fake kernel.
+pub(super) fn plain_config(dir: &Path) -> Config {
+    let local = World::new().local;
+    Config {
+        names: local.names,
+        state_dir: dir.join("network"),
+        netns_dir: dir.join("netns"),
+        gateway: None,
+        firewall_compat: false,
+        bridge_settings: local.bridge_settings,
+        pools: Vec::new(),
+        vxlan_members_only: false,
+        fast_path: None,
+        connection_counter: None,
+        networks: BTreeMap::new(),
+        translator: Translator::Tables(None),
+    }
 }
 
 /// A machine: a namespace on the test's segment.
