@@ -128,12 +128,15 @@ impl ControlLoop {
                 waiting.push(request);
             }
             if let Some(asked) = waiting.iter().position(|r| matches!(r, Request::Suspend(_))) {
-                // Earlier requests are obsolete: whoever made them is gone.
-                if let Some(Request::Suspend(reply)) = waiting.drain(..=asked).next_back() {
+                let later = waiting.split_off(asked + 1);
+                if let Some(Request::Suspend(reply)) = waiting.pop() {
                     self.inputs = Inputs::Undecided;
                     self.state.iter_mut().for_each(|state| state.set_undecided(true));
                     _ = reply.send(());
                 }
+                // Whoever has asked on the swarm's behalf is gone, but containers on local networks go on.
+                waiting.retain(Request::needs_no_swarm);
+                waiting.extend(later);
             }
             let decides = |r: &Request| matches!(r, Request::Enter(..) | Request::StandAlone(..));
             match waiting.iter().position(decides) {

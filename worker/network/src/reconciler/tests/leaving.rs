@@ -1,4 +1,4 @@
-//! Requests that are still on their way when a membership ends.
+//! Requests that are still on their way when a membership ends or is suspended.
 
 use kernel::{FakeKernel, Scope};
 
@@ -20,4 +20,17 @@ async fn sandbox_requested_before_leaving_is_not_made_afterwards() {
     assert_eq!(reconciler.status().borrow().failed, []);
     assert!(kernel.observe(&namespaces).unwrap().netns.is_empty());
     assert!(matches!(made, Err(NetworkError::NoSwarm(_))), "{made:?}");
+}
+
+#[tokio::test]
+async fn request_for_a_local_container_outlives_a_suspension() {
+    let dir = tempfile::tempdir().unwrap();
+    let reconciler =
+        Reconciler::start(plain_config(dir.path()), Arc::new(FakeKernel::new()), CancellationToken::new());
+    let container = World::new().container("solo", &[], 2, 0);
+
+    let removed = reconciler.remove(container);
+    reconciler.suspend().await;
+
+    removed.await.unwrap();
 }
