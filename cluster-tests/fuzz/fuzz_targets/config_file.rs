@@ -1,7 +1,7 @@
 //! `daemon.json`. `rnd` has no library, so the parser is compiled into this target.
 #![no_main]
 
-#[allow(dead_code)]
+#[allow(dead_code, unused_imports)]
 #[path = "../../../rnd/src/config/mod.rs"]
 mod config;
 #[allow(dead_code)]
