@@ -29,6 +29,7 @@ use super::{
     datagrams::{self, Batch, Datagram},
     hold::Hold,
     links::{self, LinkedName},
+    stub,
     unresolved::{UnresolvedCause, UnresolvedNames},
     upstream::{Client, Forwarder, Inside},
 };
@@ -253,18 +254,24 @@ impl Service {
         match linked.unwrap_or_else(|| answer::answer(&table, &requester.networks, query, turn)) {
             Answer::Records(data) => {
                 if data.is_empty() && answer::has_no_address(&table, &requester.networks, query) {
-                    self.counts.unresolved.note(&requester.caller, query, UnresolvedCause::NoTask);
+                    self.note_unresolved(&requester, request, UnresolvedCause::NoTask);
                 }
                 Now::Reply(answer::records(request, data))
             }
             Answer::Forward if !requester.asks() => {
-                self.counts.unresolved.note(&requester.caller, query, UnresolvedCause::NoServer);
+                self.note_unresolved(&requester, request, UnresolvedCause::NoServer);
                 // Other servers would not know a container's name anyway.
                 let code =
                     if answer::is_short(request) { ResponseCode::NXDomain } else { ResponseCode::ServFail };
                 Now::Reply(answer::reply(request, code))
             }
             Answer::Forward => Now::Forward,
+        }
+    }
+
+    fn note_unresolved(&self, requester: &Requester, request: &Message, cause: UnresolvedCause) {
+        if let Some(query) = request.queries.first().filter(|_| !stub::is_uncounted(request)) {
+            self.counts.unresolved.note(&requester.caller, query, cause);
         }
     }
 
@@ -307,15 +314,16 @@ impl Service {
         let requester = self.sandbox.requester.load_full();
         let inside = Some(&requester.inside).filter(|_| !requester.servers.is_empty());
         let servers = self.reachable(&requester);
-        let asked = self.forwarder.ask(&self.sandbox.client, &servers, inside, request);
+        let forwarded = stub::for_upstream(request);
+        let asked = self.forwarder.ask(&self.sandbox.client, &servers, inside, &forwarded);
         let is_short = answer::is_short(request);
         let reply = match !is_short || self.forwarder.is_reachable(&servers, inside) {
             true => Some(asked.await),
             false => tokio::time::timeout(SHORT, asked).await.ok(),
         };
         let code = reply.as_ref().map_or(ResponseCode::ServFail, |reply| reply.metadata.response_code);
-        if let Some((query, cause)) = request.queries.first().zip(UnresolvedCause::of(code)) {
-            self.counts.unresolved.note(&requester.caller, query, cause);
+        if let Some(cause) = UnresolvedCause::of(code) {
+            self.note_unresolved(&requester, request, cause);
         }
         match reply {
             Some(reply) if !is_short || code != ResponseCode::ServFail => reply,

@@ -1,24 +1,31 @@
 //! A stub resolver: looks a name up as the C library does, in a `hosts` file and then at the servers of a `resolv.conf`.
 
 use std::{
+    borrow::Cow,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
     time::{Duration, Instant},
 };
 
 use hickory_proto::{
-    op::{Message, Query, ResponseCode},
-    rr::{Name, RecordType},
+    op::{Edns, Message, Query, ResponseCode},
+    rr::{
+        Name, RecordType,
+        rdata::opt::{EdnsCode, EdnsOption},
+    },
 };
 use resolv_conf::Config;
 
-use crate::{answer::DATAGRAM, resolv_conf::SERVERS};
+use crate::{answer::DATAGRAM, resolv_conf::SERVERS, server};
 
 /// The C library's default for one question. Within it, our resolver goes on to a second upstream server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// No question is begun after this time.
 const LIMIT: Duration = Duration::from_secs(6);
 const SEARCH_DOMAINS: usize = 32;
+/// An EDNS option from the range for local use (RFC 6891 section 9). It keeps our resolver from counting these questions as the
+/// container's: `doctor` would report the failures that it has caused itself.
+const UNCOUNTED_OPTION_CODE: u16 = 65394;
 
 /// The addresses of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +89,19 @@ pub(crate) fn questions(config: &Config, name: &str) -> Vec<Query> {
         .collect()
 }
 
+pub(crate) fn is_uncounted(request: &Message) -> bool {
+    request.edns.as_ref().is_some_and(|edns| edns.option(EdnsCode::Unknown(UNCOUNTED_OPTION_CODE)).is_some())
+}
+
+/// The request as the container would have sent it, so that upstream servers treat it alike.
+pub(crate) fn for_upstream(request: &Message) -> Cow<'_, Message> {
+    let mut plain = Cow::Borrowed(request);
+    if is_uncounted(request) {
+        plain.to_mut().edns = None;
+    }
+    plain
+}
+
 fn ask(server: IpAddr, question: &Query) -> io::Result<Vec<IpAddr>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -92,6 +112,10 @@ fn ask(server: IpAddr, question: &Query) -> io::Result<Vec<IpAddr>> {
     request.metadata.id = rand::random();
     request.metadata.recursion_desired = true;
     request.add_query(question.clone());
+    if server == server::ADDR {
+        let options = request.edns.insert(Edns::new()).options_mut();
+        options.insert(EdnsOption::Unknown(UNCOUNTED_OPTION_CODE, Vec::new()));
+    }
     socket.send(&request.to_vec().map_err(io::Error::other)?)?;
     let mut buffer = vec![0; DATAGRAM.into()];
     let length = socket.recv(&mut buffer)?;

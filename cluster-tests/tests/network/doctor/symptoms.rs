@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Namespace,
-    doctor::{Healthy, finds, finds_among_others, finds_each, finds_nothing, repair, shell},
+    doctor::{Healthy, diagnose, finds, finds_among_others, finds_each, finds_nothing, repair, shell},
     image::IMAGE,
     wait,
 };
@@ -62,6 +62,22 @@ fn tasks_that_end_are_findings_with_their_last_words() -> Result<()> {
     manager.rnctl(&["service", "rm", "daemonised", "spent", "leaky", "sick", "stuck"])?;
     manager.rnctl(&["rm", "-f", "own"])?;
     finds_nothing(manager)
+}
+
+#[test]
+fn names_that_a_trace_looks_up_are_not_blamed_on_the_container() -> Result<()> {
+    let cluster = Healthy::swarm(1, 1, &[])?;
+    let manager = cluster.manager();
+    for _ in 0..3 {
+        let printed = String::from_utf8(manager.try_rnctl(&["trace", "web", "traced:80"])?.stdout)?;
+        ensure!(printed.contains("has no address for it"), "{printed}");
+    }
+    let findings = diagnose(manager)?.findings;
+    ensure!(findings.iter().all(|finding| finding["Code"] != "name-not-found"), "{findings:?}");
+
+    let task = cluster.container(manager, "web")?;
+    manager.exec(&task, &["sh", "-c", "for n in 1 2 3 4; do ! rn-testd get traced:80; done"])?;
+    finds(manager, "name-not-found", &["traced"]).map(drop)
 }
 
 #[test]
