@@ -356,6 +356,8 @@ pub struct TroubledContainer {
     /// The number of restarts, if it waits for another or has only just had one.
     pub restarts: u32,
     pub exit_code: Option<i32>,
+    /// Why the last attempt to start it has failed. Lines after the first give the way out.
+    pub start_error: Option<String>,
     pub is_unhealthy: bool,
     /// Of its last health check, if that has failed. The output and the lines are empty unless they were asked for.
     pub check: Option<(i32, String)>,

@@ -283,11 +283,22 @@ pub(crate) fn check_containers(name: &NodeRef, node: &NodeFacts, findings: &mut 
         if !is_looping && !container.is_unhealthy {
             continue;
         }
-        let message =
-            if is_looping { "it keeps ending, and is restarted" } else { "its health check keeps failing" };
-        let finding =
-            findings.about(ContainerFailing, Subject::Container(container.name.clone()), message.into());
-        finding.on(name).advise(format!("see more on {name}: rnctl logs {}", container.name));
+        let message = match container.start_error {
+            Some(_) => "it cannot be restarted",
+            None if is_looping => "it keeps ending, and is restarted",
+            None => "its health check keeps failing",
+        };
+        let finding = findings
+            .about(ContainerFailing, Subject::Container(container.name.clone()), message.into())
+            .on(name);
+        // Its log is that of an earlier run then, and would mislead.
+        if let Some(error) = &container.start_error {
+            let (cause, way_out) = error.split_once('\n').unwrap_or((error, "remove the cause"));
+            finding.because(Evidence::Reported(cause.into()));
+            finding.advise(format!("{}; it is tried again within a minute", way_out.replace('\n', "; ")));
+            continue;
+        }
+        finding.advise(format!("see more on {name}: rnctl logs {}", container.name));
         if is_looping {
             finding.because(Evidence::Restarts { count: container.restarts, exit_code: container.exit_code });
         }

@@ -133,11 +133,15 @@ fn consult_doctor(world: &World, roster: &Roster) -> Result<()> {
     // The other judges have called the services without tasks, to see that nobody answers.
     let idle = survey.swarm().services.iter().filter(|service| survey.tasks_of(&service.name).is_empty());
     let mut expected: Vec<_> = idle.map(|idle| ("calls-failing", format!("service {}", idle.name))).collect();
-    for container in survey.running() {
-        if matches!(&container.owner, Owner::User { overlay: Some(overlay), .. } if !container.is_on(overlay))
-        {
-            expected.push(("port-unreachable", format!("container {}", container.name)));
-        }
+    for container in &survey.containers {
+        let Owner::User { overlay: Some(overlay), .. } = &container.owner else { continue };
+        let can_attach = roster.drained != Some(container.host) && survey.swarm().overlays.contains(overlay);
+        let code = match container.process {
+            Some(_) if !container.is_on(overlay) => "port-unreachable",
+            None if !can_attach => "container-failing",
+            _ => continue,
+        };
+        expected.push((code, format!("container {}", container.name)));
     }
     let doctor::Diagnosis { mut findings, skipped, .. } = doctor::diagnose(world.host(world.any_manager()?))?;
     findings

@@ -65,6 +65,35 @@ fn tasks_that_end_are_findings_with_their_last_words() -> Result<()> {
 }
 
 #[test]
+fn container_that_cannot_be_restarted_is_a_finding_with_the_error() -> Result<()> {
+    let cluster = Healthy::daemons(1, &[])?;
+    cluster.form(1)?;
+    cluster.import()?;
+    let manager = cluster.manager();
+    manager.rnctl(&["network", "create", "-d", "overlay", "--attachable", "app"])?;
+    manager.rnctl(&[
+        "run",
+        "-d",
+        "--name",
+        "own",
+        "--restart",
+        "always",
+        "--network",
+        "app",
+        IMAGE,
+        "echo",
+        "bye",
+    ])?;
+    finds(manager, "container-failing", &["it keeps ending", "log: bye"])?;
+
+    manager.rnctl(&["node", "drain", "host1"])?;
+    let words = ["it cannot be restarted", "node host1 is drained", "--availability active host1"];
+    let printed = finds(manager, "container-failing", &words)?;
+    ensure!(!printed.contains("bye"), "{printed}");
+    Ok(())
+}
+
+#[test]
 fn names_that_a_trace_looks_up_are_not_blamed_on_the_container() -> Result<()> {
     let cluster = Healthy::swarm(1, 1, &[])?;
     let manager = cluster.manager();

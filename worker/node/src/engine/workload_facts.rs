@@ -236,6 +236,7 @@ fn troubled(container: &ContainerView, with_output: bool) -> Option<TroubledCont
             task: container.task.clone(),
             restarts,
             exit_code: (run.state != RunState::Running).then_some(run.exit_code),
+            start_error: definition.failure.as_ref().map(|failure| failure.message.clone()),
             is_unhealthy: run.health.as_ref().is_some_and(|report| report.health == Health::Unhealthy),
             check: check.map(|check| {
                 (check.exit_code, if with_output { one_line(&check.output) } else { String::new() })
