@@ -68,11 +68,12 @@ cargo_install() {
 
 # Every file counts for every part, except for the documents and tests that only some read.
 inputs() { # of a check's part, as a digest
-    local special=('*.md' docs cluster-tests/{benches,fuzz,simulation,tests} deploy/scripts/release-check.sh) read=()
+    local special=('*.md' docs cluster-tests/{benches,fuzz,simulation,src/chaos,tests} deploy/scripts/release-check.sh) read=()
     case $1 in
         check | test | packages) read=(.) ;;
         test-upgrade) read=(cluster-tests/tests/operations) ;;
         sim) read=(cluster-tests/simulation) ;;
+        chaos) read=(cluster-tests/src/chaos) ;;
         test-kernel) read=(docs/guides cluster-tests/tests ':!cluster-tests/tests/vm') ;;
         test-vm) read=(cluster-tests/tests/vm/{main,"$2"}.rs) ;;
         fuzz) read=(cluster-tests/fuzz) ;;
