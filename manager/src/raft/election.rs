@@ -7,10 +7,13 @@
 //! A manager that gets no replies from a majority was cut off itself. Once it gets them again, it waits for one election
 //! timeout to hear the current leader. It does not stand for election while another manager leads with a majority. The
 //! last leader may stand before the others, and so may the successor that it has named.
+//!
+//! Managers that return after `--force-new-cluster` may be a majority of the old cluster. None stands once the new cluster has
+//! answered it, and the first poll after a start waits for that answer even if a majority is quicker.
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -109,7 +112,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
     let pace = &network.pace;
     let period = pace.heartbeat().div_f32(2.0).max(Duration::from_millis(5));
     let (mut isolation, mut backoff) = (Isolation::default(), ElectionBackoff::new(pace.election()));
-    let mut leader = contact.leader();
+    let (mut leader, mut has_polled) = (contact.leader(), false);
     loop {
         tokio::select! {
             biased;
@@ -127,7 +130,7 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
             (metrics.membership_config.membership().clone(), metrics.state)
         };
         let votes = membership.voter_ids().any(|id| id == network.own_id);
-        if !votes || state == ServerState::Leader || network.superseded.load(Ordering::Relaxed) {
+        if !votes || state == ServerState::Leader || network.is_superseded() {
             isolation = Isolation::default();
             continue;
         }
@@ -145,7 +148,9 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
         let verdict = if alone {
             PreVoteResult::Stand
         } else {
-            let Some(poll) = stop.run_until_cancelled(poll(&booth, &membership, isolation.0)).await else {
+            let is_first = !std::mem::replace(&mut has_polled, true) && leader.is_none();
+            let time_limit = if is_first { pace.limit() } else { pace.asking(isolation.0) };
+            let Some(poll) = stop.run_until_cancelled(poll(&booth, &membership, time_limit)).await else {
                 return;
             };
             isolation.judge(&membership, &poll)
@@ -153,8 +158,8 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
         match verdict {
             PreVoteResult::Wait => {}
             PreVoteResult::Rejoined => backoff = ElectionBackoff::new(pace.election()),
-            // A leader was heard during the poll.
-            PreVoteResult::Stand if !alone && contact.has_lease() => {}
+            // A leader was heard during the poll, or a new cluster has answered it.
+            PreVoteResult::Stand if !alone && (contact.has_lease() || network.is_superseded()) => {}
             PreVoteResult::Stand => {
                 tracing::info!(silence = ?contact.silence(), "no leader is heard: starting an election");
                 if raft.trigger().elect().await.is_err() {
@@ -190,12 +195,12 @@ impl ElectionBackoff {
     }
 }
 
-async fn poll(booth: &ElectionContext, membership: &Membership, unanswered: u32) -> PreVotePoll {
+async fn poll(booth: &ElectionContext, membership: &Membership, time_limit: Duration) -> PreVotePoll {
     let ElectionContext { raft, log, network, relay_peers, .. } = booth;
     let mut poll = PreVotePoll::default();
     let Ok(vote) = raft.with_raft_state(|s| *s.vote_ref()).await else { return poll };
     let Ok(last_log_id) = log.last_log_id() else { return poll };
-    let (own, time_limit) = (network.own_id, network.pace.asking(unanswered));
+    let own = network.own_id;
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let others = membership.nodes().filter(|(id, _)| **id != own && voters.contains(id));
     let asked =

@@ -150,6 +150,10 @@ pub(crate) struct Network {
 }
 
 impl Network {
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.superseded.load(Ordering::Relaxed)
+    }
+
     /// Sends a request to a member and decodes the reply.
     pub(crate) async fn ask<Q: Wire, A: Wire>(
         &self,

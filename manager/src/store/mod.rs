@@ -294,7 +294,7 @@ impl Store {
 
     /// Whether `--force-new-cluster` has created a new cluster without this manager, which must join again.
     pub fn is_superseded(&self) -> bool {
-        self.inner.network.superseded.load(Ordering::Relaxed)
+        self.inner.network.is_superseded()
     }
 
     /// Time since the last message from a leader.

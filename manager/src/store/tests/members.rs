@@ -450,3 +450,34 @@ async fn third_manager_that_has_joined_stands_in_for_the_leader_at_once() {
     three.decide(0, &[0]).await;
     three.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn majority_that_returns_after_a_forced_new_cluster_elects_nobody() {
+    // The second delay is longer than later polls wait.
+    for delay in [Duration::ZERO, Duration::from_millis(600)] {
+        let Three { mesh, mut homes, stores } = Three::new(ClusterSpec::default(), &[]).await;
+        let (former_id, term) = (stores[0].raft_id(), stores[0].metrics().term);
+        // A resignation would start an election.
+        stores.iter().for_each(|store| mesh.leave(store.raft_id()));
+        for store in stores {
+            store.shutdown().await;
+        }
+        let alone = StoreConfig { alone: true, ..homes[0].config() };
+        let survivor = Store::open(alone, mesh.clone()).await.unwrap();
+        survivor.settle_alone().await.unwrap();
+        mesh.0.lock().servers.insert(former_id, survivor.peer_server());
+        mesh.0.lock().delays.insert(former_id, delay);
+
+        homes[1..].iter_mut().for_each(|home| home.election = ELECTION);
+        let returned = <[Store; 2]>::from(tokio::join!(homes[1].open(&mesh), homes[2].open(&mesh)));
+        let has_elected = || returned.iter().any(|store| store.metrics().term > term);
+        eventually("both know of the new cluster", || async {
+            has_elected() || returned.iter().all(Store::is_superseded)
+        })
+        .await;
+        assert!(!has_elected(), "with a delay of {delay:?}");
+        for store in returned.into_iter().chain([survivor]) {
+            store.shutdown().await;
+        }
+    }
+}

@@ -46,6 +46,8 @@ pub(super) struct Mesh(Arc<Mutex<Links>>);
 struct Links {
     servers: HashMap<u64, PeerServer>,
     cut: HashSet<u64>,
+    /// How long messages to a manager take.
+    delays: HashMap<u64, Duration>,
     /// Bytes of entries and snapshots that each manager has been sent.
     received: HashMap<u64, usize>,
     /// A manager is cut off once, when it has received so many.
@@ -87,6 +89,10 @@ impl PeerTransport for Mesh {
         message: pb::RaftMessage,
     ) -> Result<pb::RaftMessage, PeerError> {
         let unreachable = || PeerError::Unreachable(format!("{} is cut off", to.raft_id));
+        let delay = self.0.lock().delays.get(&to.raft_id).copied();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let server = {
             let mut links = self.0.lock();
             if links.cut.contains(&to.raft_id) || links.cut.contains(&message.from) {
