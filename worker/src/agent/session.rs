@@ -33,7 +33,7 @@ use proto::{
     },
     pb::{self, dispatcher_client::DispatcherClient},
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::Rng;
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout, timeout_at},
@@ -41,7 +41,7 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 
 use super::{
-    addresses,
+    addresses::{self, RoundRobin},
     assignments::{Fold, FoldError},
     attach,
     digest::{self, Mismatches},
@@ -135,8 +135,7 @@ pub(super) struct Sessions {
 /// Attempts since the last session.
 struct Attempts {
     backoff: Backoff,
-    failed: BTreeSet<SocketAddr>,
-    last: Option<SocketAddr>,
+    order: RoundRobin,
     /// Since when there has been no session.
     since: Option<tokio::time::Instant>,
     /// Tells this agent from one on another machine with the same certificate.
@@ -148,13 +147,14 @@ impl Sessions {
     pub(super) async fn run(self) -> Infallible {
         let mut attempts = Attempts {
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
-            failed: BTreeSet::new(),
-            last: None,
+            order: RoundRobin::default(),
             since: None,
             instance: rand::random_range(1..=u64::MAX),
         };
         loop {
-            let manager = self.pick(&mut attempts);
+            let silence = attempts.since.get_or_insert_with(tokio::time::Instant::now).elapsed();
+            let candidates = self.candidates(silence);
+            let manager = attempts.order.next(&candidates);
             let Err(error) = match manager {
                 Some(addr) => {
                     let session = AssertUnwindSafe(self.session(addr, &mut attempts)).catch_unwind();
@@ -184,8 +184,9 @@ impl Sessions {
             if matches!(error, SessionError::Timeout(_)) {
                 self.pace.timed_out();
             }
-            attempts.failed.extend(manager);
-            attempts.last = manager;
+            if let Some(addr) = manager {
+                attempts.order.failed(addr);
+            }
             let text = error.to_string();
             self.status.send_modify(|status| {
                 if status.error != text {
@@ -194,7 +195,7 @@ impl Sessions {
                 (status.manager, status.error) = (None, text);
                 status.lost_at.get_or_insert_with(tokio::time::Instant::now);
             });
-            let longest = attempts.backoff.next_delay().min(self.pace.pause());
+            let longest = attempts.backoff.next_delay().min(self.pace.pause(candidates.len()));
             // Randomised, so that the nodes of a cluster do not reconnect at the same moment.
             let delay = longest.mul_f64(rand::rng().random_range(0.1..1.0));
             sleep(delay).await;
@@ -221,9 +222,8 @@ impl Sessions {
         });
     }
 
-    /// A random manager that has not failed since the last session. If all have failed, any but the last one, unless it is
-    /// the only one.
-    fn pick(&self, attempts: &mut Attempts) -> Option<SocketAddr> {
+    /// The managers' addresses to try after `silence` without a session.
+    fn candidates(&self, silence: Duration) -> BTreeSet<SocketAddr> {
         let session = self.session.borrow();
         let view = self.gossip.view();
         let told = |m: &pb::ManagerPeer| m.addr.parse::<SocketAddr>().ok();
@@ -237,14 +237,7 @@ impl Sessions {
         let own = |m: &pb::ManagerPeer| self.own_listener.filter(|_| m.node_id == me.node_id().as_str());
         let peers = session.iter().flat_map(|s| &s.managers);
         let listed = peers.filter_map(|m| own(m).or_else(|| moved(m)).or_else(|| told(m))).collect();
-        let silence = attempts.since.get_or_insert_with(tokio::time::Instant::now).elapsed();
-        let all = addresses::to_try(listed, self.own_manager, &self.given_managers, silence);
-        let mut fresh: Vec<_> = all.difference(&attempts.failed).copied().collect();
-        if fresh.is_empty() {
-            attempts.failed.clear();
-            fresh = all.iter().filter(|a| Some(**a) != attempts.last).copied().collect();
-        }
-        fresh.choose(&mut rand::rng()).copied().or(attempts.last.filter(|l| all.contains(l)))
+        addresses::to_try(listed, self.own_manager, &self.given_managers, silence)
     }
 
     async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<Infallible, SessionError> {
@@ -277,7 +270,7 @@ impl Sessions {
             status.is_removed = false;
         });
         attempts.backoff.reset();
-        attempts.failed.clear();
+        attempts.order = RoundRobin::default();
         attempts.since = None;
         self.tenure.extend(&node);
         let news = async {

@@ -8,8 +8,8 @@ use std::{
 use certs::transport::Progress;
 use tokio::time::error::Elapsed;
 
-/// Delay after the first failure; doubles up to the second value (swarmkit `agent/session.go`), or to two heartbeats if that
-/// is shorter.
+/// Delay after the first failure; doubles up to the second value (swarmkit `agent/session.go`), or to
+/// [`RequestTimeouts::pause`] if that is shorter.
 pub(super) const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(8));
 /// Timeout of a unary call (as in swarmkit's agent).
 pub(super) const CALL: Duration = Duration::from_secs(5);
@@ -105,9 +105,11 @@ impl RequestTimeouts {
         (self.period() * 2).clamp(MIN_ENTRY, CALL)
     }
 
-    /// Longest pause between attempts.
-    pub(super) fn pause(&self) -> Duration {
-        (self.period() * 2).clamp(BACKOFF.0, BACKOFF.1)
+    /// Longest pause between attempts. A round over all `managers` shares two heartbeats: after a lost quorum most of them may
+    /// be gone, and the node has to find the new leader before that declares it down.
+    pub(super) fn pause(&self, managers: usize) -> Duration {
+        let round = (self.period() * 2).min(BACKOFF.1);
+        (round / u32::try_from(managers.max(1)).unwrap_or(u32::MAX)).max(BACKOFF.0)
     }
 }
 
@@ -118,12 +120,18 @@ mod tests {
     #[test]
     fn managers_get_as_long_as_the_heartbeats_allow() {
         let pace = RequestTimeouts::default();
-        let limits = |pace: &RequestTimeouts| [pace.beat(), pace.entry(), pace.pause()].map(|d| d.as_secs());
+        let limits = |pace: &RequestTimeouts| [pace.beat(), pace.entry(), pace.pause(1)].map(|d| d.as_secs());
         assert_eq!(limits(&pace), [5, 5, 8]);
         pace.set(Duration::from_secs(1));
         assert_eq!(limits(&pace), [1, 2, 2]);
         pace.set(Duration::from_secs(60));
         assert_eq!(limits(&pace), [5, 5, 8]);
+    }
+
+    #[test]
+    fn pauses_of_a_round_do_not_grow_with_the_managers() {
+        let pace = RequestTimeouts::default();
+        assert_eq!([0, 1, 5, 1000].map(|managers| pace.pause(managers).as_millis()), [8000, 8000, 1600, 100]);
     }
 
     #[test]
