@@ -169,6 +169,29 @@ fn keys_rotate_and_a_removed_node_is_out() -> Result<()> {
 }
 
 #[test]
+fn new_key_waits_for_a_daemon_that_has_just_ended() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 3, &[])?;
+    cluster.form(1)?;
+    serve(&cluster)?;
+    let old = keys(&cluster.hosts[1], "public-key")?;
+
+    cluster.hosts[2].stop(Signal::SIGKILL)?;
+    // A new role brings a new certificate, and so a new key.
+    rnctl(&cluster, "node promote host2")?;
+    cluster.wait_managers(2)?;
+    let answers = probe::tcp_many(&cluster.client.path(), cluster.hosts[2].first_at(8080), 60)?;
+    answers.assert_clean("at the host without a daemon")?;
+    ensure!(answers.by_task().len() == 3, "{:?}", answers.by_task());
+
+    cluster.hosts[2].start()?;
+    wait::until("host2 has a new key", wait::SHORT, || {
+        ensure!(keys(&cluster.hosts[1], "public-key")? != old);
+        Ok(())
+    })?;
+    all_reach_all(&cluster)
+}
+
+#[test]
 fn running_swarm_changes_over_and_back_without_a_lost_request() -> Result<()> {
     let cluster = Healthy::daemons_at(Site::Lan, 4, &[])?;
     cluster.form(3)?;

@@ -60,6 +60,8 @@ pub struct Actor {
     peers: BTreeMap<VpnNumber, Peer>,
     clock: Clock,
     key_generation: u64,
+    /// Since when the key has been waiting for its renewal.
+    key_due_since: Option<Instant>,
     passes: usize,
 }
 
@@ -84,6 +86,7 @@ impl Actor {
             peers: BTreeMap::new(),
             clock: Clock { start: Instant::now(), offset: rand::random() },
             key_generation: input.key_generation,
+            key_due_since: None,
             passes: 0,
             config,
             input,
@@ -124,12 +127,8 @@ impl Actor {
         let key = self.device.seen.key;
         self.device.reconcile(self.desired(), Instant::now())?;
         let now = Instant::now();
-        if self.key_generation != self.input.key_generation
-            && !self.peers.values().any(|peer| peer.is_unattended(now))
-        {
-            self.device.renew_key()?;
-            self.key_generation = self.input.key_generation;
-            tracing::info!("WireGuard has a new key");
+        if self.key_generation != self.input.key_generation {
+            self.try_key_renewal(now)?;
         }
         if self.device.seen.key != key {
             self.peers.values_mut().for_each(|peer| _ = peer.set_knows_us(false, now));
@@ -137,9 +136,28 @@ impl Actor {
         self.choose_paths(now);
         let wanted = self.wanted_peers(now);
         self.device.set_peers(&wanted)?;
-        let due = Vec::from_iter(self.peers.iter_mut().map(|(number, peer)| (*number, peer.paths.due(now))));
+        let due = Vec::from_iter(
+            self.peers
+                .iter_mut()
+                .map(|(number, peer)| (*number, peer.paths.due(peer.has_session(&self.device.seen), now))),
+        );
         for (number, paths) in due {
             paths.into_iter().for_each(|(remote, local)| self.send(number, remote, local, None));
+        }
+        Ok(())
+    }
+
+    /// Only a daemon can tell its device of the new key. One may have just ended, so all are asked again first.
+    fn try_key_renewal(&mut self, now: Instant) -> Result<(), KernelError> {
+        let due_since = *self.key_due_since.get_or_insert_with(|| {
+            self.peers.values_mut().for_each(|peer| peer.paths.hurry());
+            now
+        });
+        if !self.peers.values().any(|peer| peer.is_unattended(due_since, now)) {
+            self.device.renew_key()?;
+            self.key_generation = self.input.key_generation;
+            self.key_due_since = None;
+            tracing::info!("WireGuard has a new key");
         }
         Ok(())
     }

@@ -157,17 +157,18 @@ impl Paths {
         }
     }
 
-    /// The key in the latest answer on any path.
-    pub fn key(&self, now: Instant) -> Option<WireguardKey> {
-        Some(self.all.values().filter_map(|path| path.working(now)).max_by_key(|answer| answer.asked_at)?.key)
+    pub fn latest_answer(&self, now: Instant) -> Option<Answer> {
+        self.all.values().filter_map(|path| path.working(now)).max_by_key(|answer| answer.asked_at)
     }
 
     /// The probes to send now, each with its source.
-    pub fn due(&mut self, now: Instant) -> Vec<(SocketAddr, Option<Ipv4Addr>)> {
+    pub fn due(&mut self, has_session: bool, now: Instant) -> Vec<(SocketAddr, Option<Ipv4Addr>)> {
         let trusted =
             self.current.filter(|(_, answer)| now < answer.asked_at + answer.round_trip + DOUBT_TIME);
         let is_searching = trusted.is_none() && now < self.had_path_at + SEARCH_TIME;
-        let interval = if is_searching { SEARCH_INTERVAL } else { PROBE_INTERVAL };
+        // Probes carry the keys, and those through a relay are lost while it changes its own or learns this node's.
+        let is_meeting = trusted.is_some() && !has_session;
+        let interval = if is_searching || is_meeting { SEARCH_INTERVAL } else { PROBE_INTERVAL };
         let matters = |endpoint| {
             trusted.is_none_or(|(used, _)| {
                 endpoint == used || kind(endpoint) < kind(used) || kind(used) == Kind::Relayed
@@ -203,7 +204,7 @@ mod tests {
                 [private, public, relayed].into_iter().for_each(|endpoint| paths.suggest(endpoint, now));
                 paths.choose(paths.current().map(|(endpoint, _)| endpoint), |_| true, now);
                 for (endpoint, _) in
-                    paths.due(now).into_iter().filter(|(endpoint, _)| working.contains(endpoint))
+                    paths.due(true, now).into_iter().filter(|(endpoint, _)| working.contains(endpoint))
                 {
                     paths.was_answered(
                         endpoint,
@@ -216,6 +217,20 @@ mod tests {
                 }
             }
             assert_eq!(paths.current().map(|(endpoint, _)| endpoint), working.first().copied());
+        }
+    }
+
+    #[test]
+    fn path_without_a_session_is_probed_as_often_as_in_a_search() {
+        for (has_session, probes) in [(true, 0), (false, 1)] {
+            let (relayed, now) = (VpnNumber(1).relay_to(VpnNumber(2)), Instant::now());
+            let mut paths = Paths::new(now);
+            paths.suggest(relayed, now);
+            let answer = Answer { asked_at: now, round_trip: Duration::ZERO, key: WireguardKey([1; 32]) };
+            paths.was_answered(relayed, answer);
+            paths.choose(None, |_| true, now);
+            assert_eq!(paths.due(has_session, now).len(), 1);
+            assert_eq!(paths.due(has_session, now + SEARCH_INTERVAL).len(), probes);
         }
     }
 }

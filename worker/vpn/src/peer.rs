@@ -54,10 +54,11 @@ impl Peer {
         self.has_session(device) && endpoint.is_some_and(|endpoint| VpnNumber::of(endpoint.ip()).is_none())
     }
 
-    /// Whether its device sends while its daemon does not answer. It could not learn a new key.
-    pub fn is_unattended(&self, now: Instant) -> bool {
+    /// Whether its device sends, while its daemon has answered no probe that was sent `since` then.
+    pub fn is_unattended(&self, since: Instant, now: Instant) -> bool {
         let silence = Duration::from_secs(3 * u64::from(KEEPALIVE_SECS));
-        self.paths.current().is_none() && self.received.1.is_some_and(|at| now < at + silence)
+        self.paths.latest_answer(now).is_none_or(|answer| answer.asked_at < since)
+            && self.received.1.is_some_and(|at| now < at + silence)
     }
 
     /// Returns whether that is news.
@@ -84,7 +85,7 @@ impl Peer {
         let adopted = || {
             device.peers.iter().find(|(_, entry)| entry.addrs.contains(&number.host())).map(|(key, _)| *key)
         };
-        let key = self.paths.key(now).or(self.key).or_else(adopted)?;
+        let key = self.paths.latest_answer(now).map(|answer| answer.key).or(self.key).or_else(adopted)?;
         if self.key.replace(key) != Some(key) {
             self.knows_us_since = self.knows_us_since.map(|_| now);
         }
