@@ -124,14 +124,14 @@ impl Pings {
     /// Checks that every ping was answered, from the first one to one that is answered during this call.
     pub fn lost_none(&self, host: &Host) -> Result<()> {
         let before = self.answered(host)?.len();
-        let answered = wait::until(&format!("{} is still answered", self.0), wait::SHORT, || {
-            let answered = self.answered(host)?;
-            ensure!(answered.len() > before, "no longer");
-            Ok(answered)
-        })?;
-        let gaps: Vec<_> = answered.windows(2).filter(|pair| pair[1] != pair[0] + 1).collect();
-        println!("{}: {} pings, gaps: {gaps:?}", self.0, answered.len());
-        ensure!(gaps.is_empty(), "{} lost pings: {gaps:?}", self.0);
-        Ok(())
+        wait::until(&format!("every ping of {} is answered", self.0), wait::SHORT, || {
+            let mut answered = self.answered(host)?;
+            ensure!(answered.len() > before, "it gets no more answers");
+            // When the path changes, a ping can overtake one that is still on the slower path.
+            answered.sort_unstable();
+            let gaps: Vec<_> = answered.windows(2).filter(|pair| pair[1] != pair[0] + 1).collect();
+            ensure!(gaps.is_empty(), "of {} pings, some are lost between {gaps:?}", answered.len());
+            Ok(())
+        })
     }
 }
