@@ -1,5 +1,7 @@
 //! WireGuard devices, and what goes through them.
 
+use std::{net::UdpSocket, sync::mpsc, time::Duration};
+
 use proto::model::WireguardKey;
 
 use super::*;
@@ -7,15 +9,15 @@ use crate::{WireguardObserved, WireguardPeer, features};
 
 const PORT: u16 = 51820;
 
-/// What the device of a namespace knows, to Linux and to the model.
-fn seen(k: &Both, ns: &Ns) -> WireguardObserved {
+fn observe(kernel: &dyn Kernel, ns: &Ns) -> WireguardObserved {
     let wanted = NamespaceScope { wireguard: Some("wg0".into()), ..NamespaceScope::default() };
     let scope = Scope { namespaces: [(ns.clone(), wanted)].into(), ..Scope::default() };
-    let device = |kernel: &dyn Kernel| {
-        let seen = kernel.observe(&scope).unwrap();
-        seen.ns(ns).unwrap().wireguard.clone().unwrap()
-    };
-    let (linux, fake) = (device(&k.linux), device(&k.fake));
+    kernel.observe(&scope).unwrap().ns(ns).unwrap().wireguard.clone().unwrap()
+}
+
+/// What the device of a namespace knows, to Linux and to the model.
+fn seen(k: &Both, ns: &Ns) -> WireguardObserved {
+    let (linux, fake) = (observe(&k.linux, ns), observe(&k.fake, ns));
     assert_eq!(WireguardObserved { key: fake.key, ..linux.clone() }, fake);
     linux
 }
@@ -124,5 +126,52 @@ fn what_has_its_socket_behind_a_device_goes_through_it_alone() {
             k.linux.execute(&step).unwrap();
         }
         netns::in_ns(&k.ns("left"), || text("ping", &["-c1", "-W6", "10.0.0.3"])).unwrap();
+    });
+}
+
+#[test]
+fn peer_that_changes_loses_no_packet_of_the_addresses_that_it_keeps() {
+    let in_userspace = skip::Need::Tool { program: "wireguard-go", package: "wireguard-go" };
+    if !skip::Need::Device("wireguard").met() && skip::unless(&[in_userspace]) {
+        return;
+    }
+    both(|k| {
+        let ends = [(k.sandbox("left"), "10.0.0.2", PORT), (k.sandbox("right"), "10.0.0.3", PORT + 1)];
+        let [(sender, left), (receiver, right)] = ends.each_ref().map(|(ns, own, port)| {
+            let route = Route::on_link("0.0.0.0/0".parse().unwrap(), "wg0");
+            let steps = [
+                device(ns, *port),
+                addr(ns, "wg0", &format!("{own}/32")),
+                Step::AddRoute { ns: ns.clone(), route },
+            ];
+            k.linux.execute_all(&steps).unwrap();
+            let socket = netns::in_ns(ns, || UdpSocket::bind((*own, 7))).unwrap().unwrap();
+            let key = observe(&k.linux, ns).key.unwrap();
+            (socket, WireguardPeer::at(key, ([127, 0, 0, 1], *port).into(), own.parse().unwrap()))
+        });
+        let set = |ns: &Ns, peer: &WireguardPeer| {
+            let step = Step::SetWireguardPeer { ns: ns.clone(), link: "wg0".into(), peer: peer.clone() };
+            k.linux.execute(&step).unwrap();
+            let peers = observe(&k.linux, ns).peers.into_iter().map(|(key, seen)| (key, seen.addrs));
+            assert_eq!(Vec::from_iter(peers), [(peer.key, peer.addrs.clone())]);
+        };
+        set(&ends[0].0, &right);
+        set(&ends[1].0, &left);
+        sender.connect(receiver.local_addr().unwrap()).unwrap();
+        receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        let deliver = || sender.send(&[0]).and_then(|_| receiver.recv(&mut [0])).expect("a datagram is lost");
+        deliver();
+
+        let mut wider = right.clone();
+        wider.addrs.insert("10.0.0.4".parse().unwrap());
+        std::thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                    deliver();
+                }
+            });
+            [&wider, &right].repeat(200).into_iter().for_each(|peer| set(&ends[0].0, peer));
+        });
     });
 }

@@ -180,7 +180,6 @@ pub const WGPEER_A_LAST_HANDSHAKE_TIME: u16 = 6;
 pub const WGPEER_A_RX_BYTES: u16 = 7;
 pub const WGPEER_A_ALLOWEDIPS: u16 = 9;
 pub const WGPEER_F_REMOVE_ME: u32 = 1 << 0;
-pub const WGPEER_F_REPLACE_ALLOWEDIPS: u32 = 1 << 1;
 pub const WGALLOWEDIP_A_FAMILY: u16 = 1;
 pub const WGALLOWEDIP_A_IPADDR: u16 = 2;
 pub const WGALLOWEDIP_A_CIDR_MASK: u16 = 3;

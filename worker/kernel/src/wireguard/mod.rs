@@ -22,6 +22,8 @@ use super::{
 
 /// The kind as `ip link` names it; also the name of the generic netlink family and of the kernel module.
 pub(super) const KIND: &str = "wireguard";
+/// Nobody has the private key for it.
+const TEMPORARY_PEER: WireguardKey = WireguardKey(*b"rn removes these addresses now..");
 
 /// A peer: the device of another machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +73,7 @@ pub struct WireguardCounts {
 enum Setting<'a> {
     Port(Port),
     PrivateKey(&'a [u8; 32]),
+    /// It keeps the addresses that it has already.
     Peer(&'a WireguardPeer),
     NoPeer(&'a WireguardKey),
 }
@@ -124,8 +127,20 @@ pub(super) fn renew_key(ns: &Namespace, name: &str) -> Result<(), Cause> {
     set(ns, name, Setting::PrivateKey(&key))
 }
 
+/// WireGuard replaces a peer's addresses by removing them all first, and drops their packets meanwhile. It can remove a single
+/// one only since Linux 6.16. So those that have to go are given to a temporary peer, and are removed with it.
 pub(super) fn set_peer(ns: &Namespace, name: &str, peer: &WireguardPeer) -> Result<(), Cause> {
-    set(ns, name, Setting::Peer(peer))
+    set(ns, name, Setting::Peer(peer))?;
+    let Some(seen) = observe(ns, name)?.and_then(|mut device| device.peers.remove(&peer.key)) else {
+        return Ok(());
+    };
+    let surplus = &seen.addrs - &peer.addrs;
+    if surplus.is_empty() {
+        return Ok(());
+    }
+    let temporary = WireguardPeer { key: TEMPORARY_PEER, endpoint: None, addrs: surplus, keepalive_secs: 0 };
+    set(ns, name, Setting::Peer(&temporary))?;
+    del_peer(ns, name, &TEMPORARY_PEER)
 }
 
 pub(super) fn del_peer(ns: &Namespace, name: &str, key: &WireguardKey) -> Result<(), Cause> {

@@ -161,8 +161,7 @@ fn about_peer(m: &mut Message, key: &WireguardKey, what: impl FnOnce(&mut Messag
 }
 
 fn write_peer(m: &mut Message, peer: &WireguardPeer) {
-    m.u32(WGPEER_A_FLAGS, WGPEER_F_REPLACE_ALLOWEDIPS)
-        .u16(WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL, peer.keepalive_secs);
+    m.u16(WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL, peer.keepalive_secs);
     if let Some(endpoint) = peer.endpoint {
         m.bytes(WGPEER_A_ENDPOINT, &sockaddr(endpoint));
     }

@@ -123,7 +123,7 @@ pub(super) fn set(ns: &Namespace, setting: Setting<'_>) -> Result<(), Cause> {
         Setting::PrivateKey(key) => format!("private_key={}\n", to_hex(key)),
         Setting::NoPeer(key) => format!("public_key={}\nremove=true\n", to_hex(&key.0)),
         Setting::Peer(peer) => {
-            let mut lines = format!("public_key={}\nreplace_allowed_ips=true\n", to_hex(&peer.key.0));
+            let mut lines = format!("public_key={}\n", to_hex(&peer.key.0));
             if let Some(endpoint) = peer.endpoint {
                 let _ = writeln!(lines, "endpoint={endpoint}");
             }
