@@ -44,6 +44,7 @@ pub fn spawn(
     let mut allocator = Allocator::default();
     let mut keys = KeyManager::new(settings.key_rotation);
     let mut raiser = LevelRaiser::default();
+    let mut vpn = crate::vpn::VpnSwitch::default();
     let mut loops = Loops { store, shutdown, running: JoinSet::new() };
     loops.start("orchestrator", move |state, now| {
         orchestrator::plan_by(&mut services, state, now, &mut TaskId::random)
@@ -54,7 +55,9 @@ pub fn spawn(
     loops.start("reaper", move |state, now| orchestrator::reap::plan_by(&mut histories, state, now));
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));
     loops.start("level", move |state, now| raiser.plan(state, now, tokio::time::Instant::now()));
-    loops.start("vpn", |state, _| crate::vpn::plan(state, || proto::model::ProbeKey(rand::random())));
+    loops.start("vpn", move |state, now| {
+        vpn.plan(state, now, tokio::time::Instant::now(), || proto::model::ProbeKey(rand::random()))
+    });
     loops.running
 }
 

@@ -3,49 +3,79 @@
 //! First all nodes set it up and find their paths. Then one after the other changes the address that it advertises, while all
 //! accept packets both ways.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use proto::{
     error::ApiError,
     model::{
-        Cluster, Level, Network, NetworkDriver, Node, NodeId, OverlayEncryption, ProbeKey, Vpn, VpnMember,
-        VpnNumber, VpnPeer, VpnStage, VpnTable,
+        Cluster, Level, Network, NetworkDriver, Node, NodeId, OverlayEncryption, ProbeKey, Timestamp, Vpn,
+        VpnMember, VpnNumber, VpnPeer, VpnStage, VpnTable,
     },
 };
 use ring::hmac;
+use tokio::time::Instant;
 
 use crate::{
     control_loop::Plan,
     store::{Command, State},
 };
 
-pub(crate) fn plan(state: &State, new_secret: impl FnOnce() -> ProbeKey) -> Plan {
-    let mut plan = Plan::default();
-    let Some(cluster) = state.cluster.as_ref().filter(|_| state.level() >= Level::VPN) else { return plan };
-    let vpn = cluster
-        .vpn
-        .clone()
-        .or_else(|| cluster.wants_vpn().then(|| Vpn { secret: new_secret(), ..Vpn::default() }));
-    let next = vpn.and_then(|vpn| advance(vpn, cluster.wants_vpn(), state));
-    if next != cluster.vpn {
-        plan.push(Command::SetVpn(next));
+/// How long both ways stay open after the last node has moved. The others learn its new address by gossip, and send to the old
+/// one until then.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// Each leader waits for the [`GRACE_PERIOD`] anew.
+#[derive(Debug, Default)]
+pub(crate) struct VpnSwitch {
+    all_moved_at: Option<Instant>,
+}
+
+impl VpnSwitch {
+    pub(crate) fn plan(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+        monotonic: Instant,
+        new_secret: impl FnOnce() -> ProbeKey,
+    ) -> Plan {
+        let mut plan = Plan::default();
+        let Some(cluster) = state.cluster.as_ref().filter(|_| state.level() >= Level::VPN) else {
+            return plan;
+        };
+        let is_wanted = cluster.wants_vpn();
+        let mut next =
+            cluster.vpn.clone().or_else(|| is_wanted.then(|| Vpn { secret: new_secret(), ..Vpn::default() }));
+        let have_all_moved = next.as_mut().is_some_and(|vpn| advance(vpn, is_wanted, state));
+        self.all_moved_at = have_all_moved.then(|| self.all_moved_at.unwrap_or(monotonic));
+        if let Some(at) = self.all_moved_at {
+            let left = GRACE_PERIOD.saturating_sub(monotonic - at);
+            if left.is_zero() || state.nodes.len() == 1 {
+                next = next.filter(|_| is_wanted).map(|vpn| Vpn { stage: VpnStage::Complete, ..vpn });
+            } else {
+                plan.wake(now.after(left.into()));
+            }
+        }
+        if next != cluster.vpn {
+            plan.push(Command::SetVpn(next));
+        }
+        plan
     }
-    plan
 }
 
 fn nodes(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes.values().map(|node| &**node)
 }
 
-fn advance(mut vpn: Vpn, is_wanted: bool, state: &State) -> Option<Vpn> {
+/// Takes the next step. Returns whether all that is left to do is to close the old way.
+fn advance(vpn: &mut Vpn, is_wanted: bool, state: &State) -> bool {
     vpn.stage = match vpn.stage {
         _ if !is_wanted => VpnStage::Leaving,
         VpnStage::Leaving => VpnStage::Entering,
         stage => stage,
     };
-    enrol(&mut vpn, state);
+    enrol(vpn, state);
     if vpn.stage == VpnStage::Complete || !vpn.awaited(nodes(state)).is_empty() {
-        return Some(vpn);
+        return false;
     }
     // Managers go last, since each of them takes sessions with it.
     let mut left = Vec::from_iter(
@@ -54,13 +84,13 @@ fn advance(mut vpn: Vpn, is_wanted: bool, state: &State) -> Option<Vpn> {
     );
     left.sort_by_key(|node| node.raft_id != 0);
     if left.is_empty() {
-        return is_wanted.then_some(Vpn { stage: VpnStage::Complete, ..vpn });
+        return true;
     }
     left.truncate(if can_mix(state) { 1 } else { usize::MAX });
     for node in left {
         vpn.members.entry(node.id.clone()).and_modify(|member| member.is_inside = is_wanted);
     }
-    Some(vpn)
+    false
 }
 
 /// Gives new nodes their numbers, and forgets removed ones.

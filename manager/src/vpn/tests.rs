@@ -16,6 +16,7 @@ const NODES: u8 = 4;
 enum Event {
     Wish(bool),
     Pass,
+    Wait(Duration),
     /// A node that is down comes back, and one that is unknown joins.
     Follow(u8),
     Die(u8),
@@ -25,6 +26,7 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         1 => any::<bool>().prop_map(Event::Wish),
         10 => Just(Event::Pass),
+        5 => Just(Event::Wait(GRACE_PERIOD)),
         20 => (0..NODES).prop_map(Event::Follow),
         1 => (0..NODES).prop_map(Event::Die),
     ]
@@ -74,24 +76,73 @@ fn check_step(state: &State, before: &Vpn, next: Option<&Vpn>) {
     }
 }
 
-fn apply(state: &mut State, event: Event) {
-    let mut cluster = settings(state);
-    match event {
-        Event::Wish(wish) => _ = cluster.spec.labels.insert(WIREGUARD_LABEL.into(), wish.to_string()),
-        Event::Pass => {
-            if let Some(Command::SetVpn(next)) = plan(state, ProbeKey::default).commands.pop() {
-                check_step(state, &cluster.vpn.unwrap_or_default(), next.as_ref());
-                cluster.vpn = next;
+struct Swarm {
+    state: State,
+    switch: VpnSwitch,
+    now: Instant,
+}
+
+impl Swarm {
+    fn new() -> Self {
+        let mut state = State::default();
+        state.put(Cluster { level: Level::VPN, ..cluster() });
+        Self { state, switch: VpnSwitch::default(), now: Instant::now() }
+    }
+
+    fn apply(&mut self, event: Event) {
+        let state = &mut self.state;
+        let mut cluster = settings(state);
+        match event {
+            Event::Wish(wish) => _ = cluster.spec.labels.insert(WIREGUARD_LABEL.into(), wish.to_string()),
+            Event::Pass => {
+                let mut plan = self.switch.plan(state, Timestamp(0), self.now, ProbeKey::default);
+                if let Some(Command::SetVpn(next)) = plan.commands.pop() {
+                    check_step(state, &cluster.vpn.unwrap_or_default(), next.as_ref());
+                    cluster.vpn = next;
+                }
+            }
+            Event::Wait(time) => self.now += time,
+            Event::Follow(n) => state.put(following(state, n)),
+            Event::Die(n) => {
+                let mut node = following(state, n);
+                node.status.state = NodeState::Down;
+                state.put(node);
             }
         }
-        Event::Follow(n) => state.put(following(state, n)),
-        Event::Die(n) => {
-            let mut node = following(state, n);
-            node.status.state = NodeState::Down;
-            state.put(node);
-        }
+        state.put(cluster);
     }
-    state.put(cluster);
+
+    /// So many nodes follow until the change is as far as it gets without time passing.
+    fn calm_down(&mut self, nodes: u8) {
+        let round = (0..nodes).map(Event::Follow).chain([Event::Pass]);
+        (0..2 * NODES).flat_map(|_| round.clone()).for_each(|event| self.apply(event));
+    }
+
+    fn is_switching_after(&mut self, time: Duration) -> bool {
+        self.apply(Event::Wait(time));
+        self.apply(Event::Pass);
+        settings(&self.state).is_switching_vpn()
+    }
+}
+
+#[test]
+fn old_way_stays_open_for_the_grace_period_after_the_last_move() {
+    let mut swarm = Swarm::new();
+    for wish in [true, false] {
+        swarm.apply(Event::Wish(wish));
+        swarm.calm_down(NODES);
+        assert!(nodes(&swarm.state).all(|node| node.is_on_side(wish)));
+        assert!(swarm.is_switching_after(GRACE_PERIOD / 2));
+        assert!(!swarm.is_switching_after(GRACE_PERIOD / 2));
+    }
+}
+
+#[test]
+fn single_node_has_no_grace_period() {
+    let mut swarm = Swarm::new();
+    swarm.apply(Event::Wish(true));
+    swarm.calm_down(1);
+    assert!(!swarm.is_switching_after(Duration::ZERO));
 }
 
 proptest! {
@@ -99,12 +150,11 @@ proptest! {
 
     #[test]
     fn nodes_change_over_one_by_one_and_end_where_they_are_wanted(events in prop::collection::vec(event(), 0..200)) {
-        let mut state = State::default();
-        state.put(Cluster { level: Level::VPN, ..cluster() });
-        let calm = (0..2 * NODES).flat_map(|_| (0..NODES).map(Event::Follow).chain([Event::Pass]));
-        events.into_iter().chain(calm).for_each(|event| apply(&mut state, event));
-        let cluster = settings(&state);
-        prop_assert!(!cluster.is_switching_vpn());
-        prop_assert!(nodes(&state).all(|node| node.is_on_side(cluster.wants_vpn())));
+        let mut swarm = Swarm::new();
+        events.into_iter().for_each(|event| swarm.apply(event));
+        swarm.calm_down(NODES);
+        prop_assert!(!swarm.is_switching_after(GRACE_PERIOD));
+        let is_wanted = settings(&swarm.state).wants_vpn();
+        prop_assert!(nodes(&swarm.state).all(|node| node.is_on_side(is_wanted)));
     }
 }
