@@ -200,6 +200,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     if let SwarmState::Active(member) = swarm_state {
         member.shutdown().await;
     }
+    swarm.context.engine.finish_releases().await;
     // Another daemon may have taken the path meanwhile; then there is nothing to remove.
     if !KeptSockets::are_kept() {
         docker_paths::release(config);

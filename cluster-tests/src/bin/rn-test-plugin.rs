@@ -3,7 +3,8 @@
 //! Each network is a Linux bridge, and each container is connected to it by a veth pair. The parts of a swarm's network
 //! are connected by VXLAN between the machines that the daemon has announced. Devices are created with `ip` and named
 //! after the ids in the requests, so a restarted plugin finds them again. `--opt lie=WHAT` and `--ipam-opt lie=WHAT`
-//! make the plugin misbehave. On a network without subnets it chooses addresses itself, unless `--opt addresses=none`.
+//! make the plugin misbehave; with `slow` it takes a second to take an endpoint or an address back. On a network without subnets it
+//! chooses addresses itself, unless `--opt addresses=none`.
 //!
 //! `rn-test-plugin FILE tls` listens on TCP with mutual TLS, and writes its description to the JSON file.
 //!
@@ -37,6 +38,7 @@ use serde_json::{Value, json};
 const PORT_MAP: &str = "com.docker.network.portmap";
 /// The first three numbers of the addresses that it chooses itself.
 const OWN_SUBNET: &str = "10.67.0";
+const SLOW_RELEASE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct State {
@@ -95,7 +97,13 @@ impl Plugin {
                 Ok(json!({"Scope": scope, "ConnectivityScope": scope}))
             }
             "NetworkDriver.AllocateNetwork" => Ok(json!({"Options": {"vni": "77"}})),
-            "NetworkDriver.FreeNetwork" | "NetworkDriver.Leave" => Ok(json!({})),
+            "NetworkDriver.FreeNetwork" => Ok(json!({})),
+            "NetworkDriver.Leave" => {
+                if self.option(network, "lie") == "slow" {
+                    thread::sleep(SLOW_RELEASE_TIME);
+                }
+                Ok(json!({}))
+            }
             "NetworkDriver.CreateNetwork" => self.create_network(network, request),
             "NetworkDriver.DeleteNetwork" => {
                 if self.global {
@@ -160,14 +168,7 @@ impl Plugin {
                 known.map(|_| json!({})).context("there is no such pool")
             }
             "IpamDriver.RequestAddress" => self.address(request),
-            "IpamDriver.ReleaseAddress" => {
-                let addr: Ipv4Addr = text(request, "Address").parse()?;
-                let [.., last] = addr.octets();
-                if let Some((_, taken)) = self.state.lock().pools.get_mut(text(request, "PoolID")) {
-                    ensure!(taken.remove(&last), "{addr} is free");
-                }
-                Ok(json!({}))
-            }
+            "IpamDriver.ReleaseAddress" => self.release(request),
             _ => bail!("no such method"),
         }
     }
@@ -287,6 +288,20 @@ impl Plugin {
         ensure!(taken.insert(last), "{a}.{b}.{c}.{last} is taken");
         let c = if lie == "outside" && !is_gateway { c.wrapping_add(1) } else { c };
         Ok(json!({"Address": format!("{a}.{b}.{c}.{last}/24")}))
+    }
+
+    fn release(&self, request: &Value) -> Result<Value> {
+        let (pool, addr) = (text(request, "PoolID"), text(request, "Address").parse::<Ipv4Addr>()?);
+        let [.., last] = addr.octets();
+        let is_slow = self.state.lock().pools.get(pool).is_some_and(|(pool, _)| pool.ends_with(" slow"));
+        let is_gateway = last == 1;
+        if is_slow && !is_gateway {
+            thread::sleep(SLOW_RELEASE_TIME);
+        }
+        if let Some((_, taken)) = self.state.lock().pools.get_mut(pool) {
+            ensure!(taken.remove(&last), "{addr} is free");
+        }
+        Ok(json!({}))
     }
 }
 

@@ -8,7 +8,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Client, Cluster, Host, host::binary, image::IMAGE, probe, wait};
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -158,6 +161,112 @@ fn ipam_plugin_reserves_addresses_fills_subnets_in_turn_and_learns_again_what_it
     }
     client.run(host, "rm -f c3 c4 c5")?;
     client.run(host, "network rm kept").map(drop)
+}
+
+/// A host with the container `fixed`, at an address of its choice on the network `slow`.
+fn with_slow_plugin(options: &str) -> Result<(Cluster, Running)> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let plugin = start(host, "local")?;
+    Client::Rnctl.run(host, &format!("network create {options} --subnet 10.66.0.0/24 slow"))?;
+    Client::Rnctl.serve(host, "fixed", "--network slow --ip 10.66.0.9 --restart unless-stopped")?;
+    Ok((cluster, plugin))
+}
+
+const SLOW_IPAM: &str = "--ipam-driver third --ipam-opt lie=slow";
+
+/// The calls that the plugin has answered, in that order.
+fn calls(host: &Host) -> Result<Vec<String>> {
+    Ok(fs::read_to_string(host.dir().join("plugin.log"))?.lines().map(str::to_owned).collect())
+}
+
+fn wait_reachable(host: &Host) -> Result<()> {
+    wait::until("it runs at its address", LIMIT, || {
+        Client::Rnctl.run(host, &format!("run --rm --network slow {IMAGE} rn-testd get 10.66.0.9:80"))
+    })
+    .map(drop)
+}
+
+/// Kills `fixed` while no daemon runs.
+fn end_unseen(host: &mut Host) -> Result<()> {
+    let pid = host.rnctl(&["inspect", "--format", "{{.State.Pid}}", "fixed"])?;
+    host.stop(Signal::SIGKILL)?;
+    kill(Pid::from_raw(pid.parse()?), Signal::SIGKILL)?;
+    wait::until("it has ended", LIMIT, || {
+        ensure!(!fs::exists(format!("/proc/{pid}"))?);
+        Ok(())
+    })?;
+    host.start()
+}
+
+#[test]
+fn slow_release_precedes_the_next_request_for_the_address() -> Result<()> {
+    let (cluster, _plugin) = with_slow_plugin(SLOW_IPAM)?;
+    Client::Rnctl.run(cluster.manager(), "restart -t 0 fixed")?;
+    wait_reachable(cluster.manager())
+}
+
+#[test]
+fn slow_release_precedes_that_of_the_pool() -> Result<()> {
+    let (cluster, _plugin) = with_slow_plugin(SLOW_IPAM)?;
+    let host = cluster.manager();
+    Client::Rnctl.run(host, "rm -f fixed")?;
+    Client::Rnctl.run(host, "network rm slow")?;
+    let calls = calls(host)?;
+    let mut earlier = calls.iter().take_while(|call| !call.contains("ReleasePool"));
+    ensure!(earlier.any(|call| call.contains("ReleaseAddress") && call.contains("10.66.0.9")), "{calls:#?}");
+    Ok(())
+}
+
+#[test]
+fn slow_release_precedes_the_daemons_end() -> Result<()> {
+    let (mut cluster, _plugin) = with_slow_plugin(SLOW_IPAM)?;
+    let host = &mut cluster.hosts[0];
+    Client::Rnctl.run(host, "stop -t 0 fixed")?;
+    host.stop(Signal::SIGTERM)?;
+    let calls = calls(host)?;
+    ensure!(calls.iter().any(|call| call.contains("ReleaseAddress")), "{calls:#?}");
+    Ok(())
+}
+
+#[test]
+fn container_that_ended_without_a_daemon_gets_its_address_from_the_plugin_again() -> Result<()> {
+    let (mut cluster, _plugin) = with_slow_plugin(SLOW_IPAM)?;
+    end_unseen(&mut cluster.hosts[0])?;
+    wait_reachable(cluster.manager())
+}
+
+#[test]
+fn container_that_ended_without_a_daemon_releases_its_address_once() -> Result<()> {
+    let (mut cluster, _plugin) = with_slow_plugin(SLOW_IPAM)?;
+    let host = &mut cluster.hosts[0];
+    Client::Rnctl.run(host, "update --restart no fixed")?;
+    end_unseen(host)?;
+    // A command to the container waits until the daemon has looked at it.
+    Client::Rnctl.run(host, "stop fixed")?;
+    host.stop(Signal::SIGTERM)?;
+    host.start()?;
+    host.stop(Signal::SIGTERM)?;
+    let calls = calls(host)?;
+    ensure!(calls.iter().filter(|call| call.contains("ReleaseAddress")).count() == 1, "{calls:#?}");
+    Ok(())
+}
+
+#[test]
+fn container_that_ended_without_a_daemon_gets_its_endpoint_from_the_plugin_again() -> Result<()> {
+    let (mut cluster, _plugin) = with_slow_plugin("-d third --opt lie=slow")?;
+    let host = &mut cluster.hosts[0];
+    Client::Rnctl.run(host, "update --restart no fixed")?;
+    end_unseen(host)?;
+    Client::Rnctl.run(host, "start fixed")?;
+    let of_endpoints = wait::until("the old endpoint is gone", LIMIT, || {
+        let mut calls = calls(host)?;
+        calls.retain(|call| call.contains("CreateEndpoint") || call.contains("DeleteEndpoint"));
+        ensure!(calls.len() >= 3, "{calls:#?}");
+        Ok(calls)
+    })?;
+    ensure!(of_endpoints[1].contains("DeleteEndpoint"), "{of_endpoints:#?}");
+    wait_reachable(host)
 }
 
 #[test]

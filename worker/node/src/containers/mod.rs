@@ -160,6 +160,10 @@ impl Containers {
             }
         }
         containers.adopt_task_networks();
+        let ended = all.iter().filter(|definition| !alive(definition));
+        for (network, addrs) in ended.flat_map(|d| &d.interfaces).filter_map(|i| i.local.as_ref()) {
+            containers.0.networks.release_stale(network, addrs);
+        }
         // Before any of them is removed, which its controller may do at once.
         for definition in &all {
             containers.claim(definition);

@@ -62,6 +62,8 @@ use crate::{
 
 /// How long [`Engine::leave`] waits for tasks beyond their longest grace period, and for the networks to be removed.
 const STOP_MARGIN: Duration = Duration::from_secs(20);
+/// Short, since containers get no DNS answers until the next daemon runs.
+const RELEASES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Configuration of the engine.
 pub struct EngineConfig {
@@ -609,6 +611,15 @@ impl Engine {
     /// failure.
     pub async fn stop_all(&self) {
         tokio::join!(self.stop_tasks(), self.0.containers.stop_all());
+    }
+
+    /// Before the daemon ends, lets plugins take back what containers have just left. No later daemon would know of it.
+    pub async fn finish_releases(&self) {
+        if tokio::time::timeout(RELEASES_TIMEOUT, self.0.plugins.releases().wait_for_all()).await.is_err() {
+            tracing::warn!(
+                "a plugin has not answered in time, and may keep the addresses of ended containers"
+            );
+        }
     }
 
     async fn stop_tasks(&self) {

@@ -52,6 +52,7 @@ impl LocalNetworks {
             }
             network
         };
+        self.0.plugins.releases().wait(id).await;
         self.inform_plugin(&network.spec).await?;
         let addrs = self.0.plugins.addresses(&network, endpoint).await?;
         let joined = self.registry().join_with(id, container, &addrs);
@@ -66,12 +67,23 @@ impl LocalNetworks {
         self.registry().hold(id, &container.into(), addrs);
     }
 
+    /// Gives the addresses of a container that has ended before this start of the daemon back to the network's IPAM plugin, if
+    /// it has one. Those that have found another holder meanwhile stay.
+    pub fn release_stale(&self, id: &NetworkId, addrs: &[SubnetAddr]) {
+        let held: Vec<SubnetAddr> = self.addresses(id).into_values().flatten().collect();
+        self.0.plugins.release(id, addrs.iter().filter(|addr| !held.contains(addr)).copied().collect());
+    }
+
     /// Releases a container's addresses on a network.
     pub fn leave(&self, id: &NetworkId, container: &ContainerId) {
         let workload = WorkloadId::from(container);
-        let was_there = self.registry().addresses_of(id, &workload).is_some();
-        let addrs = self.registry().leave(id, &workload);
-        self.0.plugins.release(id, addrs);
+        let was_there = {
+            // Whoever sees that the addresses are free has to find their release in progress.
+            let mut registry = self.registry();
+            let was_there = registry.addresses_of(id, &workload).is_some();
+            self.0.plugins.release(id, registry.leave(id, &workload));
+            was_there
+        };
         if was_there && let Some(network) = self.get(id) {
             self.publish("disconnect", &network, Some(container));
         }

@@ -84,6 +84,7 @@ impl LocalNetworks {
     pub(super) async fn remove_with_plugins(&self, network: Arc<Network>) -> Result<(), ApiError> {
         let this = self.clone();
         let removed = tokio::spawn(async move {
+            this.0.plugins.releases().wait(&network.id).await;
             let told = this.0.plugins.remove(&network.id, &network.spec.name).await;
             let mut stored = this.0.stored.lock().await;
             let removed = match told {

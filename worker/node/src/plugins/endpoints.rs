@@ -172,6 +172,7 @@ impl PluginNetworks {
     pub(crate) async fn join(&self, request: &SandboxRequest, netns: &Path) -> Result<(), NetworkError> {
         for (endpoint, network) in self.missing(request) {
             let Some(plugin) = driver_of(network) else { continue };
+            self.0.releases.wait(&network.id).await;
             if network.spec.driver.scope() == NetworkScope::Swarm {
                 // A swarm's network is created on a machine with the first container there.
                 let _mine = self.0.locks.lock(&network.id).await;
@@ -276,8 +277,10 @@ impl PluginNetworks {
             found.map(|(record, _)| record.clone()).collect()
         };
         for record in stale {
-            let this = self.clone();
-            tokio::spawn(async move { this.part(record).await });
+            // A workload that starts next must not claim it.
+            self.created().endpoints.remove(&(record.workload.clone(), record.network.clone()));
+            let (this, network) = (self.clone(), record.network.clone());
+            self.0.releases.spawn(&network, async move { this.part(record).await });
         }
     }
 

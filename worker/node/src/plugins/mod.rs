@@ -3,12 +3,14 @@
 //! * `networks`: subnets, addresses, and networks as a whole. `endpoints`: interfaces of containers. `discovery`: tells
 //!   plugins the machines of the swarm.
 //! * `record`: what plugins have created, stored on disk so that it can be returned to them even after a reboot.
+//! * `releases`: what is being returned to them in the background.
 //! * During a call to a plugin, only the network or container concerned is locked.
 
 mod discovery;
 mod endpoints;
 mod networks;
 mod record;
+mod releases;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -26,6 +28,7 @@ use proto::model::{Network, NetworkDriver, NetworkId, WorkloadId};
 
 pub use record::endpoint_id;
 use record::{EndpointRecord, NetworkRecord, Records};
+use releases::Releases;
 
 /// What plugins have created.
 #[derive(Default)]
@@ -48,6 +51,7 @@ struct Shared {
     locks: KeyedLocks<NetworkId>,
     /// Holds up requests to an IPAM plugin while it is being informed.
     informing: KeyedLocks<String>,
+    releases: Releases,
 }
 
 /// Networks and addresses that are managed by plugins. Cheap to clone.
@@ -84,12 +88,17 @@ impl PluginNetworks {
             created: Mutex::new(created),
             locks: KeyedLocks::default(),
             informing: KeyedLocks::default(),
+            releases: Releases::default(),
         })))
     }
 
     /// The plugins.
     pub fn plugins(&self) -> &Plugins {
         &self.0.plugins
+    }
+
+    pub(crate) fn releases(&self) -> &Releases {
+        &self.0.releases
     }
 
     fn created(&self) -> MutexGuard<'_, Created> {

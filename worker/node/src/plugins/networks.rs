@@ -165,7 +165,7 @@ impl PluginNetworks {
         {
             // It may have created the network anyway.
             let (driver, id) = (driver.clone(), network.id.to_string());
-            tokio::spawn(async move { driver.delete_network(&id).await });
+            self.0.releases.spawn(&network.id, async move { _ = driver.delete_network(&id).await });
         }
         made.map_err(failed)?;
         let known = self.created().networks.get(&network.id).cloned();
@@ -253,7 +253,7 @@ impl PluginNetworks {
     pub(crate) fn release(&self, network: &NetworkId, addrs: Vec<SubnetAddr>) {
         let Some((plugin, pools)) = self.pools(network).filter(|_| !addrs.is_empty()) else { return };
         let this = self.clone();
-        tokio::spawn(async move {
+        self.0.releases.spawn(network, async move {
             let driver = this.0.plugins.ipam(&plugin).await;
             for addr in addrs.iter().map(|addr| addr.addr) {
                 let Some(pool) = pools.iter().find(|pool| pool.subnet.contains(&addr)) else { continue };

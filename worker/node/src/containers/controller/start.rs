@@ -34,7 +34,11 @@ impl ContainerController {
                 }
             }
             made => {
-                self.leave_networks();
+                if !self.definition.interfaces.is_empty() {
+                    self.leave_networks();
+                    // Otherwise the next daemon would release them again, when they may be another machine's.
+                    self.save();
+                }
                 // With --rm it is removed, as in Docker. It may be gone already, except for its definition.
                 let gone = || self.definition.auto_remove.then(TaskStatus::default);
                 self.last = made.as_ref().and_then(ended).or_else(gone);
