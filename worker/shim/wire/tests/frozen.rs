@@ -42,7 +42,9 @@ fn whole<T: DeserializeOwned + Serialize>(text: &str) -> T {
 #[test]
 fn files_of_released_shims_are_read_whole() {
     for text in texts(SPEC_FILE) {
-        assert!(whole::<ShimSpec>(&text).rootfs.upper.ends_with("upper"));
+        // Since 1.0.0, it has Docker's name.
+        let upper = whole::<ShimSpec>(&text).rootfs.upper;
+        assert!(upper.ends_with("upper") || upper.ends_with("diff"), "{text}");
     }
     for text in texts(EXIT_FILE) {
         // Since format 2, after a line with the checksum.
