@@ -1,7 +1,5 @@
 //! Parses JSON from clients and from daemons.
 
-use std::fmt::Display;
-
 use proto::error::ApiError;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -26,12 +24,11 @@ pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 
 /// The same for a body that [`read`] has left as it was.
 pub(crate) fn typed<T: DeserializeOwned>(body: Value) -> Result<T, ApiError> {
-    serde_path_to_error::deserialize(go_json::Folded(body)).map_err(misfit)
+    go_json::from_value(body).map_err(misfit)
 }
 
-/// The error for a value of the wrong type.
-fn misfit<E: Display>(error: serde_path_to_error::Error<E>) -> ApiError {
-    ApiError::invalid(format!("invalid JSON: {}: {}", error.path(), error.inner()))
+fn misfit(error: go_json::Error) -> ApiError {
+    ApiError::invalid(format!("invalid JSON: {error}"))
 }
 
 /// An image's configuration, with its keys as Docker spells them.
@@ -71,8 +68,7 @@ pub(crate) fn image_document(text: &str) -> Value {
 pub fn answer<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     let mut value: Value = serde_json::from_slice(body).map_err(|error| format!("invalid JSON: {error}"))?;
     drop_nulls(&mut value);
-    serde_path_to_error::deserialize(go_json::Folded(value))
-        .map_err(|error| format!("{}: {}", error.path(), error.inner()))
+    go_json::from_value(value).map_err(|error| error.to_string())
 }
 
 fn drop_nulls(value: &mut Value) {

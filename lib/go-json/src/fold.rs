@@ -1,13 +1,18 @@
 //! The deserializer.
+//!
+//! Each method of a visitor that it may call is compiled for each type that is read, with all types below it. So it hands a struct
+//! nothing but a map, and leaves no visitor but an enum's to another deserializer.
 
-use std::vec;
+use std::{iter::Enumerate, vec};
 
 use serde::{
     Deserializer,
-    de::{DeserializeSeed, IntoDeserializer, MapAccess, SeqAccess, Visitor, value::StringDeserializer},
+    de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Unexpected, Visitor, value::StrDeserializer},
     forward_to_deserialize_any,
 };
-use serde_json::{Error, Map, Value};
+use serde_json::{Map, Value};
+
+use crate::Error;
 
 /// A JSON value whose objects accept field names in any case when they are read as structs. Keys of maps, such as labels,
 /// stay unchanged.
@@ -46,10 +51,16 @@ impl<'de> Deserializer<'de> for Folded {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
-            Value::Array(values) => visitor.visit_seq(Items(values.into_iter())),
-            Value::Object(fields) => visitor
-                .visit_map(Fields { rest: fields.into_iter().collect::<Vec<_>>().into_iter(), value: None }),
-            plain => plain.deserialize_any(visitor),
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(is_true) => visitor.visit_bool(is_true),
+            Value::Number(number) => match (number.as_u64(), number.as_i64()) {
+                (Some(unsigned), _) => visitor.visit_u64(unsigned),
+                (None, Some(signed)) => visitor.visit_i64(signed),
+                (None, None) => visitor.visit_f64(number.as_f64().unwrap_or(f64::NAN)),
+            },
+            Value::String(text) => visitor.visit_string(text),
+            Value::Array(values) => visitor.visit_seq(Items(values.into_iter().enumerate())),
+            Value::Object(fields) => visitor.visit_map(Fields::of(fields.into_iter().collect())),
         }
     }
 
@@ -59,12 +70,12 @@ impl<'de> Deserializer<'de> for Folded {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.0 {
-            Value::Object(object) => {
-                visitor.visit_map(Fields { rest: renamed(object, fields).into_iter(), value: None })
-            }
-            other => Self(other).deserialize_map(visitor),
-        }
+        let object = match self.0 {
+            Value::Object(object) => object,
+            Value::Null => Map::new(),
+            other => return Err(Error::invalid_type(unexpected(&other), &visitor)),
+        };
+        visitor.visit_map(Fields::of(renamed(object, fields)))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -88,7 +99,7 @@ impl<'de> Deserializer<'de> for Folded {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.0.deserialize_enum(name, variants, visitor)
+        Ok(self.0.deserialize_enum(name, variants, visitor)?)
     }
 
     or_zero! {
@@ -105,32 +116,56 @@ impl<'de> Deserializer<'de> for Folded {
     }
 }
 
-struct Items(vec::IntoIter<Value>);
+fn unexpected(value: &Value) -> Unexpected<'_> {
+    match value {
+        Value::Null => Unexpected::Unit,
+        Value::Bool(is_true) => Unexpected::Bool(*is_true),
+        Value::Number(_) => Unexpected::Other("number"),
+        Value::String(text) => Unexpected::Str(text),
+        Value::Array(_) => Unexpected::Seq,
+        Value::Object(_) => Unexpected::Map,
+    }
+}
+
+struct Items(Enumerate<vec::IntoIter<Value>>);
 
 impl<'de> SeqAccess<'de> for Items {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        self.0.next().map(|value| seed.deserialize(Folded(value))).transpose()
+        let Some((index, value)) = self.0.next() else { return Ok(None) };
+        match seed.deserialize(Folded(value)) {
+            Ok(read) => Ok(Some(read)),
+            Err(error) => Err(error.under_index(index)),
+        }
     }
 }
 
 struct Fields {
     rest: vec::IntoIter<(String, Value)>,
-    value: Option<Value>,
+    key: String,
+    value: Value,
+}
+
+impl Fields {
+    fn of(fields: Vec<(String, Value)>) -> Self {
+        Self { rest: fields.into_iter(), key: String::new(), value: Value::Null }
+    }
 }
 
 impl<'de> MapAccess<'de> for Fields {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        let Some((key, value)) = self.rest.next() else { return Ok(None) };
-        self.value = Some(value);
-        let key: StringDeserializer<Error> = key.into_deserializer();
-        seed.deserialize(key).map(Some)
+        let Some(field) = self.rest.next() else { return Ok(None) };
+        (self.key, self.value) = field;
+        seed.deserialize(StrDeserializer::new(&self.key)).map(Some)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(Folded(self.value.take().unwrap_or_default()))
+        match seed.deserialize(Folded(self.value.take())) {
+            Err(error) => Err(error.under_key(&self.key)),
+            read => read,
+        }
     }
 }

@@ -3,22 +3,24 @@
 //! Docker, its registries and its plugins read that way, so files and answers that work with them rely on it. Nix's image builders
 //! write `user` for `User`, and docker-py sends a service's mode in lower case.
 
+mod error;
 mod fold;
 
 use serde::de::DeserializeOwned;
-use serde_json::{Result, Value};
+use serde_json::Value;
 
-pub use self::fold::Folded;
+pub use self::error::Error;
+use self::fold::Folded;
 
 /// # Errors
 /// It is no JSON, or a value has a wrong type.
-pub fn from_slice<T: DeserializeOwned>(text: impl AsRef<[u8]>) -> Result<T> {
+pub fn from_slice<T: DeserializeOwned>(text: impl AsRef<[u8]>) -> Result<T, Error> {
     from_value(serde_json::from_slice(text.as_ref())?)
 }
 
 /// # Errors
 /// A value has a wrong type.
-pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T> {
+pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
     T::deserialize(Folded(value))
 }
 
@@ -50,6 +52,18 @@ mod tests {
         let read: Config =
             super::from_slice(r#"{"user":"a","VOLUMES":{"/A":{"uSer":"b"},"/a":{}}}"#).unwrap();
         assert_eq!((read.user.as_str(), read.volumes["/A"].user.as_str(), read.volumes.len()), ("a", "b", 2));
+    }
+
+    #[test]
+    fn error_names_the_way_to_the_value() {
+        for (text, start) in [
+            (r#"{"volumes":{"/a":{"Env":["a",7]}}}"#, "Volumes./a.Env[1]: invalid type: integer `7`"),
+            (r#"{"Parent":["a"]}"#, "Parent: invalid type: sequence"),
+            ("true", "invalid type: boolean"),
+        ] {
+            let error = super::from_slice::<Config>(text).unwrap_err().to_string();
+            assert!(error.starts_with(start), "{error}");
+        }
     }
 
     #[test]

@@ -105,8 +105,8 @@ impl Plugin {
         request: &impl Serialize,
     ) -> Result<T, PluginError> {
         let failed = |trouble| self.failed(method, trouble);
-        let garbled = |error: serde_json::Error| failed(CallError::Garbled(error.to_string()));
-        let body = serde_json::to_vec(request).map_err(garbled)?;
+        let garbled = |error: go_json::Error| failed(CallError::Garbled(error.to_string()));
+        let body = serde_json::to_vec(request).map_err(|error| garbled(error.into()))?;
         let answer = transport::post(&self.address, method, body, self.patience).await.map_err(failed)?;
         // Some plugins answer nothing instead of an empty object.
         let is_nothing = matches!(answer.trim_ascii(), b"" | b"null");
