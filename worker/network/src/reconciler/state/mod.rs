@@ -250,11 +250,6 @@ impl State {
         }
     }
 
-    #[cfg(test)]
-    pub fn use_kernel(&mut self, kernel: Arc<dyn Kernel>) {
-        self.kernel = kernel;
-    }
-
     /// Its subnets and the workloads' host numbers.
     fn store(&mut self) -> Result<&mut GatewayStore, NetworkError> {
         if self.store.is_none() {

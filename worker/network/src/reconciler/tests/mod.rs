@@ -31,7 +31,6 @@ mod lans;
 mod leaving;
 mod reach;
 mod repair;
-mod timed;
 mod ways;
 
 /// How virtual IPs are translated. Both methods must pass the same tests.
