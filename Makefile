@@ -1,4 +1,4 @@
-# `make` lists the targets. All except `install`, `bench` and the packages use the same profile and target directory, and --workspace:
+# `make` lists the targets. All except `demo`, `install`, `bench` and the packages use the same profile and target directory, and --workspace:
 # Cargo resolves features over the selected packages, so another selection would compile the dependencies again. What is installed
 # selects only its own packages, which keeps the features of tests out of it.
 
@@ -75,8 +75,11 @@ build: ## build the programs for development; `install` builds optimised ones
 	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-tests
 	cargo build --workspace $(PROGRAMS)
 
+# Most who try the demo build nothing else, so it goes without what only pays in later builds or under load.
+demo: export CARGO_INCREMENTAL := 0
+demo: export CARGO_PROFILE_DEV_DEBUG := 0
 demo: deps ## run a swarm of three hosts with a service that answers on every node (KEEP=1 keeps it running; SITE=cloud: behind NAT)
-	cargo build --workspace $(STARTED) --bin rn-demo
+	cargo build --workspace --no-default-features --bin rnd --bin rn-shim --bin rnctl --bin rn-testd --bin rn-demo
 	$(BIN)/rn-demo $(if $(KEEP),--keep)
 
 demo-down: ## stop a demo that was started with KEEP=1

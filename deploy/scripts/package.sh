@@ -86,7 +86,8 @@ make_deb() {
     deploy/scripts/install.sh "$bin" "$bin/package" /usr
     local file
     file=$dir/rn_$version-1_$(dpkg --print-architecture).deb
-    cargo deb --quiet --no-build --package rnd --output "$file"
+    # With a tilde, dpkg sorts 1.1.0-dev before 1.1.0.
+    cargo deb --quiet --no-build --package rnd --deb-version "${version/-/\~}-1" --output "$file"
     # A name without the version, for scripts.
     ln -sf "$(basename "$file")" "$dir/rn.deb"
     echo "$file (glibc $glibc or newer)"

@@ -5,17 +5,8 @@
 //! time. And a daemon needs much memory for short moments, then is idle. jemalloc has a thread that returns free pages to the
 //! kernel after a while. Allocators without one keep them, or return them at once and pay for that with page faults.
 
-use std::ffi::CStr;
-
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// See jemalloc(3). Free pages are returned within a second. The environment variable `_RJEM_MALLOC_CONF` overrides these.
-const OPTIONS: &CStr = c"background_thread:true,max_background_threads:1,dirty_decay_ms:1000,narenas:2";
-
-/// The `const char *` in which jemalloc looks for its options before the first allocation.
-#[unsafe(export_name = "_rjem_malloc_conf")]
-static MALLOC_CONF: &u8 = &OPTIONS.to_bytes_with_nul()[0];
+#[cfg(feature = "jemalloc")]
+mod jemalloc;
 
 /// Makes the process keep little more memory than is in use. To be called first in `main`.
 pub fn configure() {
