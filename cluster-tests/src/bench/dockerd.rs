@@ -30,6 +30,7 @@ pub struct Dockerd {
     pub ns: Arc<Namespace>,
     dir: TempDir,
     path: String,
+    launch: Command,
     child: Child,
 }
 
@@ -55,7 +56,15 @@ impl Dockerd {
     /// # Errors
     /// See [`Dockerd::start`].
     pub fn beside(host: &Host) -> Result<Self> {
-        Self::named(&host.name, host.ns.clone(), &[])
+        Self::beside_with(host, &[])
+    }
+
+    /// The same with these flags.
+    ///
+    /// # Errors
+    /// See [`Dockerd::start`].
+    pub fn beside_with(host: &Host, flags: &[&str]) -> Result<Self> {
+        Self::named(&host.name, host.ns.clone(), flags)
     }
 
     fn named(hostname: &str, ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
@@ -67,8 +76,8 @@ impl Dockerd {
         let dir = tempfile::tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
         let log = append(&dir.path().join("log"))?;
-        let child = ns
-            .command("unshare")
+        let mut launch = ns.command("unshare");
+        launch
             .args(["--uts", "sh", "-c", r#"hostname "$0" && exec dockerd "$@""#, hostname])
             .env("PATH", &path)
             .args(["--data-root", &file("data"), "--exec-root", &file("exec"), "--pidfile", &file("pid")])
@@ -76,12 +85,31 @@ impl Dockerd {
             .args(flags)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .context("dockerd")?;
-        let daemon = Self { ns, dir, path, child };
-        wait::until("dockerd answers", wait::LONG, || daemon.docker(&["version"]))?;
+            .stderr(log);
+        let child = launch.spawn().context("dockerd")?;
+        let daemon = Self { ns, dir, path, launch, child };
+        daemon.await_answer()?;
         Ok(daemon)
+    }
+
+    fn await_answer(&self) -> Result<()> {
+        wait::until("dockerd answers", wait::LONG, || self.docker(&["version"]).map(drop))
+    }
+
+    /// Ends the daemon, which stops its containers.
+    pub fn stop(&mut self) -> Result<()> {
+        // The pid of one that has been waited for may be another process's.
+        if self.child.try_wait()?.is_none() {
+            kill(Pid::from_raw(self.pid()?), Signal::SIGTERM)?;
+            self.child.wait()?;
+        }
+        Ok(())
+    }
+
+    /// Starts it again after [`Dockerd::stop`].
+    pub fn restart(&mut self) -> Result<()> {
+        self.child = self.launch.spawn().context("dockerd")?;
+        self.await_answer()
     }
 
     /// The directory of its files, which identifies its processes.
@@ -159,10 +187,7 @@ impl Drop for Dockerd {
             args.extend(ids.lines());
             drop(self.docker(&args));
         }
-        if let Ok(pid) = self.pid() {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-        }
-        drop(self.child.wait());
+        drop(self.stop());
         // The daemon leaves mounts in its directory, whose contents must not be deleted with it. Late shims may take a
         // moment to end.
         drop(wait::until("its folder is free", Duration::from_secs(5), || {

@@ -9,7 +9,7 @@
 //! A seed determines the steps but not their timing, so a failure may need several runs to show again.
 
 mod chores;
-mod dice;
+pub(crate) mod dice;
 mod disk;
 mod edge;
 mod evidence;

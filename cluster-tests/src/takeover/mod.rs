@@ -1,6 +1,8 @@
 //! A takeover of a Docker swarm and the way back, under traffic, on hosts of any kind.
 
+mod lab;
 mod ledger;
+pub mod lived_in;
 
 use std::{
     collections::BTreeSet,
@@ -14,6 +16,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
+pub use self::lab::Lab;
 use self::ledger::Writer;
 use crate::{
     Cluster, Host,

@@ -4,56 +4,17 @@ use std::{fs, net::SocketAddr};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{
-    Cluster, Host,
-    bench::dockerd::Dockerd,
+    Host,
     docker::CLIENT,
-    image, lan, probe,
+    probe,
     registry::{Registry, USER},
-    takeover::{self, DockerSwarm, IMAGE, SECRET, TAKEOVER, killed},
+    takeover::{
+        self, IMAGE, Lab, SECRET, TAKEOVER, killed,
+        lived_in::{self, Scenario},
+    },
     wait,
 };
-use nix::sys::signal::Signal;
 use skip::Need;
-
-/// Hosts with both daemons. Only Docker has a swarm and the test image.
-struct Lab {
-    dockerds: Vec<Dockerd>,
-    cluster: Cluster,
-}
-
-impl Lab {
-    fn new(hosts: usize, init_flags: &str) -> Result<Self> {
-        let mut cluster = Cluster::daemons(hosts)?;
-        let dockerds: Vec<_> = cluster.hosts.iter().map(Dockerd::beside).collect::<Result<_>>()?;
-        let manager = cluster.manager().v4();
-        dockerds[0].run(&format!("swarm init --advertise-addr {manager} {init_flags}"))?;
-        let token = dockerds[0].run("swarm join-token -q worker")?;
-        for dockerd in &dockerds[1..] {
-            dockerd.run(&format!("swarm join --token {token} {manager}:2377"))?;
-        }
-        for (host, dockerd) in cluster.hosts.iter_mut().zip(&dockerds) {
-            forward_in_ingress_sandbox(dockerd)?;
-            dockerd.import()?;
-            dockerd.run(&format!("tag {} {IMAGE}", image::IMAGE))?;
-            host.stop(Signal::SIGTERM)?;
-            host.flags.push(format!("--takeover-socket={}", dockerd.dir().join("sock").display()));
-            host.start()?;
-        }
-        Ok(Self { dockerds, cluster })
-    }
-
-    fn swarm(&self) -> DockerSwarm<'_> {
-        DockerSwarm { cluster: &self.cluster, socket: self.dockerds[0].dir().join("sock") }
-    }
-}
-
-/// Docker counts on its mesh's namespace to inherit forwarding from the machine's first one, which a host of the lab is not.
-fn forward_in_ingress_sandbox(dockerd: &Dockerd) -> Result<()> {
-    let sandbox = dockerd.dir().join("exec/netns/ingress_sbox");
-    wait::until("Docker has its ingress sandbox", wait::LONG, || {
-        lan::run(lan::command(&sandbox, "sysctl").args(["-qw", "net.ipv4.ip_forward=1"])).map(drop)
-    })
-}
 
 fn there_and_back(publish_mode: &str, run: impl Fn(&Host, &[&str]) -> Result<()>) -> Result<()> {
     let lab = Lab::new(2, "")?;
@@ -75,6 +36,15 @@ fn takeover_of_dockers_mesh_loses_no_request_and_no_write_there_and_back() -> Re
         return Ok(());
     }
     there_and_back("ingress", killed)
+}
+
+fn lived_in_swarm(seed: u64) -> Result<()> {
+    if skip::unless(&[CLIENT]) { Ok(()) } else { lived_in::run(&Scenario::new(seed), true) }
+}
+
+#[test]
+fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_0() -> Result<()> {
+    lived_in_swarm(0)
 }
 
 #[test]
@@ -103,7 +73,7 @@ fn takeover_brings_locked_secrets_and_containers_turns_a_failing_group_back_and_
         "exec pet touch /notes/kept",
         &format!("create --name idle {IMAGE} true"),
         &format!(
-            "service create -d --no-resolve-image --name picky --restart-delay 0s -p mode=host,published=8083,target=80 \
+            "service create -d --no-resolve-image --name picky --restart-delay 0s --update-order start-first -p mode=host,published=8083,target=80 \
              --mount type=bind,src={picky},dst=/picky,ro --mount type=bind,src={},dst=/flags,ro {IMAGE} sh /picky",
             flags.display()
         ),

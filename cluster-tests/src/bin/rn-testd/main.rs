@@ -8,10 +8,11 @@
 //!
 //! * `GET /bytes/N` answers N bytes, `GET /slow/MS` answers after a delay, `GET /since` answers when the process
 //!   started, in microseconds since the epoch.
-//! * `rn-testd get HOST:PORT` is a client.
+//! * `rn-testd get HOST:PORT` is a client. `rn-testd app` is [another program](app).
 //! * Environment: `FAIL=SECONDS` ends the process with code 3 after this time, `LISTEN_AFTER=SECONDS` delays listening,
 //!   `LINGER=SECONDS` replaces that second of silence, and with `SICK=FILE`, `/health` answers 500 once that file exists.
 
+mod app;
 mod connection;
 mod http;
 mod server;
@@ -30,6 +31,9 @@ fn main() -> Result<()> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if std::env::args().nth(1).as_deref() == Some("get") {
         return get(&std::env::args().nth(2).context("rn-testd get HOST:PORT")?);
+    }
+    if std::env::args().nth(1).as_deref() == Some("app") {
+        return app::run();
     }
     let port: u16 = std::env::args().nth(1).map_or(Ok(80), |p| p.parse())?;
     if let Some(time) = seconds_in("FAIL") {
