@@ -1,6 +1,7 @@
 //! Templates in service specs: `{{.Node.Hostname}}` and the like in a container's host name, environment and mounts. The
 //! language is Go's, the context swarmkit's (`template/context.go`).
 
+pub mod bytes;
 pub mod functions;
 
 use std::{

@@ -6,7 +6,7 @@ use network::assigned::Assigned;
 use proto::{
     model::{Config, ContainerSpec, FileReference, FileSpec, Payload, Secret, Task, Templating},
     rules,
-    template::{Context, Files},
+    template::{Context, Files, bytes},
 };
 use runtime::ContainerFile;
 
@@ -37,10 +37,10 @@ pub fn of(
         None => Ok(file.data.clone()),
         Some(Templating::Golang) => {
             let never = |why: String| Missing::Never(format!("{kind} {}: {why}", file.name));
-            let text = str::from_utf8(&file.data.0)
-                .map_err(|e| never(format!("a template must be UTF-8 text: {e}")))?;
-            let text = context(task, spec, assigned, &secrets, &configs).expand_file(text).map_err(never)?;
-            Ok(Payload(text.into_bytes()))
+            let template = bytes::to_text(&file.data.0);
+            let text =
+                context(task, spec, assigned, &secrets, &configs).expand_file(&template).map_err(never)?;
+            Ok(Payload(bytes::to_bytes(&text)))
         }
     };
     let mut files = Vec::new();
@@ -90,7 +90,7 @@ fn context<S, C>(
     configs: &Found<'_, C>,
 ) -> Context {
     fn texts<Id>(found: &Found<'_, Id>) -> BTreeMap<String, String> {
-        let text = |file: &FileSpec| String::from_utf8_lossy(&file.data.0).into_owned();
+        let text = |file: &FileSpec| bytes::to_text(&file.data.0);
         found.iter().map(|(reference, file)| (reference.target.clone(), text(file))).collect()
     }
     let labels = assigned.services.get(&task.service_id).map(|s| s.labels.clone()).unwrap_or_default();
