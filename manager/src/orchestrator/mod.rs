@@ -8,9 +8,10 @@
 //! * `handover`: how both of these replace a running task. `predecessors`: what a new task waits for.
 //! * `vacancy`: how an update gets past slots for which there is no room.
 //! * `stall`: updates that do not get on. `reap`: deletes old tasks.
-//! * `agenda`: which services a pass can leave out.
+//! * `earlier_run`: a service that has run elsewhere. `agenda`: which services a pass can leave out.
 
 mod agenda;
+mod earlier_run;
 mod eviction;
 mod global;
 mod handover;
@@ -164,6 +165,9 @@ impl Pass<'_> {
     /// Creates a task in a slot without a live one, or beside one that it will replace. Started at `at`, or when its
     /// predecessors have stopped.
     fn fill(&mut self, key: &Key, at: Timestamp) {
+        if let Some(node) = earlier_run::node_of(self, key) {
+            return earlier_run::record(self, key, node);
+        }
         let is_due = at <= self.now && !self.predecessors.hold_up(key);
         let desired = if is_due { TaskState::Running } else { TaskState::Ready };
         self.create(key, desired, at);

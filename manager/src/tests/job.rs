@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use proto::model::{
-    Availability, Millis, NodeState, ReplicatedJob, RestartCondition, RestartPolicy, ServiceId, ServiceMode,
-    ServiceSpec, Task, TaskState,
+    Availability, HAS_RUN, Millis, NodeState, ReplicatedJob, RestartCondition, RestartPolicy, ServiceId,
+    ServiceMode, ServiceSpec, Task, TaskState,
 };
 
 use super::{
@@ -148,4 +148,37 @@ fn a_global_job_runs_once_on_each_node_that_fits() {
     edit_service(&mut world.state, &id, world.now, |s| s.task.force_update += 1);
     world.run_out();
     assert_eq!(nodes(&world), ["n1", "n2", "n3", "n4"]);
+}
+
+#[test]
+fn service_that_has_run_elsewhere_runs_next_when_it_is_forced() {
+    for mode in [replicated(2, 1), ServiceMode::GlobalJob, ServiceMode::Replicated(2), ServiceMode::Global] {
+        let mut world = World::new(&["n1", "n2"]);
+        let id = begin(&mut world, mode, |spec| {
+            spec.labels.insert(HAS_RUN.into(), "n2,n1".into());
+            spec.task.restart =
+                Some(RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() });
+        });
+        world.run_out();
+        let states: Vec<TaskState> = world.tasks().iter().map(|task| task.status.state).collect();
+        assert_eq!(states, [TaskState::Complete; 2], "{mode:?}");
+        if !mode.is_job() {
+            edit_service(&mut world.state, &id, world.now, |spec| spec.labels.clear());
+            world.run_out();
+            assert_eq!(world.tasks().len(), 2, "{mode:?}");
+        }
+        edit_service(&mut world.state, &id, world.now, |spec| spec.task.force_update += 1);
+        world.run_out();
+        assert!(!running(&world, &id).is_empty(), "{mode:?}");
+    }
+}
+
+#[test]
+fn service_that_has_run_elsewhere_waits_for_its_restart_delay_and_runs_on_other_nodes() {
+    let mut world = World::new(&["n1", "n2"]);
+    let id =
+        begin(&mut world, ServiceMode::Global, |spec| _ = spec.labels.insert(HAS_RUN.into(), "n1".into()));
+    assert_eq!(running(&world, &id).len(), 1);
+    world.run_out();
+    assert_eq!(running(&world, &id).len(), 2);
 }

@@ -103,9 +103,9 @@ pub use platform::go_arch;
 pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
 pub use restart::{RestartRule, restart_delay};
 pub use service::{
-    EndpointMode, EndpointSpec, FOLLOW_VOLUMES, FailureAction, PortConfig, PublishMode, ReplicatedJob,
-    Service, ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig, UpdateOrder,
-    UpdateState, UpdateStatus, Vip,
+    EndpointMode, EndpointSpec, FOLLOW_VOLUMES, FailureAction, HAS_RUN, PortConfig, PublishMode,
+    ReplicatedJob, Service, ServiceAllocation, ServiceMode, ServiceOutline, ServiceSpec, UpdateConfig,
+    UpdateOrder, UpdateState, UpdateStatus, Vip,
 };
 pub use task::{
     Attachment, BRIDGE_NETWORK, GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, NetworkAttachmentConfig,

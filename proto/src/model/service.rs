@@ -10,6 +10,10 @@ use super::{
 /// Label of a service. `true`: a slot only runs where its local volumes are. `false`: they may be left behind without a warning.
 pub const FOLLOW_VOLUMES: &str = "rn.follow-volumes";
 
+/// Label of a service whose first tasks have run elsewhere: the host names of their nodes, in the order of the slots, separated by
+/// commas.
+pub const HAS_RUN: &str = "rn.has-run";
+
 /// How a published port is reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PublishMode {
