@@ -20,7 +20,7 @@ use worker::agent::InboundTunnel;
 
 use crate::{
     api,
-    config::{Config, Live, Settings},
+    config::{Config, Live, Settings, SettingsFile},
     docker_paths,
     fast_path::FastPathChoice,
     flows::Counting,
@@ -40,6 +40,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts everything except the API, and resumes the node's membership.
 async fn start(
     config: Config,
+    settings_file: SettingsFile,
     paths: Paths,
     daemon_id: String,
     live: watch::Receiver<Arc<Live>>,
@@ -66,7 +67,7 @@ async fn start(
         daemon_id: daemon_id.clone(),
         shim: ShimConfig::find_shim(),
         log: LogLimits::default(),
-        log_driver: config.log_driver.clone(),
+        log_driver: Arc::new(config.live.log_driver.clone().into()),
         registries: reload::registries(&config.live),
         unpack_limit: config.unpack_limit,
         needs_group: translation.needs_group(),
@@ -108,6 +109,7 @@ async fn start(
     let context = NodeContext {
         vpn: LocalVpn::new(vpn, paths.swarm().join("vpn.pb")),
         config,
+        settings_file,
         live,
         defaults,
         paths,
@@ -155,7 +157,7 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let defaults = watch::Sender::new(reload::defaults(&config.live, docker_paths::take(&config)));
     let (tunnels, inbound) = mpsc::channel(1);
     let (swarm, runtime) =
-        start(config, paths, daemon_id, live.subscribe(), defaults.clone(), tunnels).await?;
+        start(config, settings.file(), paths, daemon_id, live.subscribe(), defaults.clone(), tunnels).await?;
     let config = &swarm.context.config;
     mounted_sockets::renew(config.sockets(), &*runtime).await;
     let serving = api::serve(swarm.clone(), listeners, inbound);
@@ -168,7 +170,9 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     upkeep.spawn(swarm.clone().watch_machine());
     upkeep.spawn(crate::doctor::facts::watch(swarm.clone()));
     upkeep.spawn(crate::image_gc::run(swarm.clone()));
-    upkeep.spawn(Reloader { settings, log, live, defaults }.run(hangup, swarm.clone()));
+    upkeep.spawn(
+        Reloader { settings, log, live, defaults, runtime: runtime.clone() }.run(hangup, swarm.clone()),
+    );
     if let Some(addr) = config.metrics_addr {
         tokio::spawn(metrics::serve(swarm.clone(), addr).await?);
     }

@@ -3,8 +3,11 @@
 //! dockerd and its socket unit replace whatever is at their path, so the link keeps no Docker from starting.
 
 use std::{
-    env, fs, io,
+    env,
+    ffi::OsString,
+    fs, io,
     os::unix::{
+        ffi::OsStringExt,
         fs::{FileTypeExt, symlink},
         net::UnixStream,
     },
@@ -21,7 +24,8 @@ const SOCKET: &str = "/run/docker.sock";
 /// The default socket, as seen from [`SOCKET`]. Being relative, it also works in containers that have `/run` mounted elsewhere.
 const LINK: &str = "rn/rn.sock";
 
-/// In the data root of a machine whose Docker swarm was taken over. Its tasks mean this daemon by Docker's paths.
+/// In the data root of a machine whose Docker swarm was taken over. Its tasks mean this daemon by Docker's paths. It has
+/// Docker's data root, or nothing if release 1.0 wrote it.
 const TAKEN_OVER: &str = "taken-over";
 
 /// Where dockerd may be installed, besides `PATH`.
@@ -56,13 +60,22 @@ pub fn take(config: &Config) -> Option<DockerPaths> {
         let _ = fs::create_dir_all(config.data_root.join(dir));
     }
     tracing::info!("binds of {SOCKET} and /var/lib/docker lead to this daemon");
-    Some(DockerPaths { socket: sockets(config).next()?.clone(), data_root: config.data_root.clone() })
+    let former =
+        durable::load(&config.data_root.join(TAKEN_OVER)).ok().flatten().filter(|root| !root.is_empty());
+    Some(DockerPaths {
+        socket: sockets(config).next()?.clone(),
+        data_root: config.data_root.clone(),
+        former_data_root: former.map(|root| OsString::from_vec(root).into()),
+    })
 }
 
-/// Records whether the machine's Docker swarm is taken over, and returns where binds of Docker's paths lead then.
-pub fn set_taken_over(config: &Config, is_taken_over: bool) -> io::Result<Option<DockerPaths>> {
+/// Records the data root of the dockerd whose swarm is taken over, or that none is, and returns where binds of Docker's paths lead then.
+pub fn set_taken_over(config: &Config, former_root: Option<&str>) -> io::Result<Option<DockerPaths>> {
     let marker = config.data_root.join(TAKEN_OVER);
-    if is_taken_over { durable::save(&marker, b"", durable::PRIVATE) } else { durable::remove(&marker) }?;
+    match former_root {
+        Some(root) => durable::save(&marker, root.as_bytes(), durable::PRIVATE)?,
+        None => durable::remove(&marker)?,
+    }
     Ok(take(config))
 }
 

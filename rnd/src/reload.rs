@@ -6,6 +6,7 @@ use std::sync::Arc;
 use image::RegistryConfig;
 use node::{defaults::Defaults, docker_paths::DockerPaths};
 use proto::model::{Event, EventKind, NodeDescription};
+use runtime::ShimRuntime;
 use tokio::{signal::unix::Signal, sync::watch};
 
 use crate::{
@@ -29,6 +30,7 @@ pub struct Reloader {
     pub live: watch::Sender<Arc<Live>>,
     /// The engine.
     pub defaults: watch::Sender<Arc<Defaults>>,
+    pub runtime: Arc<ShimRuntime>,
 }
 
 /// The engine's part of the settings.
@@ -65,7 +67,9 @@ impl Reloader {
         swarm.context.managed_plugins.configure(registries(&live));
         swarm.context.engine.images().set_sharing(live.manager_access);
         self.defaults.send_modify(|now| *now = defaults(&live, now.docker_paths.clone()));
+        self.runtime.set_default_log_driver(live.log_driver.clone());
         let describe = |node: &mut NodeDescription| {
+            node.generic_resources = live.generic_resources.clone();
             (node.engine_labels, node.grants) = (live.labels.clone(), live.defaults.grants.clone());
         };
         swarm.with_member(|member| member.worker.redescribe(describe)).await;

@@ -2,12 +2,14 @@
 //!
 //! * [`Dockerd`]: its API, and through that the files of its swarm.
 //! * [`Identity`]: TLS between the machines, with the certificates that Docker has given them.
-//! * `raft`: what a manager stores and its API does not reveal. [`volume`]: moves a volume's files between the daemons.
+//! * `raft`: what a manager stores and its API does not reveal. `settings`: its `daemon.json`.
+//! * [`volume`]: moves a volume's files between the daemons.
 
 mod envelope;
 mod identity;
 mod node_key;
 mod raft;
+mod settings;
 pub mod volume;
 
 use std::{
@@ -29,11 +31,13 @@ use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
+use serde_json::{Map, Value};
 use tokio::{net::UnixStream, time::timeout};
 
 pub use self::identity::Identity;
 use self::node_key::NodeKey;
 
+const PID_FILE: &str = "/run/docker.pid";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ANSWER_BYTES: usize = 32 << 20;
 
@@ -115,6 +119,23 @@ impl Dockerd {
         let NodeState { listen_addr, data_path_addr } =
             state.and_then(|text| docker_api::json::answer(&text).ok()).unwrap_or_default();
         Ok(Machine { docker, listen_addr, data_path_addr, ..Machine::default() })
+    }
+
+    /// As the keys of `daemon.json`.
+    ///
+    /// # Errors
+    /// It does not answer, or its file cannot be read.
+    pub async fn settings(&self) -> Result<Map<String, Value>, ApiError> {
+        let info = self.info().await?;
+        let listener = self.connect().await?.peer_cred().ok().and_then(|peer| peer.pid());
+        // With a socket unit the listener is systemd, and the file is the usual one unless dockerd's own process names another.
+        let own =
+            read(Path::new(PID_FILE)).ok().and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok());
+        let pid = listener.filter(|pid| *pid > 1).or(own).unwrap_or_default();
+        let path = settings::file(&read(Path::new(&format!("/proc/{pid}/cmdline"))).unwrap_or_default());
+        let text = if blocking(|| path.exists()) { read(&path)? } else { Vec::new() };
+        let keys = if text.trim_ascii().is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&text) };
+        Ok(settings::with_flags(keys.map_err(|error| unreadable(&path, &error.into()))?, &info))
     }
 
     /// # Errors

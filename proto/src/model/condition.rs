@@ -204,6 +204,8 @@ codes! {
         "take the address from that machine, and out of the DHCP server's range; in a cloud, set address-hook";
     HookFailing: "hook-failing", "hook-failing", Error,
         "repair the program that address-hook names on that node; to try it again: rnctl address move ADDRESS NODE";
+    StartedInDocker: "started-in-docker", "started-in-docker", Error,
+        "stop it there with rnctl swarm takeover, and send whatever has deployed it to rn's socket";
     NotChecked: "not-checked", "not-checked", Warning,
         "repair what the message names, or run the command on that node itself";
     Unknown: "unknown", "", Warning,

@@ -42,7 +42,7 @@ mod services;
 mod streams;
 mod swarm;
 mod system;
-mod takeover;
+pub(crate) mod takeover;
 mod tasks;
 mod tls;
 mod trace;

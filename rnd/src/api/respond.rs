@@ -90,6 +90,11 @@ pub fn archive(media_type: &'static str, pieces: Pieces) -> Answer {
     stream(media_type, ReceiverStream::new(pieces).map(|piece| piece.map(Vec::from)))
 }
 
+/// The same as the body of a request.
+pub fn archive_body(pieces: Pieces) -> Body {
+    Body::from_stream(ReceiverStream::new(pieces))
+}
+
 /// Sends bytes as they arrive. The response head is sent at once.
 pub fn stream<E: Into<axum::BoxError> + 'static>(
     media_type: &'static str,

@@ -40,7 +40,7 @@ use self::{
 use crate::host::{self, Host, Listen, TlsFiles};
 use file::File;
 pub use flags::Flags;
-pub use settings::{Reload, Settings};
+pub use settings::{Merged, Reload, Settings, SettingsFile};
 
 /// Default UDP port of gossip.
 pub const GOSSIP_PORT: u16 = 7946;
@@ -107,16 +107,12 @@ pub struct Config {
     pub log_format: LogFormat,
     /// Default advertise address.
     pub default_advertise_addr: Option<String>,
-    /// Default log driver of containers.
-    pub log_driver: LogDriver,
     /// UDP port of gossip, if not the default.
     pub gossip_port: Option<u16>,
     /// UDP port of WireGuard.
     pub wireguard_port: u16,
     /// The program that moves floating addresses.
     pub address_hook: Option<PathBuf>,
-    /// Generic resources of this node.
-    pub generic_resources: GenericResources,
     /// Another daemon uses the same network namespace.
     pub shared_namespace: bool,
     /// Time between rotations of the network keys.
@@ -154,6 +150,10 @@ pub struct Config {
 /// Settings that a reload (SIGHUP) can change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Live {
+    /// Default log driver of containers.
+    pub log_driver: LogDriver,
+    /// Generic resources of this node.
+    pub generic_resources: GenericResources,
     /// A tracing filter.
     pub log_level: String,
     /// Engine labels.
@@ -334,6 +334,9 @@ impl Config {
         let labels = pairs("labels", labels)?.into_iter().collect();
         let level = log_level.map_or(Ok("info".into()), |text| level_named(&text))?;
         let live = Live {
+            log_driver,
+            generic_resources: generic::resources(&resources)
+                .map_err(|why| refuse("node-generic-resources", why))?,
             log_level: if debug == Some(true) { "debug".into() } else { level },
             labels,
             manager_access: manager_access.unwrap_or(true),
@@ -367,9 +370,6 @@ impl Config {
                 .filter(|port| *port != GOSSIP_PORT),
             wireguard_port: port("wireguard-port", wireguard_port, WIREGUARD_PORT)?,
             address_hook: address_hook.filter(|path| !path.as_os_str().is_empty()),
-            log_driver,
-            generic_resources: generic::resources(&resources)
-                .map_err(|why| refuse("node-generic-resources", why))?,
             shared_namespace: shared_namespace.unwrap_or(false),
             network_key_rotation: match network_key_rotation {
                 Some(text) => duration("network-key-rotation", &text)?,

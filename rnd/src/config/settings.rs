@@ -1,8 +1,9 @@
 //! Loads the settings at the start, and reloads them at runtime.
 
-use std::{collections::BTreeSet, io};
+use std::{collections::BTreeSet, io, os::unix::fs::PermissionsExt, path::PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use docker_api::takeover::SettingsChanges;
 use proto::parse::text::{Decoded, decode};
 use serde_json::{Map, Value};
 
@@ -15,7 +16,10 @@ const CONFIG_FILE: &str = "/etc/rn/daemon.json";
 const RELOADED: &[&str] = &[
     "debug",
     "log-level",
+    "log-driver",
+    "log-opts",
     "labels",
+    "node-generic-resources",
     "manager-access",
     "image-gc-threshold",
     "insecure-registries",
@@ -75,6 +79,10 @@ impl Settings {
         Ok(Self { flags, started: keys.clone(), keys, config })
     }
 
+    pub fn file(&self) -> SettingsFile {
+        SettingsFile { flags: self.flags.clone() }
+    }
+
     /// Reads the file again.
     ///
     /// # Errors
@@ -93,15 +101,87 @@ impl Settings {
     }
 }
 
+/// The daemon's file, to add settings to.
+#[derive(Debug, Clone)]
+pub struct SettingsFile {
+    flags: Flags,
+}
+
+/// A content for the file with which the daemon would start.
+pub struct Merged {
+    keys: Map<String, Value>,
+    pub changes: SettingsChanges,
+}
+
+impl SettingsFile {
+    /// Its keys with those of `others` that it does not have, and that go with them and with the flags. Blocks.
+    ///
+    /// # Errors
+    /// Like [`Settings::load`].
+    pub fn merge(&self, others: Map<String, Value>) -> Result<Merged> {
+        let (_, mut keys) = read(&self.flags)?;
+        let mut changes =
+            SettingsChanges { file: path(&self.flags).display().to_string(), ..Default::default() };
+        for (key, value) in others {
+            if let Some(own) = keys.get(&key) {
+                if *own != value {
+                    changes.refused.insert(key, "it has a value of its own".into());
+                }
+                continue;
+            }
+            let mut more = keys.clone();
+            more.insert(key.clone(), value);
+            match parse(&self.flags, &serde_json::to_vec(&more)?) {
+                // An empty value counts as missing.
+                Ok((_, more)) if !more.contains_key(&key) => {}
+                Ok((_, more)) => {
+                    keys = more;
+                    changes.added.insert(key);
+                }
+                Err(error) => _ = changes.refused.insert(key, error.root_cause().to_string()),
+            }
+        }
+        changes.later =
+            changes.added.iter().filter(|key| !RELOADED.contains(&key.as_str())).cloned().collect();
+        Ok(Merged { keys, changes })
+    }
+
+    /// Blocks.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn write(&self, merged: &Merged) -> Result<()> {
+        // It may be a link into a directory that a tool manages.
+        let path = path(&self.flags);
+        let path = path.canonicalize().unwrap_or(path);
+        // A proxy's address may have a password.
+        let mode = path.metadata().map_or(durable::PRIVATE, |file| file.permissions().mode() & 0o777);
+        let text = serde_json::to_string_pretty(&merged.keys)? + "\n";
+        let written = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let written = written.and_then(|()| durable::replace(&path, text.as_bytes(), mode));
+        written.with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+fn path(flags: &Flags) -> PathBuf {
+    flags.config_file.clone().unwrap_or_else(|| CONFIG_FILE.into())
+}
+
 fn read(flags: &Flags) -> Result<(Config, Map<String, Value>)> {
-    let path = flags.config_file.clone().unwrap_or_else(|| CONFIG_FILE.into());
-    let in_file = || format!("configuration file {}", path.display());
-    let bytes = match std::fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(e) if e.kind() == io::ErrorKind::NotFound && flags.config_file.is_none() => Vec::new(),
-        Err(e) => return Err(e).with_context(in_file),
-    };
-    let Decoded { text, warning } = decode(&bytes).map_err(anyhow::Error::msg).with_context(in_file)?;
+    parse(flags, &content(flags)?)
+}
+
+fn content(flags: &Flags) -> Result<Vec<u8>> {
+    let path = path(flags);
+    match std::fs::read(&path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound && flags.config_file.is_none() => Ok(Vec::new()),
+        read => read.with_context(|| format!("configuration file {}", path.display())),
+    }
+}
+
+fn parse(flags: &Flags, bytes: &[u8]) -> Result<(Config, Map<String, Value>)> {
+    let in_file = || format!("configuration file {}", path(flags).display());
+    let Decoded { text, warning } = decode(bytes).map_err(anyhow::Error::msg).with_context(in_file)?;
     let (file, keys) = file::read(&text).with_context(in_file)?;
     let mut config = Config::merge(flags.clone(), file).map_err(|error| {
         let line = error.downcast_ref::<Refused>().and_then(|refused| file::line(&text, refused.key));
@@ -165,6 +245,21 @@ mod tests {
         write(r#"{"labels": ["a=2"], "mtu": 1300}"#);
         let reload = settings.reload().unwrap();
         assert_eq!((reload.now, reload.later), (vec!["dns".into()], vec!["mtu".into()]));
+    }
+
+    #[test]
+    fn merge_adds_only_what_the_daemon_would_start_with() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("daemon.json");
+        durable::save_unsynced(&path, br#"{"dns": ["10.0.0.1"]}"#, durable::PRIVATE).unwrap();
+        let flags = Flags { config_file: Some(path), labels: vec!["a=1".into()], ..Flags::default() };
+        let mut settings = Settings::load(flags).unwrap();
+        let others = r#"{"dns": ["10.0.0.2"], "labels": ["b=2"], "mtu": 1400, "init": true, "ip": "x", "dns-opts": []}"#;
+        let merged = settings.file().merge(serde_json::from_str(others).unwrap()).unwrap();
+        assert!(merged.changes.refused.keys().eq(["dns", "ip", "labels"]), "{:?}", merged.changes);
+        settings.file().write(&merged).unwrap();
+        let reload = settings.reload().unwrap();
+        assert_eq!((reload.now, reload.later), (vec!["init".into()], vec!["mtu".into()]));
     }
 
     #[test]

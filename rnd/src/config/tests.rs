@@ -115,7 +115,7 @@ fn mistakes_are_named() {
     let gpus = merge(Flags::default(), r#"{"node-generic-resources": ["gpu=a", "gpu=1"]}"#).unwrap_err();
     assert!(gpus.to_string().contains("node-generic-resources: could not parse"), "{gpus}");
     let gpus = Flags { node_generic_resources: vec!["gpu=a".into(), "gpu=b".into()], ..Flags::default() };
-    assert_eq!(merge(gpus, "{}").unwrap().generic_resources.0["gpu"].amount(), 2);
+    assert_eq!(merge(gpus, "{}").unwrap().live.generic_resources.0["gpu"].amount(), 2);
     for (file, words) in [
         (r#"{"log-driver": "jsonfile"}"#, "log-driver: logger: no log driver named 'jsonfile'"),
         (r#"{"log-driver": "local", "log-opts": {"colour": "x"}}"#, "log-opts: unknown log opt"),
@@ -124,7 +124,7 @@ fn mistakes_are_named() {
         assert!(error.to_string().contains(words), "{error}");
     }
     let logs = Flags { log_opts: vec!["max-file=5".into()], ..Flags::default() };
-    assert_eq!(merge(logs, "{}").unwrap().log_driver.options["max-file"], "5");
+    assert_eq!(merge(logs, "{}").unwrap().live.log_driver.options["max-file"], "5");
     let rotation = |text: &str| merge(Flags::default(), &format!(r#"{{"network-key-rotation": "{text}"}}"#));
     assert_eq!(rotation("90s").unwrap().network_key_rotation, Millis::secs(90));
     let starts = merge(Flags::default(), r#"{"max-concurrent-starts": 0}"#).unwrap_err();

@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::nat;
+use super::{docker, nat};
 use crate::{
     disk,
     swarm::{Member, Swarm, SwarmState},
@@ -30,6 +30,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(4);
 /// How long a manager has to accept a connection. Gossip notices a daemon that has stopped sooner.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
+/// A dockerd that hangs must not keep the other facts from the manager, which waits 9 s for all.
+const DOCKER_TIMEOUT: Duration = Duration::from_millis(1500);
 const RECONNECT: Duration = Duration::from_millis(500);
 /// Those of nodes that do not answer come first.
 const MAX_NEXT_HOPS: usize = 128;
@@ -59,6 +61,13 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness, with_output: bool) -> 
     let mut facts =
         NodeFacts { name: context.machine.hostname(), paths, host, mappings, ..NodeFacts::default() };
     facts.workloads = engine.workload_facts(with_output).await;
+    if is_thorough {
+        let beside = docker::facts(
+            swarm,
+            containers.iter().map(|container| container.definition.name.as_str()).collect(),
+        );
+        facts.docker = timeout_at(Instant::now() + DOCKER_TIMEOUT, beside).await.ok().flatten();
+    }
     match &*swarm.state.read().await {
         SwarmState::Inactive => {}
         SwarmState::Changing(change) => facts.host.unchecked.push(("the swarm".into(), change.to_string())),

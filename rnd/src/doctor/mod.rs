@@ -1,5 +1,6 @@
 //! Gathers the input of a diagnosis: the facts of nodes, and what this daemon knows of the swarm.
 
+mod docker;
 pub mod facts;
 mod nat;
 mod symptoms;

@@ -72,6 +72,7 @@ pub struct Admitted {
 pub struct NodeContext {
     /// Settings at the daemon's start.
     pub config: Config,
+    pub settings_file: crate::config::SettingsFile,
     /// Settings that can change at runtime.
     pub live: watch::Receiver<Arc<Live>>,
     /// What new containers get.
@@ -511,14 +512,15 @@ impl NodeContext {
 
     /// The description of this node for the managers.
     pub(super) fn describe(&self, membership: &Membership) -> NodeDescription {
+        let live = self.live.borrow().clone();
         let machine = self.machine.describe(
             membership.advertise_addr.ip(),
             membership.data_path_addr,
-            self.live.borrow().labels.clone(),
+            live.labels.clone(),
             self.gossip_port(membership),
-            self.config.generic_resources.clone(),
+            live.generic_resources.clone(),
         );
-        let grants = self.live.borrow().defaults.grants.clone();
+        let grants = live.defaults.grants.clone();
         NodeDescription { drivers: self.drivers(), grants, vpn: self.vpn.report(), ..machine }
     }
 

@@ -29,6 +29,18 @@ pub struct NodeFacts {
     pub floating: Vec<Floating>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vpn: Option<VpnFacts>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub docker: Option<DockerFacts>,
+}
+
+/// The dockerd beside a node that has been taken over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DockerFacts {
+    /// The services of which it runs a task or, as a manager, wants one.
+    pub services: BTreeSet<String>,
+    /// The containers that it runs under a name that one of this node's has.
+    pub containers: BTreeSet<String>,
 }
 
 /// A node's part in the swarm's WireGuard.

@@ -5,7 +5,7 @@
 //! * The input: the [`facts`] of nodes, and the `directory` of the swarm with its `node_names` and its `parties`.
 //! * The output: a `finding` with its `evidence`.
 //! * The checks: `paths` between nodes, with the `barrier` at which packets end; `nat`; the `vpn`; a `host` by itself; a node's
-//!   `membership`; `services`; `floating` addresses. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
+//!   `membership`; `services`; `floating` addresses; the `docker` beside a node. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
 //! * The checks that begin with a symptom: `tasks` that are missing or keep ending, `calls` that fail, `published` ports
 //!   that do not answer, and `mentions` of names that cannot resolve. For the last three, a trace finds where the connection ends.
 //! * [`trace`]: the way of one connection.
@@ -13,6 +13,7 @@
 mod barrier;
 mod calls;
 mod directory;
+mod docker;
 mod evidence;
 pub mod facts;
 mod finding;
@@ -71,6 +72,9 @@ pub fn diagnose(nodes: &[NodeFacts], directory: &Directory, symptoms: &Symptoms)
         host::check(&names.of(node), node, directory, &mut findings);
         tasks::check_containers(&names.of(node), node, &mut findings);
         membership::check_node(node, names, &mut findings);
+        if let Some(beside) = &node.docker {
+            docker::check(&names.of(node), beside, directory, &mut findings);
+        }
     }
     floating::check(nodes, names, &mut findings);
     if directory.is_manager {

@@ -5,7 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use proto::model::{Mount, MountKind};
+use proto::{
+    error::ApiError,
+    model::{Mount, MountKind},
+};
 
 const DATA_ROOT: &str = "/var/lib/docker";
 /// The directories of a data root that have the same layout in both.
@@ -23,6 +26,8 @@ pub struct DockerPaths {
     pub socket: PathBuf,
     /// The data root.
     pub data_root: PathBuf,
+    /// That of the dockerd from which this machine was taken over.
+    pub former_data_root: Option<PathBuf>,
 }
 
 impl DockerPaths {
@@ -33,6 +38,24 @@ impl DockerPaths {
                 mount.source = ours.display().to_string();
             }
         }
+    }
+
+    /// Refuses an empty volume while Docker has files in the one of that name. Blocks.
+    pub(crate) fn check_volumes(&self, mounts: &[Mount]) -> Result<(), ApiError> {
+        let Some(former) = &self.former_data_root else { return Ok(()) };
+        for name in mounts.iter().filter(|mount| mount.is_local_data()).map(|mount| &mount.source) {
+            let dir = |root: &Path| root.join("volumes").join(name).join("_data");
+            let has_files = |root: &Path| dir(root).read_dir().is_ok_and(|mut all| all.next().is_some());
+            if has_files(former) && !has_files(&self.data_root) {
+                let message =
+                    format!("volume {name} is empty here, and has files in {}", dir(former).display());
+                return Err(ApiError::conflict(message).help(format!(
+                    "bring them with rnctl swarm takeover --stack {name}; after --finish, move them by hand, or remove \
+                     Docker's volume"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn ours(&self, path: &Path, exists: impl Fn(&Path) -> bool) -> Option<PathBuf> {
@@ -54,7 +77,8 @@ mod tests {
 
     #[test]
     fn only_what_both_have_is_redirected() {
-        let paths = DockerPaths { socket: "/x/rn.sock".into(), data_root: "/data".into() };
+        let paths =
+            DockerPaths { socket: "/x/rn.sock".into(), data_root: "/data".into(), former_data_root: None };
         for (source, expected) in [
             ("/var/run/docker.sock", Some("/x/rn.sock")),
             ("/run//docker.sock", Some("/x/rn.sock")),

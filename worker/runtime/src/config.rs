@@ -1,8 +1,9 @@
 //! Settings of the runtime.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use image::{RegistryConfig, UnpackLimit};
+use parking_lot::Mutex;
 use proto::model::LogDriver;
 use shim_wire::{LogLimits, cgroup};
 
@@ -19,8 +20,8 @@ pub struct ShimConfig {
     pub shim: PathBuf,
     /// Size limits for log files of containers that do not set their own.
     pub log: LogLimits,
-    /// The log driver of containers that do not name one.
-    pub log_driver: LogDriver,
+    /// The log driver of containers that do not name one. A reload of the settings changes it.
+    pub log_driver: Arc<Mutex<LogDriver>>,
     /// Settings for registries.
     pub registries: RegistryConfig,
     /// How much one layer, archive or import may unpack to.

@@ -78,7 +78,8 @@ pub fn prepare(
         command: &bundle.command,
     };
     let driver = config.spec.log_driver.as_ref();
-    let (logging, log) = Logging::of(driver, &shim_config.log_driver, &shim_config.log, &subject)?;
+    let default_driver = shim_config.log_driver.lock().clone();
+    let (logging, log) = Logging::of(driver, &default_driver, &shim_config.log, &subject)?;
     let spec = ShimSpec {
         id: id.to_owned(),
         bundle: dir.join("bundle"),

@@ -1,34 +1,34 @@
 //! What `rnctl swarm takeover` needs of each machine beside the two daemons' own APIs. The command decides everything.
 //!
-//! [`peers`]: the way to a daemon that has not joined yet. [`record`]: how far the command has come.
+//! * [`peers`]: the way to a daemon that has not joined yet. [`record`]: how far the command has come.
+//! * [`images`], [`volumes`], [`secrets`] and [`settings`] pass from one daemon to the other.
 
+pub mod images;
 pub mod peers;
 pub mod record;
+pub mod secrets;
+pub mod settings;
+pub mod volumes;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
-use axum::{
-    body::Body,
-    extract::{Request, State},
-};
+use axum::extract::{Request, State};
 use concurrency::blocking;
-use docker_api::takeover::{Connections, Machine, PortsRequest};
-use dockerd::{Dockerd, volume::End};
-use http::{Uri, header};
+use docker_api::takeover::{Connections, Machine, PathsRequest, PortsRequest};
+use dockerd::Dockerd;
+use http::Uri;
 use kernel::{LinuxKernel, Ns, listeners::Listeners};
-use node::{engine::Engine, images::platform};
+use node::engine::Engine;
 use proto::{
     error::ApiError,
-    model::{Port, Protocol, RunState, Side},
-    rules::mount::is_volume_name,
+    model::{Port, Protocol},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
     Answer,
-    request::{Json, Key, Params, with_archive},
+    request::{Json, Key, Params},
     respond::{done, json},
 };
 use crate::{docker_paths, nodes, swarm::Swarm};
@@ -75,18 +75,18 @@ pub async fn machine(State(swarm): State<Swarm>) -> Answer {
     json(&Machine { used_ports, ..machine })
 }
 
-/// `GET /rn/takeover/secrets`.
-pub async fn secrets(State(swarm): State<Swarm>) -> Answer {
-    let secrets = dockerd(&swarm)?.secrets().await?;
-    tracing::info!("read the secrets of Docker's swarm, for its takeover");
-    json(&secrets)
+/// `POST /rn/takeover/missing-paths`: those of the paths that this machine does not have.
+pub async fn missing_paths(Json(PathsRequest { mut paths }): Json<PathsRequest>) -> Answer {
+    blocking(|| paths.retain(|path| matches!(Path::new(path).try_exists(), Ok(false))));
+    json(&paths)
 }
 
 /// `POST /rn/takeover/paths?on=BOOL`: whether binds of Docker's paths lead to this daemon.
 pub async fn paths(State(swarm): State<Swarm>, query: Params) -> Answer {
     let context = &swarm.context;
-    let paths =
-        blocking(|| docker_paths::set_taken_over(&context.config, query.flag("on"))).map_err(internal)?;
+    let docker = if query.flag("on") { Some(dockerd(&swarm)?.info().await?) } else { None };
+    let former_root = docker.as_ref().map(|docker| docker.docker_root_dir.as_str());
+    let paths = blocking(|| docker_paths::set_taken_over(&context.config, former_root)).map_err(internal)?;
     context.defaults.send_modify(|defaults| Arc::make_mut(defaults).docker_paths = paths);
     done()
 }
@@ -111,86 +111,4 @@ pub async fn listeners(State(swarm): State<Swarm>, Key(container): Key) -> Answe
     let shown: Value = dockerd(&swarm)?.get(&format!("/containers/{container}/json")).await?;
     let ns = Ns::Path(shown["NetworkSettings"]["SandboxKey"].as_str().unwrap_or_default().into());
     json(&blocking(|| Listeners::open(&ns, None)?.ports(Protocol::Tcp)).map_err(internal)?)
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DockerImage {
-    id: String,
-    repo_tags: Vec<String>,
-    repo_digests: Vec<String>,
-}
-
-/// `POST /rn/takeover/images?name=NAME`: copies one of Docker's images, and returns its id here. With containerd's store, Docker
-/// has another.
-pub async fn image(State(swarm): State<Swarm>, State(engine): State<Engine>, query: Params) -> Answer {
-    let (docker, images) = (dockerd(&swarm)?, engine.images());
-    let theirs: DockerImage = docker.get(&format!("/images/{}/json", query.text("name"))).await?;
-    let known = [&theirs.id].into_iter().chain(&theirs.repo_digests).find_map(|key| images.get(key).ok());
-    let id = match known {
-        Some(image) => image.id,
-        None => {
-            let request =
-                Request::get(format!("/images/{}/get", theirs.id)).header(header::HOST, "localhost");
-            let request = request.body(Body::empty()).map_err(internal)?;
-            let (head, archive) =
-                nodes::send(docker.connect().await?, "dockerd", request).await?.into_parts();
-            if !head.status.is_success() {
-                let body = super::request::whole(archive).await?;
-                return Err(docker_api::error::read(head.status.as_u16(), &body).into());
-            }
-            let platform = platform("")?;
-            let loaded = with_archive(archive, |tar| images.load(tar, platform)).await?;
-            loaded.into_iter().next().ok_or_else(|| internal("dockerd's archive has no image"))?.id
-        }
-    };
-    images.adopt_names(&id, &[theirs.repo_tags, theirs.repo_digests].concat())?;
-    json(&json!({ "Id": id }))
-}
-
-/// The directory of a volume below a data root.
-fn volume_dir(data_root: &Path, name: &str) -> Result<std::path::PathBuf, ApiError> {
-    let dir = is_volume_name(name).then(|| data_root.join("volumes").join(name));
-    dir.ok_or_else(|| ApiError::invalid(format!("{name:?} is not the name of a local volume")))
-}
-
-/// `GET /rn/takeover/volumes/{name}`: whether this daemon has files in a volume of that name.
-pub async fn has_volume(State(swarm): State<Swarm>, Key(name): Key) -> Answer {
-    let dir = volume_dir(&swarm.context.paths.data_root, &name)?;
-    json(&blocking(|| dockerd::volume::has_data(&dir)).map_err(internal)?)
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct VolumeRequest {
-    to: Side,
-}
-
-/// `POST /rn/takeover/volumes/{name}`: moves a volume's files to one of the daemons.
-pub async fn move_volume(
-    State(swarm): State<Swarm>,
-    Key(name): Key,
-    Json(VolumeRequest { to }): Json<VolumeRequest>,
-) -> Answer {
-    let (docker, engine) = (dockerd(&swarm)?, &swarm.context.engine);
-    let our_dir = volume_dir(&swarm.context.paths.data_root, &name)?;
-    let their_dir = volume_dir(Path::new(&docker.info().await?.docker_root_dir), &name)?;
-    let filters: String =
-        form_urlencoded::byte_serialize(json!({ "volume": [name] }).to_string().as_bytes()).collect();
-    let their_users: Vec<Value> = docker.get(&format!("/containers/json?filters={filters}")).await?;
-    let our_users = engine.volumes().get(&name).await.map(|volume| volume.users).unwrap_or_default();
-    let runs = |id| {
-        engine
-            .containers()
-            .inspect(id)
-            .is_ok_and(|view| !matches!(view.run.state, RunState::Created | RunState::Exited))
-    };
-
-    let theirs = End { dir: &their_dir, is_in_use: !their_users.is_empty() };
-    let ours = End { dir: &our_dir, is_in_use: our_users.iter().any(runs) };
-    let (source, target) = if to == Side::Rn { (theirs, ours) } else { (ours, theirs) };
-    blocking(|| dockerd::volume::transfer(source, target, &their_dir))
-        .map_err(|error| ApiError::conflict(format!("cannot move volume {name} to {to}: {error}")))?;
-    tracing::info!(volume = name, "the volume's files are {to}'s now");
-    done()
 }

@@ -101,6 +101,11 @@ async fn wanted_at(swarm: &Swarm, docker: &Dockerd) -> Option<IpAddr> {
     if !(is_alone && is_allowed && docker.socket().exists()) || docker_paths::is_link(docker.socket()) {
         return None;
     }
+    gossip_address()
+}
+
+/// Where dockerd listens to its swarm, if it is in one.
+pub fn gossip_address() -> Option<IpAddr> {
     let listening = blocking(|| Listeners::open(&Ns::Host, None)?.addresses(Protocol::Tcp)).ok()?;
     listening.iter().find(|address| address.port() == DOCKER_GOSSIP_PORT).map(SocketAddr::ip)
 }

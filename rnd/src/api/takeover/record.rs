@@ -28,6 +28,10 @@ fn path(swarm: &Swarm) -> PathBuf {
     swarm.context.paths.data_root.join("takeover.json")
 }
 
+pub(super) fn exists(swarm: &Swarm) -> bool {
+    blocking(|| path(swarm).exists())
+}
+
 /// `POST /rn/takeover/lock`: keeps other commands out until the client disconnects.
 pub async fn lock() -> Answer {
     let busy = |_| ApiError::conflict("another `rnctl swarm takeover` is running").help("wait for its end");

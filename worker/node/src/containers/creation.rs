@@ -135,7 +135,7 @@ fn complete(
         definition.spec.machine.shm_bytes = containers.0.defaults.borrow().shm_bytes;
     }
     rules::definition::check(definition)?;
-    let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), runtime.default_log_driver());
+    let log_driver = LogDriver::effective(definition.spec.log_driver.as_ref(), &runtime.default_log_driver());
     if !runtime.has_log_plugin(&log_driver.name) {
         log_driver.check_name().and_then(|()| log_driver.check_complete())?;
     }

@@ -53,7 +53,7 @@ impl<'a> Viewer<'a> {
         }
         run.error = by_hand.and_then(|status| status.unsaved.clone()).unwrap_or(run.error);
         let spec = &mut definition.spec;
-        spec.log_driver = Some(LogDriver::effective(spec.log_driver.as_ref(), runtime.default_log_driver()));
+        spec.log_driver = Some(LogDriver::effective(spec.log_driver.as_ref(), &runtime.default_log_driver()));
         let Some(Container { record, .. }) = made else {
             let image_id = runtime.image_of(&definition.id).unwrap_or_else(|| definition.image_id.clone());
             let mounts = runtime.files.mount_points(&definition.id, spec);

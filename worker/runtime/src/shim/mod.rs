@@ -280,8 +280,12 @@ impl ShimRuntime {
     }
 
     /// The log driver of containers that name none.
-    pub fn default_log_driver(&self) -> &LogDriver {
-        &self.config.log_driver
+    pub fn default_log_driver(&self) -> LogDriver {
+        self.config.log_driver.lock().clone()
+    }
+
+    pub fn set_default_log_driver(&self, driver: LogDriver) {
+        *self.config.log_driver.lock() = driver;
     }
 
     pub fn has_log_plugin(&self, driver: &str) -> bool {

@@ -1,10 +1,10 @@
 //! Containers that were started by hand. They are created anew with their volumes, as `compose up --force-recreate` does, and
-//! Docker's stay, stopped.
+//! Docker's stay, stopped, for the way back.
 
 use std::path::Path;
 
-use docker_api::network::NetworkInspect;
-use proto::model::{OPTION_BRIDGE_NAME, Side};
+use docker_api::{network::NetworkInspect, takeover::ImageRequest};
+use proto::model::{BRIDGE_NETWORK, OPTION_BRIDGE_NAME, Side};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -13,9 +13,10 @@ use super::{
     machines::Machine,
     objects,
     record::ContainerMove,
-    survey::{Change, Container, Details, Inventory},
+    survey::{Change, Container, Details},
 };
 use crate::{
+    api::Client,
     cmd::stack::import::{convert, make},
     exit::Failure,
     output::{self, short_id},
@@ -41,48 +42,6 @@ pub fn own_file<'a>(container: &Container, changes: &'a [Change]) -> Option<&'a 
     // A directory is listed because something in it has changed.
     let is_parent = |path: &str| paths().any(|other| other != path && Path::new(other).starts_with(path));
     paths().find(|path| !ignored.iter().any(|dir| Path::new(path).starts_with(dir)) && !is_parent(path))
-}
-
-/// Why a container cannot move. Pure.
-pub fn obstacle(listed: &Container, details: &Details, machine: &Inventory) -> Option<String> {
-    let host = &details.inspected["HostConfig"];
-    let joins_another = |key: &&str| host[*key].as_str().is_some_and(|mode| mode.starts_with("container:"));
-    let refers_to_another = ["NetworkMode", "PidMode", "IpcMode"].iter().any(joins_another)
-        || ["Links", "VolumesFrom"]
-            .iter()
-            .any(|key| host[*key].as_array().is_some_and(|all| !all.is_empty()));
-    let is_referred_to = machine.details.values().any(|other| {
-        let host = other.inspected["HostConfig"].to_string();
-        [format!("container:{}", listed.id), format!("\"/{}:", listed.name())]
-            .iter()
-            .any(|text| host.contains(text))
-    });
-    let local = networks(&details.inspected).filter_map(|(name, endpoint)| {
-        Some((
-            machine.networks.iter().find(|network| network.name == name && network.scope == "local")?,
-            endpoint,
-        ))
-    });
-    let mut reasons = local.filter_map(|(NetworkInspect { name, driver, .. }, endpoint)| {
-        let has_address =
-            ["IPv4Address", "IPv6Address"].iter().any(|key| endpoint["IPAMConfig"][*key].as_str() > Some(""));
-        match driver.as_str() {
-            "bridge" | "host" | "null" if !has_address => None,
-            "bridge" => Some(format!("it has a fixed address on {name}, whose subnet Docker keeps")),
-            _ => Some(format!("its network {name} has the driver {driver}, and Docker keeps its addresses")),
-        }
-    });
-    if host["AutoRemove"] == true {
-        Some("Docker would remove it when it stops (--rm)".into())
-    } else if listed.state == "paused" {
-        Some("it is paused".into())
-    } else if refers_to_another || is_referred_to {
-        Some("it shares a namespace, a link or --volumes-from with another container".into())
-    } else if machine.rn_containers.contains(listed.name()) {
-        Some("rn has a container of that name already".into())
-    } else {
-        reasons.next()
-    }
 }
 
 /// The request that creates an inspected container again. Pure.
@@ -138,45 +97,91 @@ async fn find(machine: &Machine, side: Side, name: &str) -> Result<Option<Contai
         .find(|container| container.name() == name))
 }
 
-/// A local network gets another subnet and device, since Docker keeps its own.
-async fn bring_network(machine: &Machine, name: &str) -> Result<(), Failure> {
-    let theirs: NetworkInspect = machine.client(Side::Docker).get(&["networks", name]).json().await?;
-    let ours: Vec<NetworkInspect> = machine.rn.get(&["networks"]).json().await?;
-    if theirs.scope != "local" || ours.iter().any(|network| network.name == name) {
+/// A local network gets another subnet and device, since the other daemon keeps its own.
+async fn bring_network(machine: &Machine, to: Side, name: &str) -> Result<(), Failure> {
+    let (source, target) = (machine.client(to.other()), machine.client(to));
+    // A worker of Docker's forgets an overlay when its last container stops.
+    let Some(theirs) = found(source.get(&["networks", name]).json::<NetworkInspect>().await)? else {
+        return Ok(());
+    };
+    let there: Vec<NetworkInspect> = target.get(&["networks"]).json().await?;
+    if theirs.scope != "local" || there.iter().any(|network| network.name == name) {
         return Ok(());
     }
     let mut request = convert::with_free_subnets(objects::network(&theirs).map_err(Failure::local)?);
     request.options.remove(OPTION_BRIDGE_NAME);
-    make::network(&machine.rn, &request).await
+    if to == Side::Docker {
+        // Only recent versions choose an IPv6 subnet by themselves.
+        request.enable_ipv6 = None;
+    }
+    make::network(&target, &request).await
+}
+
+/// Frees a container's name. Returns the new one.
+async fn set_aside(daemon: &Client, listed: &Container) -> Result<String, Failure> {
+    let name = format!("{}-{}", listed.name(), short_id(&listed.id));
+    daemon.post(&["containers", &listed.id, "rename"]).query("name", &name).done().await?;
+    Ok(name)
 }
 
 impl Mover<'_> {
-    /// Creates it in rn, with its image and its local networks.
-    pub(super) async fn create_container(&self, container: &ContainerMove) -> Result<(), Failure> {
+    /// Sees to it that the side has a container that can start, with its image and its local networks. Returns its id.
+    pub(super) async fn provide_container(
+        &self,
+        to: Side,
+        container: &ContainerMove,
+    ) -> Result<String, Failure> {
         let (machine, name) = (self.machines.get(&container.machine)?, container.name.as_str());
-        if find(machine, Side::Rn, name).await?.is_some() {
-            return Ok(());
+        let (source, target) = (machine.client(to.other()), machine.client(to));
+        let original = find(machine, to.other(), name).await?;
+        if let Some(there) = find(machine, to, name).await? {
+            let is_usable = !container.is_outdated[to] && self.has_its_networks(machine, to, &there).await?;
+            if is_usable || there.runs() || original.is_none() {
+                return Ok(there.id);
+            }
+            let kept = set_aside(&target, &there).await?;
+            output::line(&format!(
+                "{name} is created again in {to}, which keeps the old one on {} as {kept}.",
+                machine.name
+            ));
         }
-        let docker = machine.client(Side::Docker);
-        let listed = find(machine, Side::Docker, name)
-            .await?
-            .ok_or_else(|| Failure::local("it has been removed in Docker"))?;
-        let inspected: Value = docker.get(&["containers", &listed.id, "json"]).json().await?;
+        let listed = original.ok_or_else(|| Failure::local("it has been removed on both sides"))?;
+        let inspected: Value = source.get(&["containers", &listed.id, "json"]).json().await?;
         for (network, _) in networks(&inspected) {
-            bring_network(machine, network).await?;
+            bring_network(machine, to, network).await?;
         }
-        let copy: Value =
-            machine.rn.post(&["rn", "takeover", "images"]).query("name", &listed.image_id).json().await?;
         // Its tag may have gone to a newer image.
         let tag = inspected["Config"]["Image"].as_str().unwrap_or_default();
-        let tagged: Option<Value> = found(machine.rn.get(&["images", tag, "json"]).json().await)?;
-        let image = if tagged.is_some_and(|image| image["Id"] == copy["Id"]) {
-            Some(tag)
-        } else {
-            copy["Id"].as_str()
-        };
-        let body = definition(&inspected, &listed, image.unwrap_or_default());
-        machine.rn.post(&["containers", "create"]).query("name", name).body(&body).done().await
+        let tagged: Option<Value> = found(source.get(&["images", tag, "json"]).json().await)?;
+        let is_tagged =
+            !listed.image_id.contains(tag) && tagged.is_some_and(|image| image["Id"] == listed.image_id);
+        let request =
+            ImageRequest { to, id: listed.image_id.clone(), name: is_tagged.then(|| tag.to_owned()) };
+        let copy: String = machine.rn.post(&["rn", "takeover", "images"]).body(&request).json().await?;
+        let image = request.name.filter(|name| to == Side::Rn || !name.contains('@')).unwrap_or(copy);
+        let body = definition(&inspected, &listed, &image);
+        let created: Value =
+            target.post(&["containers", "create"]).query("name", name).body(&body).json().await?;
+        Ok(created["Id"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// A prune removes the networks of stopped containers, which then refer to them for good.
+    async fn has_its_networks(
+        &self,
+        machine: &Machine,
+        side: Side,
+        listed: &Container,
+    ) -> Result<bool, Failure> {
+        let daemon = machine.client(side);
+        let inspected: Value = daemon.get(&["containers", &listed.id, "json"]).json().await?;
+        for (name, endpoint) in networks(&inspected).filter(|(name, _)| *name != BRIDGE_NETWORK) {
+            let key = endpoint["NetworkID"].as_str().filter(|id| !id.is_empty()).unwrap_or(name);
+            let has = async |daemon: &Client| found(daemon.get(&["networks", key]).done().await);
+            if has(&daemon).await?.is_none() && has(&self.machines.manager(side)).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(super) async fn stop_container(&self, side: Side, container: &ContainerMove) -> Result<(), Failure> {
@@ -222,11 +227,11 @@ impl Mover<'_> {
         let Some(path) = own_file(&listed, &changes) else {
             return machine.rn.delete(&["containers", &listed.id]).done().await;
         };
-        let kept = format!("{name}-{}", short_id(&listed.id));
+        let kept = set_aside(&machine.rn, &listed).await?;
         output::line(&format!(
             "{name} has written {path} outside its volumes; rn keeps it on {} as {kept}.",
             machine.name
         ));
-        machine.rn.post(&["containers", &listed.id, "rename"]).query("name", kept).done().await
+        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
+use docker_api::takeover::Storage;
 use proto::model::Side;
 
 use super::{
@@ -9,7 +10,8 @@ use super::{
     machines::{Machine, Machines},
     plan::{Choices, Plan},
     record::{Journal, Record},
-    survey::{Container, Survey, Volume},
+    service::KEEPER_PREFIX,
+    survey::{Container, Survey},
 };
 use crate::{api::Client, exit::Failure, output};
 
@@ -22,8 +24,9 @@ pub async fn run(rn: &Client, journal: &Journal, args: &Args) -> Result<(), Fail
     let machines = match record.is_finishing {
         true => Machines::joined(rn).await?,
         false => {
-            let machines = Machines::discover(rn).await?;
-            check_complete(&Survey::read(&machines, BTreeMap::new()).await?, &record)?;
+            let mut machines = Machines::discover(rn).await?;
+            Failure::all(std::mem::take(&mut machines.unreachable))?;
+            check_complete(&Survey::read(&machines, &BTreeMap::new(), true).await?, &record)?;
             machines
         }
     };
@@ -49,15 +52,31 @@ pub async fn run(rn: &Client, journal: &Journal, args: &Args) -> Result<(), Fail
 
 /// Leaving deletes Docker's services, secrets and configs, so rn must have them all.
 fn check_complete(survey: &Survey, record: &Record) -> Result<(), Failure> {
-    let plan = Plan::new(survey, record, &Choices::default()).map_err(Failure::local)?;
+    if let Some(node) = survey.absent_nodes(Side::Docker).next() {
+        let name = &node.description.hostname;
+        return Err(Failure::local(format!(
+            "node {name} is down, and Docker there may have volumes that rn lacks"
+        ))
+        .with_help(format!(
+            "start it and run `rnctl swarm takeover`, or give it up: docker node rm {name}"
+        )));
+    }
+    let plan = Plan::new(survey, record, &Choices::all(Side::Rn)).map_err(Failure::local)?;
+    if let Some(restart) = plan.restarts.first() {
+        return Err(Failure::local(format!(
+            "{restart} has been started in Docker again, and runs on both sides"
+        ))
+        .with_help("stop it there with `rnctl swarm takeover`"));
+    }
     let moving = record.groups.iter().filter(|group| !group.is_done());
-    let groups =
-        moving.chain(plan.groups.iter().filter(|group| !group.services.is_empty())).map(|group| &group.name);
-    // The user may have removed in rn what was brought.
+    let waiting = plan.groups.iter().filter(|group| !(group.services.is_empty() && group.volumes.is_empty()));
+    let groups = moving.chain(waiting).map(|group| &group.name);
     let objects = plan.objects.iter().map(|object| &object.name).chain(&plan.blocked);
-    let objects = objects.filter(|name| !record.brought.contains_key(*name));
-    let tasks =
-        survey.machines.values().flat_map(|machine| &machine.containers).filter(|container| container.runs());
+    let tasks = survey
+        .machines
+        .values()
+        .flat_map(|machine| &machine.engines.docker.containers)
+        .filter(|container| container.runs());
     let mut left: Vec<&str> = groups.chain(objects).map(String::as_str).collect();
     if left.is_empty() {
         left.extend(tasks.filter_map(Container::service));
@@ -72,20 +91,16 @@ fn check_complete(survey: &Survey, record: &Record) -> Result<(), Failure> {
 /// Says whether Docker can be removed from a machine.
 async fn leftovers(machine: &Machine, record: &Record) -> Result<String, Failure> {
     let (docker, name) = (machine.client(Side::Docker), &machine.name);
-    let services = record.groups.iter().flat_map(|group| &group.services);
-    let containers =
-        record.groups.iter().flat_map(|group| &group.containers).filter(|moved| moved.machine == machine.id);
-    let moved_containers: Vec<&str> = containers.clone().map(|container| container.name.as_str()).collect();
-    let moved_volumes =
-        services.flat_map(|service| &service.volumes).chain(containers.flat_map(|c| &c.volumes));
-    let moved_volumes: Vec<&String> =
-        moved_volumes.filter(|(id, _)| *id == machine.id).map(|(_, name)| name).collect();
-
     let mut containers = Container::list(&docker, true).await?;
-    containers
-        .retain(|container| container.service().is_none() && !moved_containers.contains(&container.name()));
-    let mut volumes = Volume::list(&docker).await?;
-    volumes.retain(|volume| volume.has_own_files() && !moved_volumes.contains(&&volume.name));
+    containers.retain(|container| {
+        let is_keeper = container.name().starts_with(KEEPER_PREFIX);
+        container.service().is_none()
+            && !is_keeper
+            && record.container(&machine.id, container.name()).is_none()
+    });
+    let storage: Storage = machine.rn.get(&["rn", "takeover", "volumes"]).json().await?;
+    let volumes: Vec<&String> =
+        storage.volumes.iter().filter(|(_, files)| files.has_files.docker).map(|(name, _)| name).collect();
     let root = &machine.facts.docker.docker_root_dir;
     if containers.is_empty() && volumes.is_empty() {
         return Ok(format!(
@@ -97,7 +112,7 @@ async fn leftovers(machine: &Machine, record: &Record) -> Result<String, Failure
         let _ = writeln!(text, "  container {} ({})", container.name(), container.state);
     }
     for volume in &volumes {
-        let _ = writeln!(text, "  volume {}", volume.name);
+        let _ = writeln!(text, "  volume {volume}");
     }
     Ok(text)
 }

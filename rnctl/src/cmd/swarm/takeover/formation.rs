@@ -24,7 +24,7 @@ use super::{
     about, found,
     machines::{Machine, Machines},
     objects, poll,
-    record::Journal,
+    record::{Journal, Record},
     retry,
     survey::Survey,
 };
@@ -44,7 +44,7 @@ impl Ports {
     /// The first ones after Docker's defaults that no machine uses. Pure.
     pub fn free(survey: &Survey) -> Self {
         let listening = survey.machines.values().flat_map(|machine| machine.facts.used_ports.iter().copied());
-        let published = survey.docker.services.iter().flat_map(|service| &service.endpoint.ports);
+        let published = survey.swarms.docker.services.iter().flat_map(|service| &service.endpoint.ports);
         let published =
             published.map(|port| (port.protocol.parse().unwrap_or_default(), port.published_port));
         let mut used: BTreeSet<(Protocol, u32)> =
@@ -82,14 +82,29 @@ fn addresses(machine: &Machine, ports: Ports) -> JoinRequest {
     }
 }
 
+/// Records the takeover, and gives the machines that are about to join what their first task may need.
+pub async fn prepare(machines: &Machines, survey: &Survey, journal: &Journal) -> Result<(), Failure> {
+    let begin = |record: &mut Record| {
+        record.ports.get_or_insert_with(|| Ports::free(survey));
+        record.owns_swarm |= !survey.is_formed;
+    };
+    journal.update(begin).await?;
+    let joined = journal.read().joined;
+    let prepared = machines.each(async |machine| {
+        if machine.rn_id.is_none() {
+            machine.rn.post(&["rn", "takeover", "settings"]).done().await?;
+        }
+        if !joined.contains(&machine.id) {
+            machine.rn.post(&["rn", "takeover", "paths"]).flag("on", true).done().await?;
+        }
+        Ok(())
+    });
+    prepared.await.map(drop)
+}
+
 pub async fn form(machines: &mut Machines, survey: &Survey, journal: &Journal) -> Result<(), Failure> {
     let rn = machines.rn.clone();
     let ports = journal.read().ports.unwrap_or_else(|| Ports::free(survey));
-    journal
-        .update(|record| {
-            (record.ports, record.owns_swarm) = (Some(ports), record.owns_swarm || survey.rn.is_none())
-        })
-        .await?;
     if let Some(own) = machines.all.first_mut().filter(|own| own.rn_id.is_none()) {
         own.rn_id = Some(init(own, survey, ports).await?);
         output::line("Formed a swarm.");
@@ -101,7 +116,9 @@ pub async fn form(machines: &mut Machines, survey: &Survey, journal: &Journal) -
     let token = rn.get(&["swarm"]).json::<Swarm>().await?.join_tokens.worker;
     let manager = super::super::own_addr(&rn).await?;
     for machine in machines.all.iter_mut().filter(|machine| !journal.read().joined.contains(&machine.id)) {
-        let Some(theirs) = survey.docker.nodes.iter().find(|node| node.id == machine.id.0) else { continue };
+        let Some(theirs) = survey.swarms.docker.nodes.iter().find(|node| node.id == machine.id.0) else {
+            continue;
+        };
         let request = JoinRequest {
             remote_addrs: vec![manager.clone()],
             join_token: token.clone(),
@@ -146,7 +163,9 @@ async fn init(own: &Machine, survey: &Survey, ports: Ports) -> Result<String, Fa
 
 /// Where Docker's mesh has another subnet than a new swarm's, that one may be a network's.
 async fn replace_ingress(rn: &Client, survey: &Survey) -> Result<(), Failure> {
-    let Some(theirs) = survey.docker.networks.iter().find(|network| network.ingress) else { return Ok(()) };
+    let Some(theirs) = survey.swarms.docker.networks.iter().find(|network| network.ingress) else {
+        return Ok(());
+    };
     let networks: Vec<NetworkInspect> = rn.get(&["networks"]).json().await?;
     if let Some(ours) = networks.iter().find(|network| network.ingress) {
         let has = |subnet: &String| ours.ipam.config.iter().any(|config| config.subnet == *subnet);
@@ -192,8 +211,7 @@ async fn join(
     });
     let late =
         || Failure::local(format!("it does not become a {}", spec.role)).with_help("rnctl doctor says why");
-    has_role.await?.ok_or_else(late)?;
-    retry(async || machine.rn.post(&["rn", "takeover", "paths"]).flag("on", true).done().await).await
+    has_role.await?.ok_or_else(late)
 }
 
 /// Changes a node of either swarm.
@@ -215,9 +233,9 @@ pub async fn update_node(
 pub async fn dissolve(machines: &Machines) -> Result<(), Failure> {
     let rn = &machines.rn;
     for machine in machines.all.iter().rev() {
-        let Some(id) = &machine.rn_id else { continue };
         let leave = async {
             retry(async || machine.rn.post(&["rn", "takeover", "paths"]).done().await).await?;
+            let Some(id) = &machine.rn_id else { return Ok(()) };
             if machines.all.first().is_some_and(|own| own.id == machine.id) {
                 return rn.post(&["swarm", "leave"]).flag("force", true).done().await;
             }

@@ -53,11 +53,13 @@ pub struct Machines {
     pub all: Vec<Machine>,
     /// The rnd of that one.
     pub rn: Client,
+    /// Why the rnd on one of Docker's nodes that is up cannot be reached.
+    pub unreachable: Vec<Failure>,
 }
 
 impl Machines {
     /// # Errors
-    /// This is not one of Docker's managers, or a machine's rnd cannot be reached.
+    /// This is not one of Docker's managers.
     pub async fn discover(rn: &Client) -> Result<Self, Failure> {
         let own = Machine::read(rn.clone(), own_id(rn).await?).await?;
         let swarm = &own.facts.docker.swarm;
@@ -73,20 +75,28 @@ impl Machines {
         }
         let theirs: Vec<DockerNode> =
             own.client(Side::Docker).get(&["nodes"]).json().await.map_err(about("Docker"))?;
-        let mut machines = Self { all: vec![own], rn: rn.clone() };
+        let mut machines = Self::of(own);
         let up: Vec<&DockerNode> = theirs.iter().filter(|node| node.status.state != "down").collect();
-        match machines.all.iter().any(|own| own.rn_id.is_some()) {
+        let reached = if machines.all.iter().any(|own| own.rn_id.is_some()) {
             // For a moment, one that is joining can be reached in neither way.
-            true => retry(async || machines.reach(&up).await).await?,
-            false => machines.reach(&up).await?,
+            retry(async || machines.reach(&up).await).await
+        } else {
+            machines.reach(&up).await
+        };
+        match reached {
+            Err(Failure::Several(failures)) => machines.unreachable = failures,
+            reached => reached?,
         }
         Ok(machines)
     }
 
+    fn of(own: Machine) -> Self {
+        Self { rn: own.rn.clone(), all: vec![own], unreachable: Vec::new() }
+    }
+
     /// Only those that are nodes of rn's swarm, whatever has become of Docker's.
     pub async fn joined(rn: &Client) -> Result<Self, Failure> {
-        let mut machines =
-            Self { all: vec![Machine::read(rn.clone(), own_id(rn).await?).await?], rn: rn.clone() };
+        let mut machines = Self::of(Machine::read(rn.clone(), own_id(rn).await?).await?);
         machines.add_joined().await?;
         Ok(machines)
     }

@@ -2,36 +2,37 @@
 //!
 //! * [`machines`]: the way to both daemons of each machine. [`survey`]: reads them. [`plan`]: decides what moves; pure.
 //! * [`formation`]: makes rn's swarm. [`objects`]: brings networks, secrets and configs.
-//! * [`group`]: the steps of a move, with [`service`], [`container`] and [`readiness`]. [`record`]: how far each has come.
-//! * [`undo`] and [`finish`]: the two ends.
+//! * [`group`]: the steps of a move, with [`preparation`], [`swap`], [`ports`] and [`readiness`]. [`record`]: how far each has come.
+//! * What moves: a [`service`] with its [`definition`] and [`placement`], and a [`container`].
+//! * [`run`]: the command in either direction. [`finish`]: its end.
 
 mod container;
+mod definition;
 mod finish;
 mod formation;
 mod group;
 mod machines;
 mod objects;
+mod placement;
 mod plan;
+mod ports;
+mod preparation;
 mod readiness;
 mod record;
+mod run;
 mod service;
 mod survey;
-mod undo;
+mod swap;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use futures::future::join_all;
 use proto::model::{Millis, Side};
 
-use self::{
-    group::Mover,
-    machines::Machines,
-    plan::{Choices, Plan},
-    record::Journal,
-    survey::Survey,
-};
+use self::{group::Mover, machines::Machines, record::Journal};
 use crate::{
     api::Client,
-    cmd::{confirm, file},
+    cmd::confirm,
     exit::Failure,
     output,
     parse::{keyval, units},
@@ -46,7 +47,7 @@ use crate::{
   rnctl swarm takeover --undo          # back to Docker, with all that was written meanwhile
   rnctl swarm takeover --finish        # leave Docker's swarm for good")]
 pub struct Args {
-    /// Move only this stack or service, and what shares a network or volume with it; may be repeated
+    /// Move only this stack, service, container or volume, and what shares a network or volume with it; may be repeated
     #[arg(long, value_name = "NAME", conflicts_with = "finish")]
     stack: Vec<String>,
     /// Do not ask for confirmation
@@ -55,7 +56,7 @@ pub struct Args {
     /// Print the plan without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Go back to Docker, with the volumes as they are now
+    /// Go back to Docker, with the services and volumes as they are now
     #[arg(long, conflicts_with = "finish")]
     undo: bool,
     /// Let all machines leave Docker's swarm; there is no way back afterwards
@@ -67,8 +68,9 @@ pub struct Args {
     /// How long open connections may keep the old tasks running
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = units::duration)]
     drain_timeout: Millis,
-    /// Move this container although it has written files outside its volumes, which stay behind; may be repeated
-    #[arg(long, value_name = "CONTAINER")]
+    /// Move this container although it has written files outside its volumes, which stay behind, or this service although it is not
+    /// meant to run twice; may be repeated
+    #[arg(long, value_name = "NAME")]
     recreate: Vec<String>,
     /// Content of a secret that cannot be read from Docker's files; may be repeated
     #[arg(long, value_name = "NAME=FILE", value_parser = keyval::strict_pair)]
@@ -107,55 +109,20 @@ pub(super) async fn run(rn: &Client, args: Args) -> Result<(), Failure> {
         return Err(Failure::local("some machines have already left Docker's swarm")
             .with_help("complete that: rnctl swarm takeover --finish"));
     }
-    match args.undo {
-        true => undo::run(rn, &journal, &args).await,
-        false => take_over(rn, &journal, &args).await,
-    }
+    run::towards(if args.undo { Side::Docker } else { Side::Rn }, rn, &journal, &args).await
 }
 
-async fn take_over(rn: &Client, journal: &Journal, args: &Args) -> Result<(), Failure> {
-    let mut machines = Machines::discover(rn).await?;
-    // These were confirmed, and a database may be waiting between its two daemons.
-    for group in journal.read().groups.iter().filter(|group| !group.is_done()) {
-        output::line(&format!("resume  {}: on its way to {}", group.name, group.to));
-        if !args.dry_run {
-            args.mover(&machines, journal).resume(&group.name).await?;
-        }
-    }
+/// The command that takes what has this name to a side.
+fn command(to: Side, name: &str) -> String {
+    format!("rnctl swarm takeover{} --stack {name}", if to == Side::Docker { " --undo" } else { "" })
+}
 
-    let mut secrets = BTreeMap::new();
-    for (name, path) in &args.secret {
-        secrets.insert(name.clone(), file::content(path)?);
-    }
-    let survey = Survey::read(&machines, secrets).await?;
-    let choices = Choices { names: &args.stack, recreate: &args.recreate };
-    let plan = Plan::new(&survey, &journal.read(), &choices).map_err(Failure::local)?;
-    let is_idle = plan.is_empty() && journal.read().is_formed;
-    if is_idle {
-        output::emit(&plan.to_string());
-    } else if args.confirm(&plan.to_string(), "This moves the services and containers above to rn.")? {
-        formation::form(&mut machines, &survey, journal).await?;
-        objects::bring(&machines, &survey, &plan.objects, journal).await?;
-    } else {
-        return Ok(());
-    }
-
-    let mover = args.mover(&machines, journal);
-    let mut left: Vec<&str> = plan.blocked.iter().map(String::as_str).collect();
-    for group in &plan.groups {
-        journal.update(|record| record.groups.push(group.clone())).await?;
-        if mover.resume(&group.name).await? == Side::Docker {
-            left.push(&group.name);
-        }
-    }
-    if !left.is_empty() {
-        return Err(Failure::local(format!("still in Docker: {}", left.join(", ")))
-            .with_help("remove the causes named above, and run this command again"));
-    }
-    output::line(
-        "\nTo go back: rnctl swarm takeover --undo\nWhen all is in rn and works: rnctl swarm takeover --finish",
-    );
-    Ok(())
+/// Lets all come to their end, so that none is left in the middle of a step.
+async fn together<T>(
+    all: impl IntoIterator<Item = T>,
+    work: impl AsyncFn(T) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    join_all(all.into_iter().map(|one| work(one))).await.into_iter().collect()
 }
 
 /// Says which object an error is about.

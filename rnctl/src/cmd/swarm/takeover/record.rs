@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use docker_api::{service::spec::ServiceSpec, takeover::Sides};
 use proto::model::{Port, Protocol, Side};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,6 +22,9 @@ use crate::{
 #[serde(transparent)]
 pub struct MachineId(pub String);
 
+/// A volume, by its machine and its name.
+pub type VolumeId = (MachineId, String);
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -36,6 +40,32 @@ pub struct Record {
     /// What nodes had before they were paused or activated for a moment, so that a task goes where its data is.
     pub availabilities: Vec<(Side, MachineId, String)>,
     pub is_finishing: bool,
+}
+
+impl Record {
+    pub fn service(&self, name: &str) -> Option<&ServiceMove> {
+        self.groups.iter().flat_map(|group| &group.services).find(|service| service.name == name)
+    }
+
+    pub fn container(&self, machine: &MachineId, name: &str) -> Option<&ContainerMove> {
+        let mut all = self.groups.iter().flat_map(|group| &group.containers);
+        all.find(|container| container.machine == *machine && container.name == name)
+    }
+
+    /// Adds a group, whose members leave those with which they have moved before.
+    pub fn begin(&mut self, new: Group) {
+        let volumes = new.all_volumes();
+        for old in &mut self.groups {
+            // The volumes of a member that has left stay on record, in case they have not left with it.
+            old.volumes = old.all_volumes();
+            old.volumes.retain(|volume| !volumes.contains(volume));
+            old.services.retain(|service| new.services.iter().all(|other| other.name != service.name));
+            old.containers.retain(|container| !new.containers.iter().any(|other| other.is(container)));
+        }
+        self.groups
+            .retain(|old| !(old.services.is_empty() && old.containers.is_empty() && old.volumes.is_empty()));
+        self.groups.push(new);
+    }
 }
 
 /// The steps of a move, in order. Each can be repeated.
@@ -62,6 +92,9 @@ pub struct Group {
     pub step: Step,
     pub services: Vec<ServiceMove>,
     pub containers: Vec<ContainerMove>,
+    /// Besides those of its members.
+    #[serde(default)]
+    pub volumes: BTreeSet<VolumeId>,
 }
 
 impl Group {
@@ -69,10 +102,41 @@ impl Group {
         self.step == Step::Done
     }
 
-    /// Whether the user may mean it by a name: a stack's, a service's or a container's.
+    /// Only the names of groups that are on their way are unique.
+    pub fn is_moving_as(&self, name: &str) -> bool {
+        !self.is_done() && self.name == name
+    }
+
+    pub fn all_volumes(&self) -> BTreeSet<VolumeId> {
+        let of_services = self.services.iter().flat_map(|service| &service.volumes);
+        let of_containers = self.containers.iter().flat_map(|container| &container.volumes);
+        of_services.chain(of_containers).chain(&self.volumes).cloned().collect()
+    }
+
+    /// The services that start on the new side while they still run on the old one.
+    pub fn overlapping(&self) -> Vec<&ServiceMove> {
+        self.services.iter().filter(|service| !service.stops_first).collect()
+    }
+
+    /// A name by which a command finds it.
+    pub fn handle(&self) -> &str {
+        let services = self.services.iter().map(|service| service.stack.as_ref().unwrap_or(&service.name));
+        let containers = self.containers.iter().map(|container| &container.name);
+        services
+            .chain(containers)
+            .chain(self.volumes.iter().map(|(_, name)| name))
+            .next()
+            .unwrap_or(&self.name)
+    }
+
+    /// Whether the user may mean it by a name: a stack's, a service's, a container's or a volume's.
     pub fn is_named(&self, name: &str) -> bool {
         self.services.iter().any(|service| service.name == name || service.stack.as_deref() == Some(name))
-            || self.containers.iter().any(|container| container.name == name)
+            || self
+                .containers
+                .iter()
+                .any(|container| container.name == name || container.project.as_deref() == Some(name))
+            || self.volumes.iter().any(|(_, volume)| volume == name)
             || self.name == name
     }
 }
@@ -82,8 +146,10 @@ impl Group {
 pub enum Scale {
     Replicated(u64),
     Global,
-    /// It has done its work, which a task in rn would do again. Docker's service is not touched, for the same reason.
+    /// It has done its work, which a new task would do again. So the service that it leaves behind is not touched.
     Finished,
+    /// Its tasks have completed, and the next ones wait for their restart delay.
+    Waiting,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -91,7 +157,7 @@ pub struct ServiceMove {
     pub name: String,
     pub stack: Option<String>,
     pub scale: Scale,
-    /// As they were in Docker.
+    /// With the ids that nodes have in Docker.
     pub constraints: Vec<String>,
     /// The machine of each task, in the order of the slots.
     pub placement: Vec<MachineId>,
@@ -101,17 +167,43 @@ pub struct ServiceMove {
     /// It cannot run on both sides at once.
     pub stops_first: bool,
     pub ports: Vec<(Protocol, Port)>,
-    pub volumes: BTreeSet<(MachineId, String)>,
+    pub volumes: BTreeSet<VolumeId>,
+    /// What its tasks run, in [portable](super::definition::portable) form. Release 1.0 recorded none.
+    #[serde(default)]
+    pub definition: Option<ServiceSpec>,
+    /// Where it has another definition, which is to be replaced before it starts there.
+    #[serde(default)]
+    pub is_outdated: Sides<bool>,
+    /// The id of its image on each machine that has one.
+    #[serde(default)]
+    pub images: BTreeMap<MachineId, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ContainerMove {
     pub machine: MachineId,
     pub name: String,
+    #[serde(default)]
+    pub project: Option<String>,
     /// Docker's container has none while it is stopped, or dockerd's next start would start it.
     #[serde(default)]
     pub restart_policy: Value,
-    pub volumes: BTreeSet<(MachineId, String)>,
+    pub volumes: BTreeSet<VolumeId>,
+    /// The containers of its machine that are to be ready before it starts.
+    #[serde(default)]
+    pub after: Vec<String>,
+    /// The id of the one that was created in rn. One with another id has been made by the user, and may be different.
+    #[serde(default)]
+    pub rn_id: Option<String>,
+    /// Where the container of this name has another definition.
+    #[serde(default)]
+    pub is_outdated: Sides<bool>,
+}
+
+impl ContainerMove {
+    pub fn is(&self, other: &Self) -> bool {
+        self.machine == other.machine && self.name == other.name
+    }
 }
 
 const PATH: [&str; 3] = ["rn", "takeover", "record"];
@@ -157,11 +249,11 @@ impl Journal {
         self.rn.put(&PATH).body(&self.read()).done().await
     }
 
-    /// Replaces the group of the same name.
+    /// Replaces the group of the same name that is on its way.
     pub async fn save(&self, group: &Group) -> Result<(), Failure> {
         let replace = |known: &mut Group| known.clone_from(group);
         self.update(|record| {
-            record.groups.iter_mut().filter(|known| known.name == group.name).for_each(replace)
+            record.groups.iter_mut().filter(|known| known.is_moving_as(&group.name)).for_each(replace)
         })
         .await
     }

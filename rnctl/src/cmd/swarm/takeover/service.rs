@@ -1,115 +1,39 @@
-//! Starts and stops the tasks of a service in either swarm. A service without tasks is parked: it keeps its definition, and has
-//! no replicas or a constraint that no node meets.
+//! Defines, starts and stops a service in either swarm.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use docker_api::{
-    service::{
-        Service,
-        spec::{Replicated, ServiceSpec},
-    },
+    service::{Service, spec::ServiceSpec},
     task::Task,
 };
-use proto::model::{Side, TaskState};
+use proto::model::{HAS_RUN, Side};
 use serde_json::{Value, json};
 
 use super::{
-    formation, found,
+    definition::{self, Shape, is_parked},
+    found,
     group::Mover,
-    machines::Machine,
-    poll,
+    poll, readiness,
     record::{MachineId, Scale, ServiceMove},
     retry,
-    survey::Container,
+    survey::{self, Container},
 };
 use crate::{
-    cmd::stack::import::{
-        convert::{self, Ids},
-        make,
-        swarm::Swarm,
+    api::Client,
+    cmd::{
+        service::{image::AUTH, references},
+        stack::import::{convert, make},
     },
     exit::Failure,
     output::{filter::Filters, short_id},
-    view::service::image_of,
 };
 
-const PARKED: &str = "node.id==parked-by-takeover";
-/// How the names of the containers begin that keep the anonymous volumes of Docker's tasks.
+/// How the names of the containers begin that keep the anonymous volumes of tasks.
 pub const KEEPER_PREFIX: &str = "rn-takeover-keeps-";
-/// How long one of Docker's tasks may take to listen. Some never do.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How many tasks a service has, and where.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Shape {
-    replicas: Option<u64>,
-    constraints: Vec<String>,
-}
-
-impl Shape {
-    fn of(spec: &ServiceSpec) -> Self {
-        let constraints =
-            spec.task_template.placement.as_ref().map(|placement| placement.constraints.clone());
-        let replicas = spec.mode.replicated.as_ref().map(|mode| mode.replicas.unwrap_or(1));
-        Self { replicas, constraints: constraints.unwrap_or_default() }
-    }
-
-    fn parked(mut self) -> Self {
-        match self.replicas {
-            Some(_) => self.replicas = Some(0),
-            None if self.constraints.iter().any(|constraint| constraint == PARKED) => {}
-            None => self.constraints.push(PARKED.into()),
-        }
-        self
-    }
-}
-
-/// One step of a start. Neither scheduler can be told a slot's node, but both fill the lowest slot first, prefer the node with the
-/// fewest tasks of the service, and leave a task alone if its node still meets the constraints.
-#[derive(Debug, PartialEq, Eq)]
-struct Stage<'a> {
-    replicas: u64,
-    allowed: BTreeSet<&'a MachineId>,
-    /// Those among them that the scheduler might prefer.
-    paused: BTreeSet<&'a MachineId>,
-}
-
-/// The stages that give the tasks their machines. Pure.
-fn stages(placement: &[MachineId], is_tied_to_slots: bool) -> Vec<Stage<'_>> {
-    let mut order: Vec<&MachineId> = placement.iter().collect();
-    if !is_tied_to_slots {
-        // Each machine gets one task at least, and the rest are spread among them.
-        let mut seen = BTreeSet::new();
-        order.retain(|machine| seen.insert(*machine));
-    }
-    let mut stages: Vec<Stage<'_>> = (1..=order.len())
-        .filter_map(|count| {
-            let (next, earlier) = order.get(..count)?.split_last()?;
-            let others = earlier.iter().copied().filter(|machine| machine != next);
-            let paused = if earlier.contains(next) { others.clone().collect() } else { BTreeSet::new() };
-            Some(Stage { replicas: count as u64, allowed: others.chain([*next]).collect(), paused })
-        })
-        .collect();
-    if order.len() < placement.len() {
-        stages.push(Stage {
-            replicas: placement.len() as u64,
-            allowed: order.into_iter().collect(),
-            paused: BTreeSet::new(),
-        });
-    }
-    stages
-}
+/// How much longer than its grace period a task may take to stop.
+const STOP_MARGIN: Duration = Duration::from_secs(30);
 
 impl Mover<'_> {
-    /// The ids of Docker's objects, and which of rn's nodes are the same.
-    pub(super) fn ids(&self, docker: &Swarm) -> Ids {
-        // A constraint on a node that is down names no node here either.
-        let twin = |id: &String| {
-            self.machines.by_node(Side::Docker, id).map_or(Some(id.clone()), |m| m.rn_id.clone())
-        };
-        Ids::with_nodes(docker, |node| twin(&node.id))
-    }
-
     pub(super) async fn inspect(&self, side: Side, name: &str) -> Result<Option<Service>, Failure> {
         let manager = self.machines.manager(side);
         let service: Option<Service> =
@@ -125,37 +49,79 @@ impl Mover<'_> {
         retry(async || manager.get(&["tasks"]).filters(&filters).json().await).await
     }
 
-    /// Copies its images on each machine, and creates it in rn, parked.
-    pub(super) async fn create_service(&self, docker: &Swarm, name: &str) -> Result<(), Failure> {
-        let gone = || Failure::local("it has been removed in Docker");
-        let theirs = docker.services.iter().find(|service| service.spec.name == name).ok_or_else(gone)?;
-        let image = image_of(&theirs.spec.task_template);
-        let copies = self.machines.each(async |machine| {
-            let daemon = machine.client(Side::Docker);
-            let mut tasks = Container::list(&daemon, false).await?;
-            tasks.retain(|container| container.service() == Some(name));
-            for task in &tasks {
-                keep_anonymous_volumes(machine, task, &theirs.spec).await?;
-            }
-            found(machine.rn.post(&["rn", "takeover", "images"]).query("name", image).done().await)
-        });
-        copies.await?;
-        if self.inspect(Side::Rn, name).await?.is_some() {
-            return Ok(());
+    /// Its constraints with the ids that the nodes have on a side.
+    fn constraints(&self, side: Side, service: &ServiceMove) -> Vec<String> {
+        let translate = |constraint: &String| {
+            let (_, id) =
+                definition::operands(constraint).filter(|(key, _)| key.eq_ignore_ascii_case("node.id"))?;
+            Some(constraint.replace(id, self.machines.get(&MachineId(id.into())).ok()?.node_id(side)))
+        };
+        service.constraints.iter().map(|text| translate(text).unwrap_or_else(|| text.clone())).collect()
+    }
+
+    /// Its definition for a side, with as many tasks as it is to have in the end.
+    async fn spec(&self, side: Side, service: &ServiceMove) -> Result<ServiceSpec, Failure> {
+        let unknown =
+            || Failure::local(format!("{side} does not have it, and an earlier release has begun its move"));
+        let mut spec = service.definition.clone().ok_or_else(unknown)?;
+        Shape { constraints: self.constraints(side, service), ..Shape::of(&spec) }.apply(&mut spec);
+        references::add_ids(&self.machines.manager(side), &mut spec).await?;
+        Ok(spec)
+    }
+
+    /// The header with which the service pulls its image on a side.
+    pub(super) async fn registry_auth(&self, side: Side, name: &str) -> Result<Option<String>, Failure> {
+        let Some(service) = self.inspect(side, name).await? else { return Ok(None) };
+        Ok(survey::secrets(&self.machines.rn, side).await?.registry_auth.remove(&service.id))
+    }
+
+    /// Sees to it that a side has the service with the definition that runs, parked unless it has started there. Returns whether it has.
+    pub(super) async fn provide_service(&self, to: Side, service: &ServiceMove) -> Result<bool, Failure> {
+        let there = self.inspect(to, &service.name).await?;
+        let is_settled =
+            there.as_ref().is_some_and(|there| !(service.is_outdated[to] && is_parked(&there.spec)));
+        if is_settled || is_created_at_start(to, service) {
+            return Ok(false);
         }
-        let mut spec = convert::service(theirs, &self.ids(docker)).map_err(Failure::local)?;
-        let Shape { replicas, constraints } = Shape::of(&spec).parked();
+        let mut spec = self.spec(to, service).await?;
         match &mut spec.mode.replicated_job {
             Some(job) => job.total_completions = Some(0),
-            None if replicas.is_some() => spec.mode.replicated = Some(Replicated { replicas }),
-            None => spec.task_template.placement.get_or_insert_default().constraints = constraints,
+            None => Shape::of(&spec).parked().apply(&mut spec),
         }
-        let auth = super::survey::secrets(&self.machines.rn).await?.registry_auth.remove(&theirs.id);
-        make::service(&self.machines.rn, spec, auth.as_deref()).await
+        let (manager, auth) =
+            (self.machines.manager(to), self.registry_auth(to.other(), &service.name).await?);
+        let Some(there) = there else {
+            return make::service(&manager, spec, auth.as_deref()).await.map(|()| true);
+        };
+        let mut update =
+            manager.post(&["services", &there.id, "update"]).query("version", there.meta.version.index);
+        if let Some(auth) = &auth {
+            update = update.header(AUTH, auth);
+        }
+        update.body(&spec).done().await.map(|()| true)
+    }
+
+    /// Creates it in rn as a service whose tasks have just completed.
+    async fn create_completed(&self, service: &ServiceMove) -> Result<(), Failure> {
+        let rn = &self.machines.rn;
+        if let Some(there) = self.inspect(Side::Rn, &service.name).await? {
+            if !is_parked(&there.spec) || service.definition.is_none() {
+                return Ok(());
+            }
+            rn.delete(&["services", &there.id]).done().await?;
+        }
+        let mut spec = self.spec(Side::Rn, service).await?;
+        let nodes = self.nodes(Side::Docker).await?;
+        let hostname = |id: &MachineId| {
+            nodes.iter().find(|node| node.id == id.0).map_or("", |node| node.description.hostname.as_str())
+        };
+        spec.labels
+            .insert(HAS_RUN.into(), service.placement.iter().map(hostname).collect::<Vec<_>>().join(","));
+        make::service(rn, spec, self.registry_auth(Side::Docker, &service.name).await?.as_deref()).await
     }
 
     /// Works on the JSON itself, since dockerd may have fields that this program does not know.
-    async fn reshape(&self, side: Side, name: &str, shape: &Shape) -> Result<(), Failure> {
+    pub(super) async fn reshape(&self, side: Side, name: &str, shape: &Shape) -> Result<(), Failure> {
         let manager = self.machines.manager(side);
         retry(async || {
             let mut service: Value = manager.get(&["services", name]).json().await?;
@@ -174,21 +140,22 @@ impl Mover<'_> {
         .await
     }
 
+    /// Stops it on the side that it leaves. One that has finished is left as it is, since starting it again would run it.
+    pub(super) async fn retire_service(&self, side: Side, service: &ServiceMove) -> Result<(), Failure> {
+        if service.scale == Scale::Finished { Ok(()) } else { self.stop_service(side, &service.name).await }
+    }
+
     /// Returns when no container of the service runs any more on that side.
-    pub(super) async fn stop_service(&self, side: Side, service: &ServiceMove) -> Result<(), Failure> {
-        let name = service.name.as_str();
+    pub(super) async fn stop_service(&self, side: Side, name: &str) -> Result<(), Failure> {
         let Some(current) = self.inspect(side, name).await? else { return Ok(()) };
-        if service.scale == Scale::Finished && side == Side::Docker {
-            return Ok(());
-        }
-        let shape = Shape::of(&current.spec);
-        if shape != shape.clone().parked() && current.spec.mode.replicated_job.is_none() {
-            self.reshape(side, name, &shape.parked()).await?;
+        // Any update would run a job again.
+        if !is_parked(&current.spec) && !convert::mode(&current.spec).is_job() {
+            self.reshape(side, name, &Shape::of(&current.spec).parked()).await?;
         }
         let container =
             current.spec.task_template.container_spec.and_then(|container| container.stop_grace_period);
         let grace = Duration::from_nanos(container.unwrap_or_default().unsigned_abs());
-        let stopped = poll(self.ready_timeout.max(2 * grace) + LISTEN_TIMEOUT, async || {
+        let stopped = poll(self.ready_timeout.max(2 * grace) + STOP_MARGIN, async || {
             let is_live = |task: &Task| {
                 !task.state().is_terminal() && self.machines.by_node(side, &task.node_id).is_some()
             };
@@ -206,173 +173,73 @@ impl Mover<'_> {
 
     /// Returns when its tasks have their nodes.
     pub(super) async fn start_service(&self, side: Side, service: &ServiceMove) -> Result<(), Failure> {
+        if is_created_at_start(side, service) {
+            return self.create_completed(service).await;
+        }
         let name = service.name.as_str();
         let replicas = match service.scale {
             Scale::Finished => return Ok(()),
+            Scale::Waiting => service.definition.as_ref().and_then(|spec| Shape::of(spec).replicas),
             Scale::Replicated(replicas) => Some(replicas),
             Scale::Global => None,
         };
-        let mut wanted = Shape { replicas, constraints: service.constraints.clone() };
-        if side == Side::Rn {
-            let docker = Swarm {
-                nodes: self.machines.manager(Side::Docker).get(&["nodes"]).json().await?,
-                ..Swarm::default()
-            };
-            let ids = self.ids(&docker);
-            let converted = wanted.constraints.iter().map(|constraint| ids.constraint(constraint));
-            wanted.constraints = converted.collect::<Result<_, _>>().map_err(Failure::local)?;
-        }
-        let current = self
-            .inspect(side, name)
-            .await?
-            .ok_or_else(|| Failure::local(format!("it has been removed in {side}")))?;
-        let current = Shape::of(&current.spec);
+        let wanted = Shape { replicas, constraints: self.constraints(side, service) };
+        let removed = || Failure::local(format!("it has been removed in {side}"));
+        let mut current = Shape::of(&self.inspect(side, name).await?.ok_or_else(removed)?.spec);
         if current == wanted {
-            return Ok(());
-        }
-        for stage in stages(&service.placement, service.is_tied_to_slots) {
-            if current.replicas <= Some(stage.replicas) && Some(stage.replicas) <= replicas {
-                self.run_stage(side, name, &wanted.constraints, &stage).await?;
+            if service.running == 0 || !readiness::is_given_up(&self.tasks(side, name).await?) {
+                return Ok(());
             }
+            // Parking it makes the orchestrator forget the attempts that it has used up.
+            self.stop_service(side, name).await?;
+            current = current.parked();
+        }
+        match current.replicas {
+            Some(replicas) => self.place_replicas(side, service, replicas, &wanted).await?,
+            None => self.place_globally(side, service, &wanted).await?,
         }
         // The second time, it also becomes what a rollback leads to.
         self.reshape(side, name, &wanted).await?;
         self.reshape(side, name, &wanted).await
     }
 
-    async fn run_stage(
+    /// Keeps the anonymous volumes of its tasks on a side, which are about to stop.
+    pub(super) async fn keep_anonymous_volumes(
         &self,
         side: Side,
-        name: &str,
-        constraints: &[String],
-        stage: &Stage<'_>,
+        service: &ServiceMove,
     ) -> Result<(), Failure> {
-        // Paused nodes would get in the way of other services.
-        let _turn = self.placing.lock().await;
-        let manager = self.machines.manager(side);
-        let nodes: Vec<docker_api::node::DockerNode> =
-            retry(async || manager.get(&["nodes"]).json().await).await?;
-        let machine_of = |id: &str| self.machines.by_node(side, id).map(|machine| &machine.id);
-        let excluded =
-            nodes.iter().filter(|node| machine_of(&node.id).is_none_or(|id| !stage.allowed.contains(id)));
-        let constraints =
-            constraints.iter().cloned().chain(excluded.map(|node| format!("node.id!={}", node.id)));
-
-        // A task may run on a paused node, but none would start there.
-        let mut changed = Vec::new();
-        for node in &nodes {
-            let Some(id) = machine_of(&node.id).filter(|id| stage.allowed.contains(id)) else { continue };
-            let wanted = if stage.paused.contains(id) { "pause" } else { "active" };
-            if ![wanted, "drain"].contains(&node.spec.availability.as_str()) {
-                changed.push((node, id, wanted));
+        let Some(spec) = &service.definition else { return Ok(()) };
+        let kept = self.machines.each(async |machine| {
+            let daemon = machine.client(side);
+            for task in Container::list(&daemon, false).await? {
+                if task.service() == Some(&service.name) {
+                    create_keeper(&daemon, &task, spec).await?;
+                }
             }
-        }
-        for (node, id, wanted) in changed {
-            let before = (side, id.clone(), node.spec.availability.clone());
-            self.journal.update(|record| record.availabilities.push(before)).await?;
-            retry(async || {
-                formation::update_node(&manager, &node.id, |spec| spec.availability = wanted.into()).await
-            })
-            .await?;
-        }
-
-        self.reshape(
-            side,
-            name,
-            &Shape { replicas: Some(stage.replicas), constraints: constraints.collect() },
-        )
-        .await?;
-        let mut why = String::new();
-        let placed = poll(self.ready_timeout.min(LISTEN_TIMEOUT), async || {
-            let tasks = self.tasks(side, name).await?;
-            why = tasks
-                .iter()
-                .find(|task| task.node_id.is_empty())
-                .map(|task| task.reason().to_owned())
-                .unwrap_or_default();
-            Ok((super::plan::placement(&tasks).len() as u64 >= stage.replicas).then_some(()))
+            Ok(())
         });
-        let placed = placed.await;
-        self.restore_availabilities().await?;
-        placed?
-            .ok_or_else(|| Failure::local(format!("{side} does not place its tasks where they were: {why}")))
-    }
-
-    pub(super) async fn restore_availabilities(&self) -> Result<(), Failure> {
-        while let Some((side, id, before)) = self.journal.read().availabilities.pop() {
-            let (manager, node) = (self.machines.manager(side), self.machines.get(&id)?.node_id(side));
-            retry(async || {
-                formation::update_node(&manager, node, |spec| spec.availability.clone_from(&before)).await
-            })
-            .await?;
-            self.journal.update(|record| _ = record.availabilities.pop()).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits until Docker's tasks listen on their published ports. rn's are running only then.
-    pub(super) async fn await_listeners(&self, name: &str) -> Result<(), Failure> {
-        let ports =
-            self.inspect(Side::Docker, name).await?.map(|service| service.endpoint.ports).unwrap_or_default();
-        let wanted: BTreeSet<u32> =
-            ports.iter().filter(|port| port.protocol == "tcp").map(|port| port.target_port).collect();
-        for task in
-            self.tasks(Side::Docker, name).await?.iter().filter(|task| task.state() == TaskState::Running)
-        {
-            let machine = self.machines.by_node(Side::Docker, &task.node_id).filter(|_| !wanted.is_empty());
-            let Some((machine, status)) = machine.zip(task.status.container_status.as_ref()) else {
-                continue;
-            };
-            let listens = poll(LISTEN_TIMEOUT, async || {
-                let ports =
-                    machine.rn.get(&["rn", "takeover", "listeners", &status.container_id]).json().await;
-                Ok(ports.map_or(true, |ports: BTreeSet<u32>| !wanted.is_disjoint(&ports)).then_some(()))
-            });
-            listens.await?;
-        }
-        Ok(())
+        kept.await.map(drop)
     }
 }
 
-/// Docker deletes a task's anonymous volumes with the task, unless another container has them. This one never runs.
-async fn keep_anonymous_volumes(
-    machine: &Machine,
-    task: &Container,
-    spec: &ServiceSpec,
-) -> Result<(), Failure> {
+/// rn takes the word that a service has run only at its creation, so such a one cannot be parked there first.
+fn is_created_at_start(side: Side, service: &ServiceMove) -> bool {
+    side == Side::Rn && matches!(service.scale, Scale::Finished | Scale::Waiting)
+}
+
+/// Both daemons delete a task's anonymous volumes with the task, unless another container has them. This one never runs.
+async fn create_keeper(daemon: &Client, task: &Container, spec: &ServiceSpec) -> Result<(), Failure> {
     let named = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
     let named: Vec<&str> =
         named.filter(|mount| !mount.source.is_empty()).map(|m| m.target.trim_end_matches('/')).collect();
     let anonymous = task.volumes().filter(|mount| !named.contains(&mount.destination.as_str()));
     let binds: Vec<String> =
         anonymous.map(|mount| format!("{}:{}:nocopy", mount.name, mount.destination)).collect();
-    let (docker, name) =
-        (machine.client(Side::Docker), format!("{KEEPER_PREFIX}{}-{}", spec.name, short_id(&task.id)));
-    if binds.is_empty() || found(docker.get(&["containers", &name, "json"]).done().await)?.is_some() {
+    let name = format!("{KEEPER_PREFIX}{}-{}", spec.name, short_id(&task.id));
+    if binds.is_empty() || found(daemon.get(&["containers", &name, "json"]).done().await)?.is_some() {
         return Ok(());
     }
     let keeper = json!({"Image": task.image_id, "Cmd": ["none"], "HostConfig": {"Binds": binds, "NetworkMode": "none"}});
-    docker.post(&["containers", "create"]).query("name", name).body(&keeper).done().await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn shown(placement: &str, is_tied_to_slots: bool) -> Vec<String> {
-        let placement: Vec<MachineId> = placement.chars().map(|name| MachineId(name.into())).collect();
-        let names = |ids: &BTreeSet<&MachineId>| ids.iter().map(|id| id.0.as_str()).collect::<String>();
-        let stages = stages(&placement, is_tied_to_slots);
-        stages
-            .iter()
-            .map(|stage| format!("{} {}-{}", stage.replicas, names(&stage.allowed), names(&stage.paused)))
-            .collect()
-    }
-
-    #[test]
-    fn stages_leave_the_scheduler_no_choice_where_slots_have_data() {
-        assert_eq!(shown("bab", true), ["1 b-", "2 ab-", "3 ab-a"]);
-        assert_eq!(shown("bbab", false), ["1 b-", "2 ab-", "4 ab-"]);
-        assert!(shown("", true).is_empty());
-    }
+    daemon.post(&["containers", "create"]).query("name", name).body(&keeper).done().await
 }

@@ -3,19 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use docker_api::{
+    address::Address,
     network::NetworkInspect,
+    node::DockerNode,
+    service::Service,
     system::SystemInfo,
-    takeover::{self, Secrets},
+    takeover::{self, PathsRequest, Secrets, SettingsChanges, Sides, Storage, VolumeFiles},
     task::Task,
 };
-use proto::model::Side;
+use proto::{model::Side, parse::Reference};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
     about, found,
     machines::{Machine, Machines},
-    record::MachineId,
+    record::{MachineId, VolumeId},
 };
 use crate::{api::Client, cmd::stack::import::swarm::Swarm, exit::Failure};
 
@@ -31,14 +34,19 @@ pub struct Container {
     pub image_id: String,
     pub labels: BTreeMap<String, String>,
     pub state: String,
+    /// In seconds since the epoch.
+    pub created: i64,
     pub mounts: Vec<MountPoint>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MountPoint {
+    #[serde(rename = "Type")]
+    pub kind: String,
     /// Empty unless it is a volume.
     pub name: String,
+    pub source: String,
     pub destination: String,
     #[serde(rename = "RW")]
     pub is_writable: bool,
@@ -65,6 +73,32 @@ impl Container {
 
     pub fn volumes(&self) -> impl Iterator<Item = &MountPoint> {
         self.mounts.iter().filter(|mount| !mount.name.is_empty())
+    }
+
+    /// The paths of the machine that it mounts.
+    pub fn binds(&self) -> impl Iterator<Item = &String> {
+        self.mounts.iter().filter(|mount| mount.kind == "bind").map(|mount| &mount.source)
+    }
+}
+
+/// An image as a list shows it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Image {
+    pub id: String,
+    pub repo_tags: Vec<String>,
+    pub repo_digests: Vec<String>,
+}
+
+impl Image {
+    fn is_named(&self, name: &str) -> bool {
+        let canonical = |name: &str| {
+            let name: Reference = name.parse().ok()?;
+            Some(name.digest().map_or_else(|| name.tagged(), |digest| name.canonical(digest).to_string()))
+        };
+        let wanted = canonical(name);
+        let mut names = self.repo_tags.iter().chain(&self.repo_digests);
+        self.id == name || wanted.is_some() && names.any(|own| canonical(own) == wanted)
     }
 }
 
@@ -117,97 +151,189 @@ impl Details {
     }
 }
 
-/// What is on one machine.
+/// What one daemon has.
 #[derive(Debug, Clone, Default)]
-pub struct Inventory {
-    pub name: String,
-    pub facts: takeover::Machine,
+pub struct Engine {
+    pub info: SystemInfo,
     pub containers: Vec<Container>,
     /// Of those that run and are no tasks, by id.
     pub details: BTreeMap<String, Details>,
     pub volumes: Vec<Volume>,
     pub networks: Vec<NetworkInspect>,
-    pub rn: SystemInfo,
-    pub rn_containers: BTreeSet<String>,
-    /// The names of Docker's volumes under which rn has files too.
-    pub rn_volumes: BTreeSet<String>,
+    pub images: Vec<Image>,
+}
+
+impl Engine {
+    async fn read(daemon: &Client) -> Result<Self, Failure> {
+        let containers = Container::list(daemon, true).await?;
+        let mut details = BTreeMap::new();
+        for Container { id, .. } in containers.iter().filter(|c| c.runs() && c.service().is_none()) {
+            details.extend(found(Details::read(daemon, id).await)?.map(|read| (id.clone(), read)));
+        }
+        Ok(Self {
+            info: daemon.get(&["info"]).json().await?,
+            volumes: Volume::list(daemon).await?,
+            networks: daemon.get(&["networks"]).json().await?,
+            images: daemon.get(&["images", "json"]).json().await?,
+            containers,
+            details,
+        })
+    }
+
+    pub fn image(&self, name: &str) -> Option<&Image> {
+        self.images.iter().find(|image| image.is_named(name))
+    }
+
+    pub fn container(&self, name: &str) -> Option<&Container> {
+        self.containers.iter().find(|container| container.name() == name)
+    }
+
+    pub fn tasks_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Container> {
+        self.containers.iter().filter(move |container| container.service() == Some(service))
+    }
+}
+
+/// What is on one machine.
+#[derive(Debug, Clone, Default)]
+pub struct Inventory {
+    pub name: String,
+    pub facts: takeover::Machine,
+    pub rn_id: Option<String>,
+    pub engines: Sides<Engine>,
+    pub storage: Storage,
+    /// Empty once it has joined.
+    pub settings: SettingsChanges,
+    /// What running containers have mounted, and is not there any more.
+    pub missing_paths: BTreeSet<String>,
 }
 
 impl Inventory {
     async fn read(machine: &Machine) -> Result<Self, Failure> {
-        let (docker, rn) = (machine.client(Side::Docker), &machine.rn);
-        let (containers, volumes) = (Container::list(&docker, true).await?, Volume::list(&docker).await?);
-        let mut details = BTreeMap::new();
-        for Container { id, .. } in containers.iter().filter(|c| c.runs() && c.service().is_none()) {
-            details.extend(found(Details::read(&docker, id).await)?.map(|read| (id.clone(), read)));
-        }
-        let mut rn_volumes = BTreeSet::new();
-        for Volume { name, .. } in Volume::list(rn).await?.into_iter().filter(Volume::has_own_files) {
-            if volumes.iter().any(|theirs| theirs.name == name)
-                && rn.get(&["rn", "takeover", "volumes", &name]).json().await?
-            {
-                rn_volumes.insert(name);
-            }
-        }
+        let rn = &machine.rn;
+        let engines =
+            Sides { docker: Engine::read(&machine.client(Side::Docker)).await?, rn: Engine::read(rn).await? };
+        let running = engines.docker.containers.iter().chain(&engines.rn.containers).filter(|c| c.runs());
+        let mounted = PathsRequest { paths: running.flat_map(Container::binds).cloned().collect() };
+        let settings = match machine.rn_id {
+            Some(_) => SettingsChanges::default(),
+            None => rn.get(&["rn", "takeover", "settings"]).json().await?,
+        };
         Ok(Self {
             name: machine.name.clone(),
             facts: machine.facts.clone(),
-            networks: docker.get(&["networks"]).json().await?,
-            rn: rn.get(&["info"]).json().await?,
-            rn_containers: Container::list(rn, true).await?.iter().map(|c| c.name().to_owned()).collect(),
-            containers,
-            details,
-            volumes,
-            rn_volumes,
+            rn_id: machine.rn_id.clone(),
+            storage: rn.get(&["rn", "takeover", "volumes"]).json().await?,
+            missing_paths: rn.post(&["rn", "takeover", "missing-paths"]).body(&mounted).json().await?,
+            engines,
+            settings,
         })
     }
 }
 
 #[derive(Clone, Default)]
 pub struct Survey {
-    /// With the contents of secrets, as far as they could be read.
-    pub docker: Swarm,
+    /// With the contents of secrets, as far as they could be read. rn's is empty before it is formed.
+    pub swarms: Sides<Swarm>,
+    pub tasks: Sides<Vec<Task>>,
+    pub is_formed: bool,
+    /// Docker's settings.
     pub cluster: docker_api::swarm::ClusterInfo,
-    pub tasks: Vec<Task>,
-    /// None before it is formed.
-    pub rn: Option<Swarm>,
+    pub floating_addresses: Vec<Address>,
+    /// Those that answer with both daemons.
     pub machines: BTreeMap<MachineId, Inventory>,
 }
 
 impl Survey {
-    /// `given`: contents of secrets by name.
-    pub async fn read(machines: &Machines, given: BTreeMap<String, Vec<u8>>) -> Result<Self, Failure> {
-        let manager = machines.manager(Side::Docker);
-        let mut docker =
-            Swarm::read(&manager).await.map_err(about("Docker"))?.with_contents(&manager).await?;
-        if let Some(name) = given.keys().find(|name| !docker.secrets.iter().any(|s| s.spec.name == **name)) {
-            return Err(Failure::local(format!(
-                "--secret {name}: Docker's swarm has no secret of that name"
-            )));
+    /// `given`: contents of Docker's secrets by name. `has_begun`: there is a record, without which rn reveals no secret.
+    pub async fn read(
+        machines: &Machines,
+        given: &BTreeMap<String, Vec<u8>>,
+        has_begun: bool,
+    ) -> Result<Self, Failure> {
+        let mut survey =
+            Self { is_formed: machines.all.iter().any(|machine| machine.rn_id.is_some()), ..Self::default() };
+        survey.cluster = machines.manager(Side::Docker).get(&["swarm"]).json().await?;
+        survey.read_swarm(machines, Side::Docker).await.map_err(about(Side::Docker))?;
+        survey.read_secrets(machines, Side::Docker).await?;
+        for (name, content) in given {
+            let secret = survey.swarms.docker.secrets.iter_mut().find(|secret| secret.spec.name == *name);
+            let unknown =
+                || Failure::local(format!("--secret {name}: Docker's swarm has no secret of that name"));
+            secret.ok_or_else(unknown)?.spec.data.0.clone_from(content);
         }
-        let mut stored = secrets(&machines.rn).await?.contents;
-        for secret in &mut docker.secrets {
-            let content =
-                given.get(&secret.spec.name).cloned().or_else(|| Some(stored.remove(&secret.id)?.0));
-            secret.spec.data.0 = content.unwrap_or_default();
+        if survey.is_formed {
+            survey.read_swarm(machines, Side::Rn).await?;
+            survey.floating_addresses = machines.rn.get(&["rn", "addresses"]).json().await?;
         }
-        let is_formed = machines.all.iter().any(|machine| machine.rn_id.is_some());
+        if survey.is_formed && has_begun {
+            survey.read_secrets(machines, Side::Rn).await?;
+        }
         let inventories =
             machines.each(async |machine| Ok((machine.id.clone(), Inventory::read(machine).await?)));
-        Ok(Self {
-            docker,
-            cluster: manager.get(&["swarm"]).json().await?,
-            tasks: manager.get(&["tasks"]).json().await?,
-            rn: if is_formed { Some(Swarm::read(&machines.rn).await?) } else { None },
-            machines: inventories.await?.into_iter().collect(),
-        })
+        survey.machines = inventories.await?.into_iter().collect();
+        Ok(survey)
+    }
+
+    async fn read_swarm(&mut self, machines: &Machines, side: Side) -> Result<(), Failure> {
+        let manager = machines.manager(side);
+        self.swarms[side] = Swarm::read(&manager).await?.with_contents(&manager).await?;
+        self.tasks[side] = manager.get(&["tasks"]).json().await?;
+        Ok(())
+    }
+
+    async fn read_secrets(&mut self, machines: &Machines, side: Side) -> Result<(), Failure> {
+        let mut stored = secrets(&machines.rn, side).await?.contents;
+        for secret in &mut self.swarms[side].secrets {
+            secret.spec.data = stored.remove(&secret.id).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    pub fn service(&self, side: Side, name: &str) -> Option<&Service> {
+        self.swarms[side].services.iter().find(|service| service.spec.name == name)
+    }
+
+    pub fn tasks_of(&self, side: Side, service: &Service) -> Vec<&Task> {
+        self.tasks[side].iter().filter(|task| task.service_id == service.id).collect()
+    }
+
+    /// The machine of a node, unless one of its daemons is away.
+    pub fn machine_of(&self, side: Side, node: &str) -> Option<&MachineId> {
+        let is_it = |(id, machine): &(&MachineId, &Inventory)| match side {
+            Side::Docker => id.0 == node,
+            Side::Rn => machine.rn_id.as_deref() == Some(node),
+        };
+        self.machines.iter().find(is_it).map(|(id, _)| id)
+    }
+
+    pub fn node_of(&self, side: Side, machine: &MachineId) -> Option<&DockerNode> {
+        let id = match side {
+            Side::Docker => &machine.0,
+            Side::Rn => self.machines.get(machine)?.rn_id.as_ref()?,
+        };
+        self.swarms[side].nodes.iter().find(|node| node.id == *id)
+    }
+
+    /// The nodes of a swarm whose machines do not answer with both daemons.
+    pub fn absent_nodes(&self, side: Side) -> impl Iterator<Item = &DockerNode> {
+        self.swarms[side].nodes.iter().filter(move |node| self.machine_of(side, &node.id).is_none())
+    }
+
+    pub fn hostname<'a>(&'a self, side: Side, node: &'a str) -> &'a str {
+        let known = self.swarms[side].nodes.iter().find(|known| known.id == node);
+        known.map_or(node, |known| &known.description.hostname)
     }
 
     pub fn name_of<'a>(&'a self, machine: &'a MachineId) -> &'a str {
-        self.machines.get(machine).map_or(&machine.0, |inventory| &inventory.name)
+        self.hostname(Side::Docker, &machine.0)
+    }
+
+    pub fn files(&self, (machine, name): &VolumeId) -> VolumeFiles {
+        let files = self.machines.get(machine).and_then(|machine| machine.storage.volumes.get(name));
+        files.copied().unwrap_or_default()
     }
 }
 
-pub async fn secrets(rn: &Client) -> Result<Secrets, Failure> {
-    rn.get(&["rn", "takeover", "secrets"]).json().await
+pub async fn secrets(rn: &Client, of: Side) -> Result<Secrets, Failure> {
+    rn.get(&["rn", "takeover", "secrets"]).flag("rn", of == Side::Rn).json().await
 }

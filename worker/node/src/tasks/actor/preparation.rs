@@ -170,6 +170,9 @@ impl Actor {
             .devices
             .extend(self.workload.task().iter().flat_map(|task| task.generic_resources.devices()));
         defaults.complete(&mut spec);
+        if let Some(paths) = &defaults.docker_paths {
+            concurrency::blocking(|| paths.check_volumes(&spec.mounts))?;
+        }
         host_gateway::fill_in(&mut spec, &*self.deps.network).await?;
         Ok(spec)
     }

@@ -1,198 +1,345 @@
-//! Decides what moves, what moves together, and what cannot. Pure.
+//! Decides what moves, what moves together, and what cannot, in either direction. Pure.
+//!
+//! * A [`member`] is a [`service`], whose [`tasks`] say what runs, a [`container`], or one of the [`volumes`].
+//! * [`nodes`]: whether the other side can take a task. [`machines`]: joining and leaving.
 
+mod container;
+mod machines;
 mod member;
+mod nodes;
+mod service;
+mod tasks;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::{collections::BTreeSet, fmt};
 
-use proto::model::Side;
+use proto::model::{Side, TaskState};
 
-pub use self::member::placement;
-use self::member::{Member, Move, Tie};
+use self::{
+    member::{Kind, Member, Move, Situation, connected},
+    volumes::Room,
+};
 use super::{
-    formation::Ports,
+    definition::is_parked,
     objects::Object,
-    record::{Group, Record, Step},
+    record::{ContainerMove, Group, MachineId, Record, Scale, Step, VolumeId},
+    service::KEEPER_PREFIX,
     survey::Survey,
 };
+use crate::cmd::stack::import::convert;
 
-/// The user's options.
-#[derive(Default)]
+/// What the user has asked for.
 pub struct Choices<'a> {
-    /// Stacks, services and containers; all if empty.
+    pub to: Side,
+    /// Stacks, services, containers and volumes; all if empty.
     pub names: &'a [String],
     pub recreate: &'a [String],
+    /// The groups that this command has already dealt with.
+    pub resumed: &'a [Group],
 }
 
-#[derive(Debug, Default)]
+impl Choices<'_> {
+    pub fn all(to: Side) -> Self {
+        Self { to, names: &[], recreate: &[], resumed: &[] }
+    }
+}
+
+/// What has moved to rn, and has been started in Docker again.
+#[derive(Debug)]
+pub enum Restart {
+    Service(String),
+    Container(ContainerMove),
+}
+
+impl fmt::Display for Restart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Service(name) => write!(f, "service {name}"),
+            Self::Container(container) => write!(f, "container {}", container.name),
+        }
+    }
+}
+
+/// An image for a machine that joins after its service has moved.
+#[derive(Debug)]
+pub struct Image {
+    pub machine: MachineId,
+    pub id: String,
+    pub name: String,
+}
+
+/// A label for the other side's node of a machine.
+#[derive(Debug)]
+pub struct Label {
+    pub machine: MachineId,
+    pub key: String,
+    pub value: String,
+}
+
+#[derive(Debug)]
 pub struct Plan {
+    pub to: Side,
+    pub restarts: Vec<Restart>,
+    pub joins: usize,
+    pub images: Vec<Image>,
+    pub labels: Vec<Label>,
     pub objects: Vec<Object>,
     pub groups: Vec<Group>,
-    /// Groups with services, and secrets, that cannot move.
+    /// Groups and objects that should move and cannot.
     pub blocked: Vec<String>,
-    joins: usize,
+    /// rn's swarm ends when all has arrived.
+    pub dissolves: bool,
     /// A verb and its object.
     lines: Vec<(&'static str, String)>,
 }
 
 impl Plan {
     /// # Errors
-    /// The user has named something that Docker does not have, or no part of this swarm can move.
+    /// The user has named something that is not there, or no part of this swarm can move.
     pub fn new(survey: &Survey, record: &Record, choices: &Choices<'_>) -> Result<Self, String> {
-        let mut plan = Self::default();
-        plan.add_machines(survey, record)?;
-
-        let objects = Object::all(survey, record);
-        let mut groups = connected(member::all(survey, record, choices.recreate, &objects));
-        let is_named = |members: &[Member], name: &String| {
-            members.iter().any(|member| member.name == *name || member.stack.as_ref() == Some(name))
+        let to = choices.to;
+        let objects = Object::all(survey, record, to);
+        let situation =
+            Situation { survey, record, from: to.other(), to, recreate: choices.recreate, objects: &objects };
+        let mut plan = Self {
+            to,
+            restarts: restarts(survey, record),
+            joins: 0,
+            images: Vec::new(),
+            labels: Vec::new(),
+            objects: Vec::new(),
+            groups: Vec::new(),
+            blocked: Vec::new(),
+            dissolves: false,
+            lines: Vec::new(),
         };
-        let is_known = |name: &&String| {
-            groups.iter().any(|members| is_named(members, name))
-                || record.groups.iter().any(|g| g.is_named(name))
-        };
-        if let Some(name) = choices.names.iter().chain(choices.recreate).find(|name| !is_known(name)) {
-            return Err(format!("Docker runs no stack, service or container {name:?}"));
+        for restart in &plan.restarts {
+            let text = format!(
+                "{restart} in Docker, where it was started after its move; what was deployed there does not come to rn"
+            );
+            plan.lines.push(("stop", text));
         }
-        let is_partial = !choices.names.is_empty();
-        groups.retain(|members| !is_partial || choices.names.iter().any(|name| is_named(members, name)));
+        if to == Side::Rn {
+            plan.add_joins(&situation)?;
+        }
+        let first_lines = std::mem::take(&mut plan.lines);
 
-        let is_needed =
-            |object: &Object| groups.iter().flatten().any(|member| member.needs.contains(&object.name));
-        for object in objects.into_iter().filter(|object| !is_partial || is_needed(object)) {
-            match &object.request {
-                Ok(request) => {
-                    plan.line("bring", format!("{}{request}", object.name));
-                    plan.objects.push(object);
-                }
-                Err(why) => {
-                    plan.line("cannot", format!("{}: {why}", object.name));
-                    plan.blocked.push(object.name.clone());
-                }
-            }
-        }
+        let (groups, unused) = chosen(&situation, choices)?;
+        let needs: BTreeSet<String> =
+            groups.iter().flatten().flat_map(|member| member.needs.clone()).collect();
+        let mut room = Room::of(survey, to);
         for members in groups {
-            plan.add_group(members, record);
+            plan.add_group(&situation, members, &mut room);
         }
-        if !is_partial {
-            plan.add_stopped_containers(survey, record);
+        let is_whole = choices.names.is_empty();
+        if is_whole {
+            plan.add_what_stays(&situation, &unused);
+        }
+        let group_lines = std::mem::replace(&mut plan.lines, first_lines);
+
+        let remainder = machines::remainder(&situation, &plan.groups);
+        let may_dissolve = to == Side::Docker && is_whole && record.owns_swarm;
+        plan.dissolves = may_dissolve && remainder.is_empty() && plan.blocked.is_empty();
+        let takes_all = plan.dissolves || to == Side::Rn && is_whole;
+        let is_wanted =
+            |object: &&Object| needs.contains(&object.name) || takes_all && !object.is_dismissed(record);
+        for object in objects.iter().filter(is_wanted) {
+            plan.add_object(object);
+        }
+        plan.add_labels(&situation);
+        plan.lines.extend(group_lines);
+        if plan.dissolves {
+            plan.line("leave", "rn's swarm".into());
+        } else if may_dissolve && plan.blocked.is_empty() {
+            plan.line("stays", format!("rn's swarm, for its {}", remainder.join(", ")));
         }
         Ok(plan)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.joins == 0 && self.objects.is_empty() && self.groups.is_empty()
+        self.joins == 0
+            && self.restarts.is_empty()
+            && self.objects.is_empty()
+            && self.groups.is_empty()
+            && !self.dissolves
     }
 
     fn line(&mut self, verb: &'static str, text: String) {
         self.lines.push((verb, text));
     }
 
-    fn add_machines(&mut self, survey: &Survey, record: &Record) -> Result<(), String> {
-        if survey.rn.is_none() {
-            self.line(
-                "form",
-                format!("a swarm on the ports {}", record.ports.unwrap_or_else(|| Ports::free(survey))),
-            );
-        }
-        for node in &survey.docker.nodes {
-            let name = &node.description.hostname;
-            let Some((id, machine)) = survey.machines.iter().find(|(id, _)| id.0 == node.id) else {
-                self.line("stays", format!("node {name}: it is down"));
-                continue;
-            };
-            let (docker, rn) = (&machine.facts.docker, &machine.rn);
-            if docker.security_options.iter().any(|option| option.contains("name=userns")) {
-                return Err(format!(
-                    "dockerd on {name} has userns-remap, so the files in its volumes have other owners"
-                ));
+    fn add_object(&mut self, object: &Object) {
+        match &object.request {
+            Ok(request) => {
+                let replaces =
+                    if object.replaces { format!(", in place of {}'s", self.to) } else { String::new() };
+                self.line("bring", format!("{}{request}{replaces}", object.name));
+                self.objects.push(object.clone());
             }
-            if record.joined.contains(id) {
-                continue;
-            }
-            self.joins += 1;
-            let labels = node.spec.labels.iter().map(|(key, value)| format!(", {key}={value}"));
-            let spec = &node.spec;
-            self.line(
-                "join",
-                format!("node {name}: {}, {}{}", spec.role, spec.availability, labels.collect::<String>()),
-            );
-            let insecure = |info: &docker_api::system::SystemInfo| -> BTreeSet<String> {
-                info.registry_config.index_configs.keys().cloned().collect()
-            };
-            for (key, differs) in [
-                ("labels", !docker.labels.iter().all(|label| rn.labels.contains(label))),
-                ("log-driver", docker.logging_driver != rn.logging_driver),
-                ("insecure-registries", !insecure(docker).is_subset(&insecure(rn))),
-                ("registry-mirrors", docker.registry_config.mirrors.len() > rn.registry_config.mirrors.len()),
-                ("node-generic-resources", docker.generic_resources.len() > rn.generic_resources.len()),
-            ] {
-                if differs {
-                    self.line("note", format!("node {name}: copy the setting {key} to /etc/rn/daemon.json"));
-                }
+            Err(why) => {
+                self.line("cannot", format!("{}: {why}", object.name));
+                self.blocked.push(object.name.clone());
             }
         }
-        if survey.rn.is_none() && !survey.cluster.spec.ca_config.external_cas.is_empty() {
-            self.line(
-                "note",
-                "rn's swarm gets a CA of its own; to change that: rnctl swarm ca --rotate".into(),
-            );
-        }
-        Ok(())
     }
 
-    fn add_group(&mut self, members: Vec<Member>, record: &Record) {
-        let names: BTreeSet<&str> = members.iter().map(|m| m.stack.as_deref().unwrap_or(&m.name)).collect();
-        let wanted = Vec::from_iter(names).join("+");
-        let is_free =
-            |name: &String| record.groups.iter().chain(&self.groups).all(|group| group.name != *name);
+    fn group_name(&self, record: &Record, members: &[Member]) -> String {
+        let names = members.iter().map(|member| match member.kind {
+            Kind::Volume => &member.name,
+            Kind::Service | Kind::Container => member.stack.as_ref().unwrap_or(&member.name),
+        });
+        let names: Vec<&str> = names.map(String::as_str).collect::<BTreeSet<_>>().into_iter().collect();
+        let wanted = names.join("+");
+        let moving = || record.groups.iter().filter(|group| !group.is_done()).chain(&self.groups);
         let numbered = (2..=u16::MAX).map(|number| format!("{wanted} ({number})"));
-        let name = std::iter::once(wanted.clone()).chain(numbered).find(is_free).unwrap_or_default();
+        let mut candidates = std::iter::once(wanted.clone()).chain(numbered);
+        candidates.find(|name| moving().all(|group| group.name != *name)).unwrap_or_default()
+    }
 
-        let obstacles =
-            members.iter().filter_map(|m| Some(format!("{}: {}", m.title, m.moves.as_ref().err()?)));
-        let obstacles: Vec<String> = obstacles.collect();
-        if !obstacles.is_empty() {
-            let has_services = members.iter().any(|member| member.is_service);
-            for obstacle in &obstacles {
-                self.line(if has_services { "cannot" } else { "stays" }, obstacle.clone());
+    fn add_group(&mut self, situation: &Situation<'_>, mut members: Vec<Member>, room: &mut Room) {
+        let name = self.group_name(situation.record, &members);
+        for member in &mut members {
+            let mut missing = situation.objects.iter().filter(|object| object.request.is_err());
+            if let Some(object) = missing.find(|object| member.needs.contains(&object.name)) {
+                member.moves = Err(format!("it needs {}", object.name));
             }
-            for member in members.iter().filter(|member| member.moves.is_ok()) {
-                self.line("stays", format!("{}: it can only move with the rest of {name}", member.title));
+        }
+        let volumes: BTreeSet<VolumeId> = members.iter().flat_map(|member| member.volumes.clone()).collect();
+        if members.iter().all(|member| member.moves.is_ok())
+            && let Err(why) = room.take(situation, &volumes)
+        {
+            members
+                .iter_mut()
+                .filter(|member| !member.volumes.is_empty())
+                .take(1)
+                .for_each(|member| member.moves = Err(why.clone()));
+        }
+        if members.iter().any(|member| member.moves.is_err()) {
+            // Docker's containers outlive its swarm, so they need not come.
+            let must_move =
+                self.to == Side::Docker || members.iter().any(|member| member.kind != Kind::Container);
+            for member in &members {
+                match &member.moves {
+                    Err(why) => self
+                        .line(if must_move { "cannot" } else { "stays" }, format!("{}: {why}", member.title)),
+                    Ok(_) => self
+                        .line("stays", format!("{}: it can only move with the rest of {name}", member.title)),
+                }
+                for note in
+                    volumes::notes(situation, &member.volumes).iter().filter(|_| member.kind != Kind::Volume)
+                {
+                    self.line("", format!("  {note}"));
+                }
             }
-            self.blocked.extend(has_services.then_some(name));
+            self.blocked.extend(must_move.then_some(name));
             return;
         }
 
-        self.line("move", name.clone());
-        let (services, containers) = Default::default();
-        let mut group = Group { name, to: Side::Rn, step: Step::Prepare, services, containers };
+        self.line(if self.to == Side::Rn { "move" } else { "back" }, name.clone());
+        let stops = |member: &&Member| match &member.moves {
+            Ok(Move::Service(service)) => service.stops_first && service.running > 0,
+            moves => matches!(moves, Ok(Move::Container(_))),
+        };
+        let stopping: Vec<&str> = members.iter().filter(stops).map(|member| member.name.as_str()).collect();
+        let exception = match stopping.as_slice() {
+            [] => String::new(),
+            [one] => format!(", but for calls to {one}"),
+            _ => ", but for calls to those that stop".to_owned(),
+        };
+        let mut group = Group {
+            name,
+            to: self.to,
+            step: Step::Prepare,
+            services: Vec::new(),
+            containers: Vec::new(),
+            volumes: BTreeSet::new(),
+        };
         for member in members {
-            self.line("", format!("{}: {}", member.title, member.summary));
+            let exception =
+                if member.summary.ends_with(service::NO_INTERRUPTION) { exception.as_str() } else { "" };
+            self.line("", format!("{}: {}{exception}", member.title, member.summary));
             self.lines.extend(member.notes.into_iter().map(|note| ("", format!("  {note}"))));
             match member.moves {
                 Ok(Move::Service(service)) => group.services.push(service),
                 Ok(Move::Container(container)) => group.containers.push(container),
+                Ok(Move::Volume(volume)) => _ = group.volumes.insert(volume),
                 Err(_) => {}
             }
         }
         self.groups.push(group);
     }
 
-    fn add_stopped_containers(&mut self, survey: &Survey, record: &Record) {
-        let moved: Vec<_> = record.groups.iter().flat_map(|group| &group.containers).collect();
+    fn add_what_stays(&mut self, situation: &Situation<'_>, unused: &[VolumeId]) {
+        let Situation { survey, record, .. } = *situation;
+        if self.to == Side::Docker {
+            let recorded = record.groups.iter().filter(|group| group.is_done());
+            for service in recorded.clone().flat_map(|group| &group.services) {
+                if survey.service(Side::Rn, &service.name).is_none() {
+                    self.line(
+                        "note",
+                        format!(
+                            "service {} has been removed in rn, and is not started in Docker",
+                            service.name
+                        ),
+                    );
+                }
+            }
+            for moved in recorded.flat_map(|group| &group.containers) {
+                let machine = survey.machines.get(&moved.machine);
+                if !machine
+                    .and_then(|machine| machine.engines.rn.container(&moved.name))
+                    .is_some_and(|ours| ours.runs())
+                {
+                    self.line(
+                        "note",
+                        format!("container {} does not run in rn, and is not started in Docker", moved.name),
+                    );
+                }
+            }
+            for node in survey.absent_nodes(Side::Rn) {
+                self.line(
+                    "stays",
+                    format!("node {}: rnd or dockerd is down there", node.description.hostname),
+                );
+            }
+            return;
+        }
         for (id, machine) in &survey.machines {
-            for container in machine.containers.iter().filter(|c| !c.runs() && c.service().is_none()) {
+            for container in
+                machine.engines.docker.containers.iter().filter(|c| !c.runs() && c.service().is_none())
+            {
                 let name = container.name();
-                let is_ours = name.starts_with(super::service::KEEPER_PREFIX)
-                    || moved.iter().any(|moved| moved.machine == *id && moved.name == name);
-                if !is_ours {
+                if !name.starts_with(KEEPER_PREFIX) && record.container(id, name).is_none() {
                     self.line("stays", format!("container {name} on {}: it does not run", machine.name));
                 }
             }
+            let own = unused.iter().filter(|(other, _)| other == id).map(|(_, name)| name);
+            let (anonymous, named): (Vec<&String>, Vec<&String>) = own.partition(|name| is_anonymous(name));
+            for name in named {
+                let text = format!(
+                    "volume {name} on {}: nothing that runs uses it; --stack {name} brings it",
+                    machine.name
+                );
+                self.line("stays", text);
+            }
+            if !anonymous.is_empty() {
+                self.line(
+                    "stays",
+                    format!(
+                        "volumes without a name on {}, which nothing uses: {}",
+                        machine.name,
+                        anonymous.len()
+                    ),
+                );
+            }
         }
     }
+}
+
+fn is_anonymous(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 impl fmt::Display for Plan {
@@ -208,17 +355,108 @@ impl fmt::Display for Plan {
     }
 }
 
-/// Joins the members that share something, directly or through others.
-fn connected(members: Vec<Member>) -> Vec<Vec<Member>> {
-    let mut groups: Vec<Vec<Member>> = Vec::new();
-    for member in members {
-        let ties: &BTreeSet<Tie> = &member.ties;
-        let is_tied = |group: &mut Vec<Member>| group.iter().any(|other| !other.ties.is_disjoint(ties));
-        let mut joined: Vec<Member> = groups.extract_if(.., is_tied).flatten().collect();
-        joined.push(member);
-        joined.sort_by(|a, b| (!a.is_service, &a.title).cmp(&(!b.is_service, &b.title)));
-        groups.push(joined);
+/// Whether rn has taken a service of Docker's over, and the user has not given it back by hand.
+fn has_moved(survey: &Survey, record: &Record, name: &str) -> bool {
+    let is_started = |side| survey.service(side, name).is_some_and(|service| !is_parked(&service.spec));
+    record.service(name).is_some_and(|moved| {
+        is_started(Side::Rn)
+            || !is_started(Side::Docker)
+            || moved.scale == Scale::Finished && survey.service(Side::Rn, name).is_some()
+    })
+}
+
+fn restarts(survey: &Survey, record: &Record) -> Vec<Restart> {
+    let mut restarts = Vec::new();
+    for group in record.groups.iter().filter(|group| group.is_done()) {
+        for moved in group.services.iter().filter(|moved| has_moved(survey, record, &moved.name)) {
+            let Some(theirs) = survey.service(Side::Docker, &moved.name) else { continue };
+            let has_tasks =
+                survey.tasks_of(Side::Docker, theirs).iter().any(|task| task.desired() <= TaskState::Running);
+            let is_job = convert::mode(&theirs.spec).is_job();
+            if !is_parked(&theirs.spec) && !is_job && (moved.scale != Scale::Finished || has_tasks) {
+                restarts.push(Restart::Service(moved.name.clone()));
+            }
+        }
+        for moved in &group.containers {
+            let Some(machine) = survey.machines.get(&moved.machine) else { continue };
+            let runs = |side: Side| {
+                machine.engines[side].container(&moved.name).is_some_and(|container| container.runs())
+            };
+            if runs(Side::Docker) && runs(Side::Rn) {
+                restarts.push(Restart::Container(moved.clone()));
+            }
+        }
     }
-    groups.sort_by_key(|group| group.first().map(|member| (!member.is_service, member.title.clone())));
-    groups
+    restarts
+}
+
+/// The services and running containers of the side that is left, except those that have moved or are on their way.
+fn members(situation: &Situation<'_>, resumed: &[Group]) -> Vec<Member> {
+    let Situation { survey, record, from, .. } = *situation;
+    let busy = || record.groups.iter().filter(|group| !group.is_done()).chain(resumed);
+    let mut members = Vec::new();
+    for theirs in &survey.swarms[from].services {
+        let name = &theirs.spec.name;
+        let is_busy = busy().flat_map(|group| &group.services).any(|service| service.name == *name);
+        if !is_busy && (from == Side::Rn || !has_moved(survey, record, name)) {
+            members.push(service::member(situation, theirs));
+        }
+    }
+    for (id, machine) in &survey.machines {
+        let engine = &machine.engines[from];
+        for (listed, details) in
+            engine.containers.iter().filter_map(|c| Some((c, engine.details.get(&c.id)?)))
+        {
+            let name = listed.name();
+            let is_busy = busy()
+                .flat_map(|group| &group.containers)
+                .any(|moved| moved.machine == *id && moved.name == name);
+            let runs_in_rn = machine.engines.rn.container(name).is_some_and(|ours| ours.runs());
+            let has_moved = from == Side::Docker && runs_in_rn && record.container(id, name).is_some();
+            if !is_busy && !has_moved {
+                members.push(container::member(situation, id, machine, listed, details));
+            }
+        }
+    }
+    members
+}
+
+/// The groups that the user means, and the volumes that stay because nothing needs them.
+fn chosen(
+    situation: &Situation<'_>,
+    choices: &Choices<'_>,
+) -> Result<(Vec<Vec<Member>>, Vec<VolumeId>), String> {
+    let Situation { record, to, .. } = *situation;
+    let mut members = members(situation, choices.resumed);
+    let busy = record.groups.iter().filter(|group| !group.is_done()).chain(choices.resumed);
+    let busy: BTreeSet<VolumeId> = busy.flat_map(Group::all_volumes).collect();
+    let (idle, unused): (Vec<VolumeId>, Vec<VolumeId>) = volumes::idle(situation, &members)
+        .into_iter()
+        .filter(|volume| !busy.contains(volume))
+        .partition(|volume| {
+            to == Side::Docker
+                || choices.names.contains(&volume.1)
+                || volumes::stack_in_rn(situation, volume).is_some()
+        });
+    members.extend(idle.into_iter().map(|volume| volumes::member(situation, volume)));
+
+    let mut groups = connected(members);
+    if to == Side::Docker {
+        groups.retain(|members| members.iter().any(|member| member.is_recorded(record)));
+    }
+    let is_named = |members: &[Member], name: &str| members.iter().any(|member| member.is_named(name));
+    let is_known = |name: &&String| {
+        groups.iter().any(|members| is_named(members, name))
+            || record.groups.iter().chain(choices.resumed).any(|group| group.is_named(name))
+    };
+    if let Some(name) = choices.names.iter().chain(choices.recreate).find(|name| !is_known(name)) {
+        return Err(match to {
+            Side::Rn => format!("Docker has no stack, service, running container or volume {name:?}"),
+            Side::Docker => format!("no stack, service, container or volume {name:?} has been taken over"),
+        });
+    }
+    groups.retain(|members| {
+        choices.names.is_empty() || choices.names.iter().any(|name| is_named(members, name))
+    });
+    Ok((groups, unused))
 }
