@@ -47,13 +47,16 @@ pub async fn connect(swarm: &Swarm) -> Option<Connection> {
 }
 
 pub async fn connect_or_start(swarm: &Swarm) -> Result<Connection, ApiError> {
-    let _turn = STARTING.lock().await;
-    if let Some(running) = connect(swarm).await {
-        return Ok(running);
-    }
-    // buildx gives up on some calls after seconds, which must not end the pull.
+    // buildx gives up on some calls after seconds, which must neither end the pull nor let the next call begin another start.
     let swarm = swarm.clone();
-    let started = tokio::spawn(async move { start(&swarm).await }).await.map_err(super::grpc::broken)?;
+    let starting = tokio::spawn(async move {
+        let _turn = STARTING.lock().await;
+        match connect(&swarm).await {
+            Some(running) => Ok(running),
+            None => start(&swarm).await,
+        }
+    });
+    let started = starting.await.map_err(super::grpc::broken)?;
     started.map_err(|error| {
         ApiError::unavailable(format!("cannot start BuildKit from {IMAGE}: {}", error.message))
             .help("to build without it, set DOCKER_BUILDKIT=0 or use rnctl build")
