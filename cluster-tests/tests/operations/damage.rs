@@ -1,4 +1,4 @@
-//! Damages each small file of a node in every way that a power failure, a full disk or a bad disk may cause, and starts
+//! Damages each small file of a node as a power failure, a full disk or a bad disk may, and starts
 //! the daemon again. It must return to its swarm, or name the damaged file and a way out.
 
 use std::{
@@ -81,9 +81,11 @@ fn damage_all(cluster: &mut Cluster, k: usize, back: &dyn Fn(&Cluster) -> Result
     ensure!(files.len() >= 8, "too few: {files:?}");
     let files: Vec<(PathBuf, Vec<u8>)> =
         files.into_iter().filter_map(|path| fs::read(&path).ok().map(|whole| (path, whole))).collect();
-    for (path, first) in files.into_iter().filter(|(_, whole)| !whole.is_empty()) {
+    for (number, (path, first)) in files.into_iter().filter(|(_, whole)| !whole.is_empty()).enumerate() {
         let mut seen = Vec::new();
-        for way in WAYS {
+        // All damage to a file with a checksum comes to the same error, which the tests of `durable` show.
+        let ways = if first.starts_with(b"RNFILE1 ") { &WAYS[number % WAYS.len()..][..1] } else { &WAYS };
+        for way in ways {
             cluster.hosts[k].stop(Signal::SIGKILL)?;
             // The container's directory may be gone, because its task was replaced.
             if !path.parent().is_some_and(Path::is_dir) {
