@@ -47,12 +47,12 @@ endif
 
 # With OPTIMISED=1 the slow tests run the programs of the packages, which saves most on emulated processors.
 ifdef OPTIMISED
-test-kernel test-vm test-upgrade test-clients chaos: export RN_PROGRAMS := $(PACKAGES)/build/release
-test-kernel test-vm test-upgrade test-clients chaos: packaged-programs
+test-kernel test-vm test-upgrade test-clients chaos takeovers: export RN_PROGRAMS := $(PACKAGES)/build/release
+test-kernel test-vm test-upgrade test-clients chaos takeovers: packaged-programs
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -139,6 +139,11 @@ sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k r
 chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n seeds (10), SEED=k runs one and prints its steps; KEEP=1 halts at a failure; SITE=name instead of the seed's
 	cargo build --workspace $(STARTED) --bin rn-chaos
 	$(BIN)/rn-chaos $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0)) --rounds $(or $(ROUNDS),3) $(if $(KEEP),--keep)
+
+# The logs of a failed seed are kept in the target directory, below `takeovers`.
+takeovers: deps ## take generated Docker swarms over and back: SEEDS=n runs n seeds (10), SEED=k runs one and prints its commands
+	cargo build --workspace $(STARTED) --bin rn-takeovers
+	$(BIN)/rn-takeovers $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0) --jobs $$(nproc))
 
 # Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
 # it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.

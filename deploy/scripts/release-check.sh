@@ -7,7 +7,7 @@ set -euo pipefail
 target=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/../.."
-all=(check test test-upgrade test-clients sim chaos test-kernel test-vm fuzz packages cargo-install)
+all=(check test test-upgrade test-clients sim chaos takeovers test-kernel test-vm fuzz packages cargo-install)
 checks=("${@:-${all[@]}}")
 for check in "${checks[@]}"; do
     if [[ " ${all[*]} " != *" $check "* ]]; then
@@ -31,6 +31,7 @@ parts() { # of a check
         test-upgrade) cut -d' ' -f1 cluster-tests/data/releases ;;
         sim) seq 0 100 1900 ;;
         chaos) seq 0 199 ;;
+        takeovers) seq 0 10 50 ;;
         test-kernel) sed -n 's/^TESTS ?= //p' Makefile | tr ' ' '\n' ;;
         test-vm) sed -n '/packages/!s/^mod \(.*\);$/\1/p' cluster-tests/tests/vm/main.rs ;;
         fuzz) basename -s .rs cluster-tests/fuzz/fuzz_targets/*.rs ;;
@@ -45,6 +46,7 @@ run() { # a check's part
         test-upgrade/*) make test-upgrade COMMIT="$2" ;;
         sim/*) make sim FIRST="$2" SEEDS=100 ;;
         chaos/*) RN_PROGRAMS=$target/packages/build/release "$target/debug/rn-chaos" --seed "$2" ;;
+        takeovers/*) make takeovers FIRST="$2" SEEDS=10 ;;
         test-kernel/*) make test-kernel TESTS="$2" ;;
         test-vm/*) make test-vm THEME="$2::" ;;
         fuzz/*) make fuzz TARGET="$2" RUNS=-1 DURATION=60 ;;

@@ -3,6 +3,7 @@
 use std::{fs, path::PathBuf};
 
 use anyhow::Result;
+use nix::mount::{MntFlags, umount2};
 
 use super::{DockerSwarm, IMAGE};
 use crate::{Cluster, Host, bench::dockerd::Dockerd, image, lan, wait};
@@ -26,6 +27,8 @@ impl Lab {
             fs::write(&theirs, settings)?;
             fs::write(&ours, "")?;
             let dockerd = Dockerd::beside_with(host, &[&format!("--config-file={}", theirs.display())])?;
+            // Without systemd, dockerd mounts its data root on itself, and nothing could be renamed out of it.
+            let _ = umount2(&dockerd.dir().join("data"), MntFlags::MNT_DETACH);
             host.flags.push(format!("--config-file={}", ours.display()));
             host.flags.push(format!("--takeover-socket={}", socket(&dockerd).display()));
             dockerds.push(dockerd);

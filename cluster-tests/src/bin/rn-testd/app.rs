@@ -24,6 +24,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
 
+const PORTS: [u16; 4] = [80, 81, 82, 83];
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -84,14 +85,13 @@ pub fn run() -> Result<()> {
     }
 
     thread::sleep(crate::seconds_in("LISTEN_AFTER").unwrap_or_default());
-    let listener = TcpListener::bind("0.0.0.0:80")?;
+    for port in PORTS {
+        let (listener, instance) = (TcpListener::bind(("0.0.0.0", port))?, instance.clone());
+        thread::spawn(move || {
+            listener.incoming().flatten().for_each(|stream| answer_aside(stream, instance.clone()))
+        });
+    }
     witness.write_all(b"listening\n")?;
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let instance = instance.clone();
-            thread::spawn(move || answer(stream, &instance));
-        }
-    });
     loop {
         let Some(ledger) = &mut ledger else {
             thread::park();
@@ -115,6 +115,10 @@ fn end_on_sigterm() -> Result<()> {
 fn call(host: &str) -> Result<()> {
     let addr = (host, 80).to_socket_addrs()?.next().context("no address")?;
     Ok(TcpStream::connect_timeout(&addr, CALL_TIMEOUT).map(drop)?)
+}
+
+fn answer_aside(stream: TcpStream, instance: String) {
+    thread::spawn(move || answer(stream, &instance));
 }
 
 fn answer(mut stream: TcpStream, instance: &str) -> Result<()> {

@@ -72,6 +72,8 @@ pub struct App {
     pub has_local_image: bool,
     /// The version of its secret.
     pub secret: Option<u32>,
+    /// Rises when the secret is replaced under the same name.
+    pub password: u8,
     /// A config is made from the secret by a template.
     pub has_template: bool,
     pub release: u32,
@@ -108,6 +110,7 @@ impl App {
             is_on_proxy_network: false,
             has_local_image: false,
             secret: None,
+            password: 0,
             has_template: false,
             release: 1,
         }
@@ -120,7 +123,7 @@ impl App {
     /// Changes with all that replaces its tasks.
     pub fn revision(&self) -> String {
         let mut hasher = DefaultHasher::new();
-        (self.release, &self.ports, self.secret).hash(&mut hasher);
+        (self.release, &self.ports, self.secret, self.password).hash(&mut hasher);
         format!("{}-{:x}", self.release, hasher.finish() & 0xffff)
     }
 
@@ -145,7 +148,12 @@ impl App {
     fn definition(&self, stack: &Stack, target: &Target<'_>) -> Value {
         let name = stack.service(self);
         let slot = if self.replicas.is_some() { "{{.Task.Slot}}" } else { "{{.Node.Hostname}}" };
-        let ports = self.ports.iter().map(|port| json!({"target": 80, "published": port, "mode": "host"}));
+        // In host mode, Docker publishes a task's port only once.
+        let ports = self
+            .ports
+            .iter()
+            .zip(80..)
+            .map(|(port, target)| json!({"target": target, "published": port, "mode": "host"}));
         let mut service = json!({
             "image": self.image(stack),
             "command": ["/bin/rn-testd", "app"],

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::{
     Side,
@@ -111,12 +111,14 @@ fn rnctl(world: &World, args: &[&str], kill_after: Option<usize>) -> Result<Repo
     let mut reader = BufReader::new(reader);
     let mut text = format!("$ rnctl {}\n", args.join(" "));
     let mut steps = 0;
+    let mut times = vec![Instant::now()];
     loop {
         let mut line = String::new();
         if reader.read_line(&mut line)? == 0 {
             break;
         }
         text += &line;
+        times.push(Instant::now());
         steps += usize::from(!VERBS.contains(&line.split(' ').next().unwrap_or_default()));
         if kill_after.is_some_and(|most| steps > most) {
             child.kill()?;
@@ -124,7 +126,7 @@ fn rnctl(world: &World, args: &[&str], kill_after: Option<usize>) -> Result<Repo
             text += "(killed)\n";
         }
     }
-    Ok(Report { has_succeeded: child.wait()?.success(), text })
+    Ok(Report { has_succeeded: child.wait()?.success(), text, times })
 }
 
 fn arguments(to: Side, only: Option<&str>) -> Vec<&str> {
@@ -354,10 +356,17 @@ fn check_plan(world: &World, before: &Before, command: &Command, report: &Report
                 "the plan says that {name} moves, and it has not"
             );
         }
+        let is_touched =
+            world.damaged.contains(name) || world.touched.iter().any(|stack| name.starts_with(stack));
+        ensure!(
+            is_touched || !entry.text.contains("has other "),
+            "the plan says that {name} was changed, and it was not"
+        );
         let has_volume = world
             .app(name)
             .is_some_and(|app| matches!(app.role, Role::Database(Storage::Volume | Storage::VolumePerSlot)));
-        if has_volume && before.instances(name).next().is_some() {
+        // A dockerd that has been restarted has a mount of its own.
+        if has_volume && before.instances(name).next().is_some() && !entry.text.contains("host3") {
             let is_copied = world.scenario.disk != Disk::Dockers;
             ensure!(
                 entry.text.contains("copied") == is_copied,
@@ -385,12 +394,10 @@ fn check_plan(world: &World, before: &Before, command: &Command, report: &Report
 
 fn check_outages(world: &World, report: &Report, outages: &[Outage], is_undisturbed: bool) -> Result<()> {
     let mut promised = outages.iter().filter(|outage| report.says_of(&outage.name, "no interruption"));
-    let is_stranded = !report.remedies().is_empty();
-    if let Some(outage) =
-        promised.clone().find(|outage| !outage.is_of_call).filter(|_| is_undisturbed && !is_stranded)
-    {
-        bail!("the plan promises {} no interruption: {}", outage.name, outage.error);
-    }
+    let broken = promised.clone().filter(|outage| !outage.is_of_call && is_undisturbed);
+    let broken: Vec<String> =
+        broken.map(|outage| format!("{}, {}", outage.error, report.position(outage.begun))).collect();
+    ensure!(broken.is_empty(), "the plan promises no interruption, and requests have failed: {broken:#?}");
     // A call may fail while its database moves, but not for as long as an unrelated service takes to start.
     let serving = world.witness.serving();
     let since = |name: &str| {

@@ -30,6 +30,9 @@ pub fn perform(world: &mut World, chore: &Chore) -> Result<()> {
         Chore::Scale(service) => {
             edit(world, service, |app| app.replicas = app.replicas.map(|replicas| 3 - replicas))
         }
+        Chore::ReplaceSecret(service) => replace_secret(world, service),
+        Chore::RemoveFromDocker(name) => remove_from_docker(world, name),
+        Chore::DrainInDocker(host) => drain_in_docker(world, *host),
         Chore::Remove(service) => remove(world, service),
         Chore::Rebuild(service) => rebuild(world, service),
         Chore::AddService(name) => change(world, name, |stack| {
@@ -96,6 +99,7 @@ fn change(world: &mut World, name: &str, edit: impl FnOnce(&mut Stack)) -> Resul
     let Some(mut stack) = deployable(world, name) else { return Ok(()) };
     let side = world.side_of(&stack);
     edit(&mut stack);
+    world.touched.insert(name.to_owned());
     let jobs = job_runs(world, &stack);
     world.deploy(side, &stack)?;
     await_jobs(world, &jobs)?;
@@ -134,6 +138,46 @@ fn remove(world: &mut World, service: &Service) -> Result<()> {
         ensure!(world.witness.serving().iter().all(|instance| instance.name != found.name));
         Ok(())
     })
+}
+
+fn replace_secret(world: &mut World, service: &Service) -> Result<()> {
+    let Some(found) = find(world, service).filter(|_| deployable(world, &service.0).is_some()) else {
+        return Ok(());
+    };
+    edit(world, service, |app| app.secret = None)?;
+    world.swarm(
+        found.side,
+        &format!("secret rm {}", found.stack.secret(&found.app).context("it has no secret")?),
+    )?;
+    edit(world, service, |app| {
+        app.secret = found.app.secret;
+        app.password += 1;
+    })
+}
+
+fn remove_from_docker(world: &mut World, name: &str) -> Result<()> {
+    let Some(stack) = deployable(world, name).filter(|stack| world.side_of(stack) == Side::Rn) else {
+        return Ok(());
+    };
+    world.touched.insert(name.to_owned());
+    // These come back without tasks, and would run at the next deploy.
+    world.damaged.extend(stack.apps.iter().filter(|app| app.role.ends()).map(|app| stack.service(app)));
+    // It may have been removed before, and its network may outlive its last task by a moment.
+    world.swarm(Side::Docker, &format!("stack rm {name}")).ok();
+    if !world.is_down(2) && !world.has_had_outage {
+        for host in world.members(Side::Docker) {
+            world.run(Side::Docker, host, &format!("volume rm {name}_data")).ok();
+        }
+    }
+    Ok(())
+}
+
+fn drain_in_docker(world: &mut World, host: usize) -> Result<()> {
+    if world.stacks.iter().all(|stack| world.side_of(stack) == Side::Rn) {
+        world.swarm(Side::Docker, &format!("node update --availability drain {}", hostname(host)))?;
+        world.obstacles.insert(Obstacle::DrainedInDocker(host));
+    }
+    Ok(())
 }
 
 fn rebuild(world: &mut World, service: &Service) -> Result<()> {
@@ -194,7 +238,7 @@ fn redeploy(world: &mut World, name: &str) -> Result<()> {
 fn run_cron(world: &mut World, service: &Service) -> Result<()> {
     let Some(found) = find(world, service) else { return Ok(()) };
     // Docker would make up for it on a host that comes back.
-    if found.app.replicas.is_none() && world.is_down(2) {
+    if found.app.replicas.is_none() && world.is_down(2) || world.damaged.contains(&found.name) {
         return Ok(());
     }
     let only = Stack { apps: vec![found.app.clone()], ..found.stack.clone() };
@@ -236,6 +280,10 @@ fn deploy_by_habit(world: &mut World, name: &str) -> Result<()> {
     let known = world.names(Side::Docker, "service");
     stack.apps.retain(|app| known.contains(&format!("{name}_{}", app.name)));
     let services: Vec<String> = stack.apps.iter().map(|app| stack.service(app)).collect();
+    if services.is_empty() {
+        return Ok(());
+    }
+    world.touched.insert(name.to_owned());
     world.witness.state().excused.extend(services.clone());
     // Docker may give a database an empty volume on another host, which then is a volume to account for.
     world.deploy(Side::Docker, &stack)?;
@@ -390,6 +438,10 @@ fn repair(world: &mut World) -> Result<()> {
         match obstacle {
             Obstacle::LargeFile(path) => fs::remove_file(path)?,
             Obstacle::LostDirectory(dir) => fs::rename(dir.with_extension("lost"), dir)?,
+            Obstacle::DrainedInDocker(host) => {
+                world
+                    .swarm(Side::Docker, &format!("node update --availability active {}", hostname(host)))?;
+            }
             Obstacle::DockerdDown => {}
         }
     }

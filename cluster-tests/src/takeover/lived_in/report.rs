@@ -1,9 +1,13 @@
 //! What a command of the takeover has said. Pure.
 
+use std::time::Instant;
+
 #[derive(Debug, Default)]
 pub struct Report {
     pub text: String,
     pub has_succeeded: bool,
+    /// When each line came.
+    pub times: Vec<Instant>,
 }
 
 /// What the plan says of a service or a container.
@@ -35,6 +39,12 @@ impl Report {
             }
         }
         entries
+    }
+
+    /// The last line before a moment, and by how much.
+    pub fn position(&self, moment: Instant) -> String {
+        let last = self.text.lines().zip(&self.times).take_while(|(_, time)| **time <= moment).last();
+        last.map(|(line, time)| format!("{:.1?} after {line:?}", moment - *time)).unwrap_or_default()
     }
 
     pub fn says_of(&self, name: &str, words: &str) -> bool {

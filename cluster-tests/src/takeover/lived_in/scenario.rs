@@ -59,6 +59,8 @@ pub enum Mishap {
 pub enum Chore {
     Release(Service),
     RotateSecret(Service),
+    /// Removes it, and creates one of the same name.
+    ReplaceSecret(Service),
     AddPort(Service),
     /// Scales between one and two replicas.
     Scale(Service),
@@ -73,6 +75,9 @@ pub enum Chore {
     RunCron(Service),
     Prune(Side),
     DeployToDockerByHabit(String),
+    /// Cleans up after the takeover: `docker stack rm`, and the stack's volumes.
+    RemoveFromDocker(String),
+    DrainInDocker(usize),
     StartProjectByHabit,
     RecreateProjectApp,
     /// Starts a container in rn on a volume that nothing has used for a while.
@@ -259,7 +264,7 @@ impl Generator {
         let can_restart = |app: &App| {
             app.role == Role::Web || app.has_data() && (app.pin.is_some() || app.replicas.is_none())
         };
-        match self.dice.below(18) {
+        match self.dice.below(21) {
             0 => self.service(can_restart).map(Chore::Release),
             1 | 2 => self.service(|app| can_restart(app) && app.secret.is_some()).map(Chore::RotateSecret),
             3 => self.service(|app| app.role == Role::Web).map(Chore::AddPort),
@@ -277,6 +282,11 @@ impl Generator {
                 .scenario
                 .project
                 .and(self.dice.pick([Chore::StartProjectByHabit, Chore::RecreateProjectApp])),
+            17 => self
+                .service(|app| can_restart(app) && app.secret.is_some() && !app.has_template)
+                .map(Chore::ReplaceSecret),
+            18 => Some(Chore::RemoveFromDocker(self.stack())),
+            19 => Some(Chore::DrainInDocker(self.dice.below(2))),
             _ => self.defect(),
         }
     }
@@ -294,7 +304,7 @@ impl Generator {
                 is_pruned: self.dice.one_in(3),
             }),
             3 => self.service(serves).map(Mishap::FailsThere),
-            4 => self.service(serves).map(Mishap::FailsEverywhere),
+            4 => self.service(App::has_data).map(Mishap::FailsEverywhere),
             _ => None,
         };
         let only = self.dice.one_in(5).then(|| self.stack());

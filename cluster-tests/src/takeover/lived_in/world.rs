@@ -35,6 +35,7 @@ pub enum Obstacle {
     /// This directory has another name.
     LostDirectory(PathBuf),
     DockerdDown,
+    DrainedInDocker(usize),
 }
 
 pub struct World {
@@ -46,6 +47,8 @@ pub struct World {
     pub obstacles: BTreeSet<Obstacle>,
     /// Services whose update has paused, or whose image has lost its name.
     pub damaged: BTreeSet<String>,
+    /// The stacks that the operator has changed on either side.
+    pub touched: BTreeSet<String>,
     pub has_had_outage: bool,
     pub is_finished: bool,
     docker_node_ids: Vec<String>,
@@ -87,6 +90,7 @@ impl World {
             daemons,
             obstacles: BTreeSet::new(),
             damaged: BTreeSet::new(),
+            touched: BTreeSet::new(),
             has_had_outage: false,
             is_finished: false,
             docker_node_ids,
@@ -213,7 +217,7 @@ impl World {
         for app in &stack.apps {
             let name = stack.service(app);
             if let Some(secret) = stack.secret(app) {
-                fs::write(self.dir().join(&secret), [b"\xff\x00", secret.as_bytes()].concat())?;
+                fs::write(self.dir().join(&secret), [&[0xff, app.password], secret.as_bytes()].concat())?;
             }
             match app.role {
                 Role::Database(Storage::HostDirectory) => fs::create_dir_all(self.dir().join(&name))?,
