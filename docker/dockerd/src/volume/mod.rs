@@ -106,6 +106,10 @@ fn execute(step: &Step, source: Activity) -> io::Result<()> {
         Step::Rename { from, to } => durable::rename(from, to),
         Step::Copy { from, to } => {
             let copied = tree_copy::copy(from, to, &to.with_file_name(INDEX), source);
+            if copied.is_err() {
+                // It may have filled the disk, on which the takeover has to record its way back.
+                let _ = fs::remove_dir_all(to);
+            }
             copied.map(drop).map_err(io::Error::other)
         }
         Step::RemoveIfEmpty(dir) => fs::remove_dir(dir),

@@ -66,12 +66,18 @@ fn definition(inspected: &Value, listed: &Container, image: &str) -> Value {
     }
     body["NetworkingConfig"] = json!({ "EndpointsConfig": endpoints });
 
-    // Clients know the ports that Docker has chosen.
+    // Clients know the ports that the daemon has chosen, and its default address may have kept others out.
     for (port, bindings) in host["PortBindings"].as_object_mut().into_iter().flatten() {
-        for binding in
-            bindings.as_array_mut().into_iter().flatten().filter(|binding| binding["HostPort"] == "")
-        {
-            binding["HostPort"] = inspected["NetworkSettings"]["Ports"][port][0]["HostPort"].clone();
+        let actual = &inspected["NetworkSettings"]["Ports"][port][0];
+        for binding in bindings.as_array_mut().into_iter().flatten() {
+            if binding["HostPort"] == "" {
+                binding["HostPort"] = actual["HostPort"].clone();
+            }
+            let is_restricted =
+                actual["HostIp"].as_str().is_some_and(|ip| !["", "0.0.0.0", "::"].contains(&ip));
+            if binding["HostIp"] == "" && is_restricted && binding["HostPort"] == actual["HostPort"] {
+                binding["HostIp"] = actual["HostIp"].clone();
+            }
         }
     }
 

@@ -106,6 +106,10 @@ fn without_shape(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.mode.replicated = None;
     spec.task_template.force_update = 0;
+    // A dockerd drops the members that it does not know, which a newer client sends with their defaults.
+    let privileges =
+        spec.task_template.container_spec.as_mut().and_then(|container| container.privileges.as_object_mut());
+    privileges.into_iter().for_each(|privileges| privileges.retain(|_, value| *value != false));
     spec.task_template.placement.get_or_insert_default().constraints.clear();
     spec
 }

@@ -10,7 +10,7 @@ use super::{
     about, command, found,
     machines::Machines,
     poll,
-    readiness::{self, Watch},
+    readiness::{self, MONITOR_PERIOD, Watch},
     record::{ContainerMove, Group, Journal, ServiceMove, Step},
     retry, swap, together,
 };
@@ -200,7 +200,9 @@ impl<'a> Mover<'a> {
         let mut revived = usize::MAX;
         loop {
             let watch = Watch::begin(self, group.to, &all, &containers).await?;
-            let Err(failure) = watch.until_ready(self.ready_timeout).await else { return Ok(()) };
+            let Err(failure) = watch.until_ready(self.ready_timeout, MONITOR_PERIOD).await else {
+                return Ok(());
+            };
             let (services, containers) = self.ended(group).await?;
             let count = services.len() + containers.len();
             let is_alone = all.len() + group.containers.len() == 1;

@@ -77,12 +77,8 @@ impl Machines {
             own.client(Side::Docker).get(&["nodes"]).json().await.map_err(about("Docker"))?;
         let mut machines = Self::of(own);
         let up: Vec<&DockerNode> = theirs.iter().filter(|node| node.status.state != "down").collect();
-        let reached = if machines.all.iter().any(|own| own.rn_id.is_some()) {
-            // For a moment, one that is joining can be reached in neither way.
-            retry(async || machines.reach(&up).await).await
-        } else {
-            machines.reach(&up).await
-        };
+        // For a moment, one that is joining or has just left can be reached in neither way.
+        let reached = retry(async || machines.reach(&up).await).await;
         match reached {
             Err(Failure::Several(failures)) => machines.unreachable = failures,
             reached => reached?,

@@ -47,6 +47,8 @@ pub struct Object {
     id: String,
     /// The other swarm has an earlier one of that name.
     pub replaces: bool,
+    /// The user has removed or replaced it in the other swarm, so it only matters to a service that needs it.
+    pub is_dismissed: bool,
     pub request: Result<Request, String>,
 }
 
@@ -103,6 +105,7 @@ impl Object {
                 .map(|request| if is_taken { convert::with_free_subnets(request) } else { request });
             let name = format!("network {}", theirs.name);
             all.push(Self {
+                is_dismissed: record.brought.get(&name) == Some(&theirs.id),
                 name,
                 id: theirs.id.clone(),
                 replaces: false,
@@ -147,15 +150,11 @@ impl Object {
                     Err(error) => Err(convert::one_line(&error)),
                 },
             };
-            all.push(Self { name, id: file.id.clone(), replaces: twin.is_some(), request });
+            let is_dismissed = newer == Some(to) && (to == Side::Rn || twin.is_some());
+            all.push(Self { name, id: file.id.clone(), replaces: twin.is_some(), is_dismissed, request });
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
-    }
-
-    /// Whether the user has removed or replaced its copy in rn, so that it is only brought for a service that needs it.
-    pub fn is_dismissed(&self, record: &Record) -> bool {
-        record.brought.get(&self.name) == Some(&self.id)
     }
 }
 

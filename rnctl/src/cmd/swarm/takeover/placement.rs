@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use docker_api::{node::DockerNode, task::Task};
+use docker_api::{
+    node::{DockerNode, DockerNodeSpec},
+    task::Task,
+};
 use proto::model::{Side, TaskState};
 
 use super::{
@@ -177,14 +180,14 @@ impl Mover<'_> {
         Ok(())
     }
 
+    /// Those of machines that are away stay on record.
     pub(super) async fn restore_availabilities(&self) -> Result<(), Failure> {
-        while let Some((side, id, before)) = self.journal.read().availabilities.pop() {
-            let (manager, node) = (self.machines.manager(side), self.machines.get(&id)?.node_id(side));
-            retry(async || {
-                formation::update_node(&manager, node, |spec| spec.availability.clone_from(&before)).await
-            })
-            .await?;
-            self.journal.update(|record| _ = record.availabilities.pop()).await?;
+        for (index, (side, id, before)) in self.journal.read().availabilities.into_iter().enumerate().rev() {
+            let Ok(machine) = self.machines.get(&id) else { continue };
+            let manager = self.machines.manager(side);
+            let restore = |spec: &mut DockerNodeSpec| spec.availability.clone_from(&before);
+            retry(async || formation::update_node(&manager, machine.node_id(side), restore).await).await?;
+            self.journal.update(|record| _ = record.availabilities.remove(index)).await?;
         }
         Ok(())
     }

@@ -31,9 +31,7 @@ impl Mover<'_> {
         for container in &mut group.containers {
             let id = self.provide_container(to, container).await.map_err(of_container(container))?;
             container.is_outdated[to] = false;
-            if to == Side::Rn {
-                container.rn_id = Some(id);
-            }
+            container.ids[to] = Some(id);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::{
 
 use docker_api::task::Task;
 use proto::model::{Side, TaskState};
+use tokio::time::Instant;
 
 use super::{
     group::Mover,
@@ -67,13 +68,21 @@ impl<'a> Watch<'a> {
         Ok(Self { mover, side, services, containers, earlier })
     }
 
-    /// Gives up early if all that are not ready keep failing, although no other has become ready meanwhile.
-    pub async fn until_ready(&self, limit: Duration) -> Result<(), Failure> {
+    /// Waits until all have been ready for `stable_for`: a task counts as running for a moment before it fails. Gives up early if all
+    /// that are not ready keep failing, although no other has become ready meanwhile.
+    pub async fn until_ready(&self, limit: Duration, stable_for: Duration) -> Result<(), Failure> {
+        let mut ready_since = None;
         let mut laggards = BTreeMap::new();
         let mut fewest = usize::MAX;
         let mut forgiven: BTreeMap<String, usize> = BTreeMap::new();
         let settled = poll(limit, async || {
             laggards = self.laggards().await?;
+            if laggards.is_empty() {
+                return Ok(
+                    (ready_since.get_or_insert_with(Instant::now).elapsed() >= stable_for).then_some(())
+                );
+            }
+            ready_since = None;
             if laggards.len() < fewest {
                 fewest = laggards.len();
                 forgiven = laggards.iter().map(|(name, laggard)| (name.clone(), laggard.failures)).collect();

@@ -192,9 +192,9 @@ pub struct ContainerMove {
     /// The containers of its machine that are to be ready before it starts.
     #[serde(default)]
     pub after: Vec<String>,
-    /// The id of the one that was created in rn. One with another id has been made by the user, and may be different.
+    /// Those of the original and its copy. A container with another id has been made by the user, and may be different.
     #[serde(default)]
-    pub rn_id: Option<String>,
+    pub ids: Sides<Option<String>>,
     /// Where the container of this name has another definition.
     #[serde(default)]
     pub is_outdated: Sides<bool>,

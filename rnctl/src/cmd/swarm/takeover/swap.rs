@@ -1,6 +1,6 @@
 //! Moves what cannot run on both sides at once: it stops, gets its volumes and ports, and starts.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use docker_api::takeover::VolumeRequest;
 use proto::model::{HandoverStep, Side};
@@ -83,7 +83,8 @@ pub fn units(group: &Group) -> Vec<Unit<'_>> {
 impl Mover<'_> {
     pub(super) async fn swap(&self, group: &Group, unit: &Unit<'_>) -> Result<(), Failure> {
         let (from, to) = (group.to.other(), group.to);
-        let services = unit.services.iter().map(|service| service.name.as_str());
+        let services =
+            unit.services.iter().filter(|service| service.running > 0).map(|service| service.name.as_str());
         let names: Vec<&str> =
             services.chain(unit.containers.iter().map(|container| container.name.as_str())).collect();
         if !names.is_empty() {
@@ -114,7 +115,10 @@ impl Mover<'_> {
         let mut earlier = Vec::new();
         for wave in unit.waves() {
             // One that is not ready by then may be waiting for a later one. The next step decides.
-            let _ = Watch::begin(self, to, &[], &earlier).await?.until_ready(self.ready_timeout).await;
+            let _ = Watch::begin(self, to, &[], &earlier)
+                .await?
+                .until_ready(self.ready_timeout, Duration::ZERO)
+                .await;
             together(&wave, async |c| self.start_container(to, c).await.map_err(of_container(c))).await?;
             earlier.extend(wave);
         }

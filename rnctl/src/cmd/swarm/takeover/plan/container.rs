@@ -38,12 +38,16 @@ pub fn member(
 
     let mut notes = volumes::notes(situation, &volumes);
     let mut is_outdated = Sides::default();
-    is_outdated[to] = twin.is_some()
-        && (to == Side::Rn
-            || recorded.and_then(|moved| moved.rn_id.as_ref()).is_some_and(|id| *id != listed.id));
+    let is_replaced = |side: Side, container: &Container| {
+        recorded.and_then(|moved| moved.ids[side].as_ref()).is_some_and(|id| *id != container.id)
+    };
+    is_outdated[to] =
+        twin.is_some_and(|twin| to == Side::Rn || is_replaced(from, listed) || is_replaced(to, twin));
     if is_outdated[to] {
-        notes.push(format!("it has been created again in {from}; {to} keeps its old one under another name"));
+        notes.push(format!("{to}'s container of that name may differ, and gets another name"));
     }
+    let mut ids = Sides::default();
+    ids[from] = Some(listed.id.clone());
     let why_not =
         if twin.is_some() && recorded.is_none() {
             Some(format!("{to} has a container of that name already"))
@@ -64,7 +68,7 @@ pub fn member(
         restart_policy: details.inspected["HostConfig"]["RestartPolicy"].clone(),
         volumes: volumes.clone(),
         after: dependencies(listed, details, engine, recorded),
-        rn_id: (from == Side::Rn).then(|| listed.id.clone()),
+        ids,
         is_outdated,
     };
     Member {

@@ -113,6 +113,7 @@ pub fn remainder(situation: &Situation<'_>, groups: &[Group]) -> Vec<String> {
     rest.extend(
         survey.floating_addresses.iter().map(|address| format!("floating address {}", address.address)),
     );
+    rest.extend(survey.absent_nodes(Side::Rn).map(|node| format!("node {}", node.description.hostname)));
     let is_overlay = |name: &str| {
         survey.swarms.rn.networks.iter().any(|network| network.name == name && network.scope == "swarm")
     };

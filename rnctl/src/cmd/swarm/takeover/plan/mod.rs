@@ -143,11 +143,11 @@ impl Plan {
         let may_dissolve = to == Side::Docker && is_whole && record.owns_swarm;
         plan.dissolves = may_dissolve && remainder.is_empty() && plan.blocked.is_empty();
         let takes_all = plan.dissolves || to == Side::Rn && is_whole;
-        let is_wanted =
-            |object: &&Object| needs.contains(&object.name) || takes_all && !object.is_dismissed(record);
+        let is_wanted = |object: &&Object| needs.contains(&object.name) || takes_all && !object.is_dismissed;
         for object in objects.iter().filter(is_wanted) {
             plan.add_object(object);
         }
+        plan.dissolves &= plan.blocked.is_empty();
         plan.add_labels(&situation);
         plan.lines.extend(group_lines);
         if plan.dissolves {

@@ -255,10 +255,7 @@ impl Draft<'_> {
     fn notes(&self, moves: &ServiceMove) -> Vec<String> {
         let Situation { survey, from, to, .. } = *self.situation;
         let spec = self.spec;
-        let mut notes = Vec::new();
-        for path in volumes::anonymous_paths(survey, from, spec) {
-            notes.push(format!("{path} has no named volume: it begins empty, as after each update"));
-        }
+        let mut notes = volumes::anonymous_notes(survey, from, spec);
         let may_have_data =
             to == Side::Rn && named_mounts(spec).next().is_some() && convert::mode(spec).is_global();
         for node in survey.absent_nodes(from).filter(|_| may_have_data) {
@@ -270,7 +267,11 @@ impl Draft<'_> {
         notes.extend(self.release_note(moves));
         notes.extend(self.image_notes(moves));
         notes.extend(self.definition_note(moves));
-        for constraint in Shape::of(spec).constraints {
+        // The file has been written for Docker, and may never have been changed.
+        let known = self.twin().filter(|_| to == Side::Docker).map(|twin| Shape::of(&twin.spec).constraints);
+        let is_known =
+            known.is_some_and(|known| moves.constraints.iter().all(|constraint| known.contains(constraint)));
+        for constraint in Shape::of(spec).constraints.into_iter().filter(|_| !is_known) {
             let Some((_, id)) = operands(&constraint).filter(|(key, _)| key.eq_ignore_ascii_case("node.id"))
             else {
                 continue;
@@ -280,6 +281,16 @@ impl Draft<'_> {
             notes.push(format!(
                 "the node has another id in {to}; in its stack file, change {constraint} to {by_name}"
             ));
+        }
+        let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+        let mut targets = BTreeSet::new();
+        for port in ports.rev().filter(|port| port.publish_mode == "host" && to == Side::Docker) {
+            if !targets.insert((&port.protocol, port.target_port)) {
+                let (published, target) = (port.published_port, port.target_port);
+                notes.push(format!(
+                    "port {published} may not answer: in host mode, Docker publishes {target} only once"
+                ));
+            }
         }
         let own_labels = spec
             .labels

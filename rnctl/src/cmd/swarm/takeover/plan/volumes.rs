@@ -12,7 +12,7 @@ use super::{
     },
     member::{Kind, Member, Move, Situation, Tie},
 };
-use crate::output::units;
+use crate::output::{short_id, units};
 
 pub fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     spec.task_template.container_spec.iter().flat_map(|container| &container.mounts)
@@ -39,26 +39,42 @@ fn would_mount(spec: &ServiceSpec, hostname: &str, volume: &str) -> bool {
 
 /// The volumes that a side has for a service, also for slots and on machines where it has no task now.
 pub fn of_service(survey: &Survey, side: Side, spec: &ServiceSpec) -> BTreeSet<VolumeId> {
-    let is_named =
-        |target: &str| named_mounts(spec).any(|mount| mount.target.trim_end_matches('/') == target);
     let mut volumes = BTreeSet::new();
     for (id, machine) in &survey.machines {
         let engine = &machine.engines[side];
         let listed = engine.volumes.iter().map(|volume| &volume.name);
         let matching = listed.filter(|name| would_mount(spec, &machine.name, name));
         let mounted = engine.tasks_of(&spec.name).filter(|task| task.runs()).flat_map(Container::volumes);
-        let mounted = mounted.filter(|mount| is_named(&mount.destination)).map(|mount| &mount.name);
+        let mounted = mounted.filter(|mount| is_named(spec, &mount.destination)).map(|mount| &mount.name);
         volumes.extend(matching.chain(mounted).map(|name| (id.clone(), name.clone())));
     }
     volumes
 }
 
-/// Where tasks of the service have volumes without a name.
-pub fn anonymous_paths<'a>(survey: &'a Survey, side: Side, spec: &'a ServiceSpec) -> BTreeSet<&'a str> {
-    let tasks = survey.machines.values().flat_map(|machine| machine.engines[side].tasks_of(&spec.name));
-    let paths =
-        tasks.filter(|task| task.runs()).flat_map(Container::volumes).map(|mount| mount.destination.as_str());
-    paths.filter(|path| named_mounts(spec).all(|mount| mount.target.trim_end_matches('/') != *path)).collect()
+/// What becomes of the volumes without a name that tasks of the service have.
+pub fn anonymous_notes(survey: &Survey, side: Side, spec: &ServiceSpec) -> Vec<String> {
+    let mut places: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for machine in survey.machines.values() {
+        let tasks = machine.engines[side].tasks_of(&spec.name).filter(|task| task.runs());
+        for mount in tasks.flat_map(Container::volumes).filter(|mount| !is_named(spec, &mount.destination)) {
+            places.entry(&mount.destination).or_default().push(format!(
+                "{} on {}",
+                short_id(&mount.name),
+                machine.name
+            ));
+        }
+    }
+    let note = |(path, places): (&str, Vec<String>)| {
+        format!(
+            "{path} has no named volume: it begins empty, as after each update; {side} keeps {}",
+            places.join(", ")
+        )
+    };
+    places.into_iter().map(note).collect()
+}
+
+fn is_named(spec: &ServiceSpec, target: &str) -> bool {
+    named_mounts(spec).any(|mount| mount.target.trim_end_matches('/') == target)
 }
 
 /// A line for each name.
