@@ -1,4 +1,5 @@
-//! Opens files below a root without following any link, since whoever writes to the tree can put one anywhere.
+//! Opens files below a root without following any link, since whoever writes to the tree can put one
+//! anywhere.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -20,7 +21,8 @@ pub fn open(dir: &File, path: &Path, flags: OFlags) -> io::Result<File> {
     Ok(rustix::fs::openat2(dir, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?.into())
 }
 
-/// Opens for reading what is open already, perhaps with `O_PATH`. Its access time stays, if the kernel lets us ask for that.
+/// Opens for reading what is open already, perhaps with `O_PATH`. Its access time stays, if the kernel lets
+/// us ask for that.
 pub fn reopen(file: &File) -> io::Result<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let open = |flags| rustix::fs::open(&path, flags | OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

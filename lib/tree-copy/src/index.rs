@@ -1,7 +1,7 @@
 //! Which version of each source file the target has, so that unchanged files need not be read.
 //!
-//! The records are in the order of the walk, and are read and written as streams. Each also names the version of the copy, so
-//! an index that is stale, torn or another tree's only fails to match.
+//! The records are in the order of the walk, and are read and written as streams. Each also names the version
+//! of the copy, so an index that is stale, torn or another tree's only fails to match.
 
 use std::{
     ffi::OsString,

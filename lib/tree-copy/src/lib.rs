@@ -1,11 +1,13 @@
-//! Copies a directory tree in passes. Each pass brings the target up to the source, and sends only the chunks that differ.
-//! So the first passes can run while the source is written to, and the last one is short.
+//! Copies a directory tree in passes. Each pass brings the target up to the source, and sends only the chunks
+//! that differ. So the first passes can run while the source is written to, and the last one is short.
 //!
-//! Owners, modes, times, hard and symbolic links, extended attributes (with them ACLs and capabilities), holes and special
-//! files are kept. Inode flags (`chattr`) and SELinux labels are not. A pass may be killed at any point; the next one goes on
-//! from what it finds. Memory grows with the largest directory and with hard links, not with the size of the files.
+//! Owners, modes, times, hard and symbolic links, extended attributes (with them ACLs and capabilities),
+//! holes and special files are kept. Inode flags (`chattr`) and SELinux labels are not. A pass may be killed
+//! at any point; the next one goes on from what it finds. Memory grows with the largest directory and with
+//! hard links, not with the size of the files.
 //!
-//! * [`copy`] and [`verify`] work on one machine. [`serve`] and [`Target`] are their two ends, joined by a socket.
+//! * [`copy`] and [`verify`] work on one machine. [`serve`] and [`Target`] are their two ends, joined by a
+//!   socket.
 //! * [`archive`] writes a tree as a tar and reads it back.
 //!
 //! All functions block.
@@ -30,11 +32,11 @@ pub use source::{Activity, serve};
 pub use target::{Summary, Target};
 pub use walk::room_needed;
 
-/// Makes one pass from `source` to `target`, which is created if necessary. **Whatever else is in `target` is deleted.** The
-/// result is on disk when this returns.
+/// Makes one pass from `source` to `target`, which is created if necessary. **Whatever else is in `target` is
+/// deleted.** The result is on disk when this returns.
 ///
-/// `index` is a file outside of both trees. It lets the next pass skip unchanged files without reading them, and may be
-/// deleted at any time.
+/// `index` is a file outside of both trees. It lets the next pass skip unchanged files without reading them,
+/// and may be deleted at any time.
 ///
 /// With [`Activity::AtRest`], the copy is also verified.
 ///

@@ -16,14 +16,16 @@ use crate::{
     wire::{self, BATCH_ENTRIES, Reply, Request},
 };
 
-/// The magic numbers of ext4, XFS, Btrfs and F2FS. On these, the first write to a clean page of a memory map alters the file's
-/// time of change. On others, such as tmpfs, it may not, and all content is compared in each pass.
+/// The magic numbers of ext4, XFS, Btrfs and F2FS. On these, the first write to a clean page of a memory map
+/// alters the file's time of change. On others, such as tmpfs, it may not, and all content is compared in
+/// each pass.
 const TIMED_FILE_SYSTEMS: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 
 /// Whether anybody writes to the source during a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
-    /// Somebody may. The copy is then a mixture of several moments, and only good as the base of a later pass.
+    /// Somebody may. The copy is then a mixture of several moments, and only good as the base of a later
+    /// pass.
     Live,
     /// Nobody has a file open for writing.
     AtRest,
@@ -56,7 +58,8 @@ impl Horizon {
         }
         let time = file_clock()?;
         if activity == Activity::Live {
-            // Writes to a mapped page that is dirty already leave no trace. Writing it back makes the next one fault.
+            // Writes to a mapped page that is dirty already leave no trace. Writing it back makes the next
+            // one fault.
             rustix::fs::syncfs(root)?;
         }
         Ok(Some(Self { device: root.metadata()?.dev(), time }))

@@ -1,4 +1,5 @@
-//! Lists a tree that may change meanwhile: each directory before its entries, and those by name. That is the order of [`Path`].
+//! Lists a tree that may change meanwhile: each directory before its entries, and those by name. That is the
+//! order of [`Path`].
 
 use std::{
     collections::HashMap,
@@ -243,7 +244,8 @@ fn entry(path: &OsStr, kind: Kind, metadata: Metadata, stat: &fs::Metadata) -> E
     }
 }
 
-/// The bytes that a copy of a tree takes on a disk like its own. Holes take none, and a file with several names counts once.
+/// The bytes that a copy of a tree takes on a disk like its own. Holes take none, and a file with several
+/// names counts once.
 ///
 /// # Errors
 /// The tree cannot be read.

@@ -1,7 +1,7 @@
 //! The messages of a pass. The target asks, and the source answers in the same order.
 //!
-//! Each message is its length in four bytes, and its encoding by postcard. Nodes of different releases exchange them, so
-//! variants are only appended, and fields never change.
+//! Each message is its length in four bytes, and its encoding by postcard. Nodes of different releases
+//! exchange them, so variants are only appended, and fields never change.
 
 use std::{
     ffi::OsString,
@@ -26,7 +26,8 @@ pub const BATCH_ENTRIES: usize = 256;
 pub enum Request {
     /// Answered by the next entries, and [`Reply::Done`]. Less than a full batch is the last.
     List,
-    /// Answered by what differs from `known` in this part of a file, and [`Reply::Done`] or [`Reply::Vanished`].
+    /// Answered by what differs from `known` in this part of a file, and [`Reply::Done`] or
+    /// [`Reply::Vanished`].
     Read { path: OsString, inode: Inode, range: Range<u64>, known: Vec<Chunk> },
     /// Answered by [`Reply::Done`], after which the socket is free for other use.
     End,

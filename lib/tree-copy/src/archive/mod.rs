@@ -1,6 +1,7 @@
 //! A tree as a tar, with all that a copy keeps except sockets and access times.
 //!
-//! The format is pax, with GNU's sparse files of version 1.0 and attributes as `SCHILY.xattr`. GNU tar, BSD tar and Go read it.
+//! The format is pax, with GNU's sparse files of version 1.0 and attributes as `SCHILY.xattr`. GNU tar, BSD
+//! tar and Go read it.
 
 mod pack;
 mod unpack;

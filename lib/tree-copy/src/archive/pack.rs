@@ -16,8 +16,8 @@ use crate::{
 /// The longest name in a header's own field.
 const MAX_NAME_BYTES: usize = 100;
 
-/// Writes `tree` as a tar, whose first entry `./` has the root's metadata. A file that is written to meanwhile is stored with the
-/// size that it had first.
+/// Writes `tree` as a tar, whose first entry `./` has the root's metadata. A file that is written to
+/// meanwhile is stored with the size that it had first.
 ///
 /// # Errors
 /// A file cannot be read, or `output` fails. The archive has no end marker then.

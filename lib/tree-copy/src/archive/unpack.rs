@@ -25,10 +25,12 @@ use crate::{
 /// A disk image can have millions of holes, and only the disk limits the number of files.
 const LIMITS: Limits = Limits { record: 1 << 20, headers: u64::MAX, sparse_parts: 1 << 24 };
 
-/// Unpacks a tar into `tree`, an empty directory that nobody else writes to. The result is on disk when this returns.
+/// Unpacks a tar into `tree`, an empty directory that nobody else writes to. The result is on disk when this
+/// returns.
 ///
 /// # Errors
-/// The archive is damaged or cut off, names a place outside of the tree or behind a link, or the disk cannot store all of it.
+/// The archive is damaged or cut off, names a place outside of the tree or behind a link, or the disk cannot
+/// store all of it.
 pub fn unpack(input: impl Read, tree: &Path) -> Result<()> {
     let root = File::open(tree).cannot("open", tree)?;
     let input =

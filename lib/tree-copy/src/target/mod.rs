@@ -1,7 +1,8 @@
 //! The end that has the copy. It does not trust the source: nothing outside of its directory is touched.
 //!
-//! Two threads keep both disks and the link busy. `requester` compares the listing with the tree and asks for content, without
-//! waiting for the answers. `receiver` takes those, in the order of the [`Step`]s that it is handed.
+//! Two threads keep both disks and the link busy. `requester` compares the listing with the tree and asks for
+//! content, without waiting for the answers. `receiver` takes those, in the order of the [`Step`]s that it is
+//! handed.
 
 mod receiver;
 mod requester;
@@ -78,8 +79,8 @@ enum Step {
 }
 
 impl Target<'_> {
-    /// Makes one pass with the [`crate::serve`] at the other end of `link`. Each chunk is read back and checked against the
-    /// source's digest, and all is on disk when this returns.
+    /// Makes one pass with the [`crate::serve`] at the other end of `link`. Each chunk is read back and
+    /// checked against the source's digest, and all is on disk when this returns.
     ///
     /// # Errors
     /// The link or a disk fails. The link is shut down then.

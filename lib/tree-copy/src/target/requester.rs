@@ -1,7 +1,7 @@
 //! Follows the source's listing through the target's tree: creates and removes names, and asks for content.
 //!
-//! It works by plain paths. That is safe because each entry must lie in a directory that this pass has entered, and no name
-//! may come twice.
+//! It works by plain paths. That is safe because each entry must lie in a directory that this pass has
+//! entered, and no name may come twice.
 
 use std::{
     collections::HashSet,
