@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use crate::{
     api::ByteStream,
@@ -65,20 +65,18 @@ impl Target {
     /// The connection is lost, or the file cannot be written.
     pub async fn write(self, mut bytes: ByteStream) -> Result<(), Failure> {
         let Self::File(file) = self else {
-            while let Some(piece) = bytes.next().await? {
-                let _ = tokio::task::spawn_blocking(move || output::bytes(false, &piece)).await;
-            }
-            return Ok(());
+            return pour(&mut bytes, &mut tokio::io::stdout(), stdout_failed).await;
         };
         let failed = |e: std::io::Error| Failure::local(format!("cannot write {}: {e}", file.display()));
         // Devices and pipes are written to directly.
         if file.exists() && !file.is_file() {
-            let opened = tokio::fs::File::options().write(true).open(&file).await.map_err(failed)?;
-            return pour(&mut bytes, opened, failed).await;
+            let mut opened = tokio::fs::File::options().write(true).open(&file).await.map_err(failed)?;
+            return pour(&mut bytes, &mut opened, failed).await;
         }
         let new = tempfile::NamedTempFile::new_in(folder(&file)).map_err(failed)?;
-        let opened = tokio::fs::File::from_std(new.reopen().map_err(failed)?);
-        pour(&mut bytes, opened, failed).await?;
+        let mut opened = tokio::fs::File::from_std(new.reopen().map_err(failed)?);
+        pour(&mut bytes, &mut opened, failed).await?;
+        opened.sync_all().await.map_err(failed)?;
         durable::rename(new.path(), &file).map_err(|e| failed(std::io::Error::other(e)))?;
         // It has been renamed, so there is nothing to delete.
         let _ = new.into_temp_path().keep();
@@ -88,13 +86,22 @@ impl Target {
 
 async fn pour(
     bytes: &mut ByteStream,
-    mut file: tokio::fs::File,
+    file: &mut (impl AsyncWrite + Unpin),
     failed: impl Fn(std::io::Error) -> Failure,
 ) -> Result<(), Failure> {
     while let Some(piece) = bytes.next().await? {
         file.write_all(&piece).await.map_err(&failed)?;
     }
     file.flush().await.map_err(failed)
+}
+
+/// A reader that is gone wants no more, as with all other output. A full disk must not pass for a complete
+/// archive.
+fn stdout_failed(error: std::io::Error) -> Failure {
+    if error.kind() == std::io::ErrorKind::BrokenPipe {
+        return Failure::Code(0);
+    }
+    Failure::local(format!("cannot write to standard output: {error}"))
 }
 
 fn folder(file: &Path) -> &Path {
