@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "create_task",
         "attach",
         "report_node",
+        "create_move",
     ];
     let boxed = large.map(|kind| format!(".rn.v1.Command.kind.{kind}"));
     boxed

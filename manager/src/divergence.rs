@@ -66,7 +66,8 @@ async fn compare(store: &Store, replica: &Replica, compared: &mut usize) -> bool
 
 /// Sets the condition on managers that disagree with most others. In a tie, the last one in `hashes` is right.
 fn plan(state: &State, hashes: &[(NodeId, Hashes)], now: Timestamp) -> Plan {
-    let agreeing = |with: &&Hashes| hashes.iter().filter(|(_, other)| other == *with).count();
+    let agreeing =
+        |with: &&Hashes| hashes.iter().filter(|(_, other)| difference(other, with).is_ok()).count();
     let common = hashes.iter().map(|(_, hashes)| hashes).max_by_key(agreeing);
     let mut plan = Plan::default();
     for node in state.nodes.values() {

@@ -12,7 +12,7 @@
 //!   [`backup`]: the state in a file, and a swarm that goes on from it.
 //! * [`ca`]: certificates for nodes. [`keys`]: keys of gossip and encrypted networks. `logs`: logs of services.
 //! * [`level`]: when the cluster level rises. `replica`: questions about each manager's own copy of the state.
-//! * `dry_run`: the same loops on a copy of the state, to tell what a change would do.
+//! * `dry_run`: the same loops on a copy of the state, to tell what a change would do. `moves`: of volumes.
 //! * [`plugins`]: third-party network drivers. [`events`]: changes as users see them. `tunnels`: from managers to nodes.
 //!
 //! Managers never use gossip to decide anything, and nothing here touches the kernel's network.
@@ -40,6 +40,7 @@ mod leader;
 pub mod level;
 mod logs;
 pub mod loops;
+mod moves;
 mod orchestrator;
 mod peers;
 pub mod plugins;

@@ -51,6 +51,7 @@ pub fn spawn(
     });
     loops.start("allocator", move |state, now| allocator.plan(state, now));
     loops.start("scheduler", scheduler::plan);
+    loops.start("moves", crate::moves::plan);
     loops.start("root CA", |state, _| ca::rotation::plan(state));
     loops.start("reaper", move |state, now| orchestrator::reap::plan_by(&mut histories, state, now));
     loops.start("keys", move |state, now| keys.plan(state, now, &mut |bytes| rand::rng().fill(bytes)));

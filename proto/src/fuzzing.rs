@@ -23,7 +23,7 @@ pub fn message(bytes: &[u8]) {
     kinds!(bytes, *which;
         Cluster, NetworkSpec, Network, NetworkAllocation, NodeSpec, NodeDescription, Node, ContainerSpec, TaskSpec,
         TaskAllocation, TaskStatus, Task, ServiceSpec, ServiceAllocation, UpdateStatus, Service, Secret, Config,
-        IdempotencyRecord,
+        IdempotencyRecord, VolumeMove,
     );
 }
 

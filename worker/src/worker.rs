@@ -164,6 +164,7 @@ impl Worker {
         .with_tunnels(config.tunnels)
         .with_tenure(config.tenure)
         .with_own_listener(config.own_listener)
+        .with_mover(config.engine.volumes().moves().clone())
         .with_images(config.engine.images().clone());
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {

@@ -22,7 +22,7 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
     cluster.join(second, "manager")?;
     cluster.wait_ready(2)?;
     let versions = first.rnctl(&["node", "ls", "--format", "{{.EngineVersion}}"])?;
-    ensure!(versions.lines().all(|version| version.ends_with("+level.6")), "{versions}");
+    ensure!(versions.lines().all(|version| version.ends_with("+level.7")), "{versions}");
     let held = level(first)?;
     ensure!(held.starts_with("1 ") && held.contains("level 1 is held"), "{held}");
     first.rnctl(&["swarm", "update", "--hold-level=false"])?;
@@ -30,7 +30,7 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
 
     let before = certificate(second)?;
     for _ in 0..2 {
-        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 6.");
+        ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 7.");
     }
     let risen = level(first)?;
     ensure!(risen.starts_with("6 ") && !risen.contains("level"), "{risen}");

@@ -160,6 +160,11 @@ fn guides_run_as_written() -> Result<()> {
 }
 
 #[test]
+fn guide_to_volumes_runs_as_written() -> Result<()> {
+    follow_guides(&["volumes"])
+}
+
+#[test]
 fn guides_to_networks_run_as_written() -> Result<()> {
     follow_guides(&["networks", "ports", "callers"])
 }

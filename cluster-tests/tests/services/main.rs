@@ -18,3 +18,4 @@ mod refusals;
 mod secrets;
 mod trace;
 mod update;
+mod volumes;

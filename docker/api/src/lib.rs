@@ -35,3 +35,4 @@ pub mod task;
 pub mod time;
 pub mod trace;
 pub mod volume;
+pub mod volume_move;

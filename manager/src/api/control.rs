@@ -57,6 +57,20 @@ impl Control for Api {
         Ok(Response::new(self.drop_address(&attempt, &request.key).await?))
     }
 
+    async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> Reply<pb::MoveVolumeReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.begin_move(&attempt, request).await?))
+    }
+
+    async fn cancel_move(&self, request: Request<pb::CancelMoveRequest>) -> Reply<pb::MoveVolumeReply> {
+        let (attempt, request) = change(request);
+        Ok(Response::new(self.call_off_move(&attempt, request).await?))
+    }
+
+    async fn list_moves(&self, _: Request<pb::ListMovesRequest>) -> Reply<pb::ListMovesReply> {
+        Ok(Response::new(self.moves().await?))
+    }
+
     async fn list_nodes(&self, _: Request<pb::ListNodesRequest>) -> Reply<pb::ListNodesReply> {
         let nodes = self.nodes().await?.into_iter().map(Into::into).collect();
         Ok(Response::new(pb::ListNodesReply { nodes }))

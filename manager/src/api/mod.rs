@@ -22,6 +22,7 @@ mod services;
 mod tasks;
 mod unauthenticated;
 pub mod validate;
+mod volume_moves;
 
 use std::sync::Arc;
 

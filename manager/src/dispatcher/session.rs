@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use proto::{
-    model::{FloatingAddress, Meta, Node, NodeId, NodeState, NodeStatus, SessionId},
+    model::{FloatingAddress, Meta, Node, NodeId, NodeState, NodeStatus, SessionId, VolumeMove},
     pb,
 };
 
@@ -35,6 +35,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
     let View { state, directory, .. } = view;
     let seeds = directory.seeds.iter().filter(|(seed, _)| seed != node).take(MAX_SEEDS);
     let (cluster, node) = (state.cluster.as_ref()?, state.nodes.get(node)?);
+    let moves = state.volume_moves.values().filter(|moving| moving.occupies(&node.id));
     Some(pb::SessionMessage {
         session_id: session.to_string(),
         node: Some(pb::Node::from(&settled(node))),
@@ -48,6 +49,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         challenge: 0,
         vpn: crate::vpn::table(state, &node.id).map(Into::into),
         addresses: cluster.floating_addresses.values().map(|address| offer(address, node)).collect(),
+        volume_moves: moves.map(|moving| VolumeMove::clone(moving).into()).collect(),
     })
 }
 

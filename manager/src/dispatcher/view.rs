@@ -101,6 +101,9 @@ impl View {
         let tasks = state.tasks.edits_since(&before.tasks);
         let moved = tasks.iter().flat_map(|edit| edit.old.iter().chain(&edit.new));
         urgently.nodes.extend(moved.filter_map(|task| task.node_id.clone()));
+        for moving in state.volume_moves.edits_since(&before.volume_moves).iter().filter_map(Edit::either) {
+            urgently.nodes.extend([moving.from.clone(), moving.to.clone()]);
+        }
         // A task may start in a new subnet at once, and its callers need the route.
         let networks = state.networks.edits_since(&before.networks);
         urgently.networks.extend(networks.iter().filter_map(Edit::either).map(|network| network.id.clone()));

@@ -109,7 +109,13 @@ pub(super) fn volumes_left(slot: &SlotChange<'_>, state: &State, after: &State) 
     let left = volumes::left(old, new, placed_on(new)?, after)?.1.join(", ");
     let DryRunTask { service, name, from, to, .. } = slot.shown(state);
     let message = format!("{name} would move to {to}, and the data of volume {left} would stay on {from}");
-    Some(condition(ConditionCode::VolumeLeftBehind, format!("service {service}"), message))
+    let help = format!(
+        "move the data first: rnctl volume move; to go on without it: rnctl service update --follow-volumes=false {service}"
+    );
+    Some(DryRunProblem {
+        help,
+        ..condition(ConditionCode::VolumeLeftBehind, format!("service {service}"), message)
+    })
 }
 
 /// A task that has to make way for one of a spec that is known to fail. Here, all tasks are taken to start.

@@ -54,6 +54,7 @@ impl Agenda {
 fn concerned(before: &State, state: &State) -> Option<BTreeSet<ServiceId>> {
     let is_same = before.cluster == state.cluster
         && state.nodes.edits_since(&before.nodes).is_empty()
+        && state.volume_moves.edits_since(&before.volume_moves).is_empty()
         && state.secrets.edits_since(&before.secrets).is_empty()
         && state.configs.edits_since(&before.configs).is_empty();
     let tasks = is_same.then(|| state.tasks.edits_since(&before.tasks))?;

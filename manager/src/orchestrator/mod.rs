@@ -6,7 +6,7 @@
 //! * `replicated`, `global`, `job`: the service modes. `slot`: a slot with its current and former tasks.
 //! * `restart`: replaces tasks that ended. `rolling`: rolling updates. `eviction`: drains and rebalancing.
 //! * `handover`: how both of these replace a running task. `predecessors`: what a new task waits for.
-//! * `vacancy`: how an update gets past slots for which there is no room.
+//! * `vacancy`: how an update gets past slots for which there is no room. `moves`: slots whose volumes move.
 //! * `stall`: updates that do not get on. `reap`: deletes old tasks.
 //! * `earlier_run`: a service that has run elsewhere. `agenda`: which services a pass can leave out.
 
@@ -16,6 +16,7 @@ mod eviction;
 mod global;
 mod handover;
 mod job;
+mod moves;
 pub(crate) mod predecessors;
 pub mod reap;
 mod replicated;

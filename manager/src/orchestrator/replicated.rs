@@ -8,7 +8,7 @@ use std::{
 use proto::model::TaskState;
 
 use super::{
-    Pass, eviction, restart, rolling,
+    Pass, eviction, moves, restart, rolling,
     slot::{Key, Slot},
 };
 use crate::api::validate::service::MAX_REPLICAS;
@@ -61,7 +61,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, replicas: u64, slots: &[Slot<'_>]) 
 pub(super) fn tend(pass: &mut Pass<'_>, slots: &[&Slot<'_>]) {
     let mut quiet = Vec::new();
     for slot in slots {
-        if !restart::keep(pass, slot) {
+        if !moves::tend(pass, slot) && !restart::keep(pass, slot) {
             restart::promote(pass, slot);
             quiet.push(*slot);
         }

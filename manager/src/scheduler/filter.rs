@@ -6,7 +6,7 @@ use proto::model::{
     Availability, Level, NetworkDriver, NetworkId, Node, NodeState, Port, Protocol, Task, Withheld,
 };
 
-use super::{NodeInfo, constraint, node_info::host_ports};
+use super::{NodeInfo, constraint, moves, node_info::host_ports};
 use crate::{allocator::overlay_mtu, store::state::State};
 
 /// Why a node cannot take a task. Worded like Swarm's messages where there is one.
@@ -28,6 +28,8 @@ pub enum Refusal {
     Feature(String),
     /// The node's settings do not allow what the task needs of the machine.
     Access(Withheld),
+    /// This volume of the task is on its way from the node, or to it.
+    MovingVolume(String),
 }
 
 impl fmt::Display for Refusal {
@@ -43,6 +45,7 @@ impl fmt::Display for Refusal {
             }
             Refusal::Feature(feature) => write!(f, "missing kernel feature: {feature}"),
             Refusal::Access(withheld) => withheld.fmt(f),
+            Refusal::MovingVolume(name) => write!(f, "volume {name} is being moved"),
         }
     }
 }
@@ -50,6 +53,8 @@ impl fmt::Display for Refusal {
 /// Whether the node can take the task. The first refusal is reported, so the most informative come first.
 pub(super) fn check(task: &Task, node: &NodeInfo, state: &State) -> Result<(), Refusal> {
     eligible(&task.spec.placement.constraints, &node.node)?;
+    moves::barred_volume(state, task, &node.node.id)
+        .map_or(Ok(()), |name| Err(Refusal::MovingVolume(name)))?;
     grants_access(task, &node.node)?;
     has_resources(task, node)?;
     has_free_ports(task, node)?;

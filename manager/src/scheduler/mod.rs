@@ -4,6 +4,7 @@ mod claims;
 pub mod constraint;
 mod equipment;
 mod filter;
+pub(crate) mod moves;
 mod node_info;
 mod plan;
 pub(crate) mod rebalance;

@@ -14,7 +14,7 @@ use super::{
     NodeInfo, claims,
     equipment::is_equipped,
     filter::{self, Refusal},
-    spread,
+    moves, spread,
     succession::Successions,
     volumes::{self, Homes, Tie},
 };
@@ -145,7 +145,7 @@ impl<'a> Pass<'a> {
             let placed = match &task.node_id {
                 Some(node) => self.place_bound(task, node),
                 None => {
-                    let tie = homes.as_ref().and_then(|homes| homes.tie(task, &self.nodes));
+                    let tie = moves::tie(self.state, task).or_else(|| homes.as_ref()?.tie(task, &self.nodes));
                     if let Some(until) = tie.as_ref().and_then(|tie| tie.until) {
                         self.plan.wake(until);
                     }
@@ -154,7 +154,8 @@ impl<'a> Pass<'a> {
             };
             let node = placed.map(|i| self.nodes[i].node.clone());
             self.inherit(task, |id| node.as_ref().is_some_and(|node| node.id == *id));
-            if let Some((to, homes)) = node.zip(homes.as_ref()) {
+            // Only a move binds a slot's task to a node, and it brings the data along.
+            if let Some((to, homes)) = node.zip(homes.as_ref()).filter(|_| task.node_id.is_none()) {
                 let (object, moved) =
                     (ObjectId::Task(task.id.clone()), homes.warning(task, &to).map_or(Ok(()), Err));
                 self.plan.settle(object, &task.conditions, VolumeLeftBehind, moved, self.now);

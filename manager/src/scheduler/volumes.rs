@@ -24,7 +24,7 @@ pub(super) fn matter(task: &Task) -> bool {
 }
 
 /// The names of a task's local volumes. They are the same on every node.
-pub(super) fn names(task: &Task, state: &State) -> Vec<String> {
+pub fn names(task: &Task, state: &State) -> Vec<String> {
     let expanded = |source: &str| {
         let labels = state.services.get(&task.service_id)?.spec.labels.clone();
         Context::of(task, state.nodes.values().next()?, labels).expand(source).ok()
@@ -35,7 +35,7 @@ pub(super) fn names(task: &Task, state: &State) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn has(node: &Node, name: &str) -> bool {
+pub fn has(node: &Node, name: &str) -> bool {
     node.volumes.as_ref().is_some_and(|volumes| volumes.contains(name))
 }
 

@@ -12,10 +12,10 @@ use std::{
 use ipnet::IpNet;
 use proto::model::{
     Cluster, ClusterSpec, Condition, Config, ConfigId, GenericResources, IdempotencyRecord, IpamConfig,
-    Level, LocalVolumes, Network, NetworkAllocation, NetworkId, NetworkKey, Node, NodeDescription, NodeId,
-    NodeKey, NodeSpec, NodeStatus, Revision, Role, RootRotation, Secret, SecretId, Service,
-    ServiceAllocation, ServiceId, ServiceSpec, Subnet, Task, TaskAllocation, TaskId, TaskState, TaskStatus,
-    Timestamp, UnlockKey, UpdateStatus, VolumeClaim,
+    Level, LocalVolumes, MoveId, MovePhase, MoveScope, MoveSide, Network, NetworkAllocation, NetworkId,
+    NetworkKey, Node, NodeDescription, NodeId, NodeKey, NodeSpec, NodeStatus, Revision, Role, RootRotation,
+    Secret, SecretId, Service, ServiceAllocation, ServiceId, ServiceSpec, Subnet, Task, TaskAllocation,
+    TaskId, TaskState, TaskStatus, Timestamp, UnlockKey, UpdateStatus, VolumeClaim, VolumeMove,
 };
 
 /// The content of a Raft entry: commands that are applied in order, each with its own outcome.
@@ -54,6 +54,23 @@ pub enum ObjectId {
     Service(ServiceId),
     /// A task.
     Task(TaskId),
+}
+
+/// What can happen to a move of volumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MoveChange {
+    /// the moves' loop: begins the next step. With `Moved`, the claims pass to the target.
+    Enter(MovePhase, MoveScope),
+    /// a node, or the loop for one that was removed: its work in this step is done.
+    Confirm(MoveSide),
+    /// a node or the loop: it has failed, for this reason.
+    Abort(String),
+    /// control API: aborts it in whichever step, unless the target may be using its copy.
+    Cancel,
+    /// the loop: after its end, its slots follow the usual rules again.
+    Release,
+    /// the loop: deletes one that is over.
+    Forget,
 }
 
 /// A change of the state.
@@ -109,6 +126,12 @@ pub enum Command {
     SetClaims { id: NodeId, claims: Vec<VolumeClaim> },
     /// allocator: sets the node's addresses on the `ingress` network. Refused if one belongs to another object.
     AllocateNode { id: NodeId, ingress_addrs: Vec<IpAddr> },
+
+    /// control API. Refused while another move has one of its slots, or one of its volumes on one of its
+    /// nodes.
+    CreateMove(Box<VolumeMove>),
+    /// whom the change names. Refused if the move is no longer at `step`.
+    ChangeMove { id: MoveId, step: u64, change: MoveChange },
 
     /// control API. Refused if the name is in use.
     CreateNetwork(Box<Network>),

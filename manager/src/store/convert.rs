@@ -5,11 +5,11 @@ use std::{fmt::Display, str::FromStr};
 use prost::Message;
 use proto::{
     convert::Malformed,
-    model::{Level, NodeKey, Revision, Role, TaskState, Timestamp, UnlockKey},
-    pb::{self, command::Kind, set_conditions::Object},
+    model::{Level, MovePhase, MoveSide, NodeKey, Revision, Role, TaskState, Timestamp, UnlockKey},
+    pb::{self, change_move, command::Kind, set_conditions::Object},
 };
 
-use super::command::{Command, ObjectId, Proposal, RULES};
+use super::command::{Command, MoveChange, ObjectId, Proposal, RULES};
 
 /// The bytes are not a valid proposal, or one of a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +59,43 @@ fn need<T>(field: &'static str, value: Option<T>) -> Result<T, Malformed> {
     value.ok_or_else(|| Malformed { field, reason: "missing".into() })
 }
 
+impl From<MoveChange> for change_move::Change {
+    fn from(change: MoveChange) -> Self {
+        let nothing = change_move::Nothing {};
+        match change {
+            MoveChange::Enter(phase, scope) => {
+                Self::Enter(change_move::Enter { phase: phase.into(), scope: Some(scope.into()) })
+            }
+            MoveChange::Confirm(MoveSide::Source) => Self::ConfirmSource(nothing),
+            MoveChange::Confirm(MoveSide::Target) => Self::ConfirmTarget(nothing),
+            MoveChange::Abort(why) => Self::Abort(why),
+            MoveChange::Cancel => Self::Cancel(nothing),
+            MoveChange::Release => Self::Release(nothing),
+            MoveChange::Forget => Self::Forget(nothing),
+        }
+    }
+}
+
+impl TryFrom<change_move::Change> for MoveChange {
+    type Error = Malformed;
+
+    fn try_from(change: change_move::Change) -> Result<Self, Malformed> {
+        use change_move::Change;
+
+        Ok(match change {
+            Change::Enter(next) => {
+                Self::Enter(MovePhase::from_wire(next.phase)?, need("scope", next.scope)?.into())
+            }
+            Change::ConfirmSource(_) => Self::Confirm(MoveSide::Source),
+            Change::ConfirmTarget(_) => Self::Confirm(MoveSide::Target),
+            Change::Abort(why) => Self::Abort(why),
+            Change::Cancel(_) => Self::Cancel,
+            Change::Release(_) => Self::Release,
+            Change::Forget(_) => Self::Forget,
+        })
+    }
+}
+
 impl From<Command> for pb::Command {
     fn from(command: Command) -> Self {
         let kind = match command {
@@ -88,6 +125,10 @@ impl From<Command> for pb::Command {
             Command::BeginEpoch(epoch) => Kind::BeginEpoch(epoch),
             Command::RaiseLevel(level) => Kind::RaiseLevel(level.0),
             Command::SetVpn(vpn) => Kind::SetVpn(pb::SetVpn { vpn: vpn.map(Into::into) }),
+            Command::CreateMove(new) => Kind::CreateMove(Box::new((*new).into())),
+            Command::ChangeMove { id, step, change } => {
+                Kind::ChangeMove(pb::ChangeMove { id: id.to_string(), step, change: Some(change.into()) })
+            }
             Command::CreateAddress { addr, constraints } => {
                 Kind::CreateAddress(pb::CreateAddress { addr: addr.to_string(), constraints })
             }
@@ -251,6 +292,12 @@ impl TryFrom<pb::Command> for Command {
             Kind::BeginEpoch(epoch) => Command::BeginEpoch(epoch),
             Kind::RaiseLevel(level) => Command::RaiseLevel(Level::from_wire(level)?),
             Kind::SetVpn(c) => Command::SetVpn(c.vpn.map(TryInto::try_into).transpose()?),
+            Kind::CreateMove(new) => Command::CreateMove(Box::new((*new).try_into()?)),
+            Kind::ChangeMove(c) => Command::ChangeMove {
+                id: parse("id", &c.id)?,
+                step: c.step,
+                change: need("change", c.change)?.try_into()?,
+            },
             Kind::CreateAddress(c) => {
                 Command::CreateAddress { addr: parse("addr", &c.addr)?, constraints: c.constraints }
             }

@@ -11,8 +11,8 @@ use prost::Message;
 use proto::{
     convert::Malformed,
     model::{
-        Cluster, ClusterId, Config, ConfigId, EventKind, IdempotencyKey, IdempotencyRecord, Meta, Network,
-        NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId,
+        Cluster, ClusterId, Config, ConfigId, EventKind, IdempotencyKey, IdempotencyRecord, Meta, MoveId,
+        Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, VolumeMove,
     },
     pb,
 };
@@ -303,6 +303,8 @@ kinds! {
         rows: idempotency_records as Table<IdempotencyRecord>,
         snapshot: "8"
     }
+    /// A move of volumes.
+    VolumeMove { name: "volume_move", id: MoveId, rows: volume_moves as Table<VolumeMove>, snapshot: "9" }
 }
 
 impl Derived for Cluster {
@@ -380,3 +382,5 @@ impl Derived for IdempotencyRecord {
         index.idempotency_record(edit);
     }
 }
+
+impl Derived for VolumeMove {}

@@ -49,13 +49,21 @@ pub(crate) fn fit(level: Level, command: Command) -> Result<Command, Rejected> {
         return Ok(command);
     }
     let command = if level < Level::HANDOVER { without_optional_access(command) } else { command };
-    if let Some((feature, needs)) = feature(&command).filter(|(_, needs)| *needs > level) {
-        return Err(Rejected::State(format!(
-            "{feature} need cluster level {needs}, and the swarm is at level {level}: upgrade all nodes, then \
-             run 'rnctl swarm raise-level'"
-        )));
+    if let Some(feature) = feature(&command) {
+        require(level, feature)?;
     }
     Ok(without_extras(level, command))
+}
+
+/// Refuses a feature, named in the plural, below the level that brought it.
+pub(crate) fn require(level: Level, (feature, needs): (&str, Level)) -> Result<(), Rejected> {
+    if needs <= level {
+        return Ok(());
+    }
+    Err(Rejected::State(format!(
+        "{feature} need cluster level {needs}, and the swarm is at level {level}: upgrade all nodes, then \
+         run 'rnctl swarm raise-level'"
+    )))
 }
 
 /// Below [`Level::HANDOVER`] no node grants anything, so a service that can do without loses nothing.
@@ -130,6 +138,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
             return Some(("floating addresses", Level::FLOATING_ADDRESSES));
         }
         Command::SetVpn(_) => return Some(WIREGUARD),
+        Command::CreateMove(_) | Command::ChangeMove { .. } => return Some(VOLUME_MOVES),
         Command::SetClusterSpec { spec, .. }
             if spec.labels.get(WIREGUARD_LABEL).is_some_and(|value| value == "true") =>
         {
@@ -199,6 +208,8 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::SetClaims { .. }
         | Command::RemoveSubnet { .. }
         | Command::SetVpn(_)
+        | Command::CreateMove(_)
+        | Command::ChangeMove { .. }
         | Command::CreateAddress { .. }
         | Command::MoveAddress { .. }
         | Command::RemoveAddress(_)
@@ -221,6 +232,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
     Some((of_level_1?, Level::SECRETS))
 }
 
+pub(crate) const VOLUME_MOVES: (&str, Level) = ("moves of volumes", Level::VOLUME_MOVES);
 const WIREGUARD: (&str, Level) = ("swarms inside WireGuard", Level::VPN);
 const PREFERENCES: (&str, Level) = ("services that prefer near tasks", Level::ZONES);
 

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use proto::model::VolumeMove;
 use rocksdb::{
     BoundColumnFamily, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, DBWithThreadMode,
     Direction, IteratorMode, LogLevel, MemtableFactory, MultiThreaded, Options, WriteBatch, WriteOptions,
@@ -21,6 +22,7 @@ use super::{
     database::{Database, DatabaseError, Flushed, Row, RowEdit, Rows},
     disk::Family,
     error::OpenError,
+    kind::Kind,
 };
 
 /// A database to which families can be added while it is shared.
@@ -176,6 +178,8 @@ fn open_db(path: &Path) -> Result<Db, OpenError> {
         let existing = Db::list_cf(&options, path).ok();
         let is_opened = |family: &Family| match (family, &existing) {
             (Family::Kind(name), Some(existing)) => existing.iter().any(|other| other == name),
+            // A manager that joins a swarm of the release before must be able to go back to that.
+            (Family::Kind(name), None) => *name != VolumeMove::NAME,
             _ => true,
         };
         let families = Family::all().filter(is_opened);

@@ -6,7 +6,7 @@ use immutable_chunkmap::{map, set};
 use ipnet::IpNet;
 use proto::model::{
     Cluster, Config, GenericResources, IdempotencyRecord, Network, NetworkId, Node, NodeId, PortConfig,
-    Revision, Secret, Service, ServiceId, Task,
+    Revision, Secret, Service, ServiceId, Task, VolumeMove,
 };
 
 use super::{
@@ -159,6 +159,8 @@ pub struct State {
     pub tasks: Table<Task>,
     /// Records of users' latest changes.
     pub idempotency_records: Table<IdempotencyRecord>,
+    /// Moves of volumes that are under way, and the latest that are over.
+    pub volume_moves: Table<VolumeMove>,
     /// Look-up tables derived from the above, so that nobody has to scan them.
     index: Index,
 }

@@ -11,6 +11,7 @@ mod growth;
 mod handover;
 mod job;
 mod live;
+mod moves;
 mod mtu;
 mod orchestration;
 mod placement;

@@ -3,10 +3,11 @@
 //! Nodes keep a `Listen` stream open in their session. A manager's `Open` becomes an offer on that stream, the node calls `Accept`,
 //! and the frames of the two calls are relayed unread. Nothing here belongs to a term: an open tunnel outlives an election.
 //!
-//! Tunnels between any two nodes carry `images`, which the `catalog` chooses.
+//! Tunnels between any two nodes carry `images`, which the `catalog` chooses, and `volumes` that move.
 
 mod catalog;
 mod images;
+mod volumes;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,7 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use self::images::Inventories;
+use self::{images::Inventories, volumes::Rendezvous};
 use crate::{api::auth::Caller, store::Store};
 
 /// How long to wait for a node without a session, which may be looking for a new leader.
@@ -56,6 +57,7 @@ pub struct TunnelBroker {
     listeners: watch::Sender<BTreeMap<NodeId, mpsc::Sender<pb::TunnelOffer>>>,
     offered: Mutex<Offered>,
     inventories: Inventories,
+    rendezvous: Rendezvous,
     /// Ends every stream when the manager stops.
     stop: CancellationToken,
 }
@@ -64,7 +66,7 @@ impl TunnelBroker {
     /// The service for the nodes in `store`. Its streams end with `stop`.
     pub fn server(store: Store, stop: CancellationToken) -> TunnelsServer<Self> {
         let (listeners, offered, inventories) = Default::default();
-        let broker = Self { store, listeners, offered, inventories, stop };
+        let broker = Self { store, listeners, offered, inventories, rendezvous: Rendezvous::default(), stop };
         TunnelsServer::new(broker).max_decoding_message_size(MAX_FRAME)
     }
 
@@ -136,6 +138,7 @@ impl Tunnels for TunnelBroker {
     type AcceptStream = Frames;
     type ShareImagesStream = BoxStream<'static, Result<pb::ImageOffer, Status>>;
     type FetchImageStream = Frames;
+    type TransferVolumesStream = BoxStream<'static, Result<pb::TunnelFrame, Status>>;
 
     async fn listen(
         &self,
@@ -209,6 +212,24 @@ impl Tunnels for TunnelBroker {
     ) -> Result<Response<pb::CheckImagesReply>, Status> {
         let node = Caller::of(&request)?.node()?.clone();
         Ok(Response::new(self.check(&node, request.into_inner()).await?))
+    }
+
+    async fn transfer_volumes(
+        &self,
+        request: Request<Streaming<pb::VolumeFrame>>,
+    ) -> Result<Response<Self::TransferVolumesStream>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        let frames = self.join(&node, request.into_inner()).await?;
+        Ok(Response::new(frames.take_until(self.stop.clone().cancelled_owned()).boxed()))
+    }
+
+    async fn report_move(
+        &self,
+        request: Request<pb::ReportMoveRequest>,
+    ) -> Result<Response<pb::ReportMoveReply>, Status> {
+        let node = Caller::of(&request)?.node()?.clone();
+        self.take_report(&node, request.into_inner()).await?;
+        Ok(Response::new(pb::ReportMoveReply {}))
     }
 }
 

@@ -51,6 +51,7 @@ enums! {
     Protocol: "protocol" { Tcp, Udp, Sctp } else Tcp;
     PublishMode: "publish mode" { Ingress, Host } else Ingress;
     RestartCondition: "restart condition" { None, OnFailure, Any } else Any;
+    MovePhase: "move phase" { Copying, Preparing, CatchingUp, Finishing, Switching, Moved, Aborted };
     UpdateOrder: "update order" { StopFirst, StartFirst } else StopFirst;
     UpdateState: "update state" {
         Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted,

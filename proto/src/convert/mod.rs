@@ -14,6 +14,7 @@ mod network;
 mod node;
 mod service;
 mod task;
+mod volume_move;
 mod vpn;
 
 use std::{fmt::Display, net::IpAddr, str::FromStr};

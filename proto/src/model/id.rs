@@ -197,6 +197,8 @@ ids! {
     SecretId, "secret", base36(SWARM_ID_LEN);
     /// A config.
     ConfigId, "config", base36(SWARM_ID_LEN);
+    /// A move of volumes.
+    MoveId, "move", base36(SWARM_ID_LEN);
     /// A worker's session with the dispatcher.
     SessionId, "session", base36(SWARM_ID_LEN);
     /// Identifies a user's change across retries.

@@ -39,8 +39,10 @@ impl Level {
     pub const ZONES: Self = Self::FLOATING_ADDRESSES;
     /// Everything between the nodes can be inside WireGuard.
     pub const VPN: Self = Self::FLOATING_ADDRESSES;
+    /// Local volumes can move between nodes.
+    pub const VOLUME_MOVES: Self = Self(7);
     /// The highest level that this version can do.
-    pub const NEWEST: Self = Self::FLOATING_ADDRESSES;
+    pub const NEWEST: Self = Self::VOLUME_MOVES;
 
     /// The highest level that a node with this engine version may be able to do; `None` if the text does not say.
     pub fn of_engine(version: &str) -> Option<Self> {

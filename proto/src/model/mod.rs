@@ -44,6 +44,7 @@ mod transfer;
 mod usage;
 mod view;
 mod volume;
+mod volume_move;
 mod vpn;
 mod wireguard;
 mod workload;
@@ -78,8 +79,8 @@ pub use grant::{DEVICES_SETTING, Grants, PRIVILEGED_SETTING, Withheld};
 pub use handover::{HandoverStep, PortHandover, Side};
 pub use health::{Check, Health, HealthReport};
 pub use id::{
-    CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, ExecId, IdempotencyKey, InvalidId, NetworkId, NodeId,
-    SWARM_ID_LEN, SecretId, ServiceId, SessionId, TaskId,
+    CONTAINER_ID_LEN, ClusterId, ConfigId, ContainerId, ExecId, IdempotencyKey, InvalidId, MoveId, NetworkId,
+    NodeId, SWARM_ID_LEN, SecretId, ServiceId, SessionId, TaskId,
 };
 pub use idempotency::IdempotencyRecord;
 pub use image::{BuildOptions, BuildProgress, ImageView, PullProgress, PushProgress};
@@ -116,6 +117,9 @@ pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};
 pub use view::{ContainerNetwork, ContainerPaths, ContainerRun, ContainerView, RunState};
 pub use volume::{LocalVolumes, Volume, VolumeClaim, plugin_name};
+pub use volume_move::{
+    INCOMPLETE_COPY_LABEL, MovePhase, MoveScope, MoveSide, MovingSlot, OUTDATED_COPY_LABEL, VolumeMove,
+};
 pub use vpn::{
     OuterAddrs, ProbeKey, VPN_DEVICE_SUBNET, VPN_SUBNET, Vpn, VpnMember, VpnNumber, VpnPeer, VpnReport,
     VpnStage, VpnTable, WIREGUARD_LABEL,

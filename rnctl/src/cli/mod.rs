@@ -119,7 +119,7 @@ pub enum Command {
     /// Manage this machine's images
     #[command(subcommand)]
     Image(image::Command),
-    /// Manage this machine's volumes
+    /// Manage volumes
     #[command(subcommand)]
     Volume(volume::Command),
     /// Manage floating addresses

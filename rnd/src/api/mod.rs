@@ -47,6 +47,7 @@ mod tasks;
 mod tls;
 mod trace;
 mod upgrade;
+mod volume_moves;
 mod volumes;
 mod web_socket;
 mod wireguard;

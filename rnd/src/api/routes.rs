@@ -21,7 +21,7 @@ use super::{
     addresses, archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows,
     images, info, load, logs, networks, nodes, plugins, report,
     respond::Refusal,
-    services, streams, swarm, system, takeover, tasks, trace, volumes, web_socket, wireguard,
+    services, streams, swarm, system, takeover, tasks, trace, volume_moves, volumes, web_socket, wireguard,
 };
 use crate::{managers::stale, swarm::Swarm};
 
@@ -180,6 +180,13 @@ routes! {
     get    "/rn/addresses/{id}"             addresses::inspect,           Reader;
     delete "/rn/addresses/{id}"             addresses::remove,            Admin;
     post   "/rn/addresses/{id}/move"        addresses::move_to,           Admin;
+    get    "/rn/volumes/{id}/export"        volumes::export,              Admin;
+    post   "/rn/volumes/{id}/import"        volumes::import,              Admin;
+    get    "/rn/volume-moves"               volume_moves::list,           Reader;
+    post   "/rn/volume-moves"               volume_moves::begin,          Admin;
+    post   "/rn/volume-moves/cancel"        volume_moves::cancel,         Admin;
+    get    "/rn/volume-moves/{id}"          volume_moves::inspect,        Reader;
+    get    "/rn/volume-moves/{id}/progress" volume_moves::progress,       Reader;
     get    "/rn/wireguard"                  wireguard::status,            Reader;
     post   "/rn/dry-run"                    dry_run::run,                 Admin;
     post   "/rn/dry-run/ports"              dry_run::ports,               Admin;

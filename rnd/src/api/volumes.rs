@@ -1,6 +1,6 @@
 //! Volumes.
 
-use axum::extract::State;
+use axum::{body::Body, extract::State};
 use docker_api::volume::{self, VolumeCreate};
 use http::StatusCode;
 use node::engine::Engine;
@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::{
     Answer,
-    request::{Json, Key, Params, Version},
-    respond::{done, json, json_with},
+    request::{Json, Key, Params, Version, with_archive},
+    respond::{self, TAR, done, json, json_with},
 };
 
 /// `GET /volumes`.
@@ -50,4 +50,15 @@ pub async fn prune(State(engine): State<Engine>, Version(version): Version, quer
     let selected = |volume: &Volume| (all || volume.is_anonymous()) && filters.prunes(&volume.labels);
     let (removed, reclaimed) = engine.volumes().prune(selected).await?;
     json(&json!({"VolumesDeleted": removed, "SpaceReclaimed": reclaimed}))
+}
+
+/// `GET /rn/volumes/{id}/export`.
+pub async fn export(State(engine): State<Engine>, Key(name): Key) -> Answer {
+    respond::archive(TAR, engine.volumes().export(&name).await?)
+}
+
+/// `POST /rn/volumes/{id}/import`.
+pub async fn import(State(engine): State<Engine>, Key(name): Key, body: Body) -> Answer {
+    with_archive(body, |tar| engine.volumes().import(&name, tar)).await?;
+    done()
 }

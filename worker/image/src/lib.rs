@@ -58,5 +58,5 @@ pub use remove::{PruneFilter, RemoveOptions, Removed, Users};
 pub use save::{Selection, is_repository};
 pub use space::UnpackLimit;
 pub use store::{Image, ImageStore};
-pub use stream::{Chunks, PieceWriter, Pieces, streamed};
+pub use stream::{Chunks, PieceWriter, Pieces, decompressed_tar, streamed};
 pub use users::User;

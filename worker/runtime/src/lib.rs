@@ -57,4 +57,4 @@ pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
 pub use table::Claim;
 pub use terminal::{Resizer, Terminal};
 pub use unprivileged::limit_to_own_privileges;
-pub use volumes::{Volumes, name_anonymous};
+pub use volumes::{IncompleteCopy, Volumes, name_anonymous};

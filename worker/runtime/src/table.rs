@@ -169,6 +169,23 @@ impl Table {
         users
     }
 
+    /// A container that a user has defined with a volume, whether it runs or not.
+    pub fn claimant(&self, volume: &str) -> Option<ContainerId> {
+        self.lock().claims.iter().find(|(_, claim)| claim.volumes.contains(volume)).map(|(id, _)| id.clone())
+    }
+
+    /// The containers that have a volume mounted, or are about to.
+    pub fn mounters(&self, volume: &str) -> BTreeSet<ContainerId> {
+        let table = self.lock();
+        let has_mounted = |entry: &Entry| {
+            entry.record.mounts.iter().any(|mount| mount.volume == volume)
+                && !matches!(*entry.state.borrow(), ContainerState::Exited(_))
+        };
+        let live = table.containers.iter().filter(|(_, entry)| has_mounted(entry)).map(|(id, _)| id);
+        let launching = table.launching.iter().filter(|(_, claim)| claim.volumes.contains(volume));
+        live.chain(launching.map(|(id, _)| id)).cloned().collect()
+    }
+
     /// Holds what a container needs until the result is dropped, and lets removals go on.
     pub fn launch(&self, id: &ContainerId, claim: Claim, _removal: RwLockReadGuard<'_, ()>) -> Launch<'_> {
         self.lock().launching.insert(id.clone(), claim);

@@ -6,6 +6,7 @@
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
 //!   to the swarm's networks. [`leave_notice`]: tells the managers that this node leaves.
 //! * `tunnels`: accepts managers' connections to this node's API. `images`: copies images from and to other nodes.
+//!   `moves`: this node's part in moves of volumes.
 //! * `digest`: detects endpoints that gossip has missed. `progress`: how far this node has applied its assignments.
 //! * [`persist`]: what is stored on disk, so that a node can run its tasks after a reboot even if no manager answers.
 
@@ -18,6 +19,7 @@ mod frozen;
 mod images;
 pub mod leave_notice;
 mod logs;
+mod moves;
 pub mod persist;
 mod progress;
 mod roster;
@@ -34,7 +36,7 @@ use certs::SharedIdentity;
 use network::assigned::Assigned;
 use node::{
     images::Images,
-    managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments, images::Peers},
+    managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments, images::Peers, moves::Mover},
 };
 use proto::{
     model::{NetworkKey, NodeDescription},
@@ -84,6 +86,7 @@ pub struct Agent {
     description: watch::Sender<NodeDescription>,
     tunnels: Option<mpsc::Sender<InboundTunnel>>,
     images: Option<Images>,
+    mover: Option<Arc<dyn Mover>>,
     image_link: Arc<ImageLink>,
     tenure: Tenure,
     own_listener: Option<SocketAddr>,
@@ -111,6 +114,7 @@ impl Agent {
             description,
             tunnels: None,
             images: None,
+            mover: None,
             image_link: Arc::default(),
             tenure: Tenure::default(),
             own_listener: None,
@@ -125,6 +129,11 @@ impl Agent {
     /// Shares these images with the other nodes.
     pub fn with_images(self, images: Images) -> Self {
         Self { images: Some(images), ..self }
+    }
+
+    /// Takes part in moves of volumes.
+    pub fn with_mover(self, mover: Arc<dyn Mover>) -> Self {
+        Self { mover: Some(mover), ..self }
     }
 
     /// Continues the tenure of this process's earlier agents.
@@ -209,6 +218,7 @@ impl Agent {
             logs,
             tunnels: self.tunnels,
             images: self.images,
+            mover: self.mover,
             image_link: self.image_link,
             tenure: self.tenure,
             own_listener: self.own_listener,

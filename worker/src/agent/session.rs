@@ -21,7 +21,7 @@ use gossip::{Gossip, KeyRing};
 use network::assigned::Assigned;
 use node::{
     images::Images,
-    managers::{AgentStatus, Reports, TaskLogs, attachments},
+    managers::{AgentStatus, Reports, TaskLogs, attachments, moves::Mover},
 };
 use prost::Message;
 use proto::{
@@ -46,7 +46,7 @@ use super::{
     attach,
     digest::{self, Mismatches},
     images::{self, ImageLink},
-    leave_notice, logs,
+    leave_notice, logs, moves,
     persist::{self, WorkerDir},
     progress::{Lag, Progress},
     tenure::Tenure,
@@ -125,6 +125,7 @@ pub(super) struct Sessions {
     pub(super) logs: Arc<dyn TaskLogs>,
     pub(super) tunnels: Option<mpsc::Sender<InboundTunnel>>,
     pub(super) images: Option<Images>,
+    pub(super) mover: Option<Arc<dyn Mover>>,
     pub(super) image_link: Arc<ImageLink>,
     pub(super) tenure: Tenure,
     pub(super) own_listener: Option<SocketAddr>,
@@ -294,6 +295,7 @@ impl Sessions {
                 self.settle_doubts(client.clone(), &session),
                 tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
                 images::serve(channel.clone(), self.images.as_ref()).map(Ok),
+                moves::serve(channel.clone(), &node, self.session.subscribe(), self.mover.as_ref()).map(Ok),
                 logs::serve(channel, session.clone(), self.logs.clone()),
                 self.describe(client.clone(), &session, description),
             )?;

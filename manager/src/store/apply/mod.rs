@@ -17,6 +17,7 @@ mod service;
 mod task;
 #[cfg(test)]
 mod tests;
+mod volume_move;
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -100,6 +101,8 @@ impl Applying<'_> {
             }
             Command::ReportVolumes { id, volumes } => self.report_volumes(id, volumes),
             Command::SetClaims { id, claims } => self.set_claims(id, claims),
+            Command::CreateMove(new) => self.create_move(new),
+            Command::ChangeMove { id, step, change } => self.change_move(id, *step, change),
             Command::AllocateNode { id, ingress_addrs } => self.allocate_node(id, ingress_addrs),
             Command::CreateNetwork(network) => self.create_network(network),
             Command::RemoveNetwork(id) => self.remove_network(id),

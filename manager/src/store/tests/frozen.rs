@@ -385,3 +385,36 @@ fn frozen_messages_of_level_6_are_read() {
         pb::SessionMessage { addresses, vpn: Some(pb::VpnTable::default()), ..Default::default() },
     );
 }
+
+#[test]
+fn frozen_moves_of_volumes_are_read_and_kept_from_level_6() {
+    use proto::model::{MovePhase, MoveScope, MoveSide, MovingSlot, VolumeMove};
+
+    use crate::store::command::MoveChange;
+
+    let slots = [MovingSlot { service: "db".into(), slot: 1 }].into();
+    let scope = MoveScope { volumes: ["data".to_owned(), "wal".to_owned()].into(), slots };
+    let mut moving = VolumeMove::new(id("move", 1), id("node", 1), id("node", 2), scope.clone());
+    let changes = [
+        MoveChange::Enter(MovePhase::Finishing, scope),
+        MoveChange::Confirm(MoveSide::Source),
+        MoveChange::Confirm(MoveSide::Target),
+        MoveChange::Abort("why".into()),
+        MoveChange::Cancel,
+        MoveChange::Release,
+        MoveChange::Forget,
+    ];
+    let mut commands = vec![Command::CreateMove(Box::new(moving.clone()))];
+    commands.extend(changes.map(|change| Command::ChangeMove { id: moving.id.clone(), step: 4, change }));
+    assert!(commands.iter().all(|command| crate::store::level::fit(Level(6), command.clone()).is_err()));
+    let proposal = Proposal { commands, at: Timestamp(1_700_000_000_000), rules: 6 };
+    let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+    assert_eq!(decode_proposal(&frozen("move_commands", &bytes)), Ok(proposal));
+
+    moving.enter(MovePhase::Aborted);
+    let mut state = State::default();
+    state.put(Cluster { level: Level(7), ..cluster() });
+    state.put(VolumeMove { error: "why".into(), keeps_copy: true, ..moving });
+    let read = snapshot::decode(&frozen("snapshot_with_move", &snapshot::encode(&state))).unwrap();
+    assert_eq!(state.diff(&read), []);
+}

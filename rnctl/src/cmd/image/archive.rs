@@ -81,7 +81,8 @@ async fn open(file: &str) -> Result<Box<dyn AsyncRead + Send + Unpin>, Failure> 
     Ok(Box::new(opened.map_err(|e| Failure::local(format!("cannot read {file}: {e}")))?))
 }
 
-async fn send_file(request: Request<'_>, file: &str) -> Result<Response, Failure> {
+/// Sends a file, or standard input for `-`, as the body of a request.
+pub async fn send_file(request: Request<'_>, file: &str) -> Result<Response, Failure> {
     send(request, bytes_of(open(file).await?), file).await
 }
 

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use proto::model::Timestamp;
 use serde_json::Value;
 
-pub use archive::{ImportArgs, LoadArgs, SaveArgs, import, load, save};
+pub use archive::{ImportArgs, LoadArgs, SaveArgs, import, load, save, send_file};
 pub use build::BuildArgs;
 pub use history::{HistoryArgs, history};
 pub use pull::{ContentTrustFlags, PullArgs, PushArgs, pull, pull_quietly, push};

@@ -174,7 +174,7 @@ pub async fn find(rn: &Client, key: &str) -> Result<Row, Failure> {
     Ok(row)
 }
 
-async fn fetch(rn: &Client, key: &str) -> Result<DockerNode, Failure> {
+pub(super) async fn fetch(rn: &Client, key: &str) -> Result<DockerNode, Failure> {
     rn.get(&["nodes", &resolve(rn, key).await?]).json().await
 }
 

@@ -14,7 +14,7 @@ use docker_api::{
     rn::{CheckedServices, ServicesToCheck},
     service::{Service, ServiceCreateResponse, ServiceUpdateResponse, spec::ServiceSpec},
 };
-use proto::error::Kind;
+use proto::{error::Kind, model::FOLLOW_VOLUMES};
 
 use super::{
     DeployArgs, ResolveImage,
@@ -447,8 +447,12 @@ impl Deploy<'_> {
         Ok(found.into_iter().map(|file| (file.spec.name, file.id)).collect())
     }
 
-    /// Adds what the file does not say: the image's digest and platforms. Returns the image as the file names it.
+    /// Adds what the file does not say: the image's digest and platforms, and whether the service follows its
+    /// volumes. Returns the image as the file names it.
     async fn complete(&self, spec: &mut ServiceSpec, before: Option<&Service>) -> String {
+        if let Some(before) = before {
+            keep_following_volumes(spec, before);
+        }
         let container = spec.task_template.container_spec.get_or_insert_default();
         let image = container.image.clone();
         let is_new = before.is_none_or(|service| service.spec.labels.get(IMAGE) != Some(&image));
@@ -535,6 +539,19 @@ impl Deploy<'_> {
 
 fn is_job(spec: &ServiceSpec) -> bool {
     spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
+}
+
+/// Without the label, the next update or drain could start the service on an empty volume.
+fn keep_following_volumes(spec: &mut ServiceSpec, before: &Service) {
+    let follows = before.spec.labels.get(FOLLOW_VOLUMES).is_some_and(|value| value == "true");
+    if follows && !spec.labels.contains_key(FOLLOW_VOLUMES) {
+        spec.labels.insert(FOLLOW_VOLUMES.into(), "true".into());
+        error_line(&format!(
+            "Warning: {} keeps following its volumes, although the file does not say so. Add \
+             '{FOLLOW_VOLUMES}: \"true\"' to its deploy.labels, or \"false\" to end that",
+            spec.name
+        ));
+    }
 }
 
 /// Adds the service's forced updates so far, which the file does not say. Another number would replace the tasks.

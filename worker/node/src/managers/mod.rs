@@ -1,10 +1,11 @@
 //! The interface between the engine and the managers of a swarm. The agent in the crate `worker` does the communication.
 //!
 //! * [`AgentStatus`]: status of the connection. [`Reports`]: task statuses. [`attachments`]: requests to attach containers.
-//!   [`TaskLogs`]: output of tasks. [`images`]: those of other nodes.
+//!   [`TaskLogs`]: output of tasks. [`images`]: those of other nodes. [`moves`]: of volumes.
 
 pub mod attachments;
 pub mod images;
+pub mod moves;
 mod reports;
 
 use std::net::SocketAddr;

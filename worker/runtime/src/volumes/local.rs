@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use super::no_such;
 use crate::{Result, RuntimeError, prepare::save_json};
 
+pub const DATA_DIR: &str = "_data";
 const METADATA_FILE: &str = "volume.json";
 /// How the directories of removed volumes begin until their files are deleted; no name of a volume begins like this.
 const REMOVED: &str = ".removed-";
@@ -73,13 +74,47 @@ pub fn names(root: &Path) -> Result<Vec<String>> {
 
 /// Reads a volume, without its users; `None` if it does not exist. Blocks.
 pub fn read(root: &Path, name: &str) -> Option<Volume> {
-    let path = is_volume_name(name).then(|| root.join(name).join("_data"))?;
+    let path = is_volume_name(name).then(|| root.join(name).join(DATA_DIR))?;
     let meta = fs::metadata(&path).ok().filter(fs::Metadata::is_dir)?;
     let made = meta.created().or_else(|_| meta.modified()).ok();
     let made = made.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     let VolumeMetadata { labels, options } = VolumeMetadata::read(root, name);
     let created_at = u64::try_from(made.as_millis()).unwrap_or(u64::MAX);
     Some(Volume { name: name.to_owned(), path, created_at, labels, options, ..Volume::default() })
+}
+
+/// Refuses what cannot be a volume's name.
+pub fn check_name(name: &str) -> Result<()> {
+    if is_volume_name(name) {
+        return Ok(());
+    }
+    Err(RuntimeError::Invalid(format!(
+        "create {name}: {name:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are \
+         allowed. If you intended to pass a host directory, use absolute path"
+    )))
+}
+
+/// A new path beside the volumes. Whatever is left there is deleted at the next start.
+pub fn scratch_path(root: &Path) -> PathBuf {
+    root.join(format!("{REMOVED}{}", ContainerId::random()))
+}
+
+/// Creates a directory for a volume's files, within one that only root can enter. Blocks.
+pub fn create_data_dir(data: &Path) -> Result<()> {
+    let parent = data.parent().map_or(Ok(()), durable::create_private_dir);
+    parent.and_then(|()| fs::create_dir_all(data)).map_err(RuntimeError::io("create", data))
+}
+
+/// Whether a volume's directory has anything in it. Blocks.
+pub fn has_files(data: &Path) -> Result<bool> {
+    Ok(fs::read_dir(data).map_err(RuntimeError::io("read", data))?.next().is_some())
+}
+
+/// Puts a directory in the place of a volume's own. The kernel refuses if that has files. Blocks.
+pub fn put_data(from: &Path, data: &Path) -> io::Result<()> {
+    durable::rename(from, data)?;
+    // The volume itself may be new.
+    data.ancestors().nth(2).map_or(Ok(()), durable::sync_dir)
 }
 
 /// Creates a volume. Blocks.
@@ -89,26 +124,29 @@ pub fn create(
     labels: &BTreeMap<String, String>,
     options: &BTreeMap<String, String>,
 ) -> Result<Volume> {
-    if !is_volume_name(name) {
-        return Err(RuntimeError::Invalid(format!(
-            "create {name}: {name:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are \
-             allowed. If you intended to pass a host directory, use absolute path"
-        )));
-    }
+    check_name(name)?;
     let dir = root.join(name);
     durable::create_private_dir(&dir).map_err(RuntimeError::io("create", &dir))?;
     if !(labels.is_empty() && options.is_empty()) {
         let metadata = VolumeMetadata { labels: labels.clone(), options: options.clone() };
         save_json(&dir.join(METADATA_FILE), &metadata)?;
     }
-    let data = dir.join("_data");
+    let data = dir.join(DATA_DIR);
     fs::create_dir_all(&data).map_err(RuntimeError::io("create", &data))?;
     read(root, name).ok_or_else(|| no_such(name))
 }
 
+/// Replaces the labels of a volume that has no options. Blocks.
+pub fn set_labels(root: &Path, name: &str, labels: BTreeMap<String, String>) -> Result<()> {
+    if VolumeMetadata::read(root, name).labels == labels {
+        return Ok(());
+    }
+    save_json(&root.join(name).join(METADATA_FILE), &VolumeMetadata { labels, options: BTreeMap::new() })
+}
+
 /// Removes a volume with all its files. `guard` is dropped as soon as the name is free, since deleting may take long.
 pub async fn remove(root: &Path, name: &str, guard: impl Send) -> Result<()> {
-    let (dir, away) = (root.join(name), root.join(format!("{REMOVED}{}", ContainerId::random())));
+    let (dir, away) = (root.join(name), scratch_path(root));
     match blocking(|| mount_within(&dir)) {
         Ok(None) => {}
         Ok(Some(point)) => {

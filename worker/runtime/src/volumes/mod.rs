@@ -3,13 +3,17 @@
 //! * `local`: directories in the data root. `file_system`: what their options say is mounted there.
 //! * `of_plugins`: volumes that plugins keep. `leases`: mounts on the machine while containers need them.
 //! * `staging`: how these, and parts of volumes, get into a container.
-//! * `anonymous`: names for volumes without one.
+//! * `anonymous`: names for volumes without one. `archive`: a volume as a tar.
+//! * `moving`: what a move to another node does to them. `seal`: keeps others away meanwhile.
 
 mod anonymous;
+mod archive;
 mod file_system;
 mod leases;
 mod local;
+mod moving;
 mod of_plugins;
+mod seal;
 pub mod staging;
 
 use std::{
@@ -32,6 +36,7 @@ pub use self::{
     anonymous::{name_anonymous, of_image},
     file_system::{file_system, with_address},
     leases::{Leased, Leases, ReleaseOnDrop, is_leased},
+    moving::IncompleteCopy,
 };
 use crate::{ContainerRecord, Events, Result, RuntimeError, ShimConfig, table::Table};
 
@@ -138,6 +143,7 @@ impl Volumes {
     pub async fn create(&self, wanted: &Mount) -> Result<Volume> {
         let Mount { source: name, driver, labels, driver_options: options, .. } = wanted;
         let _lock = self.leases.locks.lock(name).await;
+        blocking(|| seal::refuse(&self.root, name))?;
         if let Some(there) = blocking(|| local::read(&self.root, name)) {
             return if wanted.plugin().is_none() { Ok(there) } else { Err(name_taken(name, LOCAL_DRIVER)) };
         }
@@ -207,6 +213,7 @@ impl Volumes {
         let is_local = blocking(|| local::read(&self.root, name)).is_some();
         let exclusive = if is_local { Some(self.table.removal.write().await) } else { None };
         in_use(name, self.table.volume_users().remove(name).unwrap_or_default())?;
+        blocking(|| seal::refuse(&self.root, name))?;
         match is_local {
             true => self.remove_local(name, exclusive).await,
             false => self.remove_of_plugin(name, force).await,

@@ -1,9 +1,13 @@
 //! `volume`.
 
+mod archive;
+pub mod moves;
+
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{
+    all_nodes::{self, Node},
     args::{InspectArgs, ListArgs, echo_each, help, names},
     confirm,
     container::lifecycle::say_pruned,
@@ -14,7 +18,7 @@ use crate::{
     output::{
         self,
         filter::Filters,
-        listing::{Listing, Row},
+        listing::{ListFlags, Listing, Row},
     },
     parse::keyval,
     view::Object,
@@ -27,7 +31,7 @@ pub enum Command {
     /// List this machine's volumes
     #[command(visible_alias = "list")]
     #[command(mut_args(help("filter", "Show only some: name=, label=, driver=, dangling=true|false")))]
-    Ls(ListArgs),
+    Ls(LsArgs),
     /// Show details of volumes
     #[command(mut_args(names("VOLUME", "Volumes, by name")))]
     Inspect(InspectArgs),
@@ -36,6 +40,23 @@ pub enum Command {
     Rm(RemoveArgs),
     /// Remove unused volumes
     Prune(PruneArgs),
+    /// Write a volume's files as a tar archive
+    Export(archive::ExportArgs),
+    /// Fill a new or empty volume from a tar archive
+    Import(archive::ImportArgs),
+    /// Move a volume to another node, with the tasks that use it; on a manager
+    Move(moves::MoveArgs),
+    /// List the moves that are under way, and the latest that have ended; on a manager
+    Moves(ListFlags),
+}
+
+#[derive(Debug, Args)]
+pub struct LsArgs {
+    /// Show the volumes of all nodes of the swarm; on a manager
+    #[arg(long)]
+    all_nodes: bool,
+    #[command(flatten)]
+    list: ListArgs,
 }
 
 #[derive(Debug, Args)]
@@ -88,6 +109,7 @@ const LISTING: Listing = Listing {
         ("Mountpoint", "MOUNTPOINT"),
         ("Labels", "LABELS"),
         ("Label", "LABEL"),
+        ("Node", "NODE"),
     ],
 };
 
@@ -98,6 +120,10 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Inspect(args) => args.print(async |name| rn.get(&["volumes", name]).object().await).await,
         Command::Rm(args) => remove(rn, args).await,
         Command::Prune(args) => prune(rn, args).await,
+        Command::Export(args) => archive::export(rn, args).await,
+        Command::Import(args) => archive::import(rn, args).await,
+        Command::Move(args) => moves::run(rn, args).await,
+        Command::Moves(flags) => moves::list(rn, flags).await,
     }
 }
 
@@ -121,14 +147,29 @@ fn row(volume: &Value) -> Row {
         .build()
 }
 
-async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
+async fn list(rn: &Client, LsArgs { all_nodes, list: args }: LsArgs) -> Result<(), Failure> {
     let filters = Filters::parse(&args.filter, &docker_api::volume::FILTERS)?
         .one_of("dangling", &["true", "false", "1", "0"])?;
-    let found: Value = rn.get(&["volumes"]).filters(&filters).json().await?;
+    if !all_nodes {
+        return LISTING.print(&rows(rn, &filters).await?, &args.list);
+    }
+    let rows_of = async |node: &Node| {
+        let mut rows = rows(&node.rn, &filters).await?;
+        for row in &mut rows {
+            row.insert("Node".into(), node.name.as_str().into());
+        }
+        Ok(rows)
+    };
+    let flags = LISTING.with_first_column("Node", &args.list);
+    all_nodes::print(&all_nodes::list(rn).await?, &LISTING, &flags, rows_of).await
+}
+
+async fn rows(rn: &Client, filters: &Filters) -> Result<Vec<Row>, Failure> {
+    let found: Value = rn.get(&["volumes"]).filters(filters).json().await?;
     let mut rows: Vec<Row> = found["Volumes"].as_array().into_iter().flatten().map(row).collect();
     let name = |row: &Row| row.get("Name").and_then(Value::as_str).unwrap_or_default().to_owned();
     rows.sort_by_key(name);
-    LISTING.print(&rows, &args.list)
+    Ok(rows)
 }
 
 async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {

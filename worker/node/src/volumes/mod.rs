@@ -1,8 +1,13 @@
-//! Volumes.
+//! Volumes. `moves`: this node's part in moving them. `transfer`: how their files get from one node to
+//! another.
+
+mod moves;
+mod transfer;
 
 use std::{sync::Arc, time::Duration};
 
 use concurrency::blocking;
+use image::{Chunks, Pieces};
 use proto::{
     error::ApiError,
     model::{ContainerId, Event, EventKind, LocalVolumes, Mount, Volume},
@@ -10,14 +15,25 @@ use proto::{
 use runtime::{RuntimeError, ShimRuntime};
 use tokio::sync::broadcast::error::RecvError;
 
+pub use self::moves::Moves;
 use crate::disk_usage::size_of_dir;
 
 /// The volumes of this machine.
 pub struct Volumes {
-    pub(crate) runtime: Arc<ShimRuntime>,
+    runtime: Arc<ShimRuntime>,
+    moves: Arc<Moves>,
 }
 
 impl Volumes {
+    pub(crate) fn new(runtime: Arc<ShimRuntime>) -> Self {
+        Self { moves: Arc::new(Moves::new(runtime.volumes.clone())), runtime }
+    }
+
+    /// The moves that this node takes part in.
+    pub fn moves(&self) -> &Arc<Moves> {
+        &self.moves
+    }
+
     /// All volumes, and warnings about plugins that do not answer.
     pub async fn list(&self) -> Result<(Vec<Volume>, Vec<String>), ApiError> {
         Ok(self.runtime.volumes.list().await?)
@@ -72,6 +88,20 @@ impl Volumes {
             Err(RuntimeError::NoSuchVolume(_)) if force => Ok(()),
             removed => Ok(removed?),
         }
+    }
+
+    /// A volume's files as a tar.
+    pub async fn export(&self, name: &str) -> Result<Pieces, ApiError> {
+        Ok(self.runtime.volumes.export(name).await?)
+    }
+
+    /// Fills a new or empty volume from a tar, completely or not at all.
+    pub async fn import(&self, name: &str, archive: Chunks) -> Result<(), ApiError> {
+        let volumes = self.runtime.volumes.clone();
+        let name = name.to_owned();
+        // It has to clean up even if the client is gone.
+        let imported = tokio::spawn(async move { volumes.import(&name, archive).await }).await;
+        Ok(imported.map_err(RuntimeError::from)??)
     }
 
     /// The `selected` volumes of the driver `local` with their sizes.
