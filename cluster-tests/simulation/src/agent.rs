@@ -26,7 +26,7 @@ use rand::Rng;
 use tokio::{sync::watch, time::timeout};
 use worker::agent::Progress;
 
-use crate::{secrets, trace::Trace, users::MISSING_IMAGE};
+use crate::{secrets, trace::Trace, users::MISSING_IMAGE, volumes::Volumes};
 
 /// The state of each task on a host. Like real containers, it outlives the agent.
 pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
@@ -110,6 +110,8 @@ pub struct Supervisor {
     pub reports: Reports,
     /// Its containers.
     pub containers: Containers,
+    /// Its volumes.
+    pub volumes: Arc<Volumes>,
     /// The probability that a container fails within a second.
     pub failures: f64,
     /// The trace.
@@ -176,13 +178,18 @@ impl Supervisor {
                 None => task.status.state.max(TaskState::Assigned),
             };
             let fails = failures > 0.0 && rand::rng().random_bool(failures);
-            let state =
-                if said.contains_key(id) { next(task, now, state, fails).unwrap_or(state) } else { state };
+            let state = match next(task, now, state, fails).filter(|_| said.contains_key(id)) {
+                Some(TaskState::Starting) if !self.volumes.admits(task) => TaskState::Rejected,
+                next => next.unwrap_or(state),
+            };
             containers.insert(id.clone(), state);
             if said.insert(id.clone(), state) != Some(state) {
                 changed.push((task, state));
             }
         }
+        let has_started =
+            |task: &&Task| matches!(containers.get(&task.id), Some(TaskState::Starting | TaskState::Running));
+        self.volumes.write(now.tasks.values().map(|task| &**task).filter(has_started));
         changed
     }
 

@@ -17,7 +17,7 @@ use tokio::{
 };
 use worker::agent::Progress;
 
-use crate::{agent::Containers, clock_and_random, disk::Disk, net::Net, users::Op};
+use crate::{agent::Containers, clock_and_random, disk::Disk, net::Net, users::Op, volumes::HostVolumes};
 
 /// The role of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +77,8 @@ pub struct Host {
     pub disk: Disk,
     /// Its containers. They survive the agent, but not a power failure.
     pub containers: Containers,
+    /// Its volumes.
+    pub volumes: Arc<Mutex<HostVolumes>>,
     /// By how many milliseconds its wall clock is off.
     pub skew_ms: i64,
     process: Option<Process>,
@@ -90,7 +92,18 @@ impl Host {
     /// A machine that is on, without a process.
     pub fn new(n: usize, kind: Kind, dir: PathBuf, disk: Disk) -> Self {
         let containers = Containers::default();
-        Self { n, kind, dir, disk, containers, skew_ms: 0, process: None, frozen: false, thawed: false }
+        Self {
+            n,
+            kind,
+            dir,
+            disk,
+            containers,
+            volumes: Arc::default(),
+            skew_ms: 0,
+            process: None,
+            frozen: false,
+            thawed: false,
+        }
     }
 
     /// Whether a process is running.

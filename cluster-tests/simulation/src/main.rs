@@ -30,6 +30,7 @@ mod trace;
 mod udp;
 mod updates;
 mod users;
+mod volumes;
 mod world;
 
 use std::{path::PathBuf, process::ExitCode};

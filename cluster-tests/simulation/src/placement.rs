@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use manager::store::State;
-use proto::model::{Task, TaskId, TaskState};
+use proto::model::{MovePhase, Task, TaskId, TaskState, VolumeMove};
 
 use crate::invariants::Broken;
 
@@ -57,7 +57,18 @@ impl Placements {
             |old: &&Task| old.slot_id() == task.slot_id() && old.meta.created_in < task.meta.created_in;
         let earlier = state.tasks.values().map(|old| &**old).filter(is_earlier);
         let last = earlier.filter(|old| old.has_run()).max_by_key(|old| old.meta.created_in)?;
-        state.nodes.get(last.node_id.as_ref()?)?;
+        let node = state.nodes.get(last.node_id.as_ref()?)?;
+        // A successor only gets its image on the target of a move, until the volume has arrived.
+        let is_excused = |moving: &VolumeMove| {
+            moving.from == node.id
+                && moving.scope.volumes.contains(&task.service_name)
+                && (moving.phase == MovePhase::Moved
+                    || task.is_successor()
+                    || task.desired > TaskState::Running)
+        };
+        if state.volume_moves.values().any(|moving| is_excused(moving)) {
+            return None;
+        }
         (*self.runs.get(&last.id)? < task.meta.created_in.0).then_some(last)
     }
 }

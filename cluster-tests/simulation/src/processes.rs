@@ -19,6 +19,7 @@ use manager::{
     run::{Environment, Manager, ManagerConfig, Start},
     store::database::{Database, OpenDatabase},
 };
+use parking_lot::Mutex;
 use proto::{
     model::{Availability, Grants, NodeDescription},
     pb,
@@ -35,6 +36,7 @@ use crate::{
     net::{self, Lines, Net},
     placement, udp,
     users::{self, Ledger, Op},
+    volumes::{HostVolumes, Volumes},
 };
 
 /// Pause between attempts to join.
@@ -191,6 +193,8 @@ pub struct AgentProcess {
     pub dir: PathBuf,
     /// The containers on its host.
     pub containers: Containers,
+    /// The volumes on its host.
+    pub volumes: Arc<Mutex<HostVolumes>>,
     /// The network.
     pub net: Net,
     /// What the managers have declared to be over.
@@ -213,8 +217,18 @@ pub async fn worker(process: AgentProcess, window: Window, ops: mpsc::UnboundedR
 }
 
 async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedReceiver<Op>) -> Result<()> {
-    let AgentProcess { host, dir, containers, net, over, joins: (manager, token), failures, ledger, timing } =
-        process;
+    let AgentProcess {
+        host,
+        dir,
+        containers,
+        volumes,
+        net,
+        over,
+        joins: (manager, token),
+        failures,
+        ledger,
+        timing,
+    } = process;
     let identity = joined(&dir, manager, &token, host).await?;
     let description = NodeDescription {
         hostname: format!("host{host}"),
@@ -270,11 +284,21 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         progress: progress.clone(),
     };
     show(window, |shown| shown.worker = Some(worker));
-    let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress);
+    let arrivals = ledger.book().arrivals.clone();
+    let volumes =
+        Arc::new(Volumes { host: volumes, arrivals, progress: reached.clone(), trace: trace.clone() });
+    let mut tasks = agent.with_mover(volumes.clone()).start(gossip.clone(), Arc::new(NoLogs), progress);
     tasks.spawn(agent::reconcile(assigned.clone(), gossip.clone(), reached));
     tasks.spawn(over.watch(host, assigned.clone(), gossip.clone(), trace.clone()));
-    let supervisor =
-        Supervisor { node, gossip: gossip.clone(), reports, containers, failures, trace: trace.clone() };
+    let supervisor = Supervisor {
+        node,
+        gossip: gossip.clone(),
+        reports,
+        containers,
+        volumes,
+        failures,
+        trace: trace.clone(),
+    };
     tasks.spawn(supervisor.run(assigned));
     loop {
         let manager = status.borrow_and_update().manager;

@@ -14,7 +14,7 @@ use proto::{
 };
 use tokio::time::timeout;
 
-use crate::{secrets, trace::Trace};
+use crate::{secrets, trace::Trace, volumes::Arrivals};
 
 /// The label with the number of a service's last update.
 pub const NUMBER: &str = "number";
@@ -73,6 +73,10 @@ pub enum Op {
     Remove(String),
     /// Rebalance the service with this name.
     Rebalance(String),
+    /// Move the volume with this name to this node.
+    MoveVolume(String, String),
+    /// Cancel the move of the volume with this name.
+    CancelMove(String),
     /// Several requests, with a pause after each.
     Sequence(Vec<Op>),
     /// Create this floating address, and move it to this node.
@@ -171,6 +175,8 @@ pub struct LedgerEntries {
     pub refused: Vec<(String, Option<u64>)>,
     /// The files of all backups, in the order in which they were taken.
     pub backups: Vec<Vec<u8>>,
+    /// What moves have brought to their targets.
+    pub arrivals: Arrivals,
 }
 
 impl Ledger {
@@ -212,6 +218,8 @@ impl Ledger {
             | Op::RemoveNetwork(_)
             | Op::RemoveSecret(_)
             | Op::Rebalance(_)
+            | Op::MoveVolume(..)
+            | Op::CancelMove(_)
             | Op::Address(..)
             | Op::RemoveAddress(_)
             | Op::Sequence(_)
@@ -431,6 +439,17 @@ async fn carry_out(
             let reply =
                 control.rebalance_service(pb::RebalanceRequest { key: name.clone(), dry_run: false }).await?;
             reply.get_ref().moves.iter().for_each(|_| ledger.1.count("tasks evicted by a rebalance", 1));
+        }
+        Op::MoveVolume(volume, node) => {
+            let request =
+                pb::MoveVolumeRequest { volume: volume.clone(), to_node: node.clone(), ..Default::default() };
+            control.move_volume(request).await?;
+        }
+        Op::CancelMove(volume) => {
+            control
+                .cancel_move(pb::CancelMoveRequest { volume: volume.clone(), ..Default::default() })
+                .await?;
+            ledger.1.count("moves cancelled", 1);
         }
         Op::Drain(node, drain) => {
             let known = control.get_node(pb::GetRequest { key: node.clone() }).await?.into_inner();

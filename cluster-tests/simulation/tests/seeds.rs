@@ -37,6 +37,7 @@ fn ten_seeds_keep_the_rules() {
         "networks pruned",
         "floating addresses",
         "overlapping deploys",
+        "volumes moved",
         "restores of an older state",
     ];
     for kind in kinds.into_iter().chain(others) {

@@ -1,5 +1,5 @@
-//! What operators do to services that exist: rebalancing, devices, volumes, copied images, releases, backups, and
-//! hasty operations. Pure.
+//! What operators do to services that exist: rebalancing, devices, volumes and their moves, copied images,
+//! releases, backups, and hasty operations. Pure.
 //!
 //! They have dice of their own, so a seed's other steps are the same with and without them.
 
@@ -70,6 +70,11 @@ impl Chores {
                 reach.change(format!("service update -d --force --replicas {replicas} {RECORDS}"), writes)
             }
             13..19 if is_calm => return self.operation(&reach, other, service).map(Step::Operate),
+            19..23 if self.has_records => {
+                let to = self.dice.pick(&reach.active)?;
+                reach.change(format!("volume move -d {RECORDS} --to {to}"), [])
+            }
+            23 if self.has_records => reach.change(format!("volume move -d --cancel {RECORDS}"), []),
             _ => return None,
         }))
     }

@@ -2,7 +2,7 @@
 //!
 //! Each record is a symbolic link to its writer's host name, which needs no room on a full disk.
 
-use std::{collections::BTreeMap, fs, io::ErrorKind};
+use std::{collections::BTreeMap, fs, io::ErrorKind, path::PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
@@ -35,10 +35,33 @@ pub fn creation(reach: &Reach) -> [Change; 2] {
     ]
 }
 
-/// The number of records on a host. Fails if one is missing, or if two tasks have written at the same time.
-pub fn count(host: &Host) -> Result<usize> {
-    let entries = match fs::read_dir(host.data_root().join(format!("volumes/{RECORDS}/_data"))) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+/// The writer of each record.
+pub type Records = Vec<PathBuf>;
+
+/// The records in the copies that moves have left on a host.
+pub fn outdated(host: &Host) -> Result<Vec<Records>> {
+    let names = fs::read_dir(host.data_root().join("volumes"))?
+        .flatten()
+        .flat_map(|entry| entry.file_name().into_string());
+    names
+        .filter(|name| name.starts_with(&format!("{RECORDS}.outdated-")))
+        .map(|name| read(host, &name))
+        .collect()
+}
+
+/// Does what the error of a sealed volume advises, for a node that has left the swarm in the middle of a
+/// move.
+pub fn unseal(host: &Host) -> Result<()> {
+    match fs::remove_file(host.data_root().join(format!("volumes/{RECORDS}/seal"))) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => Ok(removed?),
+    }
+}
+
+/// The records in a volume. Fails if one is missing, or if two tasks have written at the same time.
+pub fn read(host: &Host, volume: &str) -> Result<Records> {
+    let entries = match fs::read_dir(host.data_root().join(format!("volumes/{volume}/_data"))) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Records::new()),
         entries => entries?,
     };
     let mut writers = BTreeMap::new();
@@ -52,5 +75,5 @@ pub fn count(host: &Host) -> Result<usize> {
     turns.dedup();
     let returning = turns.iter().enumerate().find(|(at, writer)| turns[..*at].contains(writer));
     ensure!(returning.is_none(), "{returning:?} has written before and after another task");
-    Ok(writers.len())
+    Ok(writers.into_values().collect())
 }

@@ -119,6 +119,7 @@ impl<'a> Run<'a> {
                 self.roster = roster.clone();
                 wait::until("the membership can be changed", wait::LONG, || self.catch_up())?;
                 wait::until("mistakes can be repaired", wait::LONG, || operation::repair(&mut self.world))?;
+                judges::moves_end(&self.world)?;
                 judges::all_is_right(&self.world, roster)?;
                 judges::records_are_whole(&mut self.world)?;
             }

@@ -34,8 +34,8 @@ pub struct World {
     pub repairs: Vec<Repair>,
     /// Hosts that have ceased to be the node that they were, which ends the claims to their volumes.
     pub departed: BTreeSet<HostId>,
-    /// The number of records on each host at the last verdict.
-    pub records: [usize; HOSTS],
+    /// The records on each host at the last verdict.
+    pub records: [super::records::Records; HOSTS],
     turn: AtomicUsize,
 }
 
@@ -52,7 +52,7 @@ impl World {
             pristine: Vec::new(),
             repairs: Vec::new(),
             departed: BTreeSet::new(),
-            records: [0; HOSTS],
+            records: Default::default(),
             turn: AtomicUsize::new(0),
         })
     }

@@ -346,6 +346,7 @@ impl World {
             host: n,
             dir: host.dir.clone(),
             containers: host.containers.clone(),
+            volumes: host.volumes.clone(),
             net: self.net.clone(),
             over: self.over.clone(),
             joins: (addr(0), token),
@@ -453,6 +454,7 @@ fn served(state: &State) -> bool {
     let mut agents = state.nodes.values().filter(|n| n.spec.role == Role::Worker);
     let ready = agents.all(|n| n.status.state == NodeState::Ready && n.status.addr.is_some());
     ready
+        && state.volume_moves.values().all(|moving| moving.phase.has_ended())
         && state.services.values().all(|service| {
             let (wanted, is_job) = match service.spec.mode {
                 ServiceMode::Replicated(wanted) => (wanted, false),

@@ -2,7 +2,7 @@
 
 use proto::model::FailureAction;
 use rand::{
-    Rng,
+    Rng, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };
@@ -15,6 +15,8 @@ use crate::{
 
 /// The most large configs that are asked for while there are faults.
 const CONFIGS: usize = 3;
+/// Services whose volumes are moved.
+const DATABASES: usize = 5;
 
 /// The objects that users have asked for, whether they were created or not.
 #[derive(Default)]
@@ -25,6 +27,7 @@ pub(super) struct Named {
     secrets: Vec<String>,
     configs: Vec<String>,
     services: Vec<String>,
+    volumes: Vec<String>,
 }
 
 /// Adds a name that was never used before.
@@ -67,6 +70,12 @@ impl World {
             last if last % 30 == 9 => self.hosts[n].ask(Op::RemoveAddress(address(last - 2))),
             _ => {}
         }
+        // With dice of their own, moves leave a seed's faults as they are without them.
+        let mut dice = StdRng::seed_from_u64(self.rng.clone().random());
+        if self.climate != FaultLevel::Mild && dice.random_bool(0.15) {
+            let op = self.move_volume(&mut dice);
+            self.hosts[n].ask(op);
+        }
         if self.rng.random_bool(0.05) {
             self.hosts[n].ask(Op::Backup);
         }
@@ -79,6 +88,36 @@ impl World {
             let n = self.rng.random_range(self.managers..self.hosts.len());
             self.hosts[n].ask(Op::Run(network.clone()));
         }
+    }
+
+    /// Moves the volume of a database there and on, or cancels that. Other requests update, scale and remove
+    /// these services too.
+    fn move_volume(&mut self, dice: &mut StdRng) -> Op {
+        let mut ops = Vec::new();
+        if self.named.volumes.len() < DATABASES {
+            let name = add(&mut self.named.volumes, "db", self.named.last);
+            self.named.services.push(name.clone());
+            ops.push(Op::Service {
+                name,
+                job: false,
+                replicas: 1,
+                networks: some(dice, &self.named.networks),
+                ports: Vec::new(),
+                secrets: Vec::new(),
+                quirk: Some(Quirk::FollowsVolume),
+            });
+        }
+        let volume = self.named.volumes.choose(dice).cloned().unwrap_or_default();
+        for _ in 0..4 {
+            let to = format!("host{}", dice.random_range(self.managers..self.hosts.len()));
+            let is_cancelled = dice.random_bool(0.15);
+            ops.push(if is_cancelled {
+                Op::CancelMove(volume.clone())
+            } else {
+                Op::MoveVolume(volume.clone(), to)
+            });
+        }
+        Op::Sequence(ops)
     }
 
     /// Two users update the same services, one after the other, at the same time. A manager that ends interrupts its user's deploy.

@@ -70,15 +70,39 @@ pub fn all_is_right(world: &World, roster: &Roster) -> Result<()> {
     visited.into_iter().try_for_each(|host| dismiss(world, host))
 }
 
-/// No record is lost, no two tasks have written at once, and all are in one volume unless its node has gone.
+/// Without faults, every move comes to an end, and its nodes clean up.
+pub fn moves_end(world: &World) -> Result<()> {
+    wait::until("violated: every move of a volume ends", wait::LONG, || {
+        let moves = world.get(world.any_manager()?, "/rn/volume-moves")?;
+        let is_open = |moving: &&serde_json::Value| {
+            moving["From"]["Awaited"] == true || moving["To"]["Awaited"] == true
+        };
+        let has_ended =
+            |moving: &&serde_json::Value| moving["Phase"] == "moved" || moving["Phase"] == "aborted";
+        let open = super::survey::items(&moves).find(|moving| is_open(moving) || !has_ended(moving));
+        ensure!(open.is_none(), "{open:?}");
+        Ok(())
+    })?;
+    world.departed.iter().try_for_each(|host| records::unseal(world.host(*host)))
+}
+
+/// No record is lost, not by a move either, no two tasks have written at once, and all are in one volume
+/// unless its node has gone.
 pub fn records_are_whole(world: &mut World) -> Result<()> {
+    let rule = |host| format!("violated: one writer, and no record lost\n  {host}");
+    let read = |host| records::read(world.host(host), records::RECORDS).with_context(|| rule(host));
+    let current = HostId::all().map(read).collect::<Result<Vec<_>>>()?;
     let mut holders = Vec::new();
     for host in HostId::all() {
-        let rule = || format!("violated: one writer, and no record lost\n  {host}");
-        let count = records::count(world.host(host)).with_context(rule)?;
-        let before = std::mem::replace(&mut world.records[host.0], count);
-        ensure!(count >= before, "{}: {count} of {before} records are left", rule());
-        holders.extend((count > 0 && !world.departed.contains(&host)).then_some(host.to_string()));
+        let outdated = records::outdated(world.host(host)).with_context(|| rule(host))?;
+        let before = std::mem::replace(&mut world.records[host.0], current[host.0].clone());
+        for earlier in outdated.into_iter().chain([before]) {
+            let is_kept = current.iter().any(|records| records.starts_with(&earlier));
+            ensure!(is_kept, "{}: no volume begins with its {} records", rule(host), earlier.len());
+        }
+        holders.extend(
+            (!current[host.0].is_empty() && !world.departed.contains(&host)).then_some(host.to_string()),
+        );
     }
     ensure!(holders.len() <= 1, "violated: a task stays with its data\n  records are on {holders:?}");
     Ok(())
