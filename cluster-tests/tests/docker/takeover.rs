@@ -48,6 +48,16 @@ fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_0() -> Result<()> {
 }
 
 #[test]
+fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_3() -> Result<()> {
+    lived_in_swarm(3)
+}
+
+#[test]
+fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_4() -> Result<()> {
+    lived_in_swarm(4)
+}
+
+#[test]
 #[ignore = "prints the outage of an undisturbed takeover"]
 fn takeover_undisturbed() -> Result<()> {
     there_and_back("host", |host, args| host.rnctl(args).map(|said| println!("{said}")))
@@ -119,7 +129,17 @@ fn takeover_brings_locked_secrets_and_containers_turns_a_failing_group_back_and_
     );
 
     ensure!(host.rnctl(&["swarm", "unlock-key", "-q"])?.starts_with("SWMKEY-"));
-    cluster.service(&["--name", "later", "--secret", "unused"])?;
+    host.rnctl(&[
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "later",
+        "--secret",
+        "unused",
+        IMAGE,
+        "/bin/rn-testd",
+    ])?;
     cluster.wait_running("later", 1)?;
     ensure!(
         host.try_rnctl(&["exec", &cluster.container(host, "later")?, "cat", "/run/secrets/unused"])?.stdout

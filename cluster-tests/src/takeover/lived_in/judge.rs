@@ -469,6 +469,7 @@ fn check_nothing_is_gone(world: &World, before: &Before, report: &Report) -> Res
     let dirs: Vec<_> = dirs
         .iter()
         .flat_map(|dir| fs::read_dir(dir).into_iter().flatten().flatten())
+        .filter(|entry| !entry.file_name().to_string_lossy().contains(".outdated-"))
         .map(|entry| entry.path())
         .collect();
     for (name, id, acknowledged) in world.witness.ledgers() {

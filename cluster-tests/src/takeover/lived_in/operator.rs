@@ -43,6 +43,7 @@ pub fn perform(world: &mut World, chore: &Chore) -> Result<()> {
         Chore::AddObjects(side) => add_objects(world, *side),
         Chore::Redeploy(name) => redeploy(world, name),
         Chore::RunCron(service) => run_cron(world, service),
+        Chore::MoveVolume(service) => move_volume(world, service),
         Chore::Prune(side) => prune(world, *side),
         Chore::DeployToDockerByHabit(name) => deploy_by_habit(world, name),
         Chore::StartProjectByHabit => start_project_by_habit(world),
@@ -174,7 +175,7 @@ fn remove_from_docker(world: &mut World, name: &str) -> Result<()> {
 
 fn drain_in_docker(world: &mut World, host: usize) -> Result<()> {
     if world.stacks.iter().all(|stack| world.side_of(stack) == Side::Rn) {
-        world.swarm(Side::Docker, &format!("node update --availability drain {}", hostname(host)))?;
+        world.set_availability(Side::Docker, host, "drain")?;
         world.obstacles.insert(Obstacle::DrainedInDocker(host));
     }
     Ok(())
@@ -248,6 +249,24 @@ fn run_cron(world: &mut World, service: &Service) -> Result<()> {
     world.swarm(found.side, &format!("service update -d --force --no-resolve-image {}", found.name))?;
     await_jobs(world, &[(found.name, runs)])?;
     world.settle(found.side, &only)
+}
+
+fn move_volume(world: &mut World, service: &Service) -> Result<()> {
+    let Some(found) = find(world, service).filter(|found| found.side == Side::Rn) else { return Ok(()) };
+    let serving = world.witness.serving();
+    let Some(from) =
+        serving.iter().find(|instance| instance.name == found.name).map(|instance| instance.host)
+    else {
+        return Ok(());
+    };
+    // The second host is reliable, so there is always another.
+    let to = usize::from(from == 0);
+    world.make_ready_for(Side::Rn, &found.stack)?;
+    let line =
+        format!("volume move {}_data --from {} --to {}", found.stack.name, hostname(from), hostname(to));
+    let said = world.swarm(Side::Rn, &line)?;
+    world.note(&said);
+    world.settle(Side::Rn, &found.stack)
 }
 
 pub fn prune(world: &World, side: Side) -> Result<()> {
@@ -387,7 +406,7 @@ fn bloat(world: &mut World, service: &Service) -> Result<()> {
 
 fn pause(world: &mut World, host: usize) -> Result<()> {
     for side in [Side::Docker, Side::Rn].into_iter().filter(|side| world.members(*side).contains(&host)) {
-        world.swarm(side, &format!("node update --availability pause {}", hostname(host)))?;
+        world.set_availability(side, host, "pause")?;
     }
     Ok(())
 }
@@ -438,10 +457,7 @@ fn repair(world: &mut World) -> Result<()> {
         match obstacle {
             Obstacle::LargeFile(path) => fs::remove_file(path)?,
             Obstacle::LostDirectory(dir) => fs::rename(dir.with_extension("lost"), dir)?,
-            Obstacle::DrainedInDocker(host) => {
-                world
-                    .swarm(Side::Docker, &format!("node update --availability active {}", hostname(host)))?;
-            }
+            Obstacle::DrainedInDocker(host) => world.set_availability(Side::Docker, host, "active")?,
             Obstacle::DockerdDown => {}
         }
     }

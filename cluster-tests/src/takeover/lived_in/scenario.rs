@@ -73,6 +73,8 @@ pub enum Chore {
     AddObjects(Side),
     Redeploy(String),
     RunCron(Service),
+    /// Takes its volume to another of rn's nodes.
+    MoveVolume(Service),
     Prune(Side),
     DeployToDockerByHabit(String),
     /// Cleans up after the takeover: `docker stack rm`, and the stack's volumes.
@@ -338,6 +340,11 @@ impl Generator {
         let cron = self.service(|app| app.role == Role::Cron);
         self.add_chore(cron.map(Chore::RunCron));
         self.add_chore(self.scenario.has_old_volume.then_some(Chore::UseOldVolume));
+        let is_free = |app: &App| {
+            app.role == Role::Database(Storage::Volume) && app.pin.is_none() && app.replicas.is_some()
+        };
+        let free = self.service(is_free);
+        self.add_chore(free.map(Chore::MoveVolume));
         self.add_chores();
         self.add_chore((self.scenario.hosts == 3 && !fails_early).then_some(Chore::StopDockerd));
         if self.dice.one_in(5) {

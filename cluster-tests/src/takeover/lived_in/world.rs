@@ -196,12 +196,18 @@ impl World {
         self.run_words(side, host, &args).map(drop)
     }
 
+    /// Docker refuses the update if the node's status changes at the same time.
+    pub fn set_availability(&self, side: Side, host: usize, availability: &str) -> Result<()> {
+        let line = format!("node update --availability {availability} {}", hostname(host));
+        wait::until(&line, wait::SHORT, || self.swarm(side, &line).map(drop))
+    }
+
     /// Stands in for a registry, and for the operator who has paused a node.
     pub fn make_ready_for(&self, side: Side, stack: &Stack) -> Result<()> {
         let images: BTreeSet<(String, Option<usize>)> =
             stack.apps.iter().map(|app| (app.image(stack), app.pin.map(|(_, host)| host))).collect();
         for host in self.members(side) {
-            self.swarm(side, &format!("node update --availability active {}", hostname(host)))?;
+            self.set_availability(side, host, "active")?;
             for (image, _) in images.iter().filter(|(_, pin)| pin.is_none_or(|pin| pin == host)) {
                 if self.run(side, host, &format!("image inspect {image}")).is_err() {
                     self.import(side, host, image, if image == IMAGE { &[] } else { &["IMAGE=1"] })?;

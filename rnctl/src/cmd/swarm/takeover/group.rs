@@ -158,8 +158,18 @@ impl<'a> Mover<'a> {
             }
             Step::Drain => {
                 say("waiting for open connections");
-                let watch = Watch::begin(self, to, &all, &containers).await?;
-                self.drain(&group.overlapping(), may_return.then_some(&watch)).await?;
+                let drain = async || {
+                    let watch = Watch::begin(self, to, &all, &containers).await?;
+                    self.drain(&group.overlapping(), may_return.then_some(&watch)).await
+                };
+                match drain().await {
+                    // One that has started before those that it calls may take this long to give up. Its successor decides.
+                    Err(_) if !group.has_one_member() => {
+                        self.await_all(group).await?;
+                        drain().await?;
+                    }
+                    result => result?,
+                }
                 Ok(Step::Stop)
             }
             Step::Stop => {
@@ -205,8 +215,7 @@ impl<'a> Mover<'a> {
             };
             let (services, containers) = self.ended(group).await?;
             let count = services.len() + containers.len();
-            let is_alone = all.len() + group.containers.len() == 1;
-            if count == 0 || count >= revived || is_alone {
+            if count == 0 || count >= revived || group.has_one_member() {
                 return Err(failure);
             }
             revived = count;

@@ -98,6 +98,10 @@ pub struct Group {
 }
 
 impl Group {
+    pub fn has_one_member(&self) -> bool {
+        self.services.len() + self.containers.len() == 1
+    }
+
     pub fn is_done(&self) -> bool {
         self.step == Step::Done
     }

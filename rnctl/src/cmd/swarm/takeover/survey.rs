@@ -10,6 +10,7 @@ use docker_api::{
     system::SystemInfo,
     takeover::{self, PathsRequest, Secrets, SettingsChanges, Sides, Storage, VolumeFiles},
     task::Task,
+    volume_move::Move,
 };
 use proto::{model::Side, parse::Reference};
 use serde::{Deserialize, Serialize};
@@ -239,6 +240,8 @@ pub struct Survey {
     /// Docker's settings.
     pub cluster: docker_api::swarm::ClusterInfo,
     pub floating_addresses: Vec<Address>,
+    /// Those between rn's nodes.
+    pub volume_moves: Vec<Move>,
     /// Those that answer with both daemons.
     pub machines: BTreeMap<MachineId, Inventory>,
 }
@@ -264,6 +267,7 @@ impl Survey {
         if survey.is_formed {
             survey.read_swarm(machines, Side::Rn).await?;
             survey.floating_addresses = machines.rn.get(&["rn", "addresses"]).json().await?;
+            survey.volume_moves = machines.rn.get(&["rn", "volume-moves"]).json().await?;
         }
         if survey.is_formed && has_begun {
             survey.read_secrets(machines, Side::Rn).await?;

@@ -105,6 +105,10 @@ pub fn obstacle(situation: &Situation<'_>, volumes: &BTreeSet<VolumeId>) -> Opti
         let (files, machine) = (survey.files(volume).has_files, survey.name_of(id));
         if !survey.machines.contains_key(id) {
             Some(format!("its volume {name} is on node {machine}, which is down"))
+        } else if survey.volume_moves.iter().any(|moving| moving.holds_slots && moving.volumes.contains(name)) {
+            Some(format!(
+                "its volume {name} is on its way to another node; wait for that, or call it off: rnctl volume move --cancel {name}"
+            ))
         } else if files.docker && files.rn {
             Some(format!("{to} has a volume {name} with files on {machine} already; remove one of the two"))
         } else {
