@@ -158,7 +158,7 @@ fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000)
 # `nodes` has three parts: itself, `hollow` and `detector`. It comes last, because it enlarges the kernel's neighbour table, which is
 # slower to read until the next boot. RocksDB is linked as in `install`, since that decides the memory figures.
 BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
-           probes edge sandbox backends kernel raft_writes control_plane nodes
+           probes edge sandbox volumes backends kernel raft_writes control_plane nodes
 
 ifdef QUICK
 bench: bench-release

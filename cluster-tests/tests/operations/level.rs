@@ -33,7 +33,7 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
         ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 7.");
     }
     let risen = level(first)?;
-    ensure!(risen.starts_with("6 ") && !risen.contains("level"), "{risen}");
+    ensure!(risen.starts_with("7 ") && !risen.contains("level"), "{risen}");
     wait::until("the node has renewed its certificate", wait::LONG, || {
         ensure!(certificate(second)? != before);
         Ok(())
@@ -69,7 +69,7 @@ fn replace(cluster: &mut Cluster, k: usize, release: Option<&PathBuf>) -> Result
 }
 
 /// A new leader makes changes that the releases apply in different ways, with an old follower. Its state has to be the same.
-fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
+fn an_old_follower_stays_in_step(commit: &str, its_version: &str, its_level: &str) -> Result<()> {
     let releases = std::env::var_os("RN_RELEASES").context("RN_RELEASES is not set: make test-upgrade")?;
     let release = PathBuf::from(releases).join(commit);
     let dir = tempfile::Builder::new().prefix("rn-test-").tempdir()?;
@@ -95,8 +95,9 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
 
     let manager = cluster.manager();
     let said = level(manager)?;
-    ensure!(said.starts_with(its_level) && said.contains("host3 runs 0.1.0"), "{said}");
-    manager.says(&["swarm", "raise-level"], &["host3 runs 0.1.0"])?;
+    let cause = format!("host3 runs {its_version}");
+    ensure!(said.starts_with(its_level) && said.contains(&cause), "{said}");
+    manager.says(&["swarm", "raise-level"], &[&cause])?;
     manager.rnctl(&["network", "create", "-d", "overlay", "app"])?;
     cluster.service(&["--name", "web", "--network", "app", "--replicas", "0", "--publish", "8080:80"])?;
     cluster.update(&["-d", "web"])?;
@@ -118,14 +119,14 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
     // This entry comes after the leader's verdict.
     cluster.manager().rnctl(&["swarm", "raise-level"])?;
     let said = level(&cluster.hosts[cluster.leader()?])?;
-    ensure!(said.starts_with("6 ") && !said.contains("differs"), "{said}");
+    ensure!(said.starts_with("7 ") && !said.contains("differs"), "{said}");
 
     let refusal = cluster.join(&latecomer, "worker").err().context("an old node has joined")?;
     ensure!(format!("{refusal:#}").contains("too old for the swarm"), "{refusal:#}");
     if its_level != "0" {
         let host = &mut cluster.hosts[2];
         wait::until("it has the level", wait::LONG, || {
-            ensure!(level(host)?.starts_with("6 "));
+            ensure!(level(host)?.starts_with("7 "));
             Ok(())
         })?;
         host.stop(Signal::SIGTERM)?;
@@ -142,17 +143,23 @@ fn an_old_follower_stays_in_step(commit: &str, its_level: &str) -> Result<()> {
 #[test]
 #[ignore = "needs the released programs: make test-upgrade"]
 fn a_follower_of_level_0_stays_in_step() -> Result<()> {
-    an_old_follower_stays_in_step("526227ee", "0")
+    an_old_follower_stays_in_step("526227ee", "0.1.0", "0")
 }
 
 #[test]
 #[ignore = "needs the released programs: make test-upgrade"]
 fn a_follower_of_level_1_stays_in_step() -> Result<()> {
-    an_old_follower_stays_in_step("340869f3", "1")
+    an_old_follower_stays_in_step("340869f3", "0.1.0", "1")
 }
 
 #[test]
 #[ignore = "needs the released programs: make test-upgrade"]
 fn a_follower_of_level_3_stays_in_step() -> Result<()> {
-    an_old_follower_stays_in_step("4982374a", "3")
+    an_old_follower_stays_in_step("4982374a", "0.1.0", "3")
+}
+
+#[test]
+#[ignore = "needs the released programs: make test-upgrade"]
+fn a_follower_of_level_6_stays_in_step() -> Result<()> {
+    an_old_follower_stays_in_step("789865a9", "1.0.0", "6")
 }
