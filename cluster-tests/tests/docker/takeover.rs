@@ -204,7 +204,13 @@ fn takeover_keeps_roles_credentials_and_the_data_of_slots_on_another_file_system
     // This takes a task from the node that has two, and leaves a gap among the slots.
     manager.rnctl(&["service", "scale", "kept=3"])?;
     let undo = [&TAKEOVER[..], &["--undo"]].concat();
-    manager.says(&undo, &["named after slots", "--follow-volumes --replicas 4 kept"])?;
+    let refusal = manager.try_rnctl(&undo)?;
+    let plan = String::from_utf8(refusal.stdout)?;
+    ensure!(!refusal.status.success(), "{plan}");
+    ensure!(
+        plan.contains("named after slots") && plan.contains("--follow-volumes --replicas 4 kept"),
+        "{plan}"
+    );
     for host in &cluster.hosts[1..] {
         manager.rnctl(&["node", "update", "--availability", "active", &host.name])?;
     }
