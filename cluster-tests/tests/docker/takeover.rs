@@ -53,8 +53,8 @@ fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_3() -> Result<()> {
 }
 
 #[test]
-fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_4() -> Result<()> {
-    lived_in_swarm(4)
+fn takeover_keeps_the_rules_in_the_lived_in_swarm_of_seed_5() -> Result<()> {
+    lived_in_swarm(5)
 }
 
 #[test]
