@@ -3,6 +3,7 @@
 //!
 //! * [`service`]: the RPCs.
 //! * [`sessions`]: which nodes have a session, and when each is declared down. Pure.
+//! * `registration`: starts a session, and stores the node's description.
 //! * `claims`: whether a machine may run as a node. [`holder`]: which of two has its session. [`clones`]: the others. Both pure.
 //! * `overload`: whether nodes are slow rather than dead. Pure.
 //! * [`session`]: the content of a session's stream.
@@ -36,6 +37,7 @@ pub mod leader_pause;
 pub mod liveness;
 mod overload;
 pub mod reach;
+mod registration;
 pub mod roster;
 pub mod service;
 pub mod session;
@@ -47,6 +49,7 @@ mod wakeups;
 
 use std::time::Duration;
 
+use concurrency::KeyedLocks;
 use parking_lot::{Mutex, MutexGuard};
 use proto::{
     error::ApiError,
@@ -82,6 +85,8 @@ pub struct Nodes {
     /// Proposes in this term only.
     store: Store,
     sessions: Mutex<Sessions>,
+    /// Held from reading a node's description until its new one is stored.
+    registrations: KeyedLocks<NodeId>,
     /// Wakes the liveness loop: a deadline is earlier now, or a node's status has to be updated.
     deadlines: Notify,
     views: Views,
@@ -100,6 +105,7 @@ impl Dispatcher {
         let store = self.store.of_term(number);
         self.terms.begin(number, |over| Nodes {
             sessions: Mutex::new(Sessions::new(over)),
+            registrations: KeyedLocks::default(),
             deadlines: Notify::new(),
             views: Views::default(),
             reports: Reports::spawn(store.clone(), over.clone()),

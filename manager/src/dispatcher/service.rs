@@ -6,10 +6,7 @@ use certs::RootDigest;
 use proto::{
     convert::Malformed,
     error::ApiError,
-    model::{
-        IdempotencyKey, InvalidId, NodeDescription, NodeId, NodeState, NodeStatus, Revision, SessionId,
-        TaskStatus, Timestamp,
-    },
+    model::{IdempotencyKey, InvalidId, NodeDescription, NodeId, NodeState, Revision, TaskStatus, Timestamp},
     pb::{self, dispatcher_server},
 };
 use rand::Rng;
@@ -19,14 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{
-    BATCH, Dispatcher, GRACE_PERIODS, Nodes,
-    assignments::AssignmentSet,
-    attach,
-    clock::ClockOffset,
-    endpoints, faults, fragments, grace, heartbeat,
-    holder::{Claimant, Holder},
-    session, silence,
-    view::View,
+    BATCH, Dispatcher, GRACE_PERIODS, Nodes, assignments::AssignmentSet, attach, clock::ClockOffset,
+    endpoints, faults, fragments, grace, heartbeat, holder::Claimant, session, silence, view::View,
 };
 use crate::{
     api::auth::Caller,
@@ -139,11 +130,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node = caller.node()?;
         let pb::DescribeRequest { session_id, description } = request.into_inner();
         let description = description.map(NodeDescription::try_from).transpose()?;
-        let description = description.map(|d| Box::new(with_address(d, source(&caller))));
         let term = self.terms.get().await?;
-        term.sessions().check(node, &session_id)?;
-        let report = Command::ReportNode { id: node.clone(), status: None, description };
-        term.store.propose_one(report).await.map_err(ApiError::from)?;
+        term.describe(node, &session_id, source(&caller), description).await?;
         Ok(Response::new(pb::DescribeReply {}))
     }
 
@@ -353,56 +341,6 @@ impl Nodes {
         }
     }
 
-    async fn register(
-        &self,
-        node: &NodeId,
-        claimant: Claimant,
-        remote: Option<IpAddr>,
-        description: Option<NodeDescription>,
-    ) -> Result<(SessionId, CancellationToken), ApiError> {
-        // Includes every acknowledged write, so that a node admitted by an earlier leader is known.
-        let state = self.keeping_alive(node, self.store.read_index()).await?;
-        let Some(known) = state.nodes.get(node) else { return Err(gone(node)) };
-        self.challenge(known, claimant, remote, description.as_ref().map_or("", |d| &d.hostname)).await?;
-        let description = description.map(|d| with_address(d, remote));
-        let addr = description.as_ref().and_then(|d| d.advertise_addr).or(remote);
-        let status = NodeStatus { state: NodeState::Ready, message: String::new(), addr };
-        let news = known.status != status || (description.is_some() && known.description != description);
-        let (now, grace) = (Instant::now(), grace(&state, GRACE_PERIODS));
-        let begun = {
-            let mut sessions = self.sessions();
-            sessions.hear(node, now, grace);
-            let begun = sessions.register(node, now + grace);
-            sessions.hold(node, Holder::new(claimant, now));
-            begun
-        };
-        self.deadlines.notify_one();
-        if news {
-            let description = description.map(Box::new);
-            let report = Command::ReportNode { id: node.clone(), status: Some(status), description };
-            if let Err(error) = self.keeping_alive(node, self.store.propose_one(report)).await {
-                self.sessions().withdraw(node, &begun.0);
-                return Err(error.into());
-            }
-        }
-        tracing::info!(%node, remote = ?remote, "node registered");
-        Ok(begun)
-    }
-
-    /// Waits for raft on behalf of a node that registers. It sends no heartbeats until it has an answer, which may be behind large entries
-    /// on a thin line, so this time does not count as its silence.
-    async fn keeping_alive<T>(&self, node: &NodeId, raft: impl Future<Output = T>) -> T {
-        tokio::pin!(raft);
-        loop {
-            let interval = grace(&self.store.read(), 1) / 4;
-            if let Ok(done) = tokio::time::timeout(interval, &mut raft).await {
-                return done;
-            }
-            let deadline = Instant::now() + grace(&self.store.read(), GRACE_PERIODS);
-            self.sessions().postpone(node, deadline);
-        }
-    }
-
     /// During a root rotation, records that the node has a certificate from the new root.
     async fn note_root(&self, state: &State, node: &NodeId, root: &str) {
         let Some(rotation) = state.cluster.as_ref().and_then(|c| c.root_ca.rotation.as_ref()) else { return };
@@ -415,11 +353,6 @@ impl Nodes {
             tracing::debug!(%node, %error, "cannot record the node's new root CA yet");
         }
     }
-}
-
-/// Adds the address that the manager sees, for a node that does not report its own.
-fn with_address(description: NodeDescription, remote: Option<IpAddr>) -> NodeDescription {
-    NodeDescription { advertise_addr: description.advertise_addr.or(remote), ..description }
 }
 
 /// Sends what `next` derives from each view that concerns the node, until the session ends or the worker disconnects. `next` returns `None` if

@@ -160,6 +160,34 @@ async fn a_silent_node_is_down_and_comes_back() {
     host.manager.shutdown().await;
 }
 
+/// The original keeps no stream open, as while it restarts, so its clone gets a session too.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_is_described_by_its_last_registration_if_two_overlap() {
+    let spec = ClusterSpec { dispatcher_heartbeat: Millis::secs(60), ..ClusterSpec::default() };
+    let mut host = Host::init(InitOptions { spec, ..InitOptions::default() }).await;
+    let worker = Worker::join(&mut host, "original").await;
+    let register = async |hostname: &str| {
+        let description = pb::NodeDescription { hostname: hostname.into(), ..Default::default() };
+        let request = pb::SessionRequest { description: Some(description), ..Default::default() };
+        let mut messages = worker.dispatcher.clone().session(request).await.ok()?.into_inner();
+        Some(messages.message().await.ok()??.session_id)
+    };
+    for round in 0..50 {
+        register("original").await.unwrap();
+        let (of_clone, _) = tokio::join!(register("clone"), register("original"));
+
+        let beat = pb::HeartbeatRequest { session_id: of_clone.unwrap_or_default(), ..Default::default() };
+        let holder =
+            if worker.dispatcher.clone().heartbeat(beat).await.is_ok() { "clone" } else { "original" };
+        assert_eq!(
+            host.manager.store().read().nodes.get(&worker.id).unwrap().hostname(),
+            holder,
+            "round {round}"
+        );
+    }
+    host.manager.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn who_asks_for_a_place_again_gets_the_one_that_it_has() {
     let mut host = Host::init(InitOptions::default()).await;
