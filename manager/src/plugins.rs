@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::store::{Store, command::Command};
 
 /// How long to wait for a new network's subnets.
-const ALLOCATION: Duration = Duration::from_secs(10);
+pub(crate) const ALLOCATION: Duration = Duration::from_secs(10);
 
 /// The network plugins on the leader's machine.
 #[async_trait]

@@ -122,9 +122,8 @@ struct Waiting<'a> {
 impl<'a> Waiting<'a> {
     fn of(state: &'a State) -> Self {
         let ingress = state.ingress_network();
-        // Nodes allocate the subnets of these networks themselves.
-        let is_waiting = |n: &&Network| n.allocation.is_none() && !n.spec.swarm_scoped;
-        let mut networks: Vec<&Network> = state.networks.values().map(|n| &**n).filter(is_waiting).collect();
+        let mut networks: Vec<&Network> =
+            state.networks.values().map(|n| &**n).filter(|n| n.lacks_subnets()).collect();
         // The ingress network gets the first block of the pools, whatever was created along with it.
         networks.sort_by_key(|n| (!n.spec.ingress, n.meta.created_in));
         let is_off = |node: &&Node| match ingress {

@@ -7,7 +7,7 @@ use proto::{
     model::{IpamConfig, Meta, Network, NetworkDriver, NetworkId, NetworkSpec, TaskState},
     pb,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Api, Validated, idempotency::Attempt, validate};
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
 const STOPPING: Duration = Duration::from_secs(15);
 
 impl Api {
-    /// Creates a network. The allocator assigns its subnets shortly afterwards.
+    /// Creates a network, and waits until it has its subnets or a condition that says why not.
     pub(super) async fn new_network(
         &self,
         attempt: &Attempt,
@@ -32,6 +32,13 @@ impl Api {
         if is_plugins {
             let network = self.store.read().find_network(&id)?;
             plugins::allocate(self.plugins.as_ref(), &self.store, &network.id).await?;
+        } else {
+            let is_open = |network: &Network| network.lacks_subnets() && network.conditions.is_empty();
+            let mut changed = self.store.watch();
+            let decided =
+                changed.wait_for(|_| !self.store.read().find_network(&id).is_ok_and(|n| is_open(&n)));
+            // The network exists in any case, and the next leader gives it its subnets.
+            let _ = timeout(plugins::ALLOCATION, decided).await;
         }
         Ok((*self.store.read().find_network(&id)?).clone())
     }

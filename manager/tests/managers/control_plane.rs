@@ -192,7 +192,6 @@ async fn node_is_described_by_its_last_registration_if_two_overlap() {
 async fn who_asks_for_a_place_again_gets_the_one_that_it_has() {
     let mut host = Host::init(InitOptions::default()).await;
     let mut worker = Worker::join(&mut host, "w1").await;
-    // Its subnet comes a moment later, and the first request waits for it.
     let spec = NetworkSpec { name: "app".into(), attachable: true, ..NetworkSpec::default() };
     host.control.create_network(pb::CreateNetworkRequest { spec: Some(spec.into()) }).await.unwrap();
     let container = ContainerId::random();

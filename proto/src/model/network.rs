@@ -171,6 +171,11 @@ pub struct Network {
 pub const ROUTERS: [&str; 2] = ["DefaultGatewayIPv4", "DefaultGatewayIPv6"];
 
 impl Network {
+    /// Whether the managers have yet to give it subnets. Those of a `swarm_scoped` one are each node's own affair.
+    pub fn lacks_subnets(&self) -> bool {
+        self.allocation.is_none() && !self.spec.swarm_scoped
+    }
+
     /// Whether its MTU is too small for IPv6, which the kernel then removes from its devices. The addresses stay allocated,
     /// and return with a larger MTU.
     pub fn is_too_narrow_for_ipv6(&self) -> bool {

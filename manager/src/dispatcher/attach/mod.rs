@@ -44,7 +44,7 @@ pub struct Request {
 /// Whether the allocator has yet to assign subnets to one of the networks.
 pub fn lacks_subnet(state: &State, request: &Request) -> bool {
     let mut networks = request.networks.iter().filter_map(|wanted| state.find_network(&wanted.network).ok());
-    networks.any(|network| network.allocation.is_none() && !network.spec.swarm_scoped)
+    networks.any(|network| network.lacks_subnets())
 }
 
 /// The commands that add subnets to those of the networks that are full and may grow.
