@@ -201,6 +201,22 @@ fn move_takes_two_volumes_and_two_services_there_and_back() -> Result<()> {
 }
 
 #[test]
+fn volume_of_a_removed_service_is_free_once_the_swarm_has_converged() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    // As process 1 it ignores SIGTERM, and so outlasts its service by the grace period.
+    host.rnctl(&words(&format!(
+        "service create -q --name db --update-monitor 200ms --stop-grace-period 2s --no-resolve-image \
+         --mount src=data,dst=/data {IMAGE} sleep 1000"
+    )))?;
+    host.says(&words("volume rm data"), &["volume is in use"])?;
+    host.rnctl(&words("service rm db"))?;
+    host.rnctl(&words("wait --converged --timeout 60s"))?;
+    ensure!(host.containers()?.is_empty(), "its task still runs");
+    host.rnctl(&words("volume rm data")).map(drop)
+}
+
+#[test]
 fn move_that_cannot_succeed_stops_nothing_and_leaves_nothing() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let [to, from] = [0, 1].map(|n| &cluster.hosts[n]);

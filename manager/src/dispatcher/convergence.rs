@@ -2,6 +2,8 @@
 //!
 //! Nodes report in heartbeats what they have applied; the tasks' states tell the rest.
 
+use std::collections::BTreeMap;
+
 use proto::model::{
     ConditionCode, Node, NodeId, NodeState, Revision, Service, ServiceMode, Task, TaskId, TaskState,
     Timestamp,
@@ -41,6 +43,7 @@ pub fn unsettled(
         .values()
         .filter_map(|s| Some(Unsettled::Service { name: s.spec.name.clone(), reason: of_service(state, s)? }))
         .collect();
+    all.extend(of_removed_services(state));
     // Changes that the orchestrator is about to make are not visible in the tasks yet.
     let is_open = || {
         !orchestrator::plan(state, now, &mut TaskId::random).commands.is_empty()
@@ -110,16 +113,32 @@ fn of_service(state: &State, service: &Service) -> Option<String> {
     if leaving > 0 {
         return Some(format!("{leaving} tasks have yet to leave their nodes"));
     }
-    // The state of tasks on a lost node is unknown.
-    let lives = |t: &Task| {
-        let node = t.node_id.as_ref().and_then(|id| state.nodes.get(id));
-        node.is_some_and(|n| may_run_tasks(n))
-    };
-    let stopping = tasks()
-        .filter(|t| t.desired > TaskState::Running && !t.status.state.is_terminal())
-        .filter(|t| t.status.state >= TaskState::Assigned && lives(t))
-        .count();
-    (stopping > 0).then(|| format!("{stopping} tasks are still stopping"))
+    let stopping = tasks().filter(|task| is_stopping(state, task)).count();
+    (stopping > 0).then(|| still_stopping(stopping))
+}
+
+/// Their tasks outlast them, and hold ports and volumes meanwhile.
+fn of_removed_services(state: &State) -> impl Iterator<Item = Unsettled> {
+    let mut stopping = BTreeMap::<&str, usize>::new();
+    for task in state.tasks.values().filter(|task| is_stopping(state, task)) {
+        if task.attached_container.is_none() && state.services.get(&task.service_id).is_none() {
+            *stopping.entry(&task.service_name).or_default() += 1;
+        }
+    }
+    stopping
+        .into_iter()
+        .map(|(name, count)| Unsettled::Service { name: name.to_owned(), reason: still_stopping(count) })
+}
+
+/// The state of tasks on a lost node is unknown, so they do not count.
+fn is_stopping(state: &State, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
+    let may_run = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
+    task.desired > TaskState::Running && may_run && node.is_some_and(|node| may_run_tasks(node))
+}
+
+fn still_stopping(tasks: usize) -> String {
+    format!("{tasks} tasks are still stopping")
 }
 
 fn of_task(task: &Task) -> String {

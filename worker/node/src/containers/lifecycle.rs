@@ -6,7 +6,7 @@ use proto::{
     error::{ApiError, Reason},
     model::{ContainerId, ContainerView, Definition, DefinitionUpdate, RunState},
 };
-use runtime::{Runtime, RuntimeError};
+use runtime::{Container, Runtime, RuntimeError};
 use tokio::time::timeout;
 
 use super::{
@@ -39,6 +39,18 @@ impl Containers {
             return if task.has_successor(&assigned) { Ok(false) } else { Err(task.belongs_to_service()) };
         }
         self.start_by(id, ContainerCommand::Start).await.map(|()| true)
+    }
+
+    /// Deletes those containers of removed tasks that still hold `volume`, so that it is free as soon as they have stopped.
+    pub(crate) async fn remove_obsolete_users(&self, volume: &str) {
+        let (assigned, _) = self.0.network.snapshot();
+        for Container { record, .. } in self.0.runtime.list() {
+            let is_user = record.mounts.iter().any(|mount| mount.volume == volume);
+            if is_user && self.of_task(&record.id).is_some_and(|task| task.is_obsolete(&assigned)) {
+                // The task's actor may be faster. If the container stays, it is named as the volume's user.
+                let _ = self.0.runtime.delete_with_volumes(&record.id).await;
+            }
+        }
     }
 
     /// Sends a command that starts a container, and gives its terminal its first size.

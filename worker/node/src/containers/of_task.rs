@@ -19,14 +19,16 @@ pub(super) struct TaskContainer {
     runtime: Arc<ShimRuntime>,
     record: ContainerRecord,
     service: String,
+    has_exited: bool,
 }
 
 impl TaskContainer {
     /// None if there is no such container, or it was started by hand.
     pub(super) fn of(runtime: &Arc<ShimRuntime>, id: &ContainerId) -> Option<Self> {
-        let Container { record, .. } = runtime.inspect(id).ok()?.container;
+        let Container { record, state, .. } = runtime.inspect(id).ok()?.container;
         let service = record.task.as_ref()?.service_name.clone();
-        Some(Self { runtime: runtime.clone(), record, service })
+        let has_exited = matches!(state, ContainerState::Exited(_));
+        Some(Self { runtime: runtime.clone(), record, service, has_exited })
     }
 
     pub(super) fn record(&self) -> &ContainerRecord {
@@ -39,10 +41,17 @@ impl TaskContainer {
 
     /// Whether its service has started another task in its place, or is about to.
     pub(super) fn has_successor(&self, assigned: &Assigned) -> bool {
-        let task = self.task(assigned).filter(|task| !task.job && task.status.state >= TaskState::Running);
+        // The assignments show an end only after the managers have stored it.
+        let has_ended = |task: &Task| self.has_exited || task.status.state.is_terminal();
+        let task = self.task(assigned).filter(|task| !task.job && has_ended(task));
         task.is_some_and(|task| {
             task.spec.restart.as_ref().is_none_or(|policy| policy.condition == RestartCondition::Any)
         })
+    }
+
+    /// Whether it has exited, and its actor is about to delete it because the managers remove its task.
+    pub(super) fn is_obsolete(&self, assigned: &Assigned) -> bool {
+        self.has_exited && self.task(assigned).is_none_or(|task| task.desired == TaskState::Remove)
     }
 
     /// The error for what only the managers can do: to start it, or to change its options.

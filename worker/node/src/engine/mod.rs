@@ -264,7 +264,7 @@ impl Engine {
             files: Files { runtime: runtime.clone(), containers: containers.clone() },
             builds: Builds::new(images.clone(), &config.data_root, &config.exec_root),
             images,
-            volumes: Volumes::new(runtime.clone()),
+            volumes: Volumes::new(runtime.clone(), containers.clone()),
             daemon_id: config.daemon_id,
             started_at: Timestamp::now(),
             gateway_bridge,

@@ -16,17 +16,18 @@ use runtime::{RuntimeError, ShimRuntime};
 use tokio::sync::broadcast::error::RecvError;
 
 pub use self::moves::Moves;
-use crate::disk_usage::size_of_dir;
+use crate::{containers::Containers, disk_usage::size_of_dir};
 
 /// The volumes of this machine.
 pub struct Volumes {
     runtime: Arc<ShimRuntime>,
+    containers: Containers,
     moves: Arc<Moves>,
 }
 
 impl Volumes {
-    pub(crate) fn new(runtime: Arc<ShimRuntime>) -> Self {
-        Self { moves: Arc::new(Moves::new(runtime.volumes.clone())), runtime }
+    pub(crate) fn new(runtime: Arc<ShimRuntime>, containers: Containers) -> Self {
+        Self { moves: Arc::new(Moves::new(runtime.volumes.clone())), runtime, containers }
     }
 
     /// The moves that this node takes part in.
@@ -84,6 +85,7 @@ impl Volumes {
     /// Removes a volume that no container uses. With `force`, a missing one is no error, and one whose plugin fails is
     /// forgotten.
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), ApiError> {
+        self.containers.remove_obsolete_users(name).await;
         match self.runtime.volumes.remove(name, force).await {
             Err(RuntimeError::NoSuchVolume(_)) if force => Ok(()),
             removed => Ok(removed?),
