@@ -124,6 +124,7 @@ impl Bootstrap {
             removed_nodes: Vec::new(),
             floating_addresses: Default::default(),
             vpn: None,
+            key_renewal: None,
             epoch: 0,
             unlock_key,
             level,

@@ -2,8 +2,9 @@
 //!
 //! Key rings: three keys per subsystem, of which the second newest is used to encrypt. So every node has the newest key
 //! before anyone uses it, and the oldest still decrypts messages in transit (swarmkit `manager/keymanager`).
+//! After a rotation of the root CA, the rings turn as fast as the nodes follow, until no old key is left.
 
-use proto::model::{ConditionCode, KeySubsystem, Millis, NetworkKey, NodeState, Timestamp};
+use proto::model::{ConditionCode, KeySubsystem, Millis, NetworkKey, NodeState, ProbeKey, Timestamp};
 
 use crate::{
     control_loop::Plan,
@@ -78,6 +79,15 @@ impl KeyManager {
             fill(&mut skew);
             let (keys, clock) = initial(u64::from_be_bytes(skew), fill);
             plan.push(Command::SetNetworkKeys { keys, clock });
+            return plan;
+        }
+        if cluster.key_renewal.is_some()
+            && !state.nodes.values().any(|node| node.lacks_keys(cluster.key_clock))
+        {
+            let (keys, clock) = rotated(&cluster.network_keys, cluster.key_clock, fill);
+            let mut secret = ProbeKey::default();
+            fill(&mut secret.0);
+            plan.push(Command::RenewKeys { keys, clock, secret });
             return plan;
         }
         let since = match self.seen {

@@ -105,6 +105,13 @@ async fn start(
         daemon: daemon_id.clone(),
         netns_dir: paths.exec_root.join("netns"),
         port: config.wireguard_port,
+        // Prometheus finds the nodes by their inner addresses, and usually runs in a container.
+        container_ports: config
+            .wireguard_container_ports
+            .iter()
+            .copied()
+            .chain(config.metrics_addr.map(|addr| addr.port()))
+            .collect(),
     };
     let context = NodeContext {
         vpn: LocalVpn::new(vpn, paths.swarm().join("vpn.pb")),

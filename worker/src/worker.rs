@@ -57,18 +57,23 @@ fn data_keys(session: Option<&pb::SessionMessage>) -> DataKeys {
     DataKeys::new(&keys.filter_map(|key| NetworkKey::try_from(key).ok()).collect::<Vec<_>>())
 }
 
-/// Passes changed keys from session messages to the engine.
+/// Passes changed keys from session messages to the engine, and tells a renewal when they are in use.
 async fn follow_keys(
     mut messages: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     engine: Engine,
     mut keys: DataKeys,
+    description: watch::Sender<NodeDescription>,
 ) {
     loop {
         let session = messages.borrow_and_update().clone();
         let new_keys = data_keys(session.as_deref());
         if new_keys != keys {
             keys = new_keys;
-            engine.set_data_keys(keys.clone());
+            engine.set_data_keys(keys.clone()).await;
+        }
+        let awaited = session.map_or(0, |session| session.awaited_key_clock);
+        if awaited != 0 && awaited != description.borrow().key_clock {
+            description.send_modify(|description| description.key_clock = awaited);
         }
         if messages.changed().await.is_err() {
             return;
@@ -266,7 +271,7 @@ impl Worker {
         let mut work = JoinSet::new();
         work.spawn(sources.follow(targets));
         work.spawn(follow_volumes(config.engine.clone(), own_progress.clone()));
-        work.spawn(follow_keys(agent.session(), config.engine.clone(), keys));
+        work.spawn(follow_keys(agent.session(), config.engine.clone(), keys, agent.description()));
         work.spawn(follower.run());
         let (offered, offers) = watch::channel(floating::Offers::new());
         work.spawn(addresses::follow_offers(agent.session(), agent.status(), offered));

@@ -33,6 +33,7 @@ mod overlays;
 mod path_mtu;
 mod plugins;
 mod publishing;
+mod reach;
 mod resolver;
 mod sctp;
 mod service_names;

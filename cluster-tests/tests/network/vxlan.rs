@@ -10,7 +10,7 @@ use cluster_tests::{Cluster, Host, image::IMAGE, lan, wait};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Protocol, Socket, Type};
 
-const VXLAN: u16 = 4789;
+pub const VXLAN: u16 = 4789;
 /// A port on which nobody listens. The task's kernel counts each datagram to it.
 const CLOSED: u16 = 9999;
 /// Number of frames that an attacker sends.
@@ -43,15 +43,15 @@ fn packet(from: Ipv4Addr, to: Ipv4Addr, port: u16, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A task on an overlay, with everything that an attacker would have to guess.
-struct Victim {
+pub struct Victim {
     vni: u32,
-    addr: Ipv4Addr,
+    pub addr: Ipv4Addr,
     /// The path of its network namespace.
     netns: PathBuf,
 }
 
 impl Victim {
-    fn of(cluster: &Cluster, host: &Host, service: &str, network: &str) -> Result<Self> {
+    pub fn of(cluster: &Cluster, host: &Host, service: &str, network: &str) -> Result<Self> {
         let (running, list) = cluster.running(service)?;
         let (name, _) = running.iter().find(|(_, node)| *node == host.name).context(list)?;
         let task = name.rsplit('.').next().context("no id")?;
@@ -69,7 +69,7 @@ impl Victim {
     }
 
     /// A VXLAN frame with a datagram to the task, as if from another task.
-    fn frame(&self) -> Vec<u8> {
+    pub fn frame(&self) -> Vec<u8> {
         let [a, b, c, d] = self.addr.octets();
         let mut frame = vec![8, 0, 0, 0];
         frame.extend((self.vni << 8).to_be_bytes());
@@ -81,7 +81,7 @@ impl Victim {
     }
 
     /// Number of datagrams that arrived at closed ports.
-    fn arrived(&self) -> Result<u64> {
+    pub fn arrived(&self) -> Result<u64> {
         lan::enter(&self.netns, || {
             let text = std::fs::read_to_string("/proc/thread-self/net/snmp")?;
             let mut udp = text.lines().filter(|l| l.starts_with("Udp:"));
@@ -97,7 +97,7 @@ impl Victim {
 }
 
 /// Sends datagrams from a namespace.
-fn send(from: &Path, to: SocketAddr, payload: &[u8], count: u64) -> Result<()> {
+pub fn send(from: &Path, to: SocketAddr, payload: &[u8], count: u64) -> Result<()> {
     lan::enter(from, || {
         let any: IpAddr = if to.is_ipv4() { [0; 4].into() } else { [0u16; 8].into() };
         let socket = UdpSocket::bind((any, 0))?;

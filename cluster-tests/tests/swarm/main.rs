@@ -11,6 +11,7 @@ mod identity;
 mod interrupted;
 mod intruders;
 mod leadership;
+mod lost_keys;
 mod managers;
 mod membership;
 mod nodes;

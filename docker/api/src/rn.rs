@@ -272,6 +272,9 @@ pub struct ClusterExtra {
     /// The prefix from which IPv6 subnets are taken by default.
     #[serde(rename = "ULAPrefix", skip_serializing_if = "empty")]
     pub ula_prefix: String,
+    /// The root CA has been replaced, and the keys that the nodes share follow.
+    #[serde(skip_serializing_if = "empty")]
+    pub renewing_keys: bool,
 }
 
 /// For a member of a swarm.

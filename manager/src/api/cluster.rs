@@ -3,7 +3,7 @@
 use certs::{JoinToken, RootDigest};
 use proto::{
     error::ApiError,
-    model::{Cluster, ClusterSpec, GivenRoot, Level, Revision, RootCa, RootRotation, UnlockKey},
+    model::{Cluster, ClusterSpec, GivenRoot, KeyRenewal, Level, Revision, RootCa, RootRotation, UnlockKey},
     pb,
 };
 
@@ -155,6 +155,7 @@ fn shown(state: &State) -> Result<Cluster, ApiError> {
         root_ca: RootCa { key_pem: String::new(), rotation, ..cluster.root_ca.clone() },
         network_keys: Vec::new(),
         vpn: cluster.vpn.clone().map(|vpn| proto::model::Vpn { secret: Default::default(), ..vpn }),
+        key_renewal: cluster.key_renewal.map(|renewal| KeyRenewal { other_secret: None, ..renewal }),
         unlock_key: UnlockKey::default(),
         ..cluster.clone()
     })

@@ -273,6 +273,57 @@ mod tests {
     }
 
     #[test]
+    fn shared_keys_follow_the_root_and_nodes_a_step_apart_understand_each_other() {
+        let mut state = rooted();
+        let mut fill = |bytes: &mut [u8]| rand::fill(bytes);
+        let (network_keys, key_clock) = crate::keys::initial(0, &mut fill);
+        let ids = ["n1", "n2"].map(fixture::node_id);
+        let member = |n: u16| model::VpnMember { number: model::VpnNumber(n), is_inside: true };
+        let vpn = model::Vpn {
+            members: [(ids[0].clone(), member(1)), (ids[1].clone(), member(2))].into(),
+            ..Default::default()
+        };
+        let (level, cluster) = (model::Level::KEY_RENEWAL, Cluster::clone(state.cluster.as_ref().unwrap()));
+        state.put(Cluster {
+            network_keys: network_keys.clone(),
+            key_clock,
+            level,
+            vpn: Some(vpn.clone()),
+            ..cluster
+        });
+        let report = |state: &mut State, name: &str| {
+            let key_clock = state.cluster.as_ref().unwrap().awaited_key_clock();
+            let description = Some(model::NodeDescription { key_clock, ..Default::default() });
+            state.put(model::Node { description, ..fixture::node(name) });
+        };
+        ["n1", "n2"].into_iter().for_each(|name| report(&mut state, name));
+        let mut next = begin(state.cluster.as_ref().unwrap(), None).unwrap();
+        next.moved = ids.clone().into();
+        apply(&mut state, Command::BeginRootRotation(Box::new(next))).unwrap();
+        let finish = plan(&state).commands.remove(0);
+        apply(&mut state, finish).unwrap();
+
+        let pair = |state: &State| crate::vpn::table(state, &ids[0]).unwrap().peers.remove(0);
+        let accepts = |peer: &model::VpnPeer, key| peer.key == key || peer.other_key == Some(key);
+        let (lost, mut keys) = (pair(&state).key, crate::keys::KeyManager::new(crate::keys::ROTATION));
+        while state.cluster.as_ref().unwrap().is_rotating() {
+            let before = pair(&state);
+            for name in ["n1", "n2"] {
+                assert_eq!(keys.plan(&state, Timestamp(1), &mut fill).commands, [], "it waits for {name}");
+                report(&mut state, name);
+            }
+            let step = keys.plan(&state, Timestamp(1), &mut fill).commands.remove(0);
+            apply(&mut state, step.clone()).unwrap();
+            assert!(apply(&mut state, step).is_err(), "a second leader has planned the same");
+            // The other loop has planned this from an old state.
+            apply(&mut state, Command::SetVpn(Some(vpn.clone()))).unwrap();
+            assert!(accepts(&before, pair(&state).key) && accepts(&pair(&state), before.key));
+        }
+        assert!(!accepts(&pair(&state), lost));
+        assert!(state.cluster.as_ref().unwrap().network_keys.iter().all(|key| !network_keys.contains(key)));
+    }
+
+    #[test]
     fn a_root_that_is_brought_along_must_last_and_be_another() {
         let state = rooted();
         let cluster = state.cluster.as_ref().unwrap();

@@ -104,6 +104,8 @@ pub enum Command {
     SetVpn(Option<proto::model::Vpn>),
     /// key manager: replaces the network keys. Refused if `clock` is not greater than the current one.
     SetNetworkKeys { keys: Vec<NetworkKey>, clock: u64 },
+    /// key manager: the same as the next step of a renewal. `secret` is fresh, for the step that needs one for WireGuard.
+    RenewKeys { keys: Vec<NetworkKey>, clock: u64, secret: proto::model::ProbeKey },
 
     /// CA, for a node with a valid join token; or control API.
     CreateNode(Box<Node>),

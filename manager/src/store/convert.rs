@@ -143,6 +143,11 @@ impl From<Command> for pb::Command {
                 keys: keys.into_iter().map(Into::into).collect(),
                 clock,
             }),
+            Command::RenewKeys { keys, clock, secret } => Kind::RenewKeys(pb::RenewKeys {
+                keys: keys.into_iter().map(Into::into).collect(),
+                clock,
+                secret: secret.0.into(),
+            }),
             Command::CreateNode(node) => Kind::CreateNode(Box::new((*node).into())),
             Command::SetNodeSpec { id, expect, spec } => Kind::SetNodeSpec(pb::SetNodeSpec {
                 id: id.to_string(),
@@ -313,6 +318,11 @@ impl TryFrom<pb::Command> for Command {
             Kind::SetNetworkKeys(c) => Command::SetNetworkKeys {
                 keys: c.keys.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
                 clock: c.clock,
+            },
+            Kind::RenewKeys(c) => Command::RenewKeys {
+                keys: c.keys.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+                clock: c.clock,
+                secret: c.secret.try_into()?,
             },
             Kind::CreateNode(node) => Command::CreateNode(Box::new((*node).try_into()?)),
             Kind::SetNodeSpec(c) => Command::SetNodeSpec {

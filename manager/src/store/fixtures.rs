@@ -36,6 +36,7 @@ pub(crate) fn cluster() -> Cluster {
         unlock_key: Default::default(),
         floating_addresses: Default::default(),
         vpn: None,
+        key_renewal: None,
         level: Level::NEWEST,
     }
 }

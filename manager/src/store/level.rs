@@ -137,6 +137,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         Command::CreateAddress { .. } | Command::MoveAddress { .. } | Command::RemoveAddress(_) => {
             return Some(("floating addresses", Level::FLOATING_ADDRESSES));
         }
+        Command::RenewKeys { .. } => return Some(("renewals of keys", Level::KEY_RENEWAL)),
         Command::SetVpn(_) => return Some(WIREGUARD),
         Command::CreateMove(_) | Command::ChangeMove { .. } => return Some(VOLUME_MOVES),
         Command::SetClusterSpec { spec, .. }
@@ -197,6 +198,7 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         | Command::FinishRootRotation { .. }
         | Command::SetUnlockKey(_)
         | Command::SetNetworkKeys { .. }
+        | Command::RenewKeys { .. }
         | Command::CreateNode(_)
         | Command::AddNodeKey { .. }
         | Command::SetNodeSpec { .. }

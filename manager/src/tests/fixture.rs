@@ -31,6 +31,7 @@ pub(crate) fn cluster() -> Cluster {
         unlock_key: Default::default(),
         floating_addresses: Default::default(),
         vpn: None,
+        key_renewal: None,
         level: proto::model::Level::NEWEST,
     }
 }

@@ -147,21 +147,33 @@ pub(crate) fn check(next: &Cluster, state: &State) -> Result<(), ApiError> {
 
 /// None if the swarm has no VPN, or this node no number yet.
 pub(crate) fn table(state: &State, of: &NodeId) -> Option<VpnTable> {
-    let vpn = state.cluster.as_ref()?.vpn.as_ref()?;
-    let secret = hmac::Key::new(hmac::HMAC_SHA256, &vpn.secret.0);
+    let cluster = state.cluster.as_ref()?;
+    let vpn = cluster.vpn.as_ref()?;
+    let other_secret = cluster.key_renewal.and_then(|renewal| renewal.other_secret);
     let peer = |node: &Node| {
-        let pair = format!("{} {}", of.min(&node.id), of.max(&node.id));
         Some(VpnPeer {
             node: node.id.clone(),
             hostname: node.hostname().to_owned(),
             number: vpn.members.get(&node.id)?.number,
-            key: ProbeKey(hmac::sign(&secret, pair.as_bytes()).as_ref().try_into().ok()?),
+            key: pair_key(&vpn.secret, of, &node.id)?,
+            other_key: other_secret.and_then(|secret| pair_key(&secret, of, &node.id)),
             outer: node.vpn_report().map(|report| report.outer.clone()),
             manager: node.raft_addr.filter(|_| node.raft_id != 0),
         })
     };
     let peers = nodes(state).filter(|node| node.id != *of).filter_map(peer).collect();
-    Some(VpnTable { own: *vpn.members.get(of)?, stage: vpn.stage, peers })
+    Some(VpnTable {
+        own: *vpn.members.get(of)?,
+        stage: vpn.stage,
+        peers,
+        key_clock: cluster.awaited_key_clock(),
+    })
+}
+
+fn pair_key(secret: &ProbeKey, a: &NodeId, b: &NodeId) -> Option<ProbeKey> {
+    let pair = format!("{} {}", a.min(b), a.max(b));
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret.0), pair.as_bytes());
+    tag.as_ref().try_into().ok().map(ProbeKey)
 }
 
 #[cfg(test)]

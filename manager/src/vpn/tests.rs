@@ -47,6 +47,7 @@ fn following(state: &State, n: u8) -> Node {
         unreached: BTreeSet::new(),
         is_dependent: false,
         error: String::new(),
+        key_clock: table.key_clock,
     });
     node.description = Some(NodeDescription {
         advertise_addr: inside.or(Some(addr.ip())),

@@ -161,6 +161,32 @@ impl TryFrom<pb::FloatingAddress> for model::FloatingAddress {
     }
 }
 
+impl From<model::KeyRenewal> for pb::KeyRenewal {
+    fn from(m: model::KeyRenewal) -> Self {
+        let step = match m.step {
+            model::RenewalStep::Begun => pb::RenewalStep::Begun,
+            model::RenewalStep::Distributed => pb::RenewalStep::Distributed,
+            model::RenewalStep::Activated => pb::RenewalStep::Activated,
+            model::RenewalStep::Retired => pb::RenewalStep::Retired,
+        };
+        Self { step: step.into(), other_secret: m.other_secret.map(|secret| secret.0.into()) }
+    }
+}
+
+impl TryFrom<pb::KeyRenewal> for model::KeyRenewal {
+    type Error = Malformed;
+
+    fn try_from(p: pb::KeyRenewal) -> Result<Self, Malformed> {
+        let step = match need("renewal step", pb::RenewalStep::try_from(p.step).ok())? {
+            pb::RenewalStep::Begun => model::RenewalStep::Begun,
+            pb::RenewalStep::Distributed => model::RenewalStep::Distributed,
+            pb::RenewalStep::Activated => model::RenewalStep::Activated,
+            pb::RenewalStep::Retired => model::RenewalStep::Retired,
+        };
+        Ok(Self { step, other_secret: super::try_opt(p.other_secret)? })
+    }
+}
+
 impl From<model::Cluster> for pb::Cluster {
     fn from(m: model::Cluster) -> Self {
         Self {
@@ -179,6 +205,7 @@ impl From<model::Cluster> for pb::Cluster {
             unlock_key: m.unlock_key.0,
             level: m.level.0,
             vpn: m.vpn.map(Into::into),
+            key_renewal: m.key_renewal.map(Into::into),
             floating_addresses: m.floating_addresses.into_values().map(Into::into).collect(),
         }
     }
@@ -205,6 +232,7 @@ impl TryFrom<pb::Cluster> for model::Cluster {
             unlock_key: model::UnlockKey(p.unlock_key),
             level: model::Level::from_wire(p.level)?,
             vpn: super::try_opt(p.vpn)?,
+            key_renewal: super::try_opt(p.key_renewal)?,
             floating_addresses: floating.into_iter().map(|address| (address.addr, address)).collect(),
         })
     }

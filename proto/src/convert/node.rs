@@ -40,6 +40,7 @@ impl From<model::NodeDescription> for pb::NodeDescription {
             generic_resources: m.generic_resources.into(),
             own_subnets: texts(m.own_subnets),
             drivers: m.drivers,
+            key_clock: m.key_clock,
             vpn: m.vpn.map(|report| (*report).into()),
             allows_privileged: m.grants.privileged,
             allowed_devices: m.grants.devices,
@@ -67,6 +68,7 @@ impl TryFrom<pb::NodeDescription> for model::NodeDescription {
             generic_resources: p.generic_resources.into(),
             own_subnets: parse_all("own_subnets", &p.own_subnets)?,
             drivers: p.drivers,
+            key_clock: p.key_clock,
             vpn: try_opt(p.vpn)?.map(Box::new),
             grants: model::Grants { privileged: p.allows_privileged, devices: p.allowed_devices },
         })

@@ -290,6 +290,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
             drivers: vec!["local".into()],
             grants: Grants { privileged: true, devices: vec!["/dev/dri".into()] },
             vpn: None,
+            key_clock: 9,
         }),
         status: NodeStatus {
             state: NodeState::Ready,
@@ -392,6 +393,7 @@ fn nodes_networks_and_the_cluster_survive_the_wire() {
         unlock_key: UnlockKey("SWMKEY-1-k".into()),
         floating_addresses: Default::default(),
         vpn: None,
+        key_renewal: Some(KeyRenewal { step: RenewalStep::Activated, other_secret: Some(ProbeKey([5; 32])) }),
         level: Level::NEWEST,
     };
     assert_eq!(Cluster::try_from(pb::Cluster::from(&cluster)), Ok(cluster));

@@ -11,8 +11,12 @@ fn number(value: u32) -> Result<VpnNumber> {
     number.ok_or_else(|| Malformed { field: "vpn number", reason: format!("{value} is too high") })
 }
 
-fn key(bytes: Vec<u8>) -> Result<ProbeKey> {
-    need("vpn key", bytes.try_into().ok().map(ProbeKey))
+impl TryFrom<Vec<u8>> for ProbeKey {
+    type Error = Malformed;
+
+    fn try_from(bytes: Vec<u8>) -> Result<Self> {
+        need("vpn key", bytes.try_into().ok().map(ProbeKey))
+    }
 }
 
 impl From<VpnStage> for i32 {
@@ -63,7 +67,7 @@ impl TryFrom<pb::Vpn> for model::Vpn {
 
     fn try_from(p: pb::Vpn) -> Result<Self> {
         Ok(Self {
-            secret: key(p.secret)?,
+            secret: p.secret.try_into()?,
             members: p
                 .members
                 .into_iter()
@@ -105,6 +109,7 @@ impl From<model::VpnReport> for pb::VpnReport {
             unreached: texts(m.unreached),
             is_dependent: m.is_dependent,
             error: m.error,
+            key_clock: m.key_clock,
         }
     }
 }
@@ -119,6 +124,7 @@ impl TryFrom<pb::VpnReport> for model::VpnReport {
             unreached: parse_all("unreached", &p.unreached)?.into_iter().collect(),
             is_dependent: p.is_dependent,
             error: p.error,
+            key_clock: p.key_clock,
         })
     }
 }
@@ -130,6 +136,7 @@ impl From<model::VpnPeer> for pb::VpnPeer {
             hostname: m.hostname,
             number: m.number.0.into(),
             key: m.key.0.into(),
+            other_key: m.other_key.map(|key| key.0.into()),
             outer: m.outer.map(Into::into),
             manager: text(&m.manager),
         }
@@ -144,7 +151,8 @@ impl TryFrom<pb::VpnPeer> for model::VpnPeer {
             node: parse("node_id", &p.node_id)?,
             hostname: p.hostname,
             number: number(p.number)?,
-            key: key(p.key)?,
+            key: p.key.try_into()?,
+            other_key: try_opt(p.other_key)?,
             outer: try_opt(p.outer)?,
             manager: parse_opt("manager", &p.manager)?,
         })
@@ -153,7 +161,12 @@ impl TryFrom<pb::VpnPeer> for model::VpnPeer {
 
 impl From<model::VpnTable> for pb::VpnTable {
     fn from(m: model::VpnTable) -> Self {
-        Self { own: Some(m.own.into()), stage: m.stage.into(), peers: into_all(m.peers) }
+        Self {
+            own: Some(m.own.into()),
+            stage: m.stage.into(),
+            peers: into_all(m.peers),
+            key_clock: m.key_clock,
+        }
     }
 }
 
@@ -161,6 +174,11 @@ impl TryFrom<pb::VpnTable> for model::VpnTable {
     type Error = Malformed;
 
     fn try_from(p: pb::VpnTable) -> Result<Self> {
-        Ok(Self { own: need("own", p.own)?.try_into()?, stage: stage(p.stage)?, peers: try_all(p.peers)? })
+        Ok(Self {
+            own: need("own", p.own)?.try_into()?,
+            stage: stage(p.stage)?,
+            peers: try_all(p.peers)?,
+            key_clock: p.key_clock,
+        })
     }
 }

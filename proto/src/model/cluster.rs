@@ -292,6 +292,7 @@ pub struct Cluster {
     pub level: Level,
     pub floating_addresses: BTreeMap<std::net::IpAddr, super::FloatingAddress>,
     pub vpn: Option<super::Vpn>,
+    pub key_renewal: Option<super::KeyRenewal>,
 }
 
 #[cfg(test)]

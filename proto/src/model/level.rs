@@ -41,6 +41,8 @@ impl Level {
     pub const VPN: Self = Self::FLOATING_ADDRESSES;
     /// Local volumes can move between nodes.
     pub const VOLUME_MOVES: Self = Self(7);
+    /// A rotation of the root CA also replaces the keys that the nodes share.
+    pub const KEY_RENEWAL: Self = Self::VOLUME_MOVES;
     /// The highest level that this version can do.
     pub const NEWEST: Self = Self::VOLUME_MOVES;
 

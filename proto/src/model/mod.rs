@@ -25,6 +25,7 @@ mod health;
 mod id;
 mod idempotency;
 mod image;
+mod key_renewal;
 mod level;
 mod link;
 mod locality;
@@ -84,6 +85,7 @@ pub use id::{
 };
 pub use idempotency::IdempotencyRecord;
 pub use image::{BuildOptions, BuildProgress, ImageView, PullProgress, PushProgress};
+pub use key_renewal::{KeyRenewal, RenewalStep};
 pub use level::{Level, engine_version};
 pub use link::Link;
 pub use locality::{PREFER_LABEL, Preference, ZONE_LABEL};
@@ -121,8 +123,8 @@ pub use volume_move::{
     INCOMPLETE_COPY_LABEL, MovePhase, MoveScope, MoveSide, MovingSlot, OUTDATED_COPY_LABEL, VolumeMove,
 };
 pub use vpn::{
-    OuterAddrs, ProbeKey, VPN_DEVICE_SUBNET, VPN_SUBNET, Vpn, VpnMember, VpnNumber, VpnPeer, VpnReport,
-    VpnStage, VpnTable, WIREGUARD_LABEL,
+    OuterAddrs, ProbeKey, VPN_CONTAINER_SUBNET, VPN_DEVICE_SUBNET, VPN_SUBNET, Vpn, VpnMember, VpnNumber,
+    VpnPeer, VpnReport, VpnStage, VpnTable, WIREGUARD_LABEL,
 };
 pub use wireguard::{WireguardEnd, WireguardKey};
 pub use workload::{AttachmentId, Endpoint, InterfaceSettings, Owner, PluginDevice, Workload, WorkloadId};

@@ -142,6 +142,8 @@ pub struct NodeDescription {
     pub grants: Grants,
     /// Only in a swarm with WireGuard.
     pub vpn: Option<Box<super::VpnReport>>,
+    /// The last step of a [`KeyRenewal`](super::KeyRenewal) whose keys its gossip and its overlays use.
+    pub key_clock: u64,
 }
 
 /// The dispatcher's view of a node.

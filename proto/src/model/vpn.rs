@@ -17,6 +17,8 @@ pub const WIREGUARD_LABEL: &str = "rn.wireguard";
 pub const VPN_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 114, 0, 0), 15);
 /// The half of them that belongs to the WireGuard devices' namespaces.
 pub const VPN_DEVICE_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 115, 0, 0), 16);
+/// The part from which the nodes' containers connect, so that hosts can tell them from members.
+pub const VPN_CONTAINER_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 114, 128, 0), 17);
 /// Above all ports that VXLAN can have.
 const FIRST_RELAY_PORT: Port = 49152;
 
@@ -49,6 +51,11 @@ impl VpnNumber {
         self.within(VPN_DEVICE_SUBNET)
     }
 
+    /// The source address of its containers.
+    pub fn containers(self) -> IpAddr {
+        self.within(VPN_CONTAINER_SUBNET)
+    }
+
     /// The endpoint at which this node relays datagrams to another.
     pub fn relay_to(self, other: Self) -> SocketAddr {
         SocketAddr::new(self.device(), FIRST_RELAY_PORT.saturating_add(other.0))
@@ -59,7 +66,8 @@ impl VpnNumber {
     }
 }
 
-/// A secret for the probes by which nodes find each other. It opens no traffic: WireGuard's keys stay on their nodes.
+/// A secret for the probes by which nodes find each other. They carry WireGuard's public keys, so whoever has that of a pair can
+/// stand in for either node.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct ProbeKey(pub [u8; 32]);
 
@@ -119,6 +127,8 @@ pub struct VpnReport {
     pub is_dependent: bool,
     /// Why it has no working device; empty if it has one.
     pub error: String,
+    /// That of the table in use.
+    pub key_clock: u64,
 }
 
 /// What the managers tell a node.
@@ -127,6 +137,8 @@ pub struct VpnTable {
     pub own: VpnMember,
     pub stage: VpnStage,
     pub peers: Vec<VpnPeer>,
+    /// See [`Cluster::awaited_key_clock`].
+    pub key_clock: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,6 +147,8 @@ pub struct VpnPeer {
     pub hostname: String,
     pub number: VpnNumber,
     pub key: ProbeKey,
+    /// Also accepted, while the keys are renewed.
+    pub other_key: Option<ProbeKey>,
     /// None until it has reported.
     pub outer: Option<OuterAddrs>,
     /// Its manager's present address, inside or outside.

@@ -44,6 +44,7 @@ fn tls_status(node: &DockerNode, swarm: Option<&ClusterInfo>) -> &'static str {
         None => "Unknown",
         Some(swarm)
             if swarm.root_rotation_in_progress
+                && !swarm.rn.as_ref().is_some_and(|rn| rn.renewing_keys)
                 && node.description.tls_info.trust_root == swarm.tls_info.trust_root =>
         {
             "Needs Rotation"

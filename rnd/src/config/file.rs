@@ -58,6 +58,7 @@ pub struct File {
     pub virtual_addresses: Option<VirtualAddresses>,
     pub gossip_port: Option<u16>,
     pub wireguard_port: Option<u16>,
+    pub wireguard_container_ports: Option<Vec<std::num::NonZeroU16>>,
     pub address_hook: Option<PathBuf>,
     pub shared_namespace: Option<bool>,
     #[serde(skip)]
@@ -120,6 +121,7 @@ const KEYS: &[(&str, &str)] = &[
     ("virtual-addresses", "auto, sockets or nftables"),
     ("gossip-port", "a port"),
     ("wireguard-port", "a port"),
+    ("wireguard-container-ports", "a list of ports, like [9100, 9323]"),
     ("address-hook", "the path of a program"),
     ("shared-namespace", BOOLEAN),
     ("default-ulimits", r#"limits by name, like {"nofile": {"Soft": 1024, "Hard": 4096}}"#),

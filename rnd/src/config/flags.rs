@@ -108,6 +108,9 @@ pub struct Flags {
     /// namespace [default: 51820]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub wireguard_port: Option<u16>,
+    /// Port of this host's own programs that containers may reach inside the swarm's WireGuard; may be repeated
+    #[arg(long = "wireguard-container-port", value_name = "PORT")]
+    pub wireguard_container_ports: Vec<std::num::NonZeroU16>,
     /// Program that moves a floating address to this machine where ARP does not; it gets "acquire" or "release", and the address
     #[arg(long, value_name = "PROGRAM")]
     pub address_hook: Option<PathBuf>,

@@ -111,6 +111,8 @@ pub struct Config {
     pub gossip_port: Option<u16>,
     /// UDP port of WireGuard.
     pub wireguard_port: u16,
+    /// The host's own ports that containers may reach inside the swarm's WireGuard.
+    pub wireguard_container_ports: Vec<u16>,
     /// The program that moves floating addresses.
     pub address_hook: Option<PathBuf>,
     /// Another daemon uses the same network namespace.
@@ -258,6 +260,9 @@ impl Config {
         let mirrors = either("registry-mirrors", flags.registry_mirrors, mirrors, &mut twice);
         let cdi_dirs =
             either("cdi-spec-dirs", flags.cdi_spec_dirs, file.cdi_spec_dirs.unwrap_or_default(), &mut twice);
+        let container_ports = file.wireguard_container_ports.unwrap_or_default();
+        let container_ports =
+            either("wireguard-container-ports", flags.wireguard_container_ports, container_ports, &mut twice);
         macro_rules! either {
             ($($field:ident $name:literal),+) => {
                 $(let $field = either($name, flags.$field, file.$field, &mut twice);)+
@@ -369,6 +374,7 @@ impl Config {
             gossip_port: Some(port("gossip-port", gossip_port, GOSSIP_PORT)?)
                 .filter(|port| *port != GOSSIP_PORT),
             wireguard_port: port("wireguard-port", wireguard_port, WIREGUARD_PORT)?,
+            wireguard_container_ports: container_ports.into_iter().map(u16::from).collect(),
             address_hook: address_hook.filter(|path| !path.as_os_str().is_empty()),
             shared_namespace: shared_namespace.unwrap_or(false),
             network_key_rotation: match network_key_rotation {

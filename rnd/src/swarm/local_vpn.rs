@@ -118,6 +118,7 @@ impl LocalVpn {
         Some(Box::new(VpnReport {
             outer,
             stage: table.stage,
+            key_clock: table.key_clock,
             unreached: peers.filter(|node| facts.route_to(node).is_none()).collect(),
             is_dependent: facts.paths.iter().flat_map(|path| &path.route).any(|route| !route.is_published),
             error: facts.error.unwrap_or_default(),

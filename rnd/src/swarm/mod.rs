@@ -119,7 +119,7 @@ impl Swarm {
             // Not kept, because the store has to be released if the node leaves meanwhile.
             let state = self.with_member(|member| member.local_manager.store().map(|store| store.read()));
             let Some(state) = state.await.flatten() else { return };
-            let is_rotating = state.cluster.as_ref().is_some_and(|c| c.root_ca.rotation.is_some());
+            let is_rotating = state.cluster.as_ref().is_some_and(|c| c.is_rotating());
             let is_ready = state.nodes.get(node).is_some_and(|n| {
                 let has_reported = n.volumes.is_some() || state.level() < Level::HANDOVER;
                 n.status.state == NodeState::Ready && !n.ingress_addrs.is_empty() && has_reported

@@ -226,6 +226,7 @@ fn moved_outside(table: &VpnTable) -> VpnTable {
     VpnTable {
         own: VpnMember { is_inside: false, ..table.own },
         stage: table.stage,
+        key_clock: table.key_clock,
         peers: table.peers.iter().map(outside).collect(),
     }
 }

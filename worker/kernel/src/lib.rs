@@ -77,6 +77,7 @@ pub use changes::Changes;
 pub use error::{Cause, KernelError};
 pub use esp::{EspId, EspKey, EspObserved, EspPolicy, EspState};
 pub use fake::FakeKernel;
+pub use link::GROUP as LINK_GROUP;
 pub use linux::LinuxKernel;
 pub use observed::{Link, LinkKind, Links, NamespaceScope, NsObserved, Observed, Scope, Table};
 pub use probe::VxlanProbe;

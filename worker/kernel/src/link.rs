@@ -37,7 +37,7 @@ use super::{
 };
 
 /// Group of the links that we make, by which all of a namespace's are deleted at once.
-pub(super) const GROUP: u32 = super::step::ROUTE_PROTOCOL as u32;
+pub const GROUP: u32 = super::step::ROUTE_PROTOCOL as u32;
 /// `IFNAMSIZ` without its NUL.
 const NAME_MAX: usize = 15;
 /// `IFALIASZ` without its NUL.

@@ -184,6 +184,7 @@ impl Actor {
             outer: (table.stage != VpnStage::Complete).then_some(outer.data_path),
             others: self.peers.iter().map(|(number, peer)| (*number, port_of(peer))).collect(),
             manager_listener: *manager_listener,
+            container_ports: self.config.container_ports.clone(),
         }
     }
 
@@ -269,7 +270,8 @@ impl Actor {
             self.peers.get(&relay).filter(|relay| relay.can_relay(&self.device.seen))?;
         }
         let peer = self.peers.get_mut(&number)?;
-        let probe = Probe::open(payload, &peer.listed.key)?;
+        let mut keys = std::iter::once(&peer.listed.key).chain(&peer.listed.other_key);
+        let probe = keys.find_map(|key| Probe::open(payload, key))?;
         let is_news = peer.set_knows_us(probe.receiver_key == self.device.seen.key, now);
         if probe.is_answer {
             let asked_at = self.clock.recent(probe.stamp, now)?;

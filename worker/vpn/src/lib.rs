@@ -24,6 +24,8 @@ pub struct Config {
     pub daemon: String,
     pub netns_dir: PathBuf,
     pub port: Port,
+    /// The host's own ports that containers may reach at its inner address.
+    pub container_ports: Vec<Port>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -81,7 +81,8 @@ impl Peer {
     ) -> Option<WireguardPeer> {
         let VpnPeer { number, outer, .. } = &self.listed;
         let outer = outer.as_ref().filter(|_| stage != VpnStage::Complete).map(|outer| outer.data_path);
-        let addrs: BTreeSet<IpAddr> = [number.host(), number.device()].into_iter().chain(outer).collect();
+        let addrs: BTreeSet<IpAddr> =
+            [number.host(), number.containers(), number.device()].into_iter().chain(outer).collect();
         let adopted = || {
             device.peers.iter().find(|(_, entry)| entry.addrs.contains(&number.host())).map(|(key, _)| *key)
         };

@@ -328,7 +328,7 @@ pub struct ClusterInfo {
     /// Its root CA.
     #[serde(rename = "TLSInfo")]
     pub tls_info: TlsInfo,
-    /// Whether the root CA is being replaced.
+    /// Whether the root CA is being replaced, or after it the keys that the nodes share.
     pub root_rotation_in_progress: bool,
     /// Address pools for overlay subnets.
     pub default_addr_pool: Vec<String>,
@@ -367,11 +367,14 @@ impl From<&Cluster> for ClusterInfo {
             meta: ObjectMeta::from(&cluster.meta),
             spec: SwarmSpec::from(&cluster.spec),
             tls_info: TlsInfo::of(&cluster.root_ca),
-            root_rotation_in_progress: cluster.root_ca.rotation.is_some(),
+            root_rotation_in_progress: cluster.is_rotating(),
             default_addr_pool: cluster.default_addr_pools.iter().map(ToString::to_string).collect(),
             subnet_size: u32::from(cluster.subnet_size),
             data_path_port: u32::from(cluster.data_path_port),
-            rn: Some(ClusterExtra { ula_prefix: cluster.ula_prefix.to_string() }),
+            rn: Some(ClusterExtra {
+                ula_prefix: cluster.ula_prefix.to_string(),
+                renewing_keys: cluster.key_renewal.is_some(),
+            }),
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use certs::RootDigest;
 use proto::model::{
-    Cluster, ClusterSpec, Level, NetworkKey, Node, NodeId, Revision, RootCa, RootRotation, UnlockKey,
+    Cluster, ClusterSpec, KeyRenewal, Level, NetworkKey, Node, NodeId, ProbeKey, RenewalStep, Revision,
+    RootCa, RootRotation, UnlockKey, Vpn,
 };
 
 use super::{Applying, in_sequence, refuse};
@@ -84,6 +85,12 @@ impl Applying<'_> {
                 manager_token: manager.to_owned(),
                 rotation: None,
             };
+            if c.level >= Level::KEY_RENEWAL {
+                // Some nodes may still use the other secret of a renewal that this one replaces.
+                let other_secret = c.key_renewal.and_then(|renewal| renewal.other_secret);
+                c.key_renewal = Some(KeyRenewal { step: RenewalStep::Begun, other_secret });
+                c.key_clock += 1;
+            }
         });
         Ok(())
     }
@@ -126,8 +133,35 @@ impl Applying<'_> {
         Ok(())
     }
 
-    pub(super) fn set_vpn(&mut self, vpn: Option<&proto::model::Vpn>) -> Outcome {
-        self.update(self.cluster()?, |c| c.vpn = vpn.cloned());
+    pub(super) fn set_vpn(&mut self, vpn: Option<&Vpn>) -> Outcome {
+        self.update(self.cluster()?, |c| {
+            // The secret may have been renewed since this was planned.
+            let secret = c.vpn.as_ref().map(|running| running.secret);
+            c.vpn = vpn.map(|vpn| Vpn { secret: secret.unwrap_or(vpn.secret), ..vpn.clone() });
+        });
+        Ok(())
+    }
+
+    pub(super) fn renew_keys(&mut self, keys: &[NetworkKey], clock: u64, fresh: ProbeKey) -> Outcome {
+        let Some(KeyRenewal { step, mut other_secret }) = self.cluster()?.key_renewal else {
+            return refuse("the keys are not being renewed");
+        };
+        self.set_network_keys(keys, clock)?;
+        self.update(self.cluster()?, |c| {
+            c.key_renewal = match step {
+                RenewalStep::Begun => {
+                    Some(KeyRenewal { step: RenewalStep::Distributed, other_secret: Some(fresh) })
+                }
+                RenewalStep::Distributed => {
+                    if let (Some(vpn), Some(next)) = (&mut c.vpn, &mut other_secret) {
+                        std::mem::swap(&mut vpn.secret, next);
+                    }
+                    Some(KeyRenewal { step: RenewalStep::Activated, other_secret })
+                }
+                RenewalStep::Activated => Some(KeyRenewal { step: RenewalStep::Retired, other_secret: None }),
+                RenewalStep::Retired => None,
+            };
+        });
         Ok(())
     }
 

@@ -90,6 +90,7 @@ impl Applying<'_> {
             Command::MoveAddress { addr, to } => self.move_address(*addr, to),
             Command::RemoveAddress(addr) => self.remove_address(*addr),
             Command::SetNetworkKeys { keys, clock } => self.set_network_keys(keys, *clock),
+            Command::RenewKeys { keys, clock, secret } => self.renew_keys(keys, *clock, *secret),
             Command::CreateNode(node) => self.create_node(node),
             Command::SetNodeSpec { id, expect, spec } => self.set_node_spec(id, *expect, spec),
             Command::RemoveNode(id) => self.remove_node(id),

@@ -343,6 +343,7 @@ fn frozen_vpn_is_read_and_kept_from_level_5() {
         unreached: [id("node", 2)].into(),
         is_dependent: true,
         error: "none".into(),
+        key_clock: 0,
     };
     let mut state = State::default();
     state.put(Cluster { level: Level(6), vpn: Some(vpn), ..cluster() });
@@ -417,4 +418,37 @@ fn frozen_moves_of_volumes_are_read_and_kept_from_level_6() {
     state.put(VolumeMove { error: "why".into(), keeps_copy: true, ..moving });
     let read = snapshot::decode(&frozen("snapshot_with_move", &snapshot::encode(&state))).unwrap();
     assert_eq!(state.diff(&read), []);
+}
+
+#[test]
+fn frozen_key_renewal_is_read_and_kept_from_level_6() {
+    use proto::model::{
+        KeyRenewal, NodeDescription, ProbeKey, RenewalStep, Vpn, VpnMember, VpnNumber, VpnTable,
+    };
+
+    let command = Command::RenewKeys { keys: Vec::new(), clock: 9, secret: ProbeKey([8; 32]) };
+    assert!(crate::store::level::fit(Level::VPN, command.clone()).is_err());
+    let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+    assert_eq!(
+        decode_proposal(&frozen("renew_keys", &pb::Proposal::from(proposal.clone()).encode_to_vec())),
+        Ok(proposal)
+    );
+
+    let member = |n| (id("node", usize::from(n)), VpnMember { number: VpnNumber(n), is_inside: true });
+    let vpn = Some(Vpn { members: [member(1), member(2)].into(), ..Vpn::default() });
+    let key_renewal =
+        Some(KeyRenewal { step: RenewalStep::Activated, other_secret: Some(ProbeKey([8; 32])) });
+    let mut state = State::default();
+    state.put(Cluster { level: Level::KEY_RENEWAL, key_clock: 9, vpn, key_renewal, ..cluster() });
+    state.put(proto::model::Node {
+        description: Some(NodeDescription { key_clock: 9, ..Default::default() }),
+        ..node(1)
+    });
+    state.put(node(2));
+    let stored = frozen("snapshot_with_key_renewal", &snapshot::encode(&state));
+    assert_eq!(state.diff(&snapshot::decode(&stored).unwrap()), []);
+
+    let table = crate::vpn::table(&state, &id("node", 1)).unwrap();
+    let stored = frozen("vpn_table_in_renewal", &pb::VpnTable::from(table.clone()).encode_to_vec());
+    assert_eq!(VpnTable::try_from(pb::VpnTable::decode(&*stored).unwrap()), Ok(table));
 }

@@ -5,8 +5,9 @@ use std::{path::PathBuf, time::Duration};
 use docker_api::{
     node::DockerNode,
     swarm::{self, CaConfig, Swarm},
+    system::SystemInfo,
 };
-use proto::model::{ConditionCode, ConditionKind, Millis};
+use proto::model::{ConditionCode, ConditionKind, Level, Millis};
 
 use super::{Rotate, change, fetch, settings::nanos};
 use crate::{
@@ -25,7 +26,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// Flags of `swarm ca`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Replace the root CA, by a new one or that in --ca-cert and --ca-key
+    /// Replace the root CA, by a new one or that in --ca-cert and --ca-key, and after it the tokens and the nodes' shared keys
     #[arg(long)]
     rotate: bool,
     /// Certificate of the next root CA, PEM
@@ -92,8 +93,7 @@ pub async fn run(rn: &Client, args: Args) -> Result<(), Failure> {
             break;
         }
         let nodes: Vec<DockerNode> = rn.get(&["nodes"]).json().await?;
-        let moved = nodes.iter().filter(|node| has_moved(node, &swarm)).count();
-        let text = format!("rotated TLS certificates: {moved}/{} nodes{}", nodes.len(), obstacle(&nodes));
+        let text = progress(&nodes, &swarm);
         if text != said && !args.quiet {
             output::error_line(&text);
         }
@@ -101,6 +101,45 @@ pub async fn run(rn: &Client, args: Args) -> Result<(), Failure> {
         tokio::time::sleep(PERIOD).await;
     }
     output::line(swarm.info.tls_info.trust_root.trim_end());
+    if !args.quiet {
+        warn_of_what_stays(rn, &swarm).await?;
+    }
+    Ok(())
+}
+
+/// How far a rotation is, and whom it waits for.
+fn progress(nodes: &[DockerNode], swarm: &Swarm) -> String {
+    let is_renewing_keys = swarm.info.rn.as_ref().is_some_and(|rn| rn.renewing_keys);
+    let is_awaited = |node: &&DockerNode| {
+        if is_renewing_keys { node.manager_status.is_some() } else { !has_moved(node, swarm) }
+    };
+    let down = nodes.iter().filter(is_awaited).filter(|node| node.status.state == "down");
+    let down: Vec<&str> = down.map(|node| node.description.hostname.as_str()).collect();
+    let step = if is_renewing_keys {
+        "replacing the keys of gossip, overlays and WireGuard".to_owned()
+    } else {
+        let moved = nodes.iter().filter(|node| has_moved(node, swarm)).count();
+        format!("rotated TLS certificates: {moved}/{} nodes", nodes.len())
+    };
+    if down.is_empty() {
+        return step + &obstacle(nodes);
+    }
+    format!("{step}; waiting for what is down, until it is started or removed: {}", down.join(", "))
+}
+
+/// Names the secrets that the rotation has not replaced.
+async fn warn_of_what_stays(rn: &Client, swarm: &Swarm) -> Result<(), Failure> {
+    let info: SystemInfo = rn.get(&["info"]).json().await?;
+    if info.swarm.rn.and_then(|rn| rn.level).is_some_and(|level| Level(level) < Level::KEY_RENEWAL) {
+        output::error_line(&format!(
+            "WARNING: below cluster level {}, the keys of gossip, overlays and WireGuard stay. If a disk or a backup \
+             was lost, upgrade all nodes, run 'rnctl swarm raise-level', and rotate again.",
+            Level::KEY_RENEWAL
+        ));
+    }
+    if swarm.info.spec.encryption_config.auto_lock_managers {
+        output::error_line("The unlock key stays. To replace it too: rnctl swarm unlock-key --rotate");
+    }
     Ok(())
 }
 

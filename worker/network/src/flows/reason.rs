@@ -59,10 +59,12 @@ reasons! {
     UnencryptedIn "unencrypted-in",
     /// Of an encrypted network, and would have left in the clear.
     UnencryptedOut "unencrypted-out",
-/// With an address of the swarm's WireGuard, from or to where those must not be.
-WireguardBoundary "wireguard-boundary",
-/// To the manager's port, at another address than that of `--listen-addr`.
-NotListenAddr "not-listen-addr",
+    /// With an address of the swarm's WireGuard, from or to where those must not be.
+    WireguardBoundary "wireguard-boundary",
+    /// From a container to a host's own program, at an address of the swarm's WireGuard.
+    HostPortClosed "host-port-closed",
+    /// To the manager's port, at another address than that of `--listen-addr`.
+    NotListenAddr "not-listen-addr",
 }
 
 impl DropReason {

@@ -12,10 +12,10 @@ use std::{
 };
 
 use kernel::{
-    ConntrackFilter, Family, IpFamily, Links, NamespaceScope, Ns, Observed, Route, Ruleset, Scope, Step,
-    WireguardObserved, WireguardPeer, alias,
+    ConntrackFilter, Family, IpFamily, LINK_GROUP, Links, NamespaceScope, Ns, Observed, Route, Ruleset,
+    Scope, Step, WireguardObserved, WireguardPeer, alias,
 };
-use proto::model::{Port, SubnetAddr, VPN_DEVICE_SUBNET, VPN_SUBNET, VpnNumber};
+use proto::model::{Port, SubnetAddr, VPN_CONTAINER_SUBNET, VPN_DEVICE_SUBNET, VPN_SUBNET, VpnNumber};
 
 pub use super::tunnel::DEVICE;
 use super::{
@@ -23,7 +23,7 @@ use super::{
     diff::{ChangeCache, Diff},
     tunnel,
 };
-use crate::flows::DropReason::{NotListenAddr, WireguardBoundary};
+use crate::flows::DropReason::{HostPortClosed, NotListenAddr, WireguardBoundary};
 
 /// The host's end of the link, and the name of the tables on both sides.
 pub const LINK: &str = "rn-wg";
@@ -53,6 +53,8 @@ pub struct DesiredVpn {
     pub others: BTreeMap<VpnNumber, Port>,
     /// The one outer address at which the manager was told to listen. To be reached inside too, it listens at all.
     pub manager_listener: Option<SocketAddr>,
+    /// The host's own ports that containers may reach at its inner address.
+    pub container_ports: Vec<Port>,
 }
 
 /// What [`plan`] and [`removal`] need.
@@ -102,7 +104,10 @@ pub fn plan(desired: &DesiredVpn, observed: &Observed) -> Vec<Step> {
     d.mtu(HOST_LINK, inner_end, *mtu);
     d.addrs(HOST_LINK, inner_end, &[SubnetAddr::single(own.device())].into());
     d.up(HOST_LINK, inner_end);
-    d.routes(&[Route::on_link(own.host().into(), HOST_LINK)].into(), |route| route.dev == HOST_LINK);
+    let to_host = Route::on_link(own.host().into(), HOST_LINK);
+    let to_containers =
+        Route { via: Some(own.host()), onlink: true, ..Route::on_link(own.containers().into(), HOST_LINK) };
+    d.routes(&[to_host, to_containers].into(), |route| route.dev == HOST_LINK);
     if set_table(&mut d, relay_rules(desired)) {
         // A node's port may have changed. The next datagram of each pair gets its translation again.
         d.steps.push(Step::FlushConntrack {
@@ -204,22 +209,43 @@ fn relay_rules(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
     )
 }
 
-/// An address inside proves its sender only if nobody outside can use one.
+/// An address inside proves its sender only if nobody outside can use one, and what is bound to one is meant for members.
+///
+/// A host's firewall lets in all that arrives on [`LINK`]. So containers get a source address of their own, with which they reach
+/// published ports, but not the hosts' programs. Their translation has to come before that of the bridges.
 fn host_rules(desired: &DesiredVpn) -> String {
     let inside = format!("{{ \"lo\", \"{LINK}\" }}");
     let listener = desired.manager_listener.map_or_else(String::new, |at| {
         let (ip, addr, port) = (if at.is_ipv4() { "ip" } else { "ip6" }, at.ip(), at.port());
         format!("  {ip} daddr {addr} accept\n  tcp dport {port} iifname != {inside} reject with tcp reset # {NotListenAddr}\n")
     });
+    let open = |port: &Port| format!("  meta l4proto {{ tcp, udp }} th dport {port} accept\n");
+    let open_ports: String = desired.container_ports.iter().map(open).collect();
+    let containers = desired.own.containers();
     format!(
-        " chain input {{
+        " chain prerouting {{
+  type filter hook prerouting priority -310
+  ip daddr {VPN_SUBNET} iifname != {inside} iifgroup != {LINK_GROUP} drop # {WireguardBoundary}
+ }}
+ chain from_container {{
+  ct state established,related accept
+  icmp type echo-request accept
+{open_ports}  reject with icmp type admin-prohibited # {HostPortClosed}
+ }}
+ chain input {{
   type filter hook input priority -20
   ip saddr {VPN_SUBNET} iifname != {inside} drop # {WireguardBoundary}
+  ip saddr {VPN_CONTAINER_SUBNET} goto from_container
+  ip daddr {VPN_SUBNET} iifname != {inside} goto from_container
 {listener} }}
  chain forward {{
   type filter hook forward priority -20
   ip saddr {VPN_SUBNET} oifname \"{LINK}\" drop # {WireguardBoundary}
   ip daddr {VPN_DEVICE_SUBNET} drop # {WireguardBoundary}
+ }}
+ chain postrouting {{
+  type nat hook postrouting priority 90
+  oifname \"{LINK}\" fib saddr type != local snat ip to {containers}
  }}
 "
     )

@@ -347,9 +347,12 @@ impl Reconciler {
         _ = self.requests.send(Request::Underlay(underlay));
     }
 
-    /// Replaces the keys of encrypted overlays.
-    pub fn set_data_keys(&self, keys: DataKeys) {
-        _ = self.requests.send(Request::DataKeys(keys));
+    /// Replaces the keys of encrypted overlays, and waits for the pass that gives them to the kernel.
+    pub async fn set_data_keys(&self, keys: DataKeys) {
+        let (reply, passed) = oneshot::channel();
+        _ = self.requests.send(Request::DataKeys(keys, reply));
+        // If the loop has ended, the next one begins with these keys.
+        _ = passed.await;
     }
 
     /// The service table for the resolver. Replaced after the kernel was updated.

@@ -26,7 +26,7 @@ pub(super) enum Request {
     HandOver(HandoverStep, Vec<(Protocol, Port)>, oneshot::Sender<Result<(), NetworkError>>),
     Ipv4Only(WorkloadId, bool),
     Underlay(Underlay),
-    DataKeys(DataKeys),
+    DataKeys(DataKeys, oneshot::Sender<()>),
 }
 
 impl Request {
@@ -44,7 +44,7 @@ impl Request {
             | Request::Suspend(_)
             | Request::HandOver(..)
             | Request::Underlay(_)
-            | Request::DataKeys(_) => false,
+            | Request::DataKeys(..) => false,
         }
     }
 }
@@ -57,6 +57,7 @@ pub(super) enum PendingReply {
     Networks(Vec<NetworkId>, oneshot::Sender<Vec<UnitFailure>>),
     Gateway(oneshot::Sender<Result<(), NetworkError>>),
     Ports(oneshot::Sender<Result<(), NetworkError>>),
+    Passed(oneshot::Sender<()>),
 }
 
 /// Adds sandboxes that are to be kept.
@@ -123,9 +124,9 @@ pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply
             state.set_underlay(underlay);
             None
         }
-        Request::DataKeys(keys) => {
+        Request::DataKeys(keys, reply) => {
             state.set_data_keys(keys);
-            None
+            Some(PendingReply::Passed(reply))
         }
         Request::Remove(workload, reply) => {
             state.dismiss(&workload);
@@ -141,6 +142,7 @@ pub(super) fn send_reply(state: &State, pending_reply: PendingReply) {
         PendingReply::Done(workload, reply) => _ = reply.send(state.fault(&workload).map_or(Ok(()), Err)),
         PendingReply::Gateway(reply) => _ = reply.send(state.gateway_fault().map_or(Ok(()), Err)),
         PendingReply::Ports(reply) => _ = reply.send(state.ports_fault().map_or(Ok(()), Err)),
+        PendingReply::Passed(reply) => _ = reply.send(()),
         PendingReply::Networks(ids, reply) => {
             _ = reply.send(ids.iter().filter_map(|id| state.network_fault(id)).collect());
         }

@@ -443,9 +443,9 @@ impl Engine {
         self.0.reconciler.set_underlay(underlay);
     }
 
-    /// Replaces the keys of encrypted overlays.
-    pub fn set_data_keys(&self, keys: DataKeys) {
-        self.0.reconciler.set_data_keys(keys);
+    /// Replaces the keys of encrypted overlays, and returns when the kernel has them.
+    pub async fn set_data_keys(&self, keys: DataKeys) {
+        self.0.reconciler.set_data_keys(keys).await;
     }
 
     /// Starts a membership, or resumes it after a restart of the daemon or [`Engine::suspend`]. Adopts running tasks and
