@@ -4,11 +4,6 @@ use std::time::{Duration, SystemTime};
 
 use crate::{Peer, root::BACKDATE};
 
-/// First delay after a failed renewal (swarmkit `ca/renewer.go`).
-pub const RETRY_MIN: Duration = Duration::from_secs(5);
-/// Longest delay between attempts.
-pub const RETRY_MAX: Duration = Duration::from_secs(3600);
-
 /// Time until the renewal: at a point between 50 % and 80 % of the certificate's life. `jitter` in 0..=1 chooses that point,
 /// so that nodes that joined together do not renew together. Zero if it has passed, or if the certificate is dated in the future.
 pub fn wait(certificate: &Peer, now: SystemTime, jitter: f64) -> Duration {
@@ -21,12 +16,6 @@ pub fn wait(certificate: &Peer, now: SystemTime, jitter: f64) -> Duration {
     let life = certificate.not_after.duration_since(issued).unwrap_or_default();
     let due = issued + life.mul_f64(0.5 + 0.3 * jitter.clamp(0.0, 1.0));
     due.duration_since(now).unwrap_or_default()
-}
-
-/// Delay after the `failures`-th failure in a row (from 1): doubles from [`RETRY_MIN`] to [`RETRY_MAX`].
-pub fn retry(failures: u32) -> Duration {
-    let doublings = failures.saturating_sub(1).min(16);
-    (RETRY_MIN * (1 << doublings)).min(RETRY_MAX)
 }
 
 #[cfg(test)]
@@ -64,14 +53,8 @@ mod tests {
 
     #[test]
     fn certificate_of_the_future_is_due_at_once() {
-        let (peer, issued) = certificate(RETRY_MAX * 24);
+        let (peer, issued) = certificate(Duration::from_secs(24 * 3600));
         assert!(!wait(&peer, issued - BACKDATE, 0.0).is_zero());
         assert!(wait(&peer, issued - BACKDATE * 2, 0.0).is_zero());
-    }
-
-    #[test]
-    fn retries_double_and_stop_at_an_hour() {
-        let pauses: Vec<u64> = [1, 2, 3, 10, 11, 1_000].map(|n| retry(n).as_secs()).to_vec();
-        assert_eq!(pauses, [5, 10, 20, 2560, 3600, 3600]);
     }
 }

@@ -10,8 +10,8 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use proto::{
     error::ApiError,
     model::{
-        self, Availability, Cluster, ClusterId, ClusterSpec, GivenRoot, IdempotencyKey, IdempotencyRecord,
-        Level, Meta, Network, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, Port, Role,
+        self, Availability, Cluster, ClusterId, ClusterSpec, GivenRoot, Level, Meta, Network, NetworkId,
+        NetworkSpec, Node, NodeDescription, NodeId, Port, Role,
     },
 };
 use rand::Rng;
@@ -99,11 +99,7 @@ impl Bootstrap {
         let (network_keys, key_clock) =
             keys::initial(rand::rng().random(), &mut |bytes| rand::rng().fill(bytes));
         let unlock_key = if options.spec.autolock { seal::new_unlock_key()? } else { Default::default() };
-        // A swarm that is held from the start admits nodes of the previous release, which records no level.
-        let (level, keys) = match options.spec.holds_level() {
-            true => (Level::default(), Vec::new()),
-            false => (Level::NEWEST, vec![possession::requested_key(&csr_pem)?]),
-        };
+        let level = if options.spec.holds_level() { Level::PREVIOUS } else { Level::NEWEST };
         let mut cluster = Cluster {
             id: cluster_id,
             meta: Meta::default(),
@@ -134,7 +130,7 @@ impl Bootstrap {
         }
         let node = Node {
             description: options.description,
-            keys,
+            keys: vec![possession::requested_key(&csr_pem)?],
             ..ca::joined(&node_id, Role::Manager, options.availability)
         };
         Ok(Self { identity, cluster, node, ingress: ingress() })
@@ -142,17 +138,10 @@ impl Bootstrap {
 
     /// Commands that create the cluster, its first node and the ingress network, for a single proposal.
     pub fn commands(&self) -> Vec<Command> {
-        let mut ingress = Command::CreateNetwork(Box::new(self.ingress.clone()));
-        if self.cluster.spec.holds_level() {
-            // The record tells level 1 from level 0: see `State::level`.
-            let object = self.ingress.id.to_string();
-            let record = IdempotencyRecord { id: IdempotencyKey::random(), meta: Meta::default(), object };
-            ingress = Command::Once(Box::new(record), Box::new(ingress));
-        }
         vec![
             Command::InitCluster(Box::new(self.cluster.clone())),
             Command::CreateNode(Box::new(self.node.clone())),
-            ingress,
+            Command::CreateNetwork(Box::new(self.ingress.clone())),
         ]
     }
 }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use member::Remains;
 use node::{
     defaults::Defaults,
     engine::{Engine, EngineConfig},
@@ -14,9 +15,10 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
     task::JoinSet,
+    time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
-use worker::agent::InboundTunnel;
+use worker::{agent::InboundTunnel, worker::Worker};
 
 use crate::{
     api,
@@ -29,7 +31,7 @@ use crate::{
     metrics, mounted_sockets,
     paths::Paths,
     reload::{self, LogFilter, Reloader},
-    swarm::{LocalVpn, NodeContext, Swarm, SwarmState},
+    swarm::{NodeContext, Swarm},
     systemd::{self, KeptSockets},
     virtual_addresses::TranslatorChoice,
 };
@@ -114,7 +116,8 @@ async fn start(
             .collect(),
     };
     let context = NodeContext {
-        vpn: LocalVpn::new(vpn, paths.swarm().join("vpn.pb")),
+        vpn,
+        machine_changes: Default::default(),
         config,
         settings_file,
         live,
@@ -170,10 +173,8 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     let serving = api::serve(swarm.clone(), listeners, inbound);
     // None of these ends by itself. If one does, so does the daemon, and the service manager starts another.
     let mut upkeep = JoinSet::new();
-    upkeep.spawn(swarm.clone().follow_addresses());
-    upkeep.spawn(swarm.clone().follow_vpn());
-    upkeep.spawn(swarm.clone().keep_joining());
-    upkeep.spawn(swarm.clone().keep_claim());
+    let membership = swarm.clone();
+    upkeep.spawn(async move { membership.closed().await });
     upkeep.spawn(swarm.clone().watch_machine());
     upkeep.spawn(crate::doctor::facts::watch(swarm.clone()));
     upkeep.spawn(crate::image_gc::run(swarm.clone()));
@@ -202,14 +203,21 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
     // Containers may need the API until they have ended.
     let _serving = machine_goes_down.then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
     upkeep.abort_all();
-    let mut swarm_state = swarm.state.close(CHANGE_TIMEOUT).await;
+    let Remains { mut worker, manager } =
+        timeout(CHANGE_TIMEOUT, swarm.close()).await.ok().flatten().unwrap_or_else(|| {
+            tracing::warn!("stopping during a change of this node's membership");
+            Remains { worker: None, manager: None }
+        });
     if machine_goes_down {
-        stop_containers(&swarm.context.engine, &mut swarm_state).await;
+        stop_containers(&swarm.context.engine, worker.as_mut()).await;
     } else {
         tracing::info!("stopping; containers keep running");
     }
-    if let SwarmState::Active(member) = swarm_state {
-        member.shutdown().await;
+    if let Some(worker) = worker {
+        worker.shutdown().await;
+    }
+    if let Some(manager) = manager {
+        manager.shutdown().await;
     }
     swarm.context.engine.finish_releases().await;
     // Another daemon may have taken the path meanwhile; then there is nothing to remove.
@@ -230,21 +238,21 @@ pub async fn run(settings: Settings, log: LogFilter) -> Result<()> {
 }
 
 /// Stops all containers, then lets the managers replace the tasks.
-async fn stop_containers(engine: &Engine, swarm_state: &mut SwarmState) {
+async fn stop_containers(engine: &Engine, mut worker: Option<&mut Worker>) {
     tracing::info!("the machine goes down; stopping all containers");
-    if let SwarmState::Active(member) = swarm_state {
-        member.worker.hand_addresses_over().await;
+    if let Some(worker) = &mut worker {
+        worker.hand_addresses_over().await;
     }
     tokio::select! {
         () = engine.stop_all() => {}
         never = systemd::extend_stop_timeout() => match never {},
     }
     // Not earlier: other nodes stop talking to a node that is down, and its tasks may need them to finish.
-    if let SwarmState::Active(member) = swarm_state {
-        let alive = member.worker.gossip().view().borrow().nodes.values().filter(|node| node.alive).count();
+    if let Some(worker) = worker {
+        let alive = worker.gossip().view().borrow().nodes.values().filter(|node| node.alive).count();
         // Alone, it simply runs the same tasks again.
         if alive > 1 {
-            member.worker.sign_off().await;
+            worker.sign_off().await;
         }
     }
     tracing::info!("all containers have stopped");

@@ -13,7 +13,7 @@ pub async fn read(swarm: &Swarm) -> Directory {
         let state = member.local_manager.store().map(|store| store.read());
         (member.node_id(), state, member.worker.gossip().view().borrow().clone())
     });
-    let (me, view) = match member.await {
+    let (me, view) = match member {
         None => return Directory::default(),
         Some((me, Some(state), _)) => return concurrency::blocking(|| of_manager(me, &state)),
         Some((me, None, view)) => (me, view),

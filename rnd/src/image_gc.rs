@@ -44,7 +44,7 @@ async fn make_room(swarm: &Swarm, threshold: u8) -> Result<(), String> {
     if !is_short().await {
         return Ok(());
     }
-    let is_alone = matches!(*swarm.state.read().await, SwarmState::Inactive);
+    let is_alone = matches!(*swarm.state(), SwarmState::Alone);
     let scope = if is_alone { Scope::Machine } else { Scope::Swarm };
     swarm.context.engine.images().collect(scope, is_short).await.map_err(|error| error.message)?;
     match is_short().await {

@@ -122,8 +122,7 @@ impl Networks {
         let all = of_swarm.values().map(network::network).chain(of_machine);
         let all = all.filter(|n| scope.is_none_or(|scope| n.scope == scope.as_str())).collect();
         let mut found = pick(all, &self.usual_name(key), |n| &n.id, |n| &n.name)?;
-        let gossip =
-            self.swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone())).await;
+        let gossip = self.swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone()));
         let (Some((id, _)), Some((me, view))) = (of_swarm.get_key_value(found.id.as_str()), gossip) else {
             return Ok(found);
         };
@@ -229,7 +228,7 @@ impl Networks {
                 network: None,
             });
         }
-        let is_worker = self.swarm.with_member(Member::is_manager).await == Some(false);
+        let is_worker = self.swarm.with_member(Member::is_manager) == Some(false);
         let all = self.swarm_networks().await?.into_values().collect();
         match pick(all, &key, |n: &Network| n.id.as_str(), |n| &n.spec.name) {
             Ok(n) => {
@@ -314,7 +313,7 @@ impl Networks {
         request: &NetworkCreateRequest,
     ) -> Result<NetworkScope, ApiError> {
         let scope = self.engine.plugins().scope(driver, &request.name).await?;
-        let is_alone = self.swarm.with_member(|_| ()).await.is_none();
+        let is_alone = self.swarm.with_member(|_| ()).is_none();
         let is_here = request.scope == "local" || (request.scope.is_empty() && is_alone);
         Ok(if is_here { NetworkScope::Local } else { scope })
     }
@@ -333,7 +332,7 @@ impl Networks {
                 predefined.name
             )));
         }
-        if self.swarm.with_member(Member::is_manager).await != Some(true) {
+        if self.swarm.with_member(Member::is_manager) != Some(true) {
             // Only managers can remove the swarm's networks, but one that is not here is simply missing.
             let known = self.swarm_networks().await?.into_values().collect();
             pick(known, &key, |n: &Network| n.id.as_str(), |n| &n.spec.name)?;
@@ -372,7 +371,7 @@ impl Networks {
         let selected = |network: &Network| selected(network) && !is_named(network);
         let mut deleted = self.engine.networks().prune(&selected).await;
         // A manager that has stopped for a full disk must not keep `system prune` from the images, which come next.
-        if self.swarm.with_member(Member::is_working_manager).await == Some(true) {
+        if self.swarm.with_member(Member::is_working_manager) == Some(true) {
             let used = self.used().await?;
             for (id, n) in self.managers.networks().await? {
                 if n.spec.ingress || used.contains(id.as_str()) || !selected(&n) {
@@ -398,7 +397,7 @@ impl Networks {
 
     /// The swarm's networks: all on a manager, those in use here on a worker, none outside a swarm.
     async fn swarm_networks(&self) -> Result<BTreeMap<NetworkId, Network>, ApiError> {
-        let mut networks = match self.swarm.with_member(Member::is_working_manager).await {
+        let mut networks = match self.swarm.with_member(Member::is_working_manager) {
             Some(true) => self.managers.networks().await?,
             Some(false) => {
                 self.engine.assigned().networks.iter().map(|(id, n)| (id.clone(), (**n).clone())).collect()

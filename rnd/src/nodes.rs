@@ -82,7 +82,7 @@ impl Nodes {
         let busy = |_| ApiError::timeout("this daemon waits for too many other nodes");
         let _turn = tokio::time::timeout(TURN_TIMEOUT, OPEN_QUESTIONS.acquire()).await.map_err(busy)?;
         let Question { method, path_and_query: path, body, timeout } = question();
-        let name = self.known(node.as_str()).await.map_or_else(|| node.to_string(), |n| n.hostname().into());
+        let name = self.known(node.as_str()).map_or_else(|| node.to_string(), |n| n.hostname().into());
         let invalid = |why: String| ApiError::internal(format!("invalid answer from node {name}: {why}"));
         let request =
             Request::builder().method(method).uri(&path).header(header::CONTENT_TYPE, "application/json");
@@ -117,15 +117,15 @@ impl Nodes {
     /// # Errors
     /// There is none, or this node is not a manager.
     pub async fn find(&self, key: &str) -> Result<Arc<Node>, ApiError> {
-        match self.known(key).await {
+        match self.known(key) {
             Some(node) => Ok(node),
             None => Managers(self.0.clone()).node(key.to_owned()).await.map(Arc::new),
         }
     }
 
     /// Looks into this manager's own state, which needs no leader.
-    async fn known(&self, key: &str) -> Option<Arc<Node>> {
-        self.0.with_member(|member| member.local_manager.store()?.read().find_node(key).ok()).await?
+    fn known(&self, key: &str) -> Option<Arc<Node>> {
+        self.0.with_member(|member| member.local_manager.store()?.read().find_node(key).ok())?
     }
 
     /// Connects to a node's API.
@@ -133,7 +133,7 @@ impl Nodes {
     /// # Errors
     /// There is no leader, or the node does not answer.
     pub async fn open(&self, node: &NodeId) -> Result<Tunnel, ApiError> {
-        if self.0.with_member(|member| member.node_id() == *node).await == Some(true) {
+        if self.0.with_member(|member| member.node_id() == *node) == Some(true) {
             let (ours, tunnel) = Tunnel::pair();
             let sent = self.0.context.tunnels.send(InboundTunnel { tunnel, manager: None }).await;
             return sent.map(|()| ours).map_err(|_| ApiError::unavailable("the daemon is stopping"));

@@ -81,16 +81,6 @@ impl Paths {
         self.swarm().join("raft")
     }
 
-    /// File with the parameters of `swarm init` or `swarm join`.
-    pub fn membership(&self) -> PathBuf {
-        self.swarm().join("membership.json")
-    }
-
-    /// File with a `swarm join` that the managers have not answered yet.
-    pub fn join_request(&self) -> PathBuf {
-        self.swarm().join("join.json")
-    }
-
     /// The daemon's id, created at the first start. It marks everything that we create in the kernel. A second copy below
     /// the exec root lives as long as the kernel's objects, so that they are still recognised if the first file is damaged.
     pub fn daemon_id(&self) -> Result<String> {

@@ -53,7 +53,7 @@ impl Reloader {
     pub async fn run(mut self, mut hangup: Signal, swarm: Swarm) {
         while hangup.recv().await.is_some() {
             match self.settings.reload() {
-                Ok(reload) => self.apply(reload, &swarm).await,
+                Ok(reload) => self.apply(reload, &swarm),
                 Err(error) => {
                     tracing::error!("cannot reload the settings, keeping the present ones: {error:#}")
                 }
@@ -61,7 +61,7 @@ impl Reloader {
         }
     }
 
-    async fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
+    fn apply(&self, Reload { live, now, later }: Reload, swarm: &Swarm) {
         (self.log)(&live.log_level);
         swarm.context.engine.images().configure(registries(&live));
         swarm.context.managed_plugins.configure(registries(&live));
@@ -72,7 +72,7 @@ impl Reloader {
             node.generic_resources = live.generic_resources.clone();
             (node.engine_labels, node.grants) = (live.labels.clone(), live.defaults.grants.clone());
         };
-        swarm.with_member(|member| member.worker.redescribe(describe)).await;
+        swarm.with_member(|member| member.worker.redescribe(describe));
         let event = Event::local(EventKind::Daemon, "reload", &swarm.context.daemon_id)
             .with("name", swarm.context.machine.hostname())
             .with("changed", now.join(","));

@@ -8,6 +8,7 @@
 
 mod addresses;
 pub mod agent;
+pub mod managers;
 mod probing;
 mod underlay;
 pub mod worker;

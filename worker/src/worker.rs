@@ -42,8 +42,10 @@ use crate::{
     agent::AgentConfig,
     agent::InboundTunnel,
     agent::LeaveNotice,
+    agent::Links,
     agent::Progress,
     agent::WorkerDir,
+    managers::Managers,
     probing,
     underlay::{self, Follower},
 };
@@ -97,12 +99,7 @@ pub struct WorkerConfig {
     pub identity: SharedIdentity,
     /// This node's description, including its data-path address.
     pub description: NodeDescription,
-    /// Where this node reaches its own manager, now or after a promotion.
-    pub own_listener: SocketAddr,
-    /// Whether it has one now.
-    pub is_manager: bool,
-    /// The managers given when the node joined.
-    pub given_managers: Vec<SocketAddr>,
+    pub managers: Managers,
     /// Listen address of gossip.
     pub gossip_bind: SocketAddr,
     /// Address at which other nodes reach this node's gossip.
@@ -131,16 +128,12 @@ pub struct WorkerConfig {
 
 /// A running worker.
 pub struct Worker {
-    dir: WorkerDir,
     engine: Engine,
     reports: Reports,
     leave_notice: LeaveNotice,
-    gossip: Gossip,
+    links: Links,
     prober: Prober,
     floating: Floating,
-    status: watch::Receiver<AgentStatus>,
-    session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
-    description: watch::Sender<NodeDescription>,
     progress: watch::Sender<Progress>,
     agent: JoinSet<()>,
     work: JoinSet<()>,
@@ -162,13 +155,11 @@ impl Worker {
             dir: dir.clone(),
             identity: config.identity.clone(),
             description: config.description,
-            own_manager: config.is_manager.then_some(config.own_listener),
-            given_managers: config.given_managers,
+            managers: config.managers,
         })
         .map_err(|e| internal(&e))?
         .with_tunnels(config.tunnels)
         .with_tenure(config.tenure)
-        .with_own_listener(config.own_listener)
         .with_mover(config.engine.volumes().moves().clone())
         .with_images(config.engine.images().clone());
 
@@ -285,21 +276,16 @@ impl Worker {
             mesh_health: Box::new(move || addresses::mesh_health(&engine, &probes.borrow(), &view.borrow())),
             on_event: Box::new(move |event| events.publish(event)),
         };
-        let (status, session, reports) = (agent.status(), agent.session(), agent.reports());
-        let (leave_notice, description) = (agent.leave_notice(), agent.description());
+        let (links, reports, leave_notice) = (agent.links(&gossip), agent.reports(), agent.leave_notice());
         let logs = config.engine.task_logs(agent.assigned());
-        let agent = agent.start(gossip.clone(), Arc::new(logs), progress);
+        let agent = agent.start(gossip, Arc::new(logs), progress);
         Ok(Self {
-            dir,
             engine: config.engine,
             reports,
             leave_notice,
-            gossip,
+            links,
             prober,
             floating: Floating::start(floating, held),
-            status,
-            session,
-            description,
             progress: own_progress,
             agent,
             work,
@@ -308,7 +294,7 @@ impl Worker {
 
     /// Changes the node's description. The managers are told at once, or in the next session.
     pub fn redescribe(&self, change: impl FnOnce(&mut NodeDescription)) {
-        self.description.send_if_modified(|description| {
+        self.links.description.send_if_modified(|description| {
             let before = description.clone();
             change(description);
             *description != before
@@ -317,27 +303,21 @@ impl Worker {
 
     /// Status of the connection to the managers.
     pub fn status(&self) -> AgentStatus {
-        self.status.borrow().clone()
+        self.links.status.borrow().clone()
     }
 
     /// The last session message, with what the managers say about the cluster.
     pub fn session(&self) -> Option<Arc<pb::SessionMessage>> {
-        self.session.borrow().clone()
+        self.links.session.borrow().clone()
     }
 
-    /// Like [`Self::status`], as it changes.
-    pub fn watch_status(&self) -> watch::Receiver<AgentStatus> {
-        self.status.clone()
-    }
-
-    /// Like [`Self::session`], as it changes.
-    pub fn watch_session(&self) -> watch::Receiver<Option<Arc<pb::SessionMessage>>> {
-        self.session.clone()
+    pub fn links(&self) -> &Links {
+        &self.links
     }
 
     /// This node's gossip.
     pub fn gossip(&self) -> &Gossip {
-        &self.gossip
+        &self.links.gossip
     }
 
     /// The prober of the paths to this node.
@@ -388,11 +368,11 @@ impl Worker {
         self.work.shutdown().await;
         self.prober.ended().await;
         self.engine.suspend().await;
-        self.gossip.shutdown().await;
+        self.links.gossip.shutdown().await;
     }
 
-    /// Leaves the swarm: stops and removes the tasks, removes the networks, deletes the stored state.
-    pub async fn leave(mut self) -> Result<(), ApiError> {
+    /// Leaves the swarm: stops and removes the tasks, and removes the networks.
+    pub async fn leave(mut self) {
         self.floating.leave().await;
         self.engine.containers().unplug().await;
         // So that the managers release the addresses of containers, which they would keep for a node that is down.
@@ -401,7 +381,6 @@ impl Worker {
         self.work.shutdown().await;
         self.prober.ended().await;
         self.engine.leave().await;
-        self.gossip.leave_cluster().await;
-        self.dir.clear().map_err(|e| ApiError::internal(e.to_string()))
+        self.links.gossip.leave_cluster().await;
     }
 }

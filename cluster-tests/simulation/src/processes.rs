@@ -248,8 +248,7 @@ async fn serve(process: AgentProcess, window: &Window, mut ops: mpsc::UnboundedR
         dir,
         identity: SharedIdentity::new(identity),
         description,
-        own_manager: None,
-        given_managers: vec![manager],
+        managers: worker::managers::Managers::given(vec![manager]),
     };
     let agent = Agent::open(config)?;
     let config = GossipConfig {

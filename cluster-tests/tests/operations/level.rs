@@ -10,12 +10,8 @@ fn level(host: &Host) -> Result<String> {
     host.rnctl(&["info", "--format", "{{.Swarm.Rn.Level}} {{json .Warnings}}"])
 }
 
-fn certificate(host: &Host) -> Result<Vec<u8>> {
-    Ok(std::fs::read(host.data_root().join("swarm/certificates/swarm-node.crt"))?)
-}
-
 #[test]
-fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
+fn swarm_held_from_the_start_has_the_previous_level_until_it_is_raised() -> Result<()> {
     let cluster = Cluster::daemons(2)?;
     let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
     first.rnctl(&["swarm", "init", "--hold-level", "--advertise-addr", &first.v4().to_string()])?;
@@ -24,20 +20,17 @@ fn a_held_level_rises_by_command_and_nodes_present_their_keys() -> Result<()> {
     let versions = first.rnctl(&["node", "ls", "--format", "{{.EngineVersion}}"])?;
     ensure!(versions.lines().all(|version| version.ends_with("+level.7")), "{versions}");
     let held = level(first)?;
-    ensure!(held.starts_with("1 ") && held.contains("level 1 is held"), "{held}");
+    ensure!(held.starts_with("6 ") && held.contains("level 6 is held"), "{held}");
+    first.rnctl(&["address", "create", "10.77.0.80"])?;
     first.rnctl(&["swarm", "update", "--hold-level=false"])?;
     ensure!(level(first)?.contains("rises an hour after"), "{}", level(first)?);
 
-    let before = certificate(second)?;
     for _ in 0..2 {
         ensure!(second.rnctl(&["swarm", "raise-level"])? == "The swarm is at level 7.");
     }
     let risen = level(first)?;
     ensure!(risen.starts_with("7 ") && !risen.contains("level"), "{risen}");
-    wait::until("the node has renewed its certificate", wait::LONG, || {
-        ensure!(certificate(second)? != before);
-        Ok(())
-    })
+    Ok(())
 }
 
 #[test]

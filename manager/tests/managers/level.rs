@@ -12,13 +12,13 @@ use proto::{
 
 use crate::support::{Host, channel, join_as};
 
-/// Joins as the releases before level 2 do.
-async fn join_without_level(host: &mut Host) -> Result<(), ApiError> {
+/// Joins as a release of that level does.
+async fn join_at(host: &mut Host, Level(level): Level) -> Result<(), ApiError> {
     let root = host.cluster().await.root_ca.unwrap();
     let mut ca =
         CaClient::new(Connector::joiner(&root.cert_pem).unwrap().channel(Target::manager(host.addr())));
     let (csr_pem, token) = (new_csr().unwrap().1, root.worker_token);
-    ca.issue_certificate(pb::IssueCertificateRequest { csr_pem, token, ..Default::default() }).await?;
+    ca.issue_certificate(pb::IssueCertificateRequest { csr_pem, token, level, ..Default::default() }).await?;
     Ok(())
 }
 
@@ -43,19 +43,18 @@ async fn worker(host: &mut Host) -> Identity {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn older_nodes_join_only_below_the_newest_level() {
+async fn nodes_of_the_previous_release_join_only_a_swarm_that_is_held() {
     let spec = ClusterSpec { labels: [(HOLD_LEVEL.into(), "true".into())].into(), ..ClusterSpec::default() };
     let mut held = Host::init(InitOptions { spec, ..InitOptions::default() }).await;
-    join_without_level(&mut held).await.unwrap();
-    let state = held.manager.store().read();
-    assert_eq!(state.level(), Level::SECRETS);
-    assert!(state.nodes.values().all(|node| node.keys.is_empty()), "older managers would drop them");
+    assert_eq!(held.manager.store().read().level(), Level::PREVIOUS);
+    join_at(&mut held, Level::FIRST).await.unwrap_err();
+    join_at(&mut held, Level::PREVIOUS).await.unwrap();
     let refusal = held.control.raise_level(pb::RaiseLevelRequest {}).await.unwrap_err();
     assert!(refusal.message().contains("has not reported its version"), "{refusal}");
     held.manager.shutdown().await;
 
     let mut newest = Host::init(InitOptions::default()).await;
-    let refusal = join_without_level(&mut newest).await.unwrap_err();
+    let refusal = join_at(&mut newest, Level::PREVIOUS).await.unwrap_err();
     assert!(refusal.message.contains("too old for the swarm"), "{refusal}");
     assert_eq!(newest.manager.store().read().nodes.len(), 1);
     newest.manager.shutdown().await;

@@ -11,9 +11,8 @@ use super::{
 };
 use crate::{managers::Managers, swarm::Swarm};
 
-async fn shown(swarm: &Swarm, address: FloatingAddress) -> Address {
-    let view =
-        swarm.with_member(|member| member.worker.gossip().view().borrow().clone()).await.unwrap_or_default();
+fn shown(swarm: &Swarm, address: FloatingAddress) -> Address {
+    let view = swarm.with_member(|member| member.worker.gossip().view().borrow().clone()).unwrap_or_default();
     let claims = view.claims(address.addr);
     let mut nodes = Vec::from_iter(
         claims.map(|(node, claim)| Candidate::new(&node.node, &node.hostname, node.alive, claim)),
@@ -31,7 +30,7 @@ async fn shown(swarm: &Swarm, address: FloatingAddress) -> Address {
 /// `GET /rn/addresses`.
 pub async fn list(State(swarm): State<Swarm>, State(managers): State<Managers>) -> Answer {
     let addresses = managers.cluster().await?.floating_addresses.into_values();
-    json(&futures::future::join_all(addresses.map(|address| shown(&swarm, address))).await)
+    json(&addresses.map(|address| shown(&swarm, address)).collect::<Vec<_>>())
 }
 
 /// `GET /rn/addresses/{id}`.
@@ -41,7 +40,7 @@ pub async fn inspect(State(swarm): State<Swarm>, State(managers): State<Managers
         ApiError::not_found(format!("floating address {key} does not exist"))
             .help("rnctl address ls lists them")
     };
-    json(&shown(&swarm, found.ok_or_else(missing)?).await)
+    json(&shown(&swarm, found.ok_or_else(missing)?))
 }
 
 /// `POST /rn/addresses`.

@@ -12,6 +12,7 @@ use docker_api::{
 };
 use http::{HeaderMap, header};
 use manager::backup::{Backup, stragglers};
+use membership::AddressFlags;
 use proto::{error::ApiError, model::NodeId};
 
 use super::{
@@ -19,7 +20,7 @@ use super::{
     request::{Json, Params, with_archive},
     respond::{done, json},
 };
-use crate::swarm::{RestoreOptions, Swarm};
+use crate::swarm::Swarm;
 
 /// `POST /rn/swarm/backup`: returns the file.
 pub async fn take(State(swarm): State<Swarm>, headers: HeaderMap) -> Answer {
@@ -41,14 +42,14 @@ pub async fn verify(headers: HeaderMap, file: Body) -> Answer {
 /// `POST /rn/swarm/restore`.
 pub async fn restore(State(swarm): State<Swarm>, query: Params, headers: HeaderMap, file: Body) -> Answer {
     let backup = open(&headers, file).await?;
-    let options = RestoreOptions {
-        advertise_addr: query.text("advertiseAddr").into(),
-        listen_addr: query.text("listenAddr").into(),
-        data_path_addr: query.text("dataPathAddr").into(),
-        availability: availability(query.text("availability"))?,
+    let flags = AddressFlags {
+        advertise: query.text("advertiseAddr").into(),
+        listen: query.text("listenAddr").into(),
+        data_path: query.text("dataPathAddr").into(),
     };
+    let availability = availability(query.text("availability"))?;
     let summary = summary(&backup);
-    let done = swarm.restore(backup, options).await?;
+    let done = swarm.restore(backup, flags, availability).await?;
     let ids = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect();
     json(&RestoredSwarm {
         backup: summary,

@@ -26,7 +26,7 @@ pub async fn list(State(swarm): State<Swarm>, State(nodes): State<Nodes>, query:
     let since = minutes.map(|minutes| Timestamp(Timestamp::now().0.saturating_sub(minutes * 60_000)));
     // This manager's own state needs no leader.
     let known = swarm.with_member(|member| Some((member.local_manager.store()?.read(), member.node_id())));
-    let Some((state, own)) = known.await.flatten().filter(|_| !query.flag("local")) else {
+    let Some((state, own)) = known.flatten().filter(|_| !query.flag("local")) else {
         return json(&Flows::merged([flows::of_node(&swarm.context, since).await]));
     };
     let others: Vec<_> = state.nodes.values().filter(|node| node.id != own).cloned().collect();

@@ -236,7 +236,7 @@ pub async fn in_registry(
         return Err(ApiError::not_found(PAGE_NOT_FOUND).into());
     };
     let own = credentials(&headers).filter(|auth| ::image::Credentials::new(auth.clone()).is_some());
-    let stored = if own.is_none() { stored_credentials(&swarm, name).await } else { None };
+    let stored = if own.is_none() { stored_credentials(&swarm, name) } else { None };
     let resolved = match (stored.is_some(), engine.images().resolve(name, own.or(stored)).await) {
         // They may have expired, for an image that needs none.
         (true, Err(error)) if matches!(error.kind, Kind::Denied | Kind::NotFound) => {
@@ -251,9 +251,9 @@ pub async fn in_registry(
 
 /// The credentials with which a service pulls from the image's repository. An update from a client without any keeps them, so
 /// its tag has to be resolved with them, or the service would never see that tag move.
-async fn stored_credentials(swarm: &Swarm, image: &str) -> Option<RegistryAuth> {
+fn stored_credentials(swarm: &Swarm, image: &str) -> Option<RegistryAuth> {
     let image: Reference = image.parse().ok()?;
-    let state = swarm.with_member(|member| member.local_manager.store()).await??.read();
+    let state = swarm.with_member(|member| member.local_manager.store())??.read();
     let of_repository = state.services.values().filter(|service| {
         let spec = &service.spec.task.container;
         spec.pull_auth.as_ref().is_some_and(|auth| auth.server == image.registry())

@@ -77,7 +77,7 @@ async fn facts(swarm: &Swarm) -> Facts {
     warnings.extend(network.dropping.iter().map(ToString::to_string));
     warnings.extend(network.failed.iter().map(|u| format!("network: {}: {}", u.key, u.error)));
     warnings.extend(
-        swarm.with_member(swarm_warnings).await.iter().flatten().map(|warning| format!("WARNING: {warning}")),
+        swarm.with_member(swarm_warnings).iter().flatten().map(|warning| format!("WARNING: {warning}")),
     );
     let missing_controllers = runtime::missing_controllers();
     warnings.extend(missing_controllers.iter().map(|name| {
@@ -123,7 +123,7 @@ async fn facts(swarm: &Swarm) -> Facts {
         virtual_addresses: context.translation.to_string(),
         mesh_fast_path: context.fast_path.to_string(),
         warnings,
-        swarm: swarm_info(context, &*swarm.state.read().await, network.senders),
+        swarm: swarm_info(context, &swarm.state(), network.senders),
     }
 }
 
@@ -172,28 +172,31 @@ fn network_plugins(context: &NodeContext) -> Vec<String> {
 }
 
 /// Docker's word for the state of the membership, and whether the node is a manager.
-pub fn summary(context: &NodeContext, state: &SwarmState) -> (&'static str, bool) {
+pub fn summary(state: &SwarmState) -> (&'static str, bool) {
     match state {
-        SwarmState::Inactive => ("inactive", false),
-        SwarmState::Pending(_) | SwarmState::Changing(_) => ("pending", false),
-        SwarmState::Failed(_) if context.is_locked() => ("locked", false),
-        SwarmState::Failed(_) => ("error", false),
-        SwarmState::Active(member) => ("active", member.is_manager()),
+        SwarmState::Alone => ("inactive", false),
+        SwarmState::Joining(_) | SwarmState::Changing(_) => ("pending", false),
+        SwarmState::Locked(_) => ("locked", false),
+        SwarmState::Unconfirmed(_) | SwarmState::Clone(_) | SwarmState::Blocked(_) => ("error", false),
+        SwarmState::Member(member) => ("active", member.is_manager()),
     }
 }
 
 /// This node's membership in detail. `senders`: number of addresses from which VXLAN is accepted.
 fn swarm_info(context: &NodeContext, swarm_state: &SwarmState, senders: Option<usize>) -> SwarmInfo {
-    let (state, is_manager) = summary(context, swarm_state);
+    let (state, is_manager) = summary(swarm_state);
     let info =
         SwarmInfo { local_node_state: state.into(), control_available: is_manager, ..SwarmInfo::default() };
-    match swarm_state {
-        SwarmState::Pending(join) => SwarmInfo { error: join.to_string(), ..info },
-        SwarmState::Changing(change) => SwarmInfo { error: change.to_string(), ..info },
-        SwarmState::Failed(error) if !context.is_locked() => SwarmInfo { error: error.to_string(), ..info },
-        SwarmState::Inactive | SwarmState::Failed(_) => info,
-        SwarmState::Active(member) => membership(context, member, senders, info),
-    }
+    let error = match swarm_state {
+        SwarmState::Member(member) => return membership(context, member, senders, info),
+        SwarmState::Alone | SwarmState::Locked(_) => return info,
+        SwarmState::Joining(cause) => membership::still_joining(cause),
+        SwarmState::Changing(change) => change.to_string(),
+        SwarmState::Unconfirmed(error) | SwarmState::Clone(error) | SwarmState::Blocked(error) => {
+            error.to_string()
+        }
+    };
+    SwarmInfo { error, ..info }
 }
 
 /// A member's data about its swarm.
@@ -210,17 +213,17 @@ fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, in
         .collect();
     if managers.is_empty() && member.is_manager() {
         // Used until the worker has a session, so that `swarm init` can print the join command.
-        let addr = member.membership.advertise_addr.to_string();
+        let addr = member.addresses.advertise_addr.to_string();
         managers.push(PeerNode { node_id: node_id.clone(), addr });
     }
     let state = member.local_manager.store().map(|store| store.read());
     let mut info = SwarmInfo {
         node_id,
-        node_addr: member.membership.advertise_addr.ip().to_string(),
+        node_addr: member.addresses.advertise_addr.ip().to_string(),
         error: member.local_manager.error().map_or(member.worker.status().error, |e| e.to_string()),
         remote_managers: Some(managers).filter(|managers| !managers.is_empty()),
         rn: Some(MemberExtra {
-            data_path_addr: member.membership.data_path_addr.to_string(),
+            data_path_addr: member.addresses.data_path_addr.to_string(),
             level: state.as_ref().filter(|state| state.cluster.is_some()).map(|state| state.level().0),
             vxlan_from: match senders {
                 _ if !context.config.vxlan_members_only => "anywhere".into(),
@@ -243,6 +246,6 @@ fn outer_addr(member: &Member, node: &str) -> Option<String> {
     let session = member.worker.session()?;
     match session.vpn.as_ref()?.peers.iter().find(|peer| peer.node_id == node) {
         Some(peer) => Some(peer.outer.as_ref()?.advertise.clone()),
-        None => (node == member.node_id().as_str()).then(|| member.membership.advertise_addr.to_string()),
+        None => (node == member.node_id().as_str()).then(|| member.addresses.advertise_addr.to_string()),
     }
 }

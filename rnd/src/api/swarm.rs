@@ -71,6 +71,6 @@ pub async fn unlock_key(State(managers): State<Managers>) -> Answer {
 
 /// `POST /swarm/unlock`.
 pub async fn unlock(State(swarm): State<Swarm>, Json(key): Json<UnlockKey>) -> Answer {
-    swarm.unlock(key.unlock_key).await?;
+    swarm.unlock(&key.unlock_key).await?;
     Ok(Response::default())
 }

@@ -26,7 +26,7 @@ use crate::swarm::Swarm;
 
 /// `GET` and `HEAD /_ping`.
 pub async fn ping(State(swarm): State<Swarm>) -> Response {
-    let (state, is_manager) = info::summary(&swarm.context, &*swarm.state.read().await);
+    let (state, is_manager) = info::summary(&swarm.state());
     let swarm = system::swarm_header(state, is_manager);
     let mut response = Response::new(Body::from("OK"));
     let headers = response.headers_mut();

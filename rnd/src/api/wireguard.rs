@@ -24,6 +24,6 @@ pub async fn status(State(swarm): State<Swarm>, State(managers): State<Managers>
         enabled: cluster.wants_vpn(),
         switching,
         waiting: awaited.map(|(node, why)| format!("{} {why}", node.hostname())).collect(),
-        paths: swarm.context.vpn.facts().into_iter().flat_map(|facts| facts.paths).map(shown).collect(),
+        paths: swarm.vpn_facts().into_iter().flat_map(|facts| facts.paths).map(shown).collect(),
     })
 }

@@ -11,10 +11,7 @@ use kernel::next_hop;
 use manager::store::Leadership;
 use node::engine::Engine;
 use probe::Freshness;
-use proto::{
-    error::Reason,
-    model::{ConditionCode, NodeId, OverlayEncryption, Timestamp},
-};
+use proto::model::{ConditionCode, NodeId, OverlayEncryption, Timestamp};
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout_at},
@@ -42,7 +39,7 @@ const DISCONNECTED: Duration = Duration::from_secs(20);
 pub async fn collect(swarm: &Swarm, freshness: Freshness, with_output: bool) -> NodeFacts {
     let (context, engine) = (&swarm.context, &swarm.context.engine);
     let is_thorough = freshness == Freshness::Probed;
-    let prober = swarm.with_member(|member| member.worker.prober().clone()).await;
+    let prober = swarm.with_member(|member| member.worker.prober().clone());
     let (paths, mappings, managers, ()) = tokio::join!(
         async { prober?.paths(freshness).await },
         mappings(swarm),
@@ -68,19 +65,22 @@ pub async fn collect(swarm: &Swarm, freshness: Freshness, with_output: bool) -> 
         );
         facts.docker = timeout_at(Instant::now() + DOCKER_TIMEOUT, beside).await.ok().flatten();
     }
-    match &*swarm.state.read().await {
-        SwarmState::Inactive => {}
+    match &*swarm.state() {
+        SwarmState::Alone => {}
         SwarmState::Changing(change) => facts.host.unchecked.push(("the swarm".into(), change.to_string())),
-        SwarmState::Pending(join) => facts.membership.disconnected = Some(join.to_string()),
-        SwarmState::Failed(error) => {
-            (facts.membership.failure, facts.membership.is_clone) =
-                (Some(error.to_string()), error.is(Reason::Cloned));
+        SwarmState::Joining(cause) => facts.membership.disconnected = Some(membership::still_joining(cause)),
+        SwarmState::Locked(error) | SwarmState::Unconfirmed(error) | SwarmState::Blocked(error) => {
+            facts.membership.failure = Some(error.to_string());
         }
-        SwarmState::Active(member) => {
+        SwarmState::Clone(error) => {
+            facts.membership.failure = Some(error.to_string());
+            facts.membership.is_clone = true;
+        }
+        SwarmState::Member(member) => {
             (facts.id, facts.membership) = (Some(member.node_id()), membership(member, managers));
             facts.host.unheard = unheard(engine, member);
             facts.host.next_hops = concurrency::blocking(|| next_hops(member));
-            (facts.floating, facts.vpn) = (floating(member), context.vpn.facts());
+            (facts.floating, facts.vpn) = (floating(member), swarm.vpn_facts());
         }
     }
     facts
@@ -96,9 +96,9 @@ pub async fn watch(swarm: Swarm) {
         }
     };
     let conditions = async {
-        let mut changes = swarm.state.changes();
+        let mut changes = swarm.watch();
         loop {
-            let probes = swarm.with_member(|member| member.worker.prober().status()).await;
+            let probes = swarm.with_member(|member| member.worker.prober().status());
             let news = async {
                 let Some(mut probes) = probes else { return pending().await };
                 loop {
@@ -128,12 +128,12 @@ async fn report(swarm: &Swarm, status: probe::Status) {
         facts.host.unheard = unheard(engine, member);
         member.worker.report(&facts, status.is_settled);
     };
-    swarm.with_member(report).await;
+    swarm.with_member(report);
 }
 
 async fn mappings(swarm: &Swarm) -> Vec<Mapping> {
     let parts = swarm.with_member(|member| (member.worker.gossip().clone(), member.worker.prober().clone()));
-    let Some((gossip, prober)) = parts.await else { return Vec::new() };
+    let Some((gossip, prober)) = parts else { return Vec::new() };
     nat::mappings(&gossip, &prober.paths(Freshness::Known).await.unwrap_or_default()).await
 }
 
@@ -191,7 +191,7 @@ fn next_hops(member: &Member) -> Vec<NextHop> {
 
 /// The address of each manager, and why it accepts no connection.
 async fn try_managers(swarm: &Swarm) -> Vec<(SocketAddr, Option<String>)> {
-    let own = swarm.with_member(|member| (member.worker.session(), member.membership.advertise_addr)).await;
+    let own = swarm.with_member(|member| (member.worker.session(), member.addresses.advertise_addr));
     let Some((Some(session), own)) = own else { return Vec::new() };
     let addrs: Vec<SocketAddr> =
         session.managers.iter().filter_map(|manager| manager.addr.parse().ok()).collect();

@@ -12,6 +12,7 @@ use std::{
 
 use docker_api::service::ServiceStatus;
 use http::{Request, Response};
+use membership::not_a_manager;
 use proto::{
     convert::Malformed,
     error::{ApiError, Reason},
@@ -21,7 +22,7 @@ use proto::{
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use crate::swarm::{Change, Swarm, SwarmState, not_a_manager};
+use crate::swarm::{Swarm, SwarmState};
 
 /// No limit: a list is as long as the managers' state makes it. tonic's default is 4 MiB.
 const MAX_MESSAGE: usize = usize::MAX;
@@ -113,18 +114,18 @@ impl Managers {
 
     async fn ask(self, request: Request<Body>) -> Response<Body> {
         // During a restart the node is a member again in a moment.
-        self.0.state.settled(Change::is_passing, RESTART_TIMEOUT).await;
-        let gate = match &*self.0.state.read().await {
-            SwarmState::Active(member) => {
-                member.local_manager.api().ok_or_else(|| match member.is_manager() {
-                    true => member.local_manager.error().unwrap_or_else(becoming_a_manager),
-                    false => not_a_manager(),
-                })
-            }
-            SwarmState::Inactive => Err(not_in_a_swarm()),
-            SwarmState::Pending(join) => Err(join.refusal()),
-            SwarmState::Failed(error) => Err(error.clone()),
-            SwarmState::Changing(change) => Err(change.refusal()),
+        let _ =
+            tokio::time::timeout(RESTART_TIMEOUT, self.0.watch().wait_for(|state| !state.is_restarting()))
+                .await;
+        let gate = match &*self.0.state() {
+            SwarmState::Alone => Err(not_in_a_swarm()),
+            state => state.member().and_then(|member| {
+                let stopped = || member.local_manager.error().unwrap_or_else(becoming_a_manager);
+                member
+                    .local_manager
+                    .api()
+                    .ok_or_else(|| if member.is_manager() { stopped() } else { not_a_manager() })
+            }),
         };
         match gate {
             Ok(gate) => match gate.oneshot(request).await {

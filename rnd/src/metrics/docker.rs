@@ -16,7 +16,7 @@ const CONTAINER_ACTIONS: [(&str, &str); 4] =
 const NETWORK_ACTIONS: [(&str, &str); 3] =
     [("allocate", "connect"), ("connect", "connect"), ("release", "disconnect")];
 
-pub(super) async fn series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
+pub(super) fn series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
     let context = &swarm.context;
     let (os, os_version) = machine::os();
     let info = [
@@ -35,7 +35,7 @@ pub(super) async fn series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
     numbers.one("engine_daemon_engine_memory_bytes", "Memory of the machine", machine::memory());
     engine_series(numbers, &context.engine);
 
-    if let SwarmState::Active(member) = &*swarm.state.read().await {
+    if let SwarmState::Member(member) = &*swarm.state() {
         let ids = vec![
             ("node_id", member.node_id().to_string()),
             ("swarm_id", member.identity.current().cluster_id().to_string()),

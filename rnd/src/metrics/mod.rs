@@ -116,7 +116,7 @@ fn count<K: Ord>(keys: impl IntoIterator<Item = K>) -> BTreeMap<K, usize> {
 pub async fn collect(swarm: &Swarm) -> Registry {
     let mut registry = Registry::default();
     own_series(&mut Numbers(registry.sub_registry_with_prefix("rn")), swarm).await;
-    docker::series(&mut Numbers(&mut registry), swarm).await;
+    docker::series(&mut Numbers(&mut registry), swarm);
     registry
 }
 
@@ -149,10 +149,10 @@ async fn own_series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
         numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
     }
     flows_part(numbers, engine).await;
-    if let SwarmState::Active(member) = &*swarm.state.read().await {
+    if let SwarmState::Member(member) = &*swarm.state() {
         worker_part(numbers, &member.worker, engine);
         edge::addresses(numbers, member);
-        swarm.context.vpn.facts().inspect(|facts| edge::paths(numbers, facts));
+        swarm.vpn_facts().inspect(|facts| edge::paths(numbers, facts));
         let store = member.local_manager.store();
         if member.is_manager() {
             numbers.one("manager_running", "Whether this node's manager runs", i64::from(store.is_some()));

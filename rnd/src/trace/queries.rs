@@ -212,8 +212,7 @@ async fn running(engine: &Engine, workload: &WorkloadId) -> Result<ContainerView
 
 async fn snapshot(swarm: &Swarm) -> Snapshot {
     let engine = &swarm.context.engine;
-    let (me, view) =
-        swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone())).await.unzip();
+    let (me, view) = swarm.with_member(|m| (m.node_id(), m.worker.gossip().view().borrow().clone())).unzip();
     let assigned = engine.assigned();
     // Of networks that each node sets up by itself, this node knows more than the managers.
     let of_swarm =

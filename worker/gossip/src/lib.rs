@@ -209,7 +209,7 @@ impl Gossip {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());
         let local = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { commands, view, local, announcement: Arc::default(), outranked_by: watch::channel(None).1 }
+        Self { commands, view, local, announcement: Default::default(), outranked_by: watch::channel(None).1 }
     }
 
     fn send(&self, command: Command) {
@@ -229,8 +229,8 @@ impl Gossip {
 
     /// A higher generation of this node that others have heard, so that they drop all that this one sends. It is that of a
     /// clone, or of a start by a clock that was ahead, whose number was lost.
-    pub fn outranked_by(&self) -> Option<Generation> {
-        *self.outranked_by.borrow()
+    pub fn outranked_by(&self) -> watch::Receiver<Option<Generation>> {
+        self.outranked_by.clone()
     }
 
     /// Sets this node's addresses on `ingress`, once the managers have assigned them.
@@ -338,9 +338,9 @@ impl Gossip {
         self.send(Command::Announce(nodes, announcement));
     }
 
-    /// The latest announcement since the last call. Anybody may have sent it.
-    pub fn take_announcement(&self) -> Option<Vec<u8>> {
-        self.announcement.lock().take()
+    /// The announcements of restored managers, as they arrive. Anybody may have sent them.
+    pub fn announcements(&self) -> watch::Receiver<Vec<u8>> {
+        self.announcement.subscribe()
     }
 
     /// Leaves the cluster for good, then ends. Takes at most a second.

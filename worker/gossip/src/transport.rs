@@ -38,8 +38,8 @@ const DIRECT_QUEUE: usize = 8192;
 /// Begins an announcement, which is not encrypted. No version of the encrypted datagrams is 0, so earlier releases drop it.
 const ANNOUNCEMENT_PREFIX: &[u8] = b"\0rn summons\n";
 
-/// The latest announcement that nobody has taken yet.
-pub(super) type LastAnnouncement = Arc<Mutex<Option<Vec<u8>>>>;
+/// Only the latest announcement is kept, since anybody can send them.
+pub(super) type LastAnnouncement = watch::Sender<Vec<u8>>;
 
 /// A message for the node itself rather than for a chitchat instance.
 #[derive(Debug)]
@@ -190,7 +190,7 @@ impl Reader {
                 }
             };
             if let Some(announcement) = buffer[..n].strip_prefix(ANNOUNCEMENT_PREFIX) {
-                *self.announcement.lock() = Some(announcement.to_vec());
+                self.announcement.send_replace(announcement.to_vec());
                 continue;
             }
             let received = {

@@ -66,6 +66,14 @@ impl Events {
         Self::open(ns, libc::NETLINK_ROUTE, &groups.map(|group| group as u32), |_| true)
     }
 
+    /// The same for addresses alone.
+    ///
+    /// # Errors
+    /// The namespace does not exist.
+    pub fn of_addresses(ns: &Ns) -> io::Result<Self> {
+        Self::open(ns, libc::NETLINK_ROUTE, &[Ipv4Ifaddr as u32, Ipv6Ifaddr as u32], |_| true)
+    }
+
     fn open(ns: &Ns, protocol: i32, groups: &[u32], counts: fn(u16) -> bool) -> io::Result<Self> {
         let socket = netns::in_ns(ns, || {
             let mut socket = Socket::new(protocol as isize)?;

@@ -1,6 +1,6 @@
 //! The agent: the worker's side of the dispatcher protocol.
 //!
-//! * `session`: connects to one manager after another and runs a session with it. `addresses`: at which addresses it tries.
+//! * `session`: connects to one manager after another and runs a session with it. `round_robin`: in what order.
 //!   `timeouts`: how long it waits for them. `tenure`: what gives it precedence over a clone.
 //!   [`assignments`]: folds the received messages into [`Assigned`], with their `roster`.
 //! * [`report`]: sends task statuses. [`logs`]: sends the output of tasks. [`attach`]: attaches containers started by hand
@@ -10,7 +10,6 @@
 //! * `digest`: detects endpoints that gossip has missed. `progress`: how far this node has applied its assignments.
 //! * [`persist`]: what is stored on disk, so that a node can run its tasks after a reboot even if no manager answers.
 
-mod addresses;
 pub mod assignments;
 mod attach;
 mod digest;
@@ -23,6 +22,7 @@ mod moves;
 pub mod persist;
 mod progress;
 mod roster;
+mod round_robin;
 mod session;
 mod tenure;
 #[cfg(test)]
@@ -30,7 +30,7 @@ mod tests;
 mod timeouts;
 mod tunnels;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 
 use certs::SharedIdentity;
 use network::assigned::Assigned;
@@ -54,9 +54,34 @@ pub use session::SessionError;
 pub use tenure::Tenure;
 pub use tunnels::InboundTunnel;
 
-use gossip::{Gossip, KeyRing};
+use gossip::{Generation, Gossip, KeyRing};
 use images::ImageLink;
 use session::Sessions;
+
+use crate::managers::Managers;
+
+/// What others follow of a running agent and its gossip.
+#[derive(Clone)]
+pub struct Links {
+    pub status: watch::Receiver<AgentStatus>,
+    pub session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
+    pub assigned: watch::Receiver<Arc<Assigned>>,
+    pub description: watch::Sender<NodeDescription>,
+    pub outranked_by: watch::Receiver<Option<Generation>>,
+    pub gossip: Gossip,
+}
+
+impl Links {
+    /// Waits for news about the membership. Cancel safe.
+    pub async fn changed(&mut self) {
+        tokio::select! {
+            Ok(()) = self.status.changed() => {}
+            Ok(()) = self.session.changed() => {}
+            Ok(()) = self.outranked_by.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
 
 /// Configuration of an agent.
 pub struct AgentConfig {
@@ -66,11 +91,7 @@ pub struct AgentConfig {
     pub identity: SharedIdentity,
     /// The description of this node for the managers.
     pub description: NodeDescription,
-    /// The address of this node's own manager, if it has one.
-    pub own_manager: Option<SocketAddr>,
-    /// The managers given when the node joined. Used until the managers have sent their addresses, and if none of those
-    /// answers for long.
-    pub given_managers: Vec<SocketAddr>,
+    pub managers: Managers,
 }
 
 /// An agent that has loaded its state from disk but is not connected yet.
@@ -89,7 +110,6 @@ pub struct Agent {
     mover: Option<Arc<dyn Mover>>,
     image_link: Arc<ImageLink>,
     tenure: Tenure,
-    own_listener: Option<SocketAddr>,
 }
 
 impl Agent {
@@ -101,6 +121,9 @@ impl Agent {
             .iter()
             .flat_map(|s| s.network_keys.iter().cloned().filter_map(|k| NetworkKey::try_from(k).ok()))
             .collect();
+        if let Some(session) = &session {
+            config.managers.learn(config.identity.current().node_id(), session);
+        }
         let description = watch::Sender::new(config.description.clone());
         Ok(Self {
             config,
@@ -117,7 +140,6 @@ impl Agent {
             mover: None,
             image_link: Arc::default(),
             tenure: Tenure::default(),
-            own_listener: None,
         })
     }
 
@@ -141,9 +163,15 @@ impl Agent {
         Self { tenure, ..self }
     }
 
-    /// Reaches this node's manager there, whenever it has one, instead of at the address that the others use.
-    pub fn with_own_listener(self, addr: SocketAddr) -> Self {
-        Self { own_listener: Some(addr), ..self }
+    pub fn links(&self, gossip: &Gossip) -> Links {
+        Links {
+            status: self.status(),
+            session: self.session(),
+            assigned: self.assigned(),
+            description: self.description(),
+            outranked_by: gossip.outranked_by(),
+            gossip: gossip.clone(),
+        }
     }
 
     /// The images of the other nodes.
@@ -198,6 +226,7 @@ impl Agent {
         logs: Arc<dyn TaskLogs>,
         progress: watch::Receiver<Progress>,
     ) -> JoinSet<()> {
+        self.config.managers.listen(gossip.view());
         let mut tasks = JoinSet::new();
         tasks.spawn(persist::flush(self.config.dir.clone(), self.assigned.subscribe()));
         tasks.spawn(persist::keep_session(self.config.dir.clone(), self.session.subscribe()));
@@ -205,8 +234,7 @@ impl Agent {
             dir: self.config.dir,
             identity: self.config.identity,
             description: self.description.subscribe(),
-            own_manager: self.config.own_manager,
-            given_managers: self.config.given_managers,
+            managers: self.config.managers,
             assigned: self.assigned,
             session: self.session,
             keys: self.keys,
@@ -221,7 +249,6 @@ impl Agent {
             mover: self.mover,
             image_link: self.image_link,
             tenure: self.tenure,
-            own_listener: self.own_listener,
             progress,
             pace: Default::default(),
         };

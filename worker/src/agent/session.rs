@@ -1,7 +1,6 @@
 //! Sessions with managers, one after the other.
 
 use std::{
-    collections::BTreeSet,
     convert::Infallible,
     future::pending,
     net::SocketAddr,
@@ -18,6 +17,7 @@ use certs::{ConnectError, Connector, SharedIdentity, Target, transport::explain}
 use concurrency::Backoff;
 use futures::FutureExt;
 use gossip::{Gossip, KeyRing};
+use membership::{SILENCE, Scope};
 use network::assigned::Assigned;
 use node::{
     images::Images,
@@ -41,7 +41,6 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 
 use super::{
-    addresses::{self, RoundRobin},
     assignments::{Fold, FoldError},
     attach,
     digest::{self, Mismatches},
@@ -49,10 +48,12 @@ use super::{
     leave_notice, logs, moves,
     persist::{self, WorkerDir},
     progress::{Lag, Progress},
+    round_robin::RoundRobin,
     tenure::Tenure,
     timeouts::{BACKOFF, CALL, PATIENT_CALL, RequestTimeouts, early_beat},
     tunnels::{self, InboundTunnel},
 };
+use crate::managers::Managers;
 
 /// Interval at which endpoint digests are compared.
 const DIGEST_TICK: Duration = Duration::from_secs(1);
@@ -111,9 +112,7 @@ pub(super) struct Sessions {
     pub(super) dir: WorkerDir,
     pub(super) identity: SharedIdentity,
     pub(super) description: watch::Receiver<NodeDescription>,
-    /// See [`addresses::to_try`].
-    pub(super) own_manager: Option<SocketAddr>,
-    pub(super) given_managers: Vec<SocketAddr>,
+    pub(super) managers: Managers,
     pub(super) assigned: watch::Sender<Arc<Assigned>>,
     pub(super) session: watch::Sender<Option<Arc<pb::SessionMessage>>>,
     pub(super) keys: watch::Sender<KeyRing>,
@@ -128,7 +127,6 @@ pub(super) struct Sessions {
     pub(super) mover: Option<Arc<dyn Mover>>,
     pub(super) image_link: Arc<ImageLink>,
     pub(super) tenure: Tenure,
-    pub(super) own_listener: Option<SocketAddr>,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -154,7 +152,8 @@ impl Sessions {
         };
         loop {
             let silence = attempts.since.get_or_insert_with(tokio::time::Instant::now).elapsed();
-            let candidates = self.candidates(silence);
+            let candidates =
+                self.managers.addresses(if silence < SILENCE { Scope::Current } else { Scope::Any });
             let manager = attempts.order.next(&candidates);
             let Err(error) = match manager {
                 Some(addr) => {
@@ -163,6 +162,7 @@ impl Sessions {
                 }
                 None => Err(SessionError::NoManagers),
             };
+            self.managers.list().connected = None;
             if matches!(error, SessionError::Described) {
                 // The manager may be well, so the next session starts at once.
                 continue;
@@ -223,24 +223,6 @@ impl Sessions {
         });
     }
 
-    /// The managers' addresses to try after `silence` without a session.
-    fn candidates(&self, silence: Duration) -> BTreeSet<SocketAddr> {
-        let session = self.session.borrow();
-        let view = self.gossip.view();
-        let told = |m: &pb::ManagerPeer| m.addr.parse::<SocketAddr>().ok();
-        // Gossip may know the new address of a manager that has moved.
-        let moved = |m: &pb::ManagerPeer| {
-            let view = view.borrow();
-            let fact = view.nodes.get(m.node_id.as_str()).filter(|fact| fact.alive)?;
-            Some(SocketAddr::new(fact.gossip_addr.ip(), told(m)?.port()))
-        };
-        let me = self.identity.current();
-        let own = |m: &pb::ManagerPeer| self.own_listener.filter(|_| m.node_id == me.node_id().as_str());
-        let peers = session.iter().flat_map(|s| &s.managers);
-        let listed = peers.filter_map(|m| own(m).or_else(|| moved(m)).or_else(|| told(m))).collect();
-        addresses::to_try(listed, self.own_manager, &self.given_managers, silence)
-    }
-
     async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<Infallible, SessionError> {
         let connector = Connector::member(self.identity.clone()).with_progress(self.pace.progress());
         let connecting = timeout(self.pace.entry(), connector.connect(Target::manager(addr))).await;
@@ -266,6 +248,7 @@ impl Sessions {
         let session = first.session_id.clone();
         self.learn(first)?;
         tracing::info!(manager = %addr, "connected to the managers");
+        self.managers.list().connected = Some(addr);
         self.status.send_modify(|status| {
             (status.manager, status.error, status.lost_at) = (Some(addr), String::new(), None);
             status.is_removed = false;
@@ -317,7 +300,7 @@ impl Sessions {
         let session = self.session.borrow();
         let mut managers =
             session.iter().flat_map(|s| &s.managers).filter_map(|m| m.addr.parse::<SocketAddr>().ok());
-        ![self.own_listener, self.own_manager].contains(&Some(addr))
+        self.managers.list().own != Some(addr)
             && self.description.borrow().advertise_addr.is_some_and(has_left)
             && managers.all(|manager| has_left(manager.ip()))
     }
@@ -354,6 +337,7 @@ impl Sessions {
                 Err(error) => tracing::error!(%error, "the managers sent an invalid root certificate"),
             }
         }
+        self.managers.learn(self.identity.current().node_id(), &message);
         self.session.send_replace(Some(Arc::new(message)));
         self.gossip.set_changing_sides(self.is_changing_sides());
         Ok(())

@@ -294,8 +294,7 @@ impl Bed {
             dir: WorkerDir::open(self.data.path()).unwrap(),
             identity: self.identity("a", Role::Worker),
             description,
-            own_manager: None,
-            given_managers: vec![self.addr],
+            managers: crate::managers::Managers::given(vec![self.addr]),
         })
         .unwrap();
         let addr = "127.0.0.1:0".parse().unwrap();

@@ -12,12 +12,13 @@ use kernel::{
     IpFamily, KernelError, WireguardPeer, facts,
     shared_port::{Datagram, SharedPort},
 };
+use membership::VpnSpec;
 use network::plan::vpn::DesiredVpn;
 use proto::model::{VpnNumber, VpnStage};
 use tokio::{sync::watch, time::sleep_until};
 
 use crate::{
-    Config, Input,
+    Config,
     device::{Device, inner_mtu},
     paths::{Answer, PATH_TIMEOUT},
     peer::Peer,
@@ -53,7 +54,7 @@ impl Clock {
 
 pub struct Actor {
     config: Config,
-    input: Input,
+    input: VpnSpec,
     device: Device,
     /// For IPv4 and IPv6. A machine may lack either.
     ports: [Option<SharedPort>; 2],
@@ -73,7 +74,7 @@ async fn receive(port: Option<&SharedPort>) -> Datagram {
 }
 
 impl Actor {
-    pub fn new(config: Config, input: Input) -> Self {
+    pub fn new(config: Config, input: VpnSpec) -> Self {
         let open = |family| {
             let opened = SharedPort::open(family, config.port, probe::FIRST_BYTE);
             opened
@@ -94,7 +95,7 @@ impl Actor {
     }
 
     /// Ends when `inputs` does.
-    pub async fn run(mut self, mut inputs: watch::Receiver<Input>, status: watch::Sender<VpnFacts>) {
+    pub async fn run(mut self, mut inputs: watch::Receiver<VpnSpec>, status: watch::Sender<VpnFacts>) {
         let mut next_pass = Instant::now();
         loop {
             let is_news = tokio::select! {
@@ -173,7 +174,7 @@ impl Actor {
     }
 
     fn desired(&self) -> DesiredVpn {
-        let Input { table, outer, manager_listener, .. } = &self.input;
+        let VpnSpec { table, outer, manager_listener, .. } = &self.input;
         let port_of = |peer: &Peer| peer.endpoints().first().map_or(self.config.port, SocketAddr::port);
         DesiredVpn {
             daemon: self.config.daemon.clone(),

@@ -9,13 +9,14 @@ mod paths;
 mod peer;
 mod probe;
 
-use std::{io, net::SocketAddr, path::PathBuf};
+use std::{io, path::PathBuf};
 
 use diagnosis::facts::VpnFacts;
 use kernel::KernelError;
+use membership::VpnSpec;
 #[cfg(fuzzing)]
 pub use probe::fuzz;
-use proto::model::{OuterAddrs, Port, VpnTable};
+use proto::model::Port;
 use tokio::sync::watch;
 
 #[derive(Debug, Clone)]
@@ -28,25 +29,15 @@ pub struct Config {
     pub container_ports: Vec<Port>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Input {
-    pub table: VpnTable,
-    pub outer: OuterAddrs,
-    /// The manager's listen address, if that is not all of them.
-    pub manager_listener: Option<SocketAddr>,
-    /// Whenever it changes, the device gets a new key, as soon as all peers can follow.
-    pub key_generation: u64,
-}
-
 /// The running VPN. When it is dropped, packets go on along the paths that they have.
 pub struct Vpn {
-    input: watch::Sender<Input>,
+    input: watch::Sender<VpnSpec>,
     status: watch::Receiver<VpnFacts>,
 }
 
 impl Vpn {
     /// Returns after the first attempt to set the device up. It gets a thread of its own, so that a busy node still answers.
-    pub async fn start(config: Config, first: Input) -> io::Result<Self> {
+    pub async fn start(config: Config, first: VpnSpec) -> io::Result<Self> {
         let ((input, inputs), (report, mut status)) =
             (watch::channel(first.clone()), watch::channel(VpnFacts::default()));
         concurrency::priority::spawn_urgent("rn-vpn", async move {
@@ -56,12 +47,8 @@ impl Vpn {
         Ok(Self { input, status })
     }
 
-    pub fn input(&self) -> Input {
-        self.input.borrow().clone()
-    }
-
-    pub fn set_input(&self, input: Input) {
-        self.input.send_if_modified(|known| std::mem::replace(known, input) != *known);
+    pub fn follow(&self, spec: VpnSpec) {
+        self.input.send_replace(spec);
     }
 
     pub fn status(&self) -> watch::Receiver<VpnFacts> {

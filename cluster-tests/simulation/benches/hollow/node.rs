@@ -139,9 +139,8 @@ impl Machine {
         };
         let (node, dir) = (self.identity.node_id().clone(), WorkerDir::open(&self.dir)?);
         let (generation, identity) = (dir.next_generation()?, SharedIdentity::new(self.identity.clone()));
-        let given_managers = vec![self.manager];
-        let agent =
-            Agent::open(AgentConfig { dir, identity, description, own_manager: None, given_managers })?;
+        let managers = worker::managers::Managers::given(vec![self.manager]);
+        let agent = Agent::open(AgentConfig { dir, identity, description, managers })?;
         let (assigned, reports) = (agent.assigned(), agent.reports());
         let config = GossipConfig {
             cluster: self.identity.cluster_id().clone(),

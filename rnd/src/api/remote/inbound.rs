@@ -78,7 +78,7 @@ async fn admit(State((swarm, audit)): State<(Swarm, Arc<Audit>)>, request: Reque
     }
     // Only users' requests have the header.
     if request.headers().contains_key(NODE_HEADER)
-        && let Some(node) = swarm.with_member(Member::node_id).await
+        && let Some(node) = swarm.with_member(Member::node_id)
         && let Some(event) = audit.event(&Access { node: &node, name, manager: &manager }, &request)
     {
         swarm.context.engine.events().publish(event);

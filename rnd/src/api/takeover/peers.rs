@@ -68,14 +68,14 @@ pub async fn serve(swarm: Swarm, router: Router) {
     let Ok(docker) = dockerd(&swarm) else { return };
     let mut has_warned = false;
     loop {
-        if let Some(ip) = wanted_at(&swarm, &docker).await {
+        if let Some(ip) = wanted_at(&swarm, &docker) {
             match TcpListener::bind((ip, PORT)).await {
                 Ok(listener) => {
                     tracing::info!(
                         "the managers of Docker's swarm can take this machine over, at {PORT}/tcp"
                     );
                     let closing = async {
-                        while wanted_at(&swarm, &docker).await == Some(ip) {
+                        while wanted_at(&swarm, &docker) == Some(ip) {
                             sleep(CHECK_INTERVAL).await;
                         }
                     };
@@ -95,8 +95,8 @@ pub async fn serve(swarm: Swarm, router: Router) {
 }
 
 /// Where dockerd listens to its swarm, if this daemon may be asked to join one.
-async fn wanted_at(swarm: &Swarm, docker: &Dockerd) -> Option<IpAddr> {
-    let is_alone = matches!(&*swarm.state.read().await, SwarmState::Inactive | SwarmState::Pending(_));
+fn wanted_at(swarm: &Swarm, docker: &Dockerd) -> Option<IpAddr> {
+    let is_alone = matches!(&*swarm.state(), SwarmState::Alone | SwarmState::Joining(_));
     let is_allowed = swarm.context.live.borrow().manager_access;
     if !(is_alone && is_allowed && docker.socket().exists()) || docker_paths::is_link(docker.socket()) {
         return None;

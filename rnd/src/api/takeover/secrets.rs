@@ -26,7 +26,7 @@ async fn ours(swarm: &Swarm) -> Result<Secrets, ApiError> {
     if !record::exists(swarm) {
         return Err(ApiError::denied("this swarm's secrets are only read for the way back from a takeover"));
     }
-    let store = swarm.with_member(|member| member.local_manager.store()).await.flatten();
+    let store = swarm.with_member(|member| member.local_manager.store()).flatten();
     let store = store.ok_or_else(|| ApiError::unavailable("this node is not a manager"))?;
     let state = store.read_index().await?;
     tracing::info!("read the secrets of this swarm, for a takeover");
