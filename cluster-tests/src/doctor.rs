@@ -188,6 +188,13 @@ pub fn finds_each(host: &Host, wanted: &[&[&str]]) -> Result<String> {
     })
 }
 
+/// The address in the advice to run `swarm follow`, if `doctor` gives that.
+pub fn manager_to_follow(host: &Host) -> Result<Option<std::net::SocketAddr>> {
+    let text = String::from_utf8(host.try_rnctl(&["doctor"])?.stdout)?;
+    let words: Vec<_> = text.split_whitespace().collect();
+    Ok(words.windows(2).filter(|pair| pair[0] == "follow").find_map(|pair| pair[1].parse().ok()))
+}
+
 /// The repairs in what `doctor` has printed: where, and the command.
 pub fn repairs(printed: &str) -> Result<Vec<(&str, &str)>> {
     let all: Vec<_> = printed

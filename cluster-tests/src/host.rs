@@ -318,6 +318,19 @@ impl Host {
         self.start()
     }
 
+    /// Takes the host name of `from`, and this part of its data root.
+    pub fn copy_from(&mut self, from: &Self, part: &str) -> Result<()> {
+        let _still = from.pid().map(|_| from.freeze()).transpose()?;
+        let root = self.data_root();
+        fs::create_dir_all(&root)?;
+        crate::lan::run(Command::new("cp").arg("-aT").arg(from.data_root().join(part)).arg(root.join(part)))?;
+        // These name control groups and paths, which hosts on one kernel share.
+        let _ = fs::remove_file(root.join("daemon-id"));
+        let _ = fs::remove_dir_all(root.join("containers"));
+        self.name.clone_from(&from.name);
+        Ok(())
+    }
+
     /// Replaces the host's IPv4 address, as a new DHCP lease does.
     pub fn renumber(&mut self, v4: std::net::Ipv4Addr) -> Result<()> {
         let name = self.ns.name();

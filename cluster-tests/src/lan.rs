@@ -280,12 +280,36 @@ impl Lan {
         run(self.ns.command("nft").args(["delete", "table", "bridge", "oneway"])).map(drop)
     }
 
+    /// Drops what a host sends and receives on these ports of TCP and UDP.
+    pub fn close_ports(&self, host: &Port, ports: &[u16]) -> Result<()> {
+        let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let devices = host.devices().collect::<Vec<_>>().join(",");
+        self.ns.shell(&format!(
+            "nft 'table bridge closed {{
+               chain of_host {{ th sport {{ {ports} }} drop; th dport {{ {ports} }} drop; }}
+               chain forward {{
+                 type filter hook forward priority 10
+                 meta l4proto {{ tcp, udp }} iifname {{ {devices} }} jump of_host
+                 meta l4proto {{ tcp, udp }} oifname {{ {devices} }} jump of_host
+               }}
+             }}'"
+        ))
+    }
+
+    /// Undoes [`Self::close_ports`].
+    pub fn open_ports(&self) -> Result<()> {
+        self.ns.shell("nft delete table bridge closed")
+    }
+
     /// Connects a host again after [`Self::cut`].
     pub fn heal(&self, port: &Port) -> Result<()> {
         port.devices()
             .try_for_each(|device| ip(&format!("-n {} link set {device} up", self.name())).map(drop))
     }
 }
+
+/// Those of the managers, gossip, VXLAN and WireGuard.
+pub const SWARM_PORTS: [u16; 4] = [2377, 7946, 4789, 51820];
 
 /// An address as it is written in a URL.
 pub fn url_host(addr: IpAddr) -> String {

@@ -34,6 +34,7 @@ mod dry_run;
 pub mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+pub mod host_ports;
 pub mod keys;
 mod lanes;
 mod leader;

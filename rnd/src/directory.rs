@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use diagnosis::Directory;
-use manager::store::state::State;
-use proto::model::{NodeId, ServiceOutline, Task, TaskState, TaskStatus, Timestamp};
+use proto::model::{Task, TaskState, TaskStatus, Timestamp};
 
 use crate::swarm::Swarm;
 
@@ -15,7 +14,7 @@ pub async fn read(swarm: &Swarm) -> Directory {
     });
     let (me, view) = match member {
         None => return Directory::default(),
-        Some((me, Some(state), _)) => return concurrency::blocking(|| of_manager(me, &state)),
+        Some((me, Some(state), _)) => return concurrency::blocking(|| member::directory(me, &state)),
         Some((me, None, view)) => (me, view),
     };
     let assigned = swarm.context.engine.assigned();
@@ -34,20 +33,5 @@ pub async fn read(swarm: &Swarm) -> Directory {
         outlines: assigned.services.values().cloned().collect(),
         tasks: running.collect(),
         ..Directory::default()
-    }
-}
-
-fn of_manager(me: NodeId, state: &State) -> Directory {
-    Directory {
-        now: Timestamp::now(),
-        me: Some(me),
-        is_manager: true,
-        names: state.nodes.values().map(|n| (n.id.clone(), n.hostname().to_owned())).collect(),
-        nodes: state.nodes.values().map(|n| (n.id.clone(), n.clone())).collect(),
-        networks: state.networks.values().map(|n| (n.id.clone(), n.clone())).collect(),
-        outlines: state.services.values().map(|s| Arc::new(ServiceOutline::from(&**s))).collect(),
-        tasks: state.tasks.values().cloned().collect(),
-        services: state.services.values().map(|service| manager::with_conditions(state, service)).collect(),
-        exhausted: manager::exhausted_networks(state),
     }
 }

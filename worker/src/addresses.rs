@@ -1,17 +1,19 @@
 //! The inputs of the floating addresses' election.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use diagnosis::facts::Verdict;
-use floating::{MeshHealth, Offer, Offers};
-use gossip::PeerView;
+use floating::{Mesh, MeshHealth, Offer, Offers, PublishedPort};
+use gossip::{EndpointState, PeerView};
 use network::plan::UnitKey;
 use node::{engine::Engine, managers::AgentStatus};
 use proto::{
-    model::{FloatingAddress, Inability},
+    model::{FloatingAddress, Inability, PortConfig, Protocol, PublishMode, TaskState},
     pb,
 };
 use tokio::sync::watch;
+
+use crate::agent::Links;
 
 fn offers(session: &pb::SessionMessage) -> Offers {
     let spec = session.node.as_ref().and_then(|node| node.spec.as_ref());
@@ -21,13 +23,14 @@ fn offers(session: &pb::SessionMessage) -> Offers {
         let inability = (!offer.meets_constraints)
             .then_some(Inability::Constraints)
             .or(is_drained.then_some(Inability::Drained));
-        Some((address.addr, Offer { inability, last_move: address.last_move }))
+        let better_nodes = offer.better_nodes.iter().flat_map(|node| node.parse()).collect();
+        Some((address.addr, Offer { inability, last_move: address.last_move, better_nodes }))
     };
     session.addresses.iter().filter_map(offer).collect()
 }
 
 /// Passes on what the managers have said last. A node that they have removed is offered nothing.
-pub(crate) async fn follow_offers(
+pub async fn follow_offers(
     mut session: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     mut status: watch::Receiver<AgentStatus>,
     offered: watch::Sender<Offers>,
@@ -43,6 +46,27 @@ pub(crate) async fn follow_offers(
             else => return,
         }
     }
+}
+
+/// A port of each service in the mesh, and of each own task with host-mode ports.
+pub fn mesh(links: &Links, health: MeshHealth) -> Mesh {
+    let (assigned, view) = (links.assigned.borrow().clone(), links.gossip.view().borrow().clone());
+    let ready = view.endpoints.values().filter(|record| record.state == EndpointState::Ready);
+    let served: BTreeSet<_> =
+        ready.filter(|record| view.is_alive(&record.node)).map(|record| &record.service).collect();
+    let pick = |ports: &[PortConfig], mode, is_served| {
+        let fixed = ports.iter().filter(|port| port.mode == mode && port.published != 0);
+        let PortConfig { published, protocol, host_ip, .. } =
+            *fixed.min_by_key(|port| port.protocol != Protocol::Tcp)?;
+        Some(PublishedPort { port: published, protocol, host_ip, is_served })
+    };
+    let meshed = assigned
+        .services
+        .values()
+        .filter_map(|service| pick(&service.ports, PublishMode::Ingress, served.contains(&service.id)));
+    let running = assigned.tasks.values().filter(|task| task.desired == TaskState::Running);
+    let own = running.filter_map(|task| pick(&task.allocation.as_ref()?.ports, PublishMode::Host, true));
+    Mesh { health, ports: meshed.chain(own).collect(), has_session: links.status.borrow().manager.is_some() }
 }
 
 pub(crate) fn mesh_health(engine: &Engine, probes: &probe::Status, view: &PeerView) -> MeshHealth {

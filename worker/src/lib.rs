@@ -6,7 +6,7 @@
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod addresses;
+pub mod addresses;
 pub mod agent;
 pub mod managers;
 mod probing;

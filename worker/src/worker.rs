@@ -168,7 +168,7 @@ impl Worker {
             None => Vec::new(),
         };
         let facts = HostFacts::read().map_err(|e| internal(&e))?;
-        let held = floating::Stored::open(dir.floating_addresses());
+        let held = floating::Stored::open(dir.floating_addresses(), Arc::new(floating::Linux));
         let gossip = GossipConfig {
             claims: held.claims(),
             cluster,
@@ -268,12 +268,14 @@ impl Worker {
         work.spawn(addresses::follow_offers(agent.session(), agent.status(), offered));
         let (engine, events, probes, view) =
             (config.engine.clone(), config.engine.events().clone(), prober.status(), gossip.view());
+        let health = move || addresses::mesh_health(&engine, &probes.borrow(), &view.borrow());
+        let links = agent.links(&gossip);
         let floating = floating::Config {
             me: node,
             gossip: gossip.clone(),
             offers,
             hook: config.address_hook,
-            mesh_health: Box::new(move || addresses::mesh_health(&engine, &probes.borrow(), &view.borrow())),
+            mesh: Box::new(move || addresses::mesh(&links, health())),
             on_event: Box::new(move |event| events.publish(event)),
         };
         let (links, reports, leave_notice) = (agent.links(&gossip), agent.reports(), agent.leave_notice());

@@ -24,9 +24,9 @@ use proto::{
 };
 use rand::Rng;
 use tokio::{sync::watch, time::timeout};
-use worker::agent::Progress;
+use worker::agent::{Links, Progress};
 
-use crate::{secrets, trace::Trace, users::MISSING_IMAGE, volumes::Volumes};
+use crate::{front, net::Net, secrets, trace::Trace, users::MISSING_IMAGE, volumes::Volumes};
 
 /// The state of each task on a host. Like real containers, it outlives the agent.
 pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
@@ -78,16 +78,18 @@ fn next(task: &Task, assigned: &Assigned, now: TaskState, fails: bool) -> Option
     }
 }
 
-/// Applies each view and all assignments at once, and says so.
-pub async fn reconcile(
-    mut assigned: watch::Receiver<Arc<Assigned>>,
-    gossip: Gossip,
-    reached: watch::Sender<Progress>,
-) {
+/// Applies each view, all assignments and all keys at once, and says so.
+pub async fn reconcile(links: Links, me: NodeId, reached: watch::Sender<Progress>, net: Net, host: usize) {
+    let Links { mut assigned, mut session, gossip, description, .. } = links;
     let mut views = gossip.view();
     loop {
         let (now, view) = (assigned.borrow_and_update().clone(), views.borrow_and_update().clone());
         gossip.applied(view.revision, BTreeSet::new());
+        net.inner().hosts[host].entry.mesh = front::mesh(&now, &view, &me);
+        let awaited = session.borrow_and_update().as_ref().map_or(0, |session| session.awaited_key_clock);
+        if awaited != 0 && awaited != description.borrow().key_clock {
+            description.send_modify(|description| description.key_clock = awaited);
+        }
         reached.send_if_modified(|at| {
             let next = at.clone().after(&now, &view, None, Vec::new());
             std::mem::replace(at, next) != *at
@@ -95,6 +97,7 @@ pub async fn reconcile(
         tokio::select! {
             Ok(()) = assigned.changed() => {}
             Ok(()) = views.changed() => {}
+            Ok(()) = session.changed() => {}
             else => return,
         }
     }

@@ -101,6 +101,14 @@ impl Disk {
         lost
     }
 
+    /// Takes all that another has written.
+    pub fn copy(&self, original: &Self) {
+        self.erase();
+        let mut inner = self.inner();
+        inner.written = original.inner().written.clone();
+        inner.durable = inner.written.clone();
+    }
+
     /// Erases everything.
     pub fn erase(&self) {
         let mut inner = self.inner();

@@ -1,6 +1,11 @@
 //! The faults that are injected, and how long each lasts.
 
+use std::collections::BTreeSet;
+
+use proto::model::Port;
 use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+
+use crate::site::{CONTROL_PORT, GOSSIP_PORT, VXLAN_PORT, WIREGUARD_PORT};
 
 /// A fault.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +43,18 @@ pub enum Fault {
     Lose(usize),
     /// A worker goes, and a new node joins on its machine.
     Depart(usize, Departure),
+    /// A host loses these ports of the swarm, and keeps its LAN.
+    HalfCut(usize, BTreeSet<Port>),
+    /// A host gets another address.
+    Readdress(usize),
+    /// A host's router gets another public address, and forgets its flows.
+    Reconnect(usize),
+}
+
+/// All of the swarm's ports, or one.
+pub fn draw_ports(rng: &mut StdRng) -> BTreeSet<Port> {
+    let all = [CONTROL_PORT, GOSSIP_PORT, VXLAN_PORT, WIREGUARD_PORT];
+    all.get(rng.random_range(0..2 * all.len())).map_or(all.into(), |port| [*port].into())
 }
 
 /// How a worker goes.
@@ -78,6 +95,9 @@ impl Fault {
             Fault::SlowDisk(..) => "fault: slow disk",
             Fault::Skew(..) => "fault: clock skew",
             Fault::Freeze(_) => "fault: freeze",
+            Fault::HalfCut(..) => "fault: half cut",
+            Fault::Readdress(_) => "fault: new address",
+            Fault::Reconnect(_) => "fault: new address of a router",
             Fault::Demote(_) => "fault: manager demoted",
             Fault::Lose(_) => "fault: manager lost for good",
             Fault::Depart(_, Departure::Leaves) => "fault: worker leaves",
@@ -92,7 +112,7 @@ impl Fault {
         let any = |rng: &mut StdRng| {
             if rng.random_bool(0.7) { rng.random_range(0..managers) } else { rng.random_range(0..hosts) }
         };
-        let fault = match rng.random_range(0..114) {
+        let fault = match rng.random_range(0..128) {
             0..11 => Fault::Kill(any(rng)),
             11..16 => Fault::Terminate(rng.random_range(0..managers)),
             16..32 => Fault::Power(any(rng)),
@@ -117,6 +137,9 @@ impl Fault {
             100..105 => Fault::OneWay(rng.random_range(managers..hosts), rng.random_range(managers..hosts)),
             105..108 => Fault::Depart(rng.random_range(managers..hosts), Departure::Leaves),
             108..111 => Fault::Depart(rng.random_range(managers..hosts), Departure::Lost),
+            114..121 => Fault::HalfCut(any(rng), draw_ports(rng)),
+            121..125 => Fault::Readdress(any(rng)),
+            125..128 => Fault::Reconnect(any(rng)),
             _ => Fault::Depart(rng.random_range(managers..hosts), Departure::Removed),
         };
         let lasts = match fault {

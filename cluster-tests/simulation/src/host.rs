@@ -3,54 +3,40 @@
 //! Each process has its own tokio runtime with a single thread and paused time. To kill the process, the runtime is dropped,
 //! which stops everything at once, like SIGKILL.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
-use gossip::PeerView;
-use manager::{api::forward::LeaderProxy, store::Store};
-use network::assigned::Assigned;
+use diagnosis::facts::NodeFacts;
+use manager::store::Store;
 use parking_lot::Mutex;
-use proto::model::NodeId;
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::{mpsc, watch},
+    sync::mpsc,
     time::Instant,
 };
-use worker::agent::Progress;
 
-use crate::{agent::Containers, clock_and_random, disk::Disk, net::Net, users::Op, volumes::HostVolumes};
-
-/// The role of a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// It runs a manager.
-    Manager,
-    /// It runs an agent.
-    Agent,
-}
+use crate::{
+    agent::Containers,
+    clock_and_random,
+    commands::{Command, SwarmCommand},
+    daemon::{Member, Swarm},
+    disk::Disk,
+    net::Net,
+    users::Op,
+    volumes::HostVolumes,
+};
 
 /// The parts of a process that the simulation can see.
 #[derive(Default)]
 pub struct Shown {
-    /// The store and the leader proxy of a manager that has started.
-    pub manager: Option<(Store, LeaderProxy)>,
-    /// An agent that has joined.
-    pub worker: Option<ShownWorker>,
-    /// Whether an agent has had a session since its start.
-    pub in_session: bool,
-    /// Why the process ended by itself.
-    pub ended: Option<String>,
-}
-
-/// What an agent knows.
-pub struct ShownWorker {
-    /// Its node.
-    pub node: NodeId,
-    /// Its assignments.
-    pub assigned: watch::Receiver<Arc<Assigned>>,
-    /// Its gossip view.
-    pub view: watch::Receiver<Arc<PeerView>>,
-    /// What it tells the managers of its progress.
-    pub progress: watch::Receiver<Progress>,
+    /// None until its API serves.
+    pub swarm: Option<Arc<Swarm>>,
+    /// A command for its membership has not returned yet.
+    pub is_busy: bool,
+    pub facts: Option<NodeFacts>,
 }
 
 /// See [`Shown`].
@@ -62,15 +48,13 @@ struct Process {
     begun: u64,
     start: Instant,
     window: Window,
-    ops: mpsc::UnboundedSender<Op>,
+    ops: mpsc::UnboundedSender<Command>,
 }
 
 /// A machine and the process on it.
 pub struct Host {
     /// Its number, which determines its address.
     pub n: usize,
-    /// Its role.
-    pub kind: Kind,
     /// Directory with its files.
     pub dir: PathBuf,
     /// Its database.
@@ -90,11 +74,10 @@ pub struct Host {
 
 impl Host {
     /// A machine that is on, without a process.
-    pub fn new(n: usize, kind: Kind, dir: PathBuf, disk: Disk) -> Self {
-        let containers = Containers::default();
+    pub fn new(n: usize, net: &Net, dir: PathBuf, disk: Disk) -> Self {
+        let containers = net.inner().hosts[n].containers.clone();
         Self {
             n,
-            kind,
             dir,
             disk,
             containers,
@@ -124,7 +107,7 @@ impl Host {
         &mut self,
         net: &Net,
         now: u64,
-        main: impl FnOnce(Window, mpsc::UnboundedReceiver<Op>) -> F,
+        main: impl FnOnce(Window, mpsc::UnboundedReceiver<Command>) -> F,
     ) -> std::io::Result<()> {
         self.enter(net);
         net.set_on(self.n, true);
@@ -188,25 +171,72 @@ impl Host {
         net.set_on(self.n, false);
         self.kill(net);
         self.containers.lock().clear();
+        let kernel = &mut net.inner().hosts[self.n];
+        (kernel.wireguard, kernel.entry) = Default::default();
         self.disk.lose_power()
     }
 
-    /// Looks at the process.
-    pub fn seen<T>(&self, look: impl FnOnce(&Shown) -> T) -> Option<T> {
-        let process = self.process.as_ref()?;
-        Some(look(&process.window.lock()))
+    /// Deletes all its files.
+    pub fn wipe(&self) -> std::io::Result<()> {
+        self.disk.set_full(false);
+        std::fs::remove_dir_all(&self.dir)?;
+        std::fs::create_dir_all(&self.dir)
+    }
+
+    /// Makes its disk an image of another's.
+    pub fn copy(&self, original: &Self) -> std::io::Result<()> {
+        self.wipe()?;
+        self.disk.copy(&original.disk);
+        copy_tree(&original.dir, &self.dir)
+    }
+
+    pub fn swarm(&self) -> Option<Arc<Swarm>> {
+        self.process.as_ref()?.window.lock().swarm.clone()
+    }
+
+    pub fn member<T>(&self, look: impl FnOnce(&Member) -> T) -> Option<T> {
+        self.swarm()?.with_member(look)
     }
 
     /// The store of a manager that has started.
     pub fn store(&self) -> Option<Store> {
-        self.seen(|shown| shown.manager.as_ref().map(|(store, _)| store.clone()))?
+        self.member(|member| member.local_manager.store())?
+    }
+
+    pub fn take_facts(&self) -> Option<NodeFacts> {
+        self.process.as_ref()?.window.lock().facts.take()
+    }
+
+    pub fn send(&self, command: Command) {
+        if let Some(process) = &self.process {
+            // If the process has ended, nobody answers.
+            let _ = process.ops.send(command);
+        }
     }
 
     /// Sends a user's request to this manager.
     pub fn ask(&self, op: Op) {
-        if let Some(process) = &self.process {
-            // If the process has ended, nobody answers.
-            let _ = process.ops.send(op);
+        self.send(Command::Ask(op));
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.window.lock().is_busy)
+    }
+
+    /// Types a command, unless the last one has not returned.
+    pub fn command(&self, command: SwarmCommand) {
+        if let Some(process) = self.process.as_ref().filter(|_| !self.is_busy()) {
+            process.window.lock().is_busy = true;
+            self.send(Command::Swarm(command));
         }
     }
+}
+
+fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
+    if !from.is_dir() {
+        return std::fs::copy(from, to).map(drop);
+    }
+    std::fs::create_dir_all(to)?;
+    from.read_dir()?
+        .try_for_each(|entry| entry.and_then(|entry| copy_tree(&entry.path(), &to.join(entry.file_name()))))
 }

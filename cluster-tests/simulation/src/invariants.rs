@@ -130,7 +130,7 @@ impl Invariants {
             }
             self.nodes.insert(node.id.clone(), (revision, down));
             let news = down && !known.is_some_and(|(_, down)| down);
-            // Managers have no agents in this simulation, so they go down sooner or later.
+            // Mild faults suspend managers for longer than a node may be silent.
             let worker = node.raft_id == 0;
             let breach = match around.leads_us {
                 _ if !news || node.status.message.starts_with("it has left") => continue,

@@ -1,9 +1,10 @@
-//! `rn-sim` runs the real managers, dispatcher, agents and gossip on a simulated network, disk and clock, and injects faults.
+//! `rn-sim` runs the real membership, managers, agents, gossip, WireGuard's paths and floating addresses on a
+//! simulated network, disk and clock, and injects faults.
 //!
 //! * [`world`]: one simulation, step by step. [`faults`]: what goes wrong. [`users`]: requests by users, and the answers.
-//! * [`host`], [`processes`]: machines and their processes. [`agent`]: containers.
+//! * [`host`], [`daemon`], [`commands`]: machines, their processes, and what is typed there. [`agent`]: containers.
 //! * [`net`], [`tcp`], [`udp`], [`disk`], [`clock_and_random`]: network, connections, datagrams, disk, clock and random numbers.
-//! * [`link`] gives each host its bandwidth.
+//! * [`link`] gives each host its bandwidth, [`site`] its place. [`wireguard`] and [`front`] are parts of its kernel.
 //! * [`invariants`], [`effects`], [`secrets`], [`endpoints`], [`updates`]: what must hold. [`trace`]: a log of all events.
 //! * [`many`]: runs many seeds.
 //!
@@ -12,25 +13,29 @@
 mod agent;
 mod backups;
 mod clock_and_random;
+mod commands;
+mod daemon;
 mod digests;
 mod disk;
 mod effects;
 mod endpoints;
 mod faults;
+mod front;
 mod host;
 mod invariants;
 mod link;
 mod many;
 mod net;
 mod placement;
-mod processes;
 mod secrets;
+mod site;
 mod tcp;
 mod trace;
 mod udp;
 mod updates;
 mod users;
 mod volumes;
+mod wireguard;
 mod world;
 
 use std::{path::PathBuf, process::ExitCode};

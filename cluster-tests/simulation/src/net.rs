@@ -7,7 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
@@ -15,19 +15,24 @@ use async_trait::async_trait;
 use gossip::wire::ChitchatEnvelope;
 use manager::raft::{Peer, PeerCall, PeerError, PeerServer, PeerTransport};
 use parking_lot::{Mutex, MutexGuard};
-use proto::pb;
+use proto::{
+    model::{Mac, NodeId, Port},
+    pb,
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
+    agent::Containers,
+    front::Entry,
     link::Queue,
+    site::{Flow, PUBLIC, Place, Router, Site, address},
     tcp::{Connections, Dialled, End},
     trace::Trace,
     udp::Datagram,
+    wireguard::Wireguard,
 };
 
-/// The port on which managers listen.
-const PORT: u16 = 2377;
 /// How long TCP waits before it retransmits.
 pub const RETRANSMISSION: u64 = 200_000;
 /// How long a lost message of raft is waited for: the time after which the kernel would give up its connection.
@@ -37,7 +42,7 @@ type Answer = Result<pb::RaftMessage, PeerError>;
 
 /// A message that has arrived.
 pub struct Arrived {
-    from: usize,
+    flow: Flow,
     call: PeerCall,
     message: pb::RaftMessage,
     reply: oneshot::Sender<Answer>,
@@ -47,37 +52,44 @@ pub struct Arrived {
 pub enum Event {
     /// A raft message.
     Request {
-        from: usize,
-        to: usize,
+        flow: Flow,
+        node: NodeId,
         call: PeerCall,
         message: pb::RaftMessage,
         reply: oneshot::Sender<Answer>,
     },
     /// Its answer.
-    Reply { from: usize, to: usize, answer: Answer, reply: oneshot::Sender<Answer> },
+    Reply { flow: Flow, answer: Answer, reply: oneshot::Sender<Answer> },
     /// A request to connect.
-    Syn { from: usize, to: usize, addr: SocketAddr, dialled: Dialled },
+    Syn { from: usize, addr: SocketAddr, dialled: Dialled },
     /// The answer to it.
-    Connected { from: usize, to: usize, end: std::io::Result<End>, dialled: Dialled },
+    Connected { flow: Flow, end: std::io::Result<End>, dialled: Dialled },
     /// Data of a connection may have arrived at this side.
     Pump { conn: u64, side: usize },
-    /// A datagram of gossip.
-    Datagram { from: usize, to: usize, bytes: Vec<u8> },
+    /// A datagram for this port of a host.
+    Datagram { to: usize, port: Port, source: SocketAddr, bytes: Vec<u8> },
     /// A message that was lost. The reply channel is kept open, so that the sender does not notice at once.
     Nothing { reply: oneshot::Sender<Answer> },
 }
 
 /// The network's view of a host.
-#[derive(Default)]
 pub struct NetHost {
+    pub place: Place,
+    /// Its address has changed.
+    pub changes: Arc<Notify>,
+    /// Another program listens there.
+    pub taken_port: Option<Port>,
+    pub wireguard: Option<Wireguard>,
+    pub entry: Entry,
+    pub containers: Containers,
     /// Whether the machine is on.
     pub on: bool,
     /// Receives its raft messages.
-    pub raft: Option<mpsc::UnboundedSender<Arrived>>,
+    raft: Option<(NodeId, mpsc::UnboundedSender<Arrived>)>,
     /// Receives its connections.
     pub listener: Option<(SocketAddr, mpsc::UnboundedSender<(End, SocketAddr)>)>,
-    /// Receives its datagrams.
-    pub udp: Option<mpsc::Sender<Datagram>>,
+    /// Receive its datagrams.
+    pub udp: BTreeMap<Port, mpsc::Sender<Datagram>>,
     /// Additional delay of its messages, up to this many microseconds.
     pub slow: u64,
     /// What it sends.
@@ -96,7 +108,14 @@ pub struct Inner {
     /// The host whose code is running.
     pub current: usize,
     pub rng: StdRng,
-    pub places: Vec<NetHost>,
+    pub hosts: Vec<NetHost>,
+    pub site: Site,
+    /// By home.
+    pub routers: BTreeMap<usize, Router>,
+    /// How many new addresses have been given out.
+    pub leases: u8,
+    /// The host to which each LAN's clients send what is for a floating address.
+    pub routes: BTreeMap<(usize, IpAddr), usize>,
     pub connections: Connections,
     /// chitchat's messages by number, until they are read.
     pub envelopes: Vec<Option<ChitchatEnvelope>>,
@@ -113,30 +132,22 @@ pub struct Inner {
     number: u64,
 }
 
-/// The address of a host.
-pub fn addr(host: usize) -> SocketAddr {
-    SocketAddr::from(([10, 99, 0, u8::try_from(host + 1).unwrap_or(u8::MAX)], PORT))
-}
-
-/// The host at an address.
-pub fn host(addr: SocketAddr) -> usize {
-    match addr.ip() {
-        std::net::IpAddr::V4(ip) => usize::from(ip.octets()[3]).wrapping_sub(1),
-        std::net::IpAddr::V6(_) => usize::MAX,
-    }
-}
-
 impl Inner {
+    /// Takes the connections to this port of a host.
+    pub fn listener(&self, host: usize, port: Port) -> Option<&mpsc::UnboundedSender<(End, SocketAddr)>> {
+        let (at, listener) = self.hosts[host].listener.as_ref()?;
+        (at.port() == port && !listener.is_closed()).then_some(listener)
+    }
+
     /// Whether messages from one host to the other are blocked.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
-        let on = |h: usize| self.places.get(h).is_some_and(|p| p.on);
+        let on = |h: usize| self.hosts.get(h).is_some_and(|p| p.on);
         !on(from) || !on(to) || self.cut.contains(&(from, to))
     }
 
     /// Draws the delay of a message.
     pub fn delay(&mut self, from: usize, to: usize) -> u64 {
-        let slow =
-            [from, to].map(|h| self.places.get(h).map_or(0, |p| p.slow)).into_iter().max().unwrap_or(0);
+        let slow = [from, to].map(|h| self.hosts.get(h).map_or(0, |p| p.slow)).into_iter().max().unwrap_or(0);
         let base = if from == to { 50 } else { self.rng.random_range(200..5_000) };
         base + if slow == 0 || from == to { 0 } else { self.rng.random_range(slow / 4..=slow) }
     }
@@ -145,8 +156,8 @@ impl Inner {
     pub fn transmit(&mut self, from: usize, to: usize, bytes: usize) -> u64 {
         let now = self.now;
         let Some(bandwidth) = self.bandwidth.filter(|_| from != to) else { return now };
-        let sent = self.places.get_mut(from).map_or(now, |p| p.uplink.pass(now, bytes, bandwidth));
-        self.places.get_mut(to).map_or(now, |p| p.downlink.pass(now, bytes, bandwidth)).max(sent)
+        let sent = self.hosts.get_mut(from).map_or(now, |p| p.uplink.pass(now, bytes, bandwidth));
+        self.hosts.get_mut(to).map_or(now, |p| p.downlink.pass(now, bytes, bandwidth)).max(sent)
     }
 
     /// Draws whether a message is lost.
@@ -189,13 +200,51 @@ impl Inner {
 }
 
 impl Net {
-    /// A network of `hosts` machines that are all off.
-    pub fn new(hosts: usize, bandwidth: Option<u64>, seed: u64, trace: Trace) -> Self {
+    /// A network of `hosts` machines that are all off, and a spare one on the public LAN.
+    pub fn new(site: Site, hosts: usize, bandwidth: Option<u64>, seed: u64, trace: Trace) -> Self {
+        let host = |n: usize| {
+            let lan = if n < hosts { site.lan_of(n) } else { PUBLIC };
+            let number = if lan == PUBLIC { n + 1 } else { 9 + n.div_ceil(2) };
+            NetHost {
+                place: Place {
+                    lan,
+                    addr: address(lan, number as u8),
+                    mac: Mac([2, 0, 0, 0, 0, n as u8]),
+                    closed: BTreeSet::new(),
+                },
+                changes: Arc::default(),
+                taken_port: None,
+                wireguard: None,
+                entry: Entry::default(),
+                containers: Containers::default(),
+                on: false,
+                raft: None,
+                listener: None,
+                udp: BTreeMap::new(),
+                slow: 0,
+                uplink: Queue::default(),
+                downlink: Queue::default(),
+            }
+        };
+        let router = |home: usize| {
+            (
+                home,
+                Router {
+                    public: address(PUBLIC, 50 + home as u8),
+                    is_random: home == 2,
+                    flows: BTreeMap::new(),
+                },
+            )
+        };
         Self(Arc::new(Mutex::new(Inner {
             now: 0,
             current: 0,
             rng: StdRng::seed_from_u64(seed),
-            places: (0..hosts).map(|_| NetHost::default()).collect(),
+            hosts: (0..=hosts).map(host).collect(),
+            site,
+            routers: [1, 2].into_iter().filter(|_| site == Site::Homes).map(router).collect(),
+            leases: 0,
+            routes: BTreeMap::new(),
             connections: Connections::default(),
             envelopes: Vec::new(),
             trace,
@@ -220,7 +269,7 @@ impl Net {
 
     /// The bytes that a host has sent over a link of limited bandwidth.
     pub fn sent_by(&self, host: usize) -> u64 {
-        self.inner().places.get(host).map_or(0, |place| place.uplink.carried)
+        self.inner().hosts.get(host).map_or(0, |place| place.uplink.carried)
     }
 
     /// Blocks messages from one host to the other, or in both directions.
@@ -238,8 +287,9 @@ impl Net {
         inner.cut.clear();
         inner.loss = 0.0;
         inner.stragglers = (0.0, 0);
-        for place in &mut inner.places {
+        for place in &mut inner.hosts {
             place.slow = 0;
+            place.place.closed.clear();
         }
     }
 
@@ -260,14 +310,14 @@ impl Net {
 
     /// Sets an additional delay for all messages from and to a host.
     pub fn set_slow(&self, host: usize, us: u64) {
-        if let Some(place) = self.inner().places.get_mut(host) {
+        if let Some(place) = self.inner().hosts.get_mut(host) {
             place.slow = us;
         }
     }
 
     /// Switches a machine on or off.
     pub fn set_on(&self, host: usize, on: bool) {
-        if let Some(place) = self.inner().places.get_mut(host) {
+        if let Some(place) = self.inner().hosts.get_mut(host) {
             place.on = on;
         }
     }
@@ -276,8 +326,8 @@ impl Net {
     pub fn ended(&self, host: usize) {
         let gone = {
             let mut inner = self.inner();
-            let place = inner.places.get_mut(host);
-            place.map(|p| (p.raft.take(), p.listener.take(), p.udp.take()))
+            let place = inner.hosts.get_mut(host);
+            place.map(|p| (p.raft.take(), p.listener.take(), std::mem::take(&mut p.udp)))
         };
         drop(gone);
     }
@@ -303,51 +353,53 @@ impl Net {
     fn happen(&self, event: Event) {
         match event {
             Event::Nothing { reply } => drop(reply),
-            Event::Request { from, to, call, message, reply } => {
+            Event::Request { flow, node, call, message, reply } => {
                 let mut inner = self.inner();
-                let now = inner.now;
-                if inner.is_cut(from, to) {
+                let (now, from, to) = (inner.now, flow.client, flow.arrival.host);
+                if !inner.passes(flow, false) {
                     inner.trace.count("messages into the void", 1);
                     inner.schedule(now + BREAKS_AFTER, Event::Nothing { reply });
                     return;
                 }
                 inner.trace.numbers(&[1, from as u64, to as u64, call as u64, message.body.len() as u64]);
                 inner.trace.count("messages delivered", 1);
-                let arrived = Arrived { from, call, message, reply };
-                let refused = match inner.places.get(to).and_then(|p| p.raft.as_ref()) {
-                    Some(raft) => raft.send(arrived).err().map(|e| e.0),
+                let arrived = Arrived { flow, call, message, reply };
+                // TLS would find out that another node listens there.
+                let raft = inner.hosts[to].raft.as_ref().filter(|(own, _)| *own == node);
+                let refused = match raft.filter(|_| inner.listener(to, flow.dialled.port()).is_some()) {
+                    Some((_, raft)) => raft.send(arrived).err().map(|e| e.0),
                     None => Some(arrived),
                 };
                 // The machine is on, but no process listens.
                 if let Some(Arrived { reply, .. }) = refused {
                     let answer = Err(PeerError::Unreachable("connection refused".into()));
-                    inner.send(to, from, Event::Reply { from: to, to: from, answer, reply });
+                    inner.send(to, from, Event::Reply { flow, answer, reply });
                 }
             }
-            Event::Reply { from, to, answer, reply } => {
+            Event::Reply { flow, answer, reply } => {
                 let mut inner = self.inner();
                 let now = inner.now;
-                if inner.is_cut(from, to) {
+                if !inner.passes(flow, true) {
                     inner.schedule(now + BREAKS_AFTER, Event::Nothing { reply });
                     return;
                 }
-                inner.trace.numbers(&[2, from as u64, to as u64]);
+                inner.trace.numbers(&[2, flow.arrival.host as u64, flow.client as u64]);
                 drop(inner);
                 // The sender may have given up.
                 let _ = reply.send(answer);
             }
-            Event::Syn { from, to, addr, dialled } => self.syn(from, to, addr, dialled),
-            Event::Connected { from, to, end, dialled } => {
+            Event::Syn { from, addr, dialled } => self.syn(from, addr, dialled),
+            Event::Connected { flow, end, dialled } => {
                 let mut inner = self.inner();
                 let now = inner.now;
-                if inner.is_cut(from, to) {
-                    inner.schedule(now + RETRANSMISSION, Event::Connected { from, to, end, dialled });
+                if !dialled.is_closed() && !inner.passes(flow, true) {
+                    inner.schedule(now + RETRANSMISSION, Event::Connected { flow, end, dialled });
                     return;
                 }
                 drop(inner);
                 let _ = dialled.send(end);
             }
-            Event::Datagram { from, to, bytes } => self.datagram(from, to, bytes),
+            Event::Datagram { to, port, source, bytes } => self.datagram(to, port, (source, bytes)),
             Event::Pump { conn, side } => self.pump(conn, side),
         }
     }
@@ -359,16 +411,24 @@ pub struct Lines {
     pub net: Net,
     /// The host.
     pub host: usize,
+    pub node: NodeId,
 }
 
 #[async_trait]
 impl PeerTransport for Lines {
     async fn call(&self, to: &Peer, call: PeerCall, message: pb::RaftMessage) -> Answer {
         let (reply, answer) = oneshot::channel();
-        let to = host(to.addr);
         {
             let mut inner = self.net.inner();
-            inner.send(self.host, to, Event::Request { from: self.host, to, call, message, reply });
+            let lost_at = inner.now + BREAKS_AFTER;
+            match inner.open(self.host, to.addr) {
+                Some(flow) => inner.send(
+                    self.host,
+                    flow.arrival.host,
+                    Event::Request { flow, node: to.node_id.clone(), call, message, reply },
+                ),
+                None => inner.schedule(lost_at, Event::Nothing { reply }),
+            }
         }
         answer.await.unwrap_or_else(|_| Err(PeerError::Unreachable("no answer".into())))
     }
@@ -376,16 +436,16 @@ impl PeerTransport for Lines {
     fn answered_by(&self, server: PeerServer) {
         let (tx, mut rx) = mpsc::unbounded_channel::<Arrived>();
         let host = self.host;
-        if let Some(place) = self.net.inner().places.get_mut(host) {
-            place.raft = Some(tx);
+        if let Some(place) = self.net.inner().hosts.get_mut(host) {
+            place.raft = Some((self.node.clone(), tx));
         }
         let net = self.net.clone();
         tokio::spawn(async move {
-            while let Some(Arrived { from, call, message, reply }) = rx.recv().await {
+            while let Some(Arrived { flow, call, message, reply }) = rx.recv().await {
                 let (server, net) = (server.clone(), net.clone());
                 tokio::spawn(async move {
                     let answer = server.answer(call, message).await;
-                    net.inner().send(host, from, Event::Reply { from: host, to: from, answer, reply });
+                    net.inner().send(host, flow.client, Event::Reply { flow, answer, reply });
                 });
             }
         });

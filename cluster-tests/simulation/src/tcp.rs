@@ -17,7 +17,8 @@ use tokio::{
 
 use crate::{
     link::SEGMENT,
-    net::{Event, Net, RETRANSMISSION, addr, host},
+    net::{Event, Net, RETRANSMISSION},
+    site::Flow,
 };
 
 /// Bytes in flight in one direction before a writer must wait.
@@ -30,6 +31,7 @@ pub type Dialled = oneshot::Sender<io::Result<End>>;
 #[derive(Default)]
 pub struct Connections {
     all: BTreeMap<u64, [Side; 2]>,
+    flows: BTreeMap<u64, Flow>,
     made: u64,
 }
 
@@ -71,33 +73,33 @@ pub struct End {
 
 impl Net {
     /// Requests a connection.
-    pub(crate) fn syn(&self, from: usize, to: usize, at: SocketAddr, dialled: Dialled) {
+    pub(crate) fn syn(&self, from: usize, at: SocketAddr, dialled: Dialled) {
         let mut inner = self.inner();
         let now = inner.now;
-        if inner.is_cut(from, to) {
+        let Some(flow) = inner.open(from, at) else {
             if !dialled.is_closed() {
-                inner.schedule(now + 5 * RETRANSMISSION, Event::Syn { from, to, addr: at, dialled });
+                inner.schedule(now + 5 * RETRANSMISSION, Event::Syn { from, addr: at, dialled });
             }
             return;
-        }
-        let due = now + inner.delay(to, from);
-        let listener =
-            inner.places.get(to).and_then(|p| p.listener.clone()).filter(|(listens, _)| *listens == at);
-        let Some((_, listener)) = listener else {
+        };
+        let to = flow.arrival.host;
+        let due = now + inner.delay(from, to) + inner.delay(to, from);
+        let Some(listener) = inner.listener(to, at.port()).cloned() else {
             let end = Err(io::Error::from(io::ErrorKind::ConnectionRefused));
-            inner.schedule(due, Event::Connected { from: to, to: from, end, dialled });
+            inner.schedule(due, Event::Connected { flow, end, dialled });
             return;
         };
         inner.connections.made += 1;
         let conn = inner.connections.made;
         let sides = [from, to].map(|host| Side { host, ..Side::default() });
         inner.connections.all.insert(conn, sides);
+        inner.connections.flows.insert(conn, flow);
         inner.trace.numbers(&[3, from as u64, to as u64, conn]);
         inner.trace.count("connections", 1);
         let [near, far] = [0, 1].map(|side| End { net: self.clone(), conn, side });
-        inner.schedule(due, Event::Connected { from: to, to: from, end: Ok(near), dialled });
+        inner.schedule(due, Event::Connected { flow, end: Ok(near), dialled });
         drop(inner);
-        let refused = listener.send((far, addr(from)));
+        let refused = listener.send((far, flow.arrival.source));
         drop(refused);
     }
 
@@ -106,8 +108,9 @@ impl Net {
         let mut inner = self.inner();
         let now = inner.now;
         let Some(sides) = inner.connections.all.get(&conn) else { return };
-        let (from, to) = (sides[1 - at].host, sides[at].host);
-        if inner.is_cut(from, to) {
+        let is_over = sides.iter().all(|side| side.gone);
+        let flow = inner.connections.flows[&conn];
+        if !is_over && !inner.passes(flow, at == 0) {
             // Retransmit until it arrives. If the caller has given up meanwhile, it will say so then.
             inner.schedule(now + RETRANSMISSION, Event::Pump { conn, side: at });
             return;
@@ -134,6 +137,7 @@ impl Net {
         inner.trace.numbers(&[4, conn, at as u64, bytes as u64]);
         if over {
             inner.connections.all.remove(&conn);
+            inner.connections.flows.remove(&conn);
         }
     }
 
@@ -175,7 +179,7 @@ impl Drop for End {
             let Some(sides) = inner.connections.all.get_mut(&self.conn) else { return };
             sides[self.side].gone = true;
             let (host, open) = (sides[self.side].host, !sides[1 - self.side].gone);
-            (inner.places.get(host).is_some_and(|p| p.on), open)
+            (inner.hosts.get(host).is_some_and(|p| p.on), open)
         };
         // A machine without power sends nothing.
         if on && open {
@@ -258,7 +262,7 @@ impl NetworkStack for Hosts {
         let (tx, rx) = mpsc::unbounded_channel();
         let mut inner = self.0.inner();
         let current = inner.current;
-        if let Some(place) = inner.places.get_mut(current) {
+        if let Some(place) = inner.hosts.get_mut(current) {
             place.listener = Some((at, tx));
         }
         Ok((Box::new(Listening(rx)), at))
@@ -268,9 +272,8 @@ impl NetworkStack for Hosts {
         let (dialled, connected) = oneshot::channel();
         {
             let mut inner = self.0.inner();
-            let (from, to) = (inner.current, host(at));
-            let due = inner.now + inner.delay(from, to);
-            inner.schedule(due, Event::Syn { from, to, addr: at, dialled });
+            let (from, now) = (inner.current, inner.now);
+            inner.schedule(now, Event::Syn { from, addr: at, dialled });
         }
         Box::pin(async move {
             let end = connected.await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionAborted))??;

@@ -1,51 +1,56 @@
-//! Gossip's datagrams, which may be lost or overtake each other.
+//! Datagrams, which may be lost or overtake each other.
 
 use std::{io, net::SocketAddr};
 
 use async_trait::async_trait;
-use gossip::{
-    GOSSIP_PORT,
-    wire::{ChitchatEnvelope, Serialiser, Wire},
-};
+use gossip::wire::{ChitchatEnvelope, Serialiser, Wire};
+use proto::model::Port;
 use tokio::sync::{Mutex, mpsc};
 
-use crate::net::{self, Event, Net};
+use crate::{
+    net::{Event, Net},
+    site::Arrival,
+};
 
 /// Datagrams that a socket holds while its process does not read.
 const BUFFER: usize = 512;
 
-/// A datagram, and the host that has sent it.
-pub type Datagram = (usize, Vec<u8>);
-
-/// The address of a host's gossip.
-pub fn addr(host: usize) -> SocketAddr {
-    SocketAddr::new(net::addr(host).ip(), GOSSIP_PORT)
-}
+/// A datagram with its source.
+pub type Datagram = (SocketAddr, Vec<u8>);
 
 /// A host's socket for gossip.
 pub struct Socket {
     net: Net,
     host: usize,
+    addr: SocketAddr,
     arrived: Mutex<mpsc::Receiver<Datagram>>,
 }
 
 impl Socket {
-    /// Binds the socket of `host`.
-    pub fn bind(net: Net, host: usize) -> Self {
-        let (tx, rx) = mpsc::channel(BUFFER);
-        if let Some(place) = net.inner().places.get_mut(host) {
-            place.udp = Some(tx);
-        }
-        Self { net, host, arrived: Mutex::new(rx) }
+    pub fn bind(net: Net, host: usize, addr: SocketAddr) -> Self {
+        Self { arrived: Mutex::new(net.bind(host, addr.port())), net, host, addr }
     }
 }
 
 impl Net {
+    pub fn bind(&self, host: usize, port: Port) -> mpsc::Receiver<Datagram> {
+        let (tx, rx) = mpsc::channel(BUFFER);
+        self.inner().hosts[host].udp.insert(port, tx);
+        rx
+    }
+
+    pub fn send_datagram(&self, from: usize, port: Port, to: SocketAddr, bytes: Vec<u8>) {
+        let mut inner = self.inner();
+        if let Some(Arrival { host, source }) = inner.carry(from, port, to) {
+            // Whatever NAT has made of the destination port, each protocol has the same one on all hosts.
+            inner.send(from, host, Event::Datagram { to: host, port, source, bytes });
+        }
+    }
+
     /// A datagram has crossed the network.
-    pub(crate) fn datagram(&self, from: usize, to: usize, bytes: Vec<u8>) {
+    pub(crate) fn datagram(&self, to: usize, port: Port, datagram: Datagram) {
         let inner = self.inner();
-        let socket = inner.places.get(to).and_then(|place| place.udp.as_ref());
-        if socket.filter(|_| !inner.is_cut(from, to)).is_some_and(|s| s.try_send((from, bytes)).is_ok()) {
+        if inner.hosts[to].udp.get(&port).is_some_and(|socket| socket.try_send(datagram).is_ok()) {
             inner.trace.count("datagrams delivered", 1);
         }
     }
@@ -54,12 +59,11 @@ impl Net {
 #[async_trait]
 impl Wire for Socket {
     fn local_addr(&self) -> SocketAddr {
-        addr(self.host)
+        self.addr
     }
 
     async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
-        let (from, to) = (self.host, net::host(to));
-        self.net.inner().send(from, to, Event::Datagram { from, to, bytes: datagram.to_vec() });
+        self.net.send_datagram(self.host, self.addr.port(), to, datagram.to_vec());
         Ok(datagram.len())
     }
 
@@ -68,7 +72,7 @@ impl Wire for Socket {
             return std::future::pending().await;
         };
         buffer[..bytes.len()].copy_from_slice(&bytes);
-        Ok((bytes.len(), addr(from)))
+        Ok((bytes.len(), from))
     }
 
     fn serialiser(&self) -> Box<dyn Serialiser> {

@@ -8,7 +8,8 @@ use parking_lot::{Mutex, MutexGuard};
 use proto::{
     error::{ApiError, Kind},
     model::{
-        ContainerId, EndpointSettings, FOLLOW_VOLUMES, FailureAction, NetworkSpec, UpdateConfig, UpdateOrder,
+        ContainerId, EndpointSettings, FOLLOW_VOLUMES, FailureAction, NetworkSpec, ServiceMode, UpdateConfig,
+        UpdateOrder, WIREGUARD_LABEL,
     },
     pb::{self, control_client::ControlClient, service_mode::Mode},
 };
@@ -79,25 +80,26 @@ pub enum Op {
     CancelMove(String),
     /// Several requests, with a pause after each.
     Sequence(Vec<Op>),
-    /// Create this floating address, and move it to this node.
-    Address(String, String),
+    /// Create this floating address, and perhaps move it to a node.
+    Address(String, Option<String>),
     /// Remove this floating address.
     RemoveAddress(String),
-    /// Stop the manager in good order.
-    Terminate,
-    /// Take a backup.
-    Backup,
+    /// Change the swarm itself.
+    Swarm(SwarmChange),
     /// Drain a node, or make it active again.
     Drain(String, bool),
     /// Promote or demote a node.
     Role(pb::UpdateNodeRequest),
     /// Remove the node with this id.
     Forget(String),
-    /// Attach a container that a user has started by hand to this network. This goes to a host with an agent, other
-    /// requests go to managers.
-    Run(String),
-    /// Leave the swarm. This goes to a host with an agent, too.
-    Leave,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum SwarmChange {
+    Autolock(bool),
+    RotateUnlockKey,
+    RotateRoot,
+    Wireguard(bool),
 }
 
 /// Something that changes where and how a service's tasks are replaced.
@@ -107,6 +109,8 @@ pub enum Quirk {
     StartsFirst,
     /// Its tasks stay with their volume.
     FollowsVolume,
+    /// It has a task on each node.
+    Global,
     /// Its tasks are privileged.
     Privileged,
     /// Its tasks use the config with this name.
@@ -126,6 +130,7 @@ impl Quirk {
                 container.mounts.push(pb::Mount { kind, source, target, ..Default::default() });
                 spec.labels.insert(FOLLOW_VOLUMES.into(), "true".into());
             }
+            Self::Global => spec.mode = Some(ServiceMode::Global.into()),
             Self::Privileged => container.machine.get_or_insert_default().privileged = true,
             Self::HasConfig(name) => container.configs = references(&[name.clone()]),
         }
@@ -223,13 +228,10 @@ impl Ledger {
             | Op::Address(..)
             | Op::RemoveAddress(_)
             | Op::Sequence(_)
-            | Op::Backup
-            | Op::Terminate
+            | Op::Swarm(_)
             | Op::Drain(..)
             | Op::Role(_)
-            | Op::Forget(_)
-            | Op::Run(_)
-            | Op::Leave => return,
+            | Op::Forget(_) => return,
         };
         self.1.count("writes refused", 1);
         self.book().refused.push(refused);
@@ -430,7 +432,9 @@ async fn carry_out(
             let entry = if is_stale { u64::MAX } else { version(read.get_ref().meta.as_ref()) };
             ledger.tell("address", addr, addr.clone(), entry, None);
             ledger.1.count("floating addresses", 1);
-            control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node: node.clone() }).await?;
+            if let Some(node) = node.clone() {
+                control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node }).await?;
+            }
         }
         Op::RemoveAddress(addr) => {
             control.remove_address(pb::RemoveRequest { key: addr.clone(), force: false }).await?;
@@ -469,7 +473,34 @@ async fn carry_out(
             control.remove_node(pb::RemoveRequest { key: node.clone(), force: true }).await?;
             ledger.1.count("writes acknowledged", 1);
         }
-        Op::Run(_) | Op::Leave | Op::Backup | Op::Terminate | Op::Sequence(_) => {
+        Op::Swarm(change) => {
+            let known = control.get_cluster(pb::GetClusterRequest::default()).await?.into_inner();
+            let mut request =
+                pb::UpdateClusterRequest { version: version(known.meta.as_ref()), ..Default::default() };
+            let mut spec = known.spec.unwrap_or_default();
+            let what = match *change {
+                SwarmChange::Autolock(is_on) => {
+                    spec.autolock = is_on;
+                    "changes of autolock"
+                }
+                SwarmChange::RotateUnlockKey => {
+                    request.rotate_unlock_key = true;
+                    "rotations of the unlock key"
+                }
+                SwarmChange::RotateRoot => {
+                    request.rotate_root = Some(Default::default());
+                    "rotations of the root CA"
+                }
+                SwarmChange::Wireguard(is_on) => {
+                    spec.labels.insert(WIREGUARD_LABEL.into(), is_on.to_string());
+                    if is_on { "changes into WireGuard" } else { "changes out of WireGuard" }
+                }
+            };
+            control.update_cluster(pb::UpdateClusterRequest { spec: Some(spec), ..request }).await?;
+            ledger.1.line(format_args!("acknowledged {change:?}"));
+            ledger.1.count(what, 1);
+        }
+        Op::Sequence(_) => {
             return Err(ApiError::unsupported("this is no call of the managers' API"));
         }
     }

@@ -39,6 +39,14 @@ fn ten_seeds_keep_the_rules() {
         "overlapping deploys",
         "volumes moved",
         "restores of an older state",
+        "swarm init --force-new-cluster",
+        "swarm unlock",
+        "fault: new address",
+        "half cuts of a holder",
+        "routes moved by hooks",
+        "probes through a relay",
+        "advice followed",
+        "clones",
     ];
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");
@@ -47,7 +55,7 @@ fn ten_seeds_keep_the_rules() {
 
 #[test]
 fn a_seed_is_replayed_exactly() {
-    for seed in ["3", "16"] {
+    for seed in ["8", "11"] {
         let [first, second] = [(), ()].map(|()| {
             let output = rn_sim(&["--seed", seed]);
             let errors = String::from_utf8_lossy(&output.stderr);

@@ -2,8 +2,15 @@
 
 use std::time::Duration;
 
-use super::{dice::Dice, operation::Operation, plan::Step, workload::Reach};
-use crate::{Site, front};
+use super::{
+    dice::Dice,
+    episode::Episode,
+    operation::Operation,
+    plan::Step,
+    roster::{HostId, Roster},
+    workload::Reach,
+};
+use crate::{Site, front, lan::SWARM_PORTS};
 
 /// The commands wait for an effect that an outage may hold up.
 const PATIENCE: Duration = Duration::from_millis(700);
@@ -22,4 +29,26 @@ pub fn next(dice: &mut Dice, site: Site, reaches: Vec<Reach>, services: Vec<&str
         _ => return None,
     };
     Some(Step::Operate(Operation::Interrupted(reach.change(line, []), PATIENCE)))
+}
+
+/// What comes after a verdict.
+pub fn episode(dice: &mut Dice, site: Site, roster: &Roster) -> Option<Step> {
+    if !matches!(site, Site::Front | Site::Homes) {
+        return None;
+    }
+    // Homes need the public host, and only that has an address that others know.
+    let is_public = |host: &HostId| site == Site::Homes && host.0 == 0;
+    let episode = match dice.below(5) {
+        0 => Episode::Clone(dice.pick(roster.members())?),
+        1 => Episode::NewAddress(
+            dice.pick(roster.members().into_iter().filter(|host| site == Site::Front || is_public(host)))?,
+        ),
+        2 => Episode::LockedReboot(dice.pick(roster.managers())?),
+        _ => {
+            let holder = dice.pick(roster.active().into_iter().filter(|host| !is_public(host)))?;
+            let server = dice.pick(roster.active().into_iter().filter(|host| *host != holder))?;
+            Episode::HalfCut { holder, port: dice.pick(SWARM_PORTS).filter(|_| dice.one_in(2)), server }
+        }
+    };
+    Some(Step::Episode(episode))
 }

@@ -42,13 +42,10 @@ impl Move {
             Self::Join if is("active")? => Ok(()),
             Self::Join => {
                 ensure!(!is("pending")?, "{host} is still joining");
-                let manager = world.any_manager()?;
-                let token = world.rnctl(manager, "swarm join-token -q worker").context("the token")?;
-                let (own, theirs) =
-                    (world.host(host).advertised(), world.cluster.entry(world.host(manager)).manager_addr());
-                world
-                    .rnctl(host, &format!("swarm join --token {token} --advertise-addr {own} {theirs}"))
-                    .map(drop)
+                let printed = world.rnctl(world.any_manager()?, "swarm join-token worker")?;
+                let (_, rest) = printed.split_once("--token").context("the join command")?;
+                let own = world.host(host).advertised();
+                world.rnctl(host, &format!("swarm join --advertise-addr {own} --token{rest}")).map(drop)
             }
         }
     }

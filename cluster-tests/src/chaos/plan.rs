@@ -6,6 +6,7 @@ use super::{
     chores::Chores,
     dice::Dice,
     edge,
+    episode::Episode,
     fault::{Blow, Damage, Outage, Process},
     membership::Move,
     operation::Operation,
@@ -39,6 +40,7 @@ pub(super) enum Step {
     Begin(HostId, Outage),
     End(HostId, Outage),
     Pause(Duration),
+    Episode(Episode),
     /// No outage lasts, except that of a lost host. Everything has to become right.
     Judge(Roster),
 }
@@ -56,6 +58,7 @@ impl fmt::Display for Step {
             Self::End(host, outage) => write!(f, "{host}: end {outage}"),
             Self::Reconnect { home } => write!(f, "home {home} reconnects"),
             Self::Pause(time) => write!(f, "pause for {time:?}"),
+            Self::Episode(episode) => write!(f, "{episode:?}"),
             Self::Judge(_) => write!(f, "judge"),
         }
     }
@@ -135,6 +138,9 @@ struct Planner {
 
 impl Planner {
     fn round(&mut self) {
+        if !self.steps.is_empty() {
+            self.steps.extend(edge::episode(&mut self.edge_dice, self.site, &self.roster));
+        }
         self.steps.extend(self.spared().map(|host| Step::Move(host, Move::Drain)));
         // Once at most: a change of seats may have to wait for the round's end, and the next one builds on it.
         let reseat_at = self.dice.below(ROUND * 3 / 2);

@@ -114,6 +114,7 @@ impl<'a> Run<'a> {
             Step::Begin(host, outage) => outage.begin(&mut self.world, *host)?,
             Step::End(host, outage) => outage.end(&mut self.world, *host)?,
             Step::Reconnect { home } => self.world.cluster.lan.reconnect_home(*home)?,
+            Step::Episode(episode) => episode.run(&mut self.world, &self.roster.members())?,
             Step::Pause(time) => thread::sleep(*time),
             Step::Judge(roster) => {
                 self.roster = roster.clone();

@@ -14,6 +14,7 @@ use cluster_tests::{
     front::{self, OpenConnections, V4, V6, await_holder},
     http_load::{Clients, HttpLoad, describe},
     image::IMAGE,
+    lan::SWARM_PORTS,
     probe::{self, Answer, Http},
     wait,
 };
@@ -258,4 +259,146 @@ test "$(wc -l <calls)" -gt 2 && ip -n {router} route replace "$2" via "10.0.10.$
         ensure!(!front::has(&cluster.hosts[1], addr));
         answers_at(3)
     })
+}
+
+#[test]
+fn holder_that_has_lost_the_swarm_gives_way_and_a_standby_takes_nothing() -> Result<()> {
+    let cluster = serving(Site::Lan, 3, &[])?;
+    BOTH.iter().try_for_each(|at| rnctl(&cluster, &format!("address create {}", at.ip())).map(drop))?;
+    move_both(&cluster, 1)?;
+    cluster.lan.close_ports(&cluster.hosts[1].port, &SWARM_PORTS)?;
+    let holders = await_both(&cluster, |holder| holder != 1)?;
+
+    // Until then it has asked for the addresses many times.
+    await_down(&cluster, "host2")?;
+    ensure!(await_both(&cluster, |_| true)? == holders);
+    let log = fs::read_to_string(cluster.hosts[1].log())?;
+    let (_, since) = log.rsplit_once("serves the address better").context("it was not outbid")?;
+    ensure!(!since.contains("took a floating address"), "{since}");
+    cluster.lan.open_ports()?;
+    rnctl(&cluster, "wait --converged")?;
+    ensure!(await_both(&cluster, |_| true)? == holders);
+    Ok(())
+}
+
+fn await_down(cluster: &Cluster, node: &str) -> Result<()> {
+    wait::until("it is down", wait::LONG, || {
+        ensure!(rnctl(cluster, &format!("node inspect --format {{{{.Status.State}}}} {node}"))? == "down");
+        Ok(())
+    })
+}
+
+#[test]
+fn hook_is_run_only_by_the_side_that_serves() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (hook, calls) = (dir.path().join("hook"), dir.path().join("calls"));
+    let cluster = serving(Site::Vpc, 3, &[&format!("--address-hook={}", hook.display())])?;
+    let (router, addr) = (cluster.lan.router().context("the router")?, IpAddr::from([198, 51, 100, 7]));
+    let route = format!("ip -n {} route replace $2 via 10.0.10.${{me#host}}", router.name());
+    fs::write(
+        &hook,
+        format!("#!/bin/sh\nme=$(hostname); echo $me $1 >>{}\ntest $1 = release || {route}", calls.display()),
+    )?;
+    fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
+    let is_served = || probe::get_from(&cluster.client.path(), SocketAddr::new(addr, 8080), "/").map(drop);
+    rnctl(&cluster, &format!("address create {addr}"))?;
+    rnctl(&cluster, &format!("address move {addr} host2"))?;
+
+    for has_own_task in [false, true] {
+        if has_own_task {
+            cluster.service(&["--name=own", "-p8081:80", "--constraint=node.hostname==host3"])?;
+        }
+        rnctl(&cluster, "wait --converged")?;
+        fs::write(&calls, "")?;
+        cluster.lan.close_ports(&cluster.hosts[2].port, &SWARM_PORTS)?;
+        await_down(&cluster, "host3")?;
+        ensure!(!fs::read_to_string(&calls)?.contains("acquire"), "a standby has taken the address");
+        is_served()?;
+        cluster.lan.open_ports()?;
+        cluster.wait_ready(3)?;
+    }
+
+    cluster.lan.close_ports(&cluster.hosts[1].port, &SWARM_PORTS)?;
+    wait::until("the holder lets go, and another serves", wait::LONG, || {
+        ensure!(
+            fs::read_to_string(&calls)?.contains("host2 release") && !front::has(&cluster.hosts[1], addr)
+        );
+        is_served()
+    })
+}
+
+#[test]
+fn address_stays_in_its_house_until_it_is_moved() -> Result<()> {
+    let cluster = serving(Site::Homes, 3, &[])?;
+    let addr = IpAddr::from([192, 168, 1, 80]);
+    let is_only_at = |holder: Option<usize>| {
+        wait::until(&format!("{holder:?} has it"), wait::SHORT, || {
+            ensure!([1, 2].iter().all(|k| front::has(&cluster.hosts[*k], addr) == (holder == Some(*k))));
+            Ok(())
+        })
+    };
+    rnctl(&cluster, &format!("address create {addr}"))?;
+    for (home, other) in [(1, 2), (2, 1)] {
+        let [name, other] = [home, other].map(|k| &cluster.hosts[k].name);
+        rnctl(&cluster, &format!("address move {addr} {name}"))?;
+        is_only_at(Some(home))?;
+        wait::until("the other house is named", wait::SHORT, || {
+            let warned = String::from_utf8(cluster.manager().try_rnctl(&["address", "ls"])?.stderr)?;
+            ensure!(warned.contains(&format!("rnctl address move {addr} {other}")), "{warned}");
+            Ok(())
+        })?;
+        rnctl(&cluster, &format!("node update --availability drain {name}"))?;
+        finds(cluster.manager(), "address-not-held", &[&format!("{other}: it is on another LAN")])?;
+        is_only_at(None)?;
+        rnctl(&cluster, &format!("node update --availability active {name}"))?;
+        is_only_at(Some(home))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn address_follows_a_host_mode_port_unless_it_is_moved() -> Result<()> {
+    let cluster = serving(Site::Lan, 3, &[])?;
+    let at = SocketAddr::new(V4, 8443);
+    rnctl(&cluster, &format!("address create {V4}"))?;
+    rnctl(&cluster, &format!("address move {V4} host1"))?;
+    cluster.service(&[
+        "--name=proxy",
+        "--publish=published=8443,target=80,mode=host",
+        "--constraint=node.hostname==host2",
+    ])?;
+    await_holder(&cluster, at, |holder| holder == 1)?;
+
+    let moved = cluster.manager().try_rnctl(&["address", "move", &V4.to_string(), "host1"])?;
+    let warned = String::from_utf8(moved.stderr)?;
+    ensure!(
+        moved.status.success() && warned.contains("does not answer at 8443/tcp: service proxy"),
+        "{warned}"
+    );
+    rnctl(&cluster, "wait --converged")?;
+    await_holder(&cluster, BOTH[0], |holder| holder == 0)?;
+
+    rnctl(
+        &cluster,
+        "service update -q --constraint-rm node.hostname==host2 --constraint-add node.hostname==host3 proxy",
+    )?;
+    await_holder(&cluster, at, |holder| holder == 2).map(drop)
+}
+
+#[test]
+fn ipv6_address_floats_where_hosts_have_single_addresses() -> Result<()> {
+    let cluster = serving(Site::Lan, 2, &[])?;
+    // So a DHCPv6 client leaves it, with the prefix from the router.
+    for host in &cluster.hosts {
+        let own = host.v6();
+        host.ns.shell(&format!(
+            "ip route add fd77::/64 dev eth0 metric 100 proto ra; ip addr del {own}/64 dev eth0; ip addr add {own}/128 dev eth0 nodad"
+        ))?;
+    }
+    rnctl(&cluster, &format!("address create {V6}"))?;
+    for (k, host) in cluster.hosts.iter().enumerate() {
+        rnctl(&cluster, &format!("address move {V6} {}", host.name))?;
+        await_holder(&cluster, BOTH[1], |holder| holder == k)?;
+    }
+    Ok(())
 }

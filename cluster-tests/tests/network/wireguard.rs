@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Client, Cluster, Host, Site,
-    doctor::{Healthy, finds, finds_nothing},
+    doctor::{Healthy, finds, finds_nothing, manager_to_follow},
     http_load::{Clients, HttpLoad, describe},
     image::IMAGE,
     lan, probe,
@@ -166,6 +166,50 @@ fn keys_rotate_and_a_removed_node_is_out() -> Result<()> {
     })?;
     cluster.join(removed, "worker")?;
     all_reach_all(&cluster)
+}
+
+#[test]
+fn managers_behind_nat_name_the_public_one_and_follow_it_to_a_new_address() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 4, &[])?;
+    cluster.form(3)?;
+    serve(&cluster)?;
+    let all_name_it = |cluster: &Cluster| {
+        let public = cluster.hosts[0].manager_addr();
+        wait::until("they print the public address", wait::SHORT, || {
+            let home = &cluster.hosts[1];
+            ensure!(home.rnctl(&["swarm", "join-token", "worker"])?.contains(&public));
+            ensure!(home.rnctl(&["node", "inspect", "-f", "{{.ManagerStatus.Addr}}", "self"])? == public);
+            let listed = cluster.hosts[3].rnctl(&[
+                "info",
+                "-f",
+                "{{range .Swarm.RemoteManagers}}{{.Addr}} {{end}}",
+            ])?;
+            ensure!(listed.split_whitespace().eq([&public; 3]), "{listed}");
+            Ok(())
+        })
+    };
+    all_name_it(&cluster)?;
+    for (line, words) in [
+        ("node update --dry-run --role worker host1", "no node can join"),
+        ("node rm host1", "may lose each other"),
+        ("swarm update --autolock", "relays nothing until it is unlocked"),
+    ] {
+        let said = String::from_utf8(cluster.manager().try_rnctl(&Vec::from_iter(line.split(' ')))?.stderr)?;
+        ensure!(said.starts_with("WARNING: host1 is the only") && said.contains(words), "{line}: {said}");
+    }
+
+    cluster.hosts[0].renumber([10, 77, 0, 150].into())?;
+    let advised = wait::until("doctor advises to follow", wait::LONG, || {
+        manager_to_follow(&cluster.hosts[0])?
+            .filter(|addr| addr.ip() == cluster.hosts[0].v4())
+            .context("no such advice")
+    })?;
+    for host in &cluster.hosts[1..] {
+        host.rnctl(&["swarm", "follow", &advised.to_string()])?;
+    }
+    cluster.wait_managers(3)?;
+    all_reach_all(&cluster)?;
+    all_name_it(&cluster)
 }
 
 #[test]

@@ -1,12 +1,11 @@
 //! Data roots that were copied to another machine, and those that have moved there.
 
-use std::{fs, process::Command};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Host,
     doctor::{Healthy, finds, shell},
-    lan::run,
     wait,
 };
 use nix::sys::signal::Signal;
@@ -28,18 +27,6 @@ fn with_spare(managers: usize, nodes: usize) -> Result<(Healthy, Host)> {
     ])?;
     cluster.wait_running("db", 1)?;
     Ok((cluster, spare))
-}
-
-/// Gives `to` the host name of `from`, and this part of its data root.
-fn copy(from: &Host, to: &mut Host, part: &str) -> Result<()> {
-    let _still = from.pid().map(|_| from.freeze()).transpose()?;
-    fs::create_dir_all(to.data_root())?;
-    run(Command::new("cp").arg("-aT").arg(from.data_root().join(part)).arg(to.data_root().join(part)))?;
-    // These name control groups and paths, which hosts on one kernel share.
-    let _ = fs::remove_file(to.data_root().join("daemon-id"));
-    let _ = fs::remove_dir_all(to.data_root().join("containers"));
-    to.name.clone_from(&from.name);
-    Ok(())
 }
 
 /// How findings name a machine.
@@ -71,7 +58,7 @@ fn converges(cluster: &Cluster) -> Result<()> {
 fn cloned_worker_runs_nothing_until_it_joins_as_itself() -> Result<()> {
     let (mut cluster, mut clone) = with_spare(1, 2)?;
     let (tasks, _) = cluster.running("db")?;
-    copy(&cluster.hosts[1], &mut clone, ".")?;
+    clone.copy_from(&cluster.hosts[1], ".")?;
 
     // Without a manager, the copy cannot know what it is.
     cluster.hosts[0].stop(Signal::SIGTERM)?;
@@ -108,7 +95,7 @@ fn cloned_worker_runs_nothing_until_it_joins_as_itself() -> Result<()> {
 fn cloned_leader_stays_out_through_an_election_and_leaves_alone() -> Result<()> {
     let (mut cluster, mut clone) = with_spare(3, 3)?;
     let (leader, (tasks, _)) = (cluster.leader()?, cluster.running("db")?);
-    copy(&cluster.hosts[leader], &mut clone, "swarm")?;
+    clone.copy_from(&cluster.hosts[leader], "swarm")?;
     clone.start()?;
     stays_out(&clone, "is a clone")?;
 
@@ -136,8 +123,8 @@ fn clone_that_has_gossiped_gives_way_and_the_original_is_heard_again() -> Result
     let (cluster, mut clone) = with_spare(1, 2)?;
     converges(&cluster)?;
     let (tasks, _) = cluster.running("db")?;
-    copy(&cluster.hosts[1], &mut clone, "swarm")?;
-    copy(&cluster.hosts[1], &mut clone, "worker")?;
+    clone.copy_from(&cluster.hosts[1], "swarm")?;
+    clone.copy_from(&cluster.hosts[1], "worker")?;
     fs::remove_file(clone.data_root().join("swarm/home.json"))?;
     shell(
         &clone.ns,
@@ -164,7 +151,7 @@ fn moved_data_root_is_the_node_and_its_old_machine_the_clone() -> Result<()> {
     let node = info(&cluster.hosts[1], "NodeID")?;
     cluster.hosts[1].stop(Signal::SIGKILL)?;
     cluster_tests::host::sweep(cluster.hosts[1].dir());
-    copy(&cluster.hosts[1], &mut spare, ".")?;
+    spare.copy_from(&cluster.hosts[1], ".")?;
     spare.start()?;
     let mut old = std::mem::replace(&mut cluster.hosts[1], spare);
     ensure!(info(&cluster.hosts[1], "NodeID")? == node);
@@ -178,7 +165,7 @@ fn moved_data_root_is_the_node_and_its_old_machine_the_clone() -> Result<()> {
     old.stop(Signal::SIGKILL)?;
     fs::remove_dir_all(old.data_root())?;
     cluster.hosts[0].stop(Signal::SIGTERM)?;
-    copy(&cluster.hosts[0], &mut old, ".")?;
+    old.copy_from(&cluster.hosts[0], ".")?;
     old.start()?;
     std::mem::swap(&mut cluster.hosts[0], &mut old);
     converges(&cluster)?;

@@ -230,6 +230,21 @@ fn a_locked_manager_waits_for_its_key() -> Result<()> {
 }
 
 #[test]
+fn unlocked_manager_without_its_port_goes_on_alone_at_another() -> Result<()> {
+    let mut cluster = Cluster::managed(1, 1)?;
+    cluster.manager().rnctl(&["swarm", "update", "--autolock"])?;
+    let key = cluster.manager().rnctl(&["swarm", "unlock-key", "-q"])?;
+    let host = &mut cluster.hosts[0];
+    host.stop(Signal::SIGTERM)?;
+    let _taken = host.ns.enter(|| std::net::TcpListener::bind("[::]:2377"))??;
+    host.start()?;
+    unlock(host, &key)?;
+    let addr = host.first_at(2378).to_string();
+    host.rnctl(&["swarm", "init", "--force-new-cluster", "--advertise-addr", &addr, "--listen-addr", &addr])?;
+    cluster.wait_managers(1)
+}
+
+#[test]
 fn network_keys_rotate_and_no_node_falls_silent() -> Result<()> {
     let cluster = Cluster::managed_with(1, 3, &["--network-key-rotation", "1s"])?;
     cluster.import()?;

@@ -30,6 +30,9 @@ pub struct Address {
     /// A host name; empty if no live node holds it.
     pub holder: String,
     pub nodes: Vec<Candidate>,
+    /// Why clients may get no answer there.
+    #[serde(skip_serializing_if = "empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A node's part in an address.

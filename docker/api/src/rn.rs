@@ -243,6 +243,9 @@ pub struct NodeExtra {
     /// The devices that its tasks may have.
     #[serde(skip_serializing_if = "empty")]
     pub allow_service_devices: Vec<String>,
+    /// Whether the swarm's WireGuard reaches it through NAT.
+    #[serde(rename = "BehindNAT", skip_serializing_if = "empty")]
+    pub behind_nat: bool,
     /// Why it is not in its desired state.
     #[serde(skip_serializing_if = "empty")]
     pub conditions: Vec<Condition>,
@@ -259,6 +262,7 @@ impl NodeExtra {
             ingress_addrs: node.ingress_addrs.clone(),
             allow_privileged_services: description.is_some_and(|d| d.grants.privileged),
             allow_service_devices: description.map(|d| d.grants.devices.clone()).unwrap_or_default(),
+            behind_nat: node.vpn_report().is_some_and(|report| report.outer.is_translated),
             conditions: Condition::all(ObjectKind::Node, &node.conditions),
         };
         Some(extra).filter(|extra| !empty(extra))
@@ -281,6 +285,9 @@ pub struct ClusterExtra {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MemberExtra {
+    /// Where new nodes can join: at this manager, or at another if this one is behind NAT.
+    #[serde(skip_serializing_if = "empty")]
+    pub join_addr: String,
     /// Its data-path address.
     #[serde(skip_serializing_if = "empty")]
     pub data_path_addr: String,

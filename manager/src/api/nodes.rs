@@ -90,8 +90,10 @@ impl Api {
         let manager_status = match member {
             Some(member) => {
                 // Clients print this address for new nodes, which are not inside the swarm's WireGuard yet.
-                let (status, outer) =
-                    (ManagerStatus::from(member), node.vpn_report().map(|report| report.outer.advertise));
+                let (status, state) = (ManagerStatus::from(member), self.store.read());
+                let managers = state.nodes.values().filter(|other| other.raft_id != 0);
+                let outers = managers.filter_map(|other| Some(&other.vpn_report()?.outer));
+                let outer = node.vpn_report().map(|report| report.outer.join_addr(outers));
                 Some(ManagerStatus { addr: outer.or(status.addr), ..status })
             }
             // It left by force, or a new cluster has left it behind. It is not a Raft member, but may come back.

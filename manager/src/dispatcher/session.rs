@@ -49,15 +49,17 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         challenge: 0,
         awaited_key_clock: cluster.awaited_key_clock(),
         vpn: crate::vpn::table(state, &node.id).map(Into::into),
-        addresses: cluster.floating_addresses.values().map(|address| offer(address, node)).collect(),
+        addresses: cluster.floating_addresses.values().map(|address| offer(address, node, view)).collect(),
         volume_moves: moves.map(|moving| VolumeMove::clone(moving).into()).collect(),
     })
 }
 
-fn offer(address: &FloatingAddress, node: &Node) -> pb::AddressOffer {
+fn offer(address: &FloatingAddress, node: &Node, view: &View) -> pb::AddressOffer {
+    let better = view.host_ports.better_nodes(address, &node.id, &view.state);
     pb::AddressOffer {
         address: Some(address.clone().into()),
         meets_constraints: constraint::all_match(&address.constraints, node),
+        better_nodes: better.iter().map(NodeId::to_string).collect(),
     }
 }
 

@@ -9,7 +9,10 @@ use std::{
 use proto::model::{NetworkId, Node, NodeId, Service, ServiceOutline};
 
 use super::{roster::Roster, session::Directory};
-use crate::store::{change::Edit, state::State};
+use crate::{
+    host_ports::{self, HostPorts},
+    store::{change::Edit, state::State},
+};
 
 /// The state, indexed for what each node would otherwise have to search.
 #[derive(Default)]
@@ -22,6 +25,7 @@ pub struct View {
     pub roster: Roster,
     /// The ways into the cluster.
     pub directory: Arc<Directory>,
+    pub host_ports: Arc<HostPorts>,
 }
 
 /// The services that a node needs beside those of its own tasks.
@@ -131,6 +135,12 @@ impl View {
             || state.secrets.edits_since(&before.secrets).iter().any(|edit| edit.new.is_none())
             || state.configs.edits_since(&before.configs).iter().any(|edit| edit.new.is_none());
         let directory = directory.map_or_else(|| self.directory.clone(), Arc::new);
-        Self { state, services, roster, directory }
+
+        let mut edited = tasks.iter().flat_map(|edit| edit.old.iter().chain(&edit.new));
+        let is_outdated =
+            before.cluster != state.cluster || edited.any(|task| host_ports::of_task(task).next().is_some());
+        let host_ports = if is_outdated { Arc::new(HostPorts::of(&state)) } else { self.host_ports.clone() };
+        soon.is_everybody |= is_outdated && host_ports != self.host_ports;
+        Self { state, services, roster, directory, host_ports }
     }
 }

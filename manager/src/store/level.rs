@@ -116,6 +116,9 @@ fn trim_node(level: Level, description: &mut NodeDescription) {
     if level < Level::HANDOVER {
         description.grants = Grants::default();
     }
+    if let Some(report) = description.vpn.as_mut().filter(|_| level < Level::TRANSLATED_NODES) {
+        report.outer.is_translated = false;
+    }
 }
 
 fn trim_service(level: Level, spec: &mut ServiceSpec) {

@@ -134,9 +134,7 @@ pub(crate) fn check(next: &Cluster, state: &State) -> Result<(), ApiError> {
         return Err(refusal(format!("network {} is encrypted by it", ingress.spec.name))
             .help("create that network again without the option"));
     }
-    match nodes(state)
-        .find(|node| node.is_present() && node.vpn_report().is_some_and(|report| report.is_dependent))
-    {
+    match nodes(state).find(|node| node.vpn_report().is_some_and(|report| report.is_dependent)) {
         Some(node) => {
             Err(refusal(format!("node {} reaches others only by a relay or through NAT", node.hostname()))
                 .help("remove the nodes that are behind NAT first: rnctl doctor shows the paths"))

@@ -42,7 +42,12 @@ fn following(state: &State, n: u8) -> Node {
     let table = table(state, &node.id);
     let inside = table.as_ref().filter(|table| table.own.is_inside).map(|table| table.own.number.host());
     let report = table.map(|table| VpnReport {
-        outer: OuterAddrs { advertise: addr, data_path: addr.ip(), endpoints: Vec::new() },
+        outer: OuterAddrs {
+            advertise: addr,
+            data_path: addr.ip(),
+            endpoints: Vec::new(),
+            is_translated: false,
+        },
         stage: table.stage,
         unreached: BTreeSet::new(),
         is_dependent: false,

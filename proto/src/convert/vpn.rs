@@ -85,6 +85,7 @@ impl From<model::OuterAddrs> for pb::OuterAddrs {
             advertise: m.advertise.to_string(),
             data_path: m.data_path.to_string(),
             endpoints: texts(m.endpoints),
+            is_translated: m.is_translated,
         }
     }
 }
@@ -97,6 +98,7 @@ impl TryFrom<pb::OuterAddrs> for model::OuterAddrs {
             advertise: parse("advertise", &p.advertise)?,
             data_path: parse("data_path", &p.data_path)?,
             endpoints: parse_all("endpoints", &p.endpoints)?,
+            is_translated: p.is_translated,
         })
     }
 }

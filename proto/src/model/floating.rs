@@ -42,6 +42,15 @@ pub struct AddressClaim {
     /// The node's own address and MAC on the address's LAN.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub neighbour: Option<(IpAddr, Mac)>,
+    /// The MAC of that LAN's router, which tells it from another LAN with the same subnet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub router: Option<Mac>,
+    /// Orders such LANs: the address stays on the one with the highest number. 0 if it has never been on this one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lan_version: u64,
+    /// The highest number that it has heard of from another LAN.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub other_lan_version: u64,
     /// It has given the address up, and still serves the connections that were open then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_draining: bool,
@@ -60,6 +69,10 @@ pub struct AddressClaim {
     /// Why its hook has failed several times in a row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook_error: Option<String>,
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +110,11 @@ impl AddressClaim {
         matches!(self.state, ClaimState::Holding | ClaimState::Yielding(_))
     }
 
+    /// Whether the address belongs on another LAN with the same subnet.
+    pub const fn is_elsewhere(&self) -> bool {
+        self.other_lan_version > self.lan_version
+    }
+
     /// Of several holders, the one with the highest rank stays. After a partition that is the one whom most nodes, and so
     /// probably most clients, have reached meanwhile.
     pub fn rank<'a>(&self, node: &'a NodeId) -> impl Ord + use<'a> {
@@ -106,6 +124,10 @@ impl AddressClaim {
     /// What keeps this node from holding the address, or disturbs that.
     pub fn obstacle(&self) -> Option<String> {
         match (&self.state, self.stranger) {
+            // Nodes of release 1.0 would drop a claim with a cause that they do not know.
+            (ClaimState::Unable(Inability::NoSubnet), _) if self.is_elsewhere() => {
+                Some("it is on another LAN with the same subnet".into())
+            }
             (ClaimState::Unable(inability), _) => Some(inability.to_string()),
             (_, Some(mac)) => Some(format!("the machine {mac} answers for the address")),
             (_, None) => self.hook_error.clone(),
@@ -124,7 +146,7 @@ impl fmt::Display for Inability {
             Self::OwnAddress => "something else has put the address on one of its interfaces",
             Self::LinkDown => "its link is down",
             Self::CutOff => "it hears nobody on the address's LAN",
-            Self::MeshBroken => "its routing mesh has failed",
+            Self::MeshBroken => "its routing mesh has failed, or reaches no task",
             Self::KernelRefuses => "its kernel refuses the address, as its daemon's log says",
         })
     }

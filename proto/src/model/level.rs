@@ -43,6 +43,8 @@ impl Level {
     pub const VOLUME_MOVES: Self = Self(7);
     /// A rotation of the root CA also replaces the keys that the nodes share.
     pub const KEY_RENEWAL: Self = Self::VOLUME_MOVES;
+    /// Nodes inside WireGuard say whether they are behind NAT.
+    pub const TRANSLATED_NODES: Self = Self::VOLUME_MOVES;
     /// That of the last release, at which a swarm begins that is held from the start.
     pub const PREVIOUS: Self = Self::VPN;
     /// The highest level that this version can do.

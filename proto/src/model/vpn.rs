@@ -113,6 +113,15 @@ pub struct OuterAddrs {
     pub data_path: IpAddr,
     /// Where its WireGuard may be reached.
     pub endpoints: Vec<SocketAddr>,
+    /// Other nodes reach its WireGuard at an address that the machine does not have, so its other ports may be closed to them.
+    pub is_translated: bool,
+}
+
+impl OuterAddrs {
+    /// Where a new node joins that is sent to this manager: at another of the `managers`, if only that is not behind NAT.
+    pub fn join_addr<'a>(&'a self, managers: impl IntoIterator<Item = &'a Self>) -> SocketAddr {
+        std::iter::once(self).chain(managers).find(|outer| !outer.is_translated).unwrap_or(self).advertise
+    }
 }
 
 /// What a node tells the managers.

@@ -82,6 +82,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Create(args) => create(rn, args).await,
         Command::Ls(flags) => {
             let addresses: Vec<Address> = rn.get(&["rn", "addresses"]).json().await?;
+            addresses.iter().for_each(warn);
             LISTING.print(&Vec::from_iter(addresses.iter().map(row)), &flags)
         }
         Command::Inspect(args) => {
@@ -92,6 +93,10 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
             echo_each(&addresses, async |address| rn.delete(&["rn", "addresses", address]).done().await).await
         }
     }
+}
+
+fn warn(address: &Address) {
+    address.warnings.iter().for_each(|warning| output::error_line(&format!("WARNING: {warning}")));
 }
 
 fn row(address: &Address) -> Row {
@@ -154,6 +159,7 @@ async fn await_holder(
         matches!(Vec::from_iter(holders)[..], [only] if is_wanted(only))
     };
     let seen = await_state(rn, address, is_held).await?;
+    warn(&seen);
     let hindered = seen.nodes.iter().filter(|node| is_wanted(node) && !node.message.is_empty());
     Ok(if is_held(&seen) {
         Ok(())

@@ -8,7 +8,7 @@ use docker_api::swarm::membership::{Init, JoinRequest};
 use manager::backup::Backup;
 use membership::{AddressFlags, Addresses, Change, State, not_a_manager};
 use proto::{
-    error::{ApiError, Reason},
+    error::{ApiError, Kind, Reason},
     model::{Availability, Level, NodeId, NodeState},
 };
 use tokio::{
@@ -166,7 +166,15 @@ impl<H: Host> Swarm<H> {
             .state()
             .member()
             .map(|member| (member.identity.clone(), member.links.assigned.borrow().epoch))?;
-        self.command(Change::Following, Command::Follow(Turn::prepare(&identity, to, known).await?)).await?;
+        let turn = match Turn::prepare(&identity, to, known).await {
+            Err(error)
+                if matches!(error.kind, Kind::Unavailable | Kind::Timeout) && self.vpn_facts().is_some() =>
+            {
+                Turn::prepare_leaderless(&identity, manager_addr(manager)?, known).await.ok_or(error)?
+            }
+            prepared => prepared?,
+        };
+        self.command(Change::Following, Command::Follow(turn)).await?;
         let Some(why) = self.await_session().await? else { return Ok(()) };
         Err(ApiError::timeout(format!(
             "manager {manager} has accepted this node, but sent no tasks yet: {why}"

@@ -26,6 +26,16 @@ pub struct Turn {
 }
 
 impl Turn {
+    /// A manager that is cut off inside WireGuard has no leader to sign a certificate, until others have followed it.
+    pub async fn prepare_leaderless(
+        identity: &SharedIdentity,
+        manager: SocketAddr,
+        epoch: u64,
+    ) -> Option<Self> {
+        Asker { identity: identity.clone(), managers: [manager].into() }.find_manager().await?;
+        Some(Self { manager, epoch, goes_back: false, identity: identity.current(), table: None })
+    }
+
     /// Before anything changes, a new certificate proves that the manager is of this swarm and knows the node. It also brings
     /// the node's role there, and replaces one that has expired meanwhile. `known` is the epoch of the node's assignments.
     pub async fn prepare(identity: &SharedIdentity, to: Announcement, known: u64) -> Result<Self, ApiError> {

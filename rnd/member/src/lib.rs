@@ -3,9 +3,12 @@
 //!
 //! * `node` has all that is stored and runs while there is a membership; `files`, `local_manager` and `local_vpn` are its parts.
 //! * `questions` wait for the managers, whom the `asker` calls. `founding` prepares a new membership, `follow` the turn to a restored manager.
+//! * `facts` are for `doctor`, and `entrances` for those who want to join.
 
 mod asker;
 mod commands;
+mod entrances;
+mod facts;
 mod files;
 mod follow;
 mod founding;
@@ -20,6 +23,7 @@ use std::{sync::Arc, time::Duration};
 
 use certs::SharedIdentity;
 pub use commands::Swarm;
+pub use facts::directory;
 pub use founding::RestoreOutcome;
 pub use host::{Host, Settings, WorkerSetup};
 pub use local_manager::LocalManager;
@@ -40,7 +44,7 @@ pub struct Member<W> {
     pub identity: SharedIdentity,
     pub local_manager: LocalManager,
     pub worker: W,
-    links: worker::agent::Links,
+    pub links: worker::agent::Links,
 }
 
 impl<W> Member<W> {

@@ -8,7 +8,7 @@ use network::desired::UnderlayVpn;
 use parking_lot::Mutex;
 use proto::{
     error::ApiError,
-    model::{VpnPeer, VpnReport, VpnStage, VpnTable},
+    model::{OuterAddrs, VpnPeer, VpnReport, VpnStage, VpnTable},
 };
 use tokio::{sync::watch, time::timeout};
 use vpn::Vpn;
@@ -51,7 +51,7 @@ impl LocalVpn {
         let facts = self.status()?.borrow().clone();
         let peers = table.peers.iter().map(|peer| &peer.node).filter(|_| table.stage == VpnStage::Entering);
         Some(Box::new(VpnReport {
-            outer: outer.clone(),
+            outer: OuterAddrs { is_translated: outer.is_translated || facts.is_translated, ..outer.clone() },
             stage: table.stage,
             key_clock: table.key_clock,
             unreached: peers.filter(|node| facts.route_to(node).is_none()).cloned().collect(),

@@ -20,7 +20,7 @@ use membership::{
 use parking_lot::Mutex;
 use proto::{
     error::ApiError,
-    model::{Role, VpnTable},
+    model::{OuterAddrs, Role, VpnReport, VpnTable},
 };
 use tokio::{sync::watch, time::timeout};
 use worker::{
@@ -48,6 +48,8 @@ pub struct Node<H: Host> {
     raft_lock: Arc<Mutex<Option<UnlockKey>>>,
     pub managers: Managers,
     vpn: Option<VpnSpec>,
+    /// What it has reported before this start. Only a probe from outside would tell it again that it is behind NAT.
+    former_outer: Option<OuterAddrs>,
     running: Option<MemberSpec>,
     pub manager: Option<Manager>,
     pub local_manager: LocalManager,
@@ -72,9 +74,9 @@ impl<H: Host> Node<H> {
         lock: Option<UnlockKey>,
     ) -> Self {
         let managers = Managers::default();
-        if let Ok(Some(session)) = shared.files.worker(WorkerDir::session) {
-            managers.learn(identity.node_id(), &session);
-        }
+        let session = shared.files.worker(WorkerDir::session).ok().flatten().unwrap_or_default();
+        managers.learn(identity.node_id(), &session);
+        let former_outer = session.node.and_then(|node| node.description?.vpn?.outer?.try_into().ok());
         let identity = SharedIdentity::new(identity);
         Self {
             shared,
@@ -87,6 +89,7 @@ impl<H: Host> Node<H> {
             lock,
             managers,
             vpn: None,
+            former_outer,
             running: None,
             manager: None,
             local_manager: LocalManager::default(),
@@ -140,13 +143,20 @@ impl<H: Host> Node<H> {
         }
     }
 
+    fn vpn_report(&self) -> Option<Box<VpnReport>> {
+        let mut report = self.shared.vpn.report(self.vpn.as_ref()?)?;
+        let same = self.former_outer.as_ref().filter(|former| former.endpoints == report.outer.endpoints);
+        report.outer.is_translated |= same.is_some_and(|former| former.is_translated);
+        Some(report)
+    }
+
     /// Passes on what others derive from this node's state.
     pub fn share(&self, machine: &Machine) {
         let mut list = self.managers.list();
         list.own = self.is_manager().then(|| self.spec(machine).own_manager);
         list.given.clone_from(&self.stored.addresses.managers);
         list.table.clone_from(&self.stored.table);
-        let report = self.vpn.as_ref().and_then(|spec| self.shared.vpn.report(spec));
+        let report = self.vpn_report();
         if let Some(links) = self.links.as_ref().filter(|links| links.description.borrow().vpn != report) {
             links.description.send_modify(|description| description.vpn = report);
         }
@@ -343,7 +353,7 @@ impl<H: Host> Node<H> {
         self.running = Some(spec);
         let Shared { host, vpn, state, .. } = &*self.shared;
         let mut description = host.describe(&spec);
-        description.vpn = self.vpn.as_ref().and_then(|spec| vpn.report(spec));
+        description.vpn = self.vpn_report();
         let (identity, managers) = (self.identity.clone(), self.managers.clone());
         let setup = WorkerSetup {
             spec,

@@ -216,7 +216,9 @@ impl<H: Host> Reconciler<H> {
                     Ok(()) => tracing::info!("joined the swarm after earlier attempts had failed"),
                     Err(error) => {
                         tracing::error!(%error, "the managers accepted this node, but it cannot join the swarm");
-                        self.stored = Stored::Abandoned(error);
+                        self.stored = Stored::Abandoned(
+                            error.help("mend that, then: rnctl swarm leave --force, and join again"),
+                        );
                     }
                 }
             }

@@ -1,7 +1,11 @@
 //! Floating addresses. The managers know which exist, and this node's gossip knows who holds them.
 
+use std::net::IpAddr;
+
 use axum::{extract::State, http::StatusCode};
 use docker_api::address::{Address, AddressCreated, AddressSpec, Candidate};
+use gossip::PeerView;
+use manager::host_ports::HostPorts;
 use proto::{error::ApiError, model::FloatingAddress, pb, rules::floating};
 
 use super::{
@@ -24,7 +28,31 @@ fn shown(swarm: &Swarm, address: FloatingAddress) -> Address {
         created_at: docker_api::time::rfc3339(address.created_at),
         holder: view.holder(address.addr).map(|holder| holder.hostname.clone()).unwrap_or_default(),
         nodes,
+        warnings: warnings(swarm, &view, address.addr).unwrap_or_default(),
     }
+}
+
+fn warnings(swarm: &Swarm, view: &PeerView, addr: IpAddr) -> Option<Vec<String>> {
+    let holder = view.holder(addr)?;
+    let (name, claim) = (&holder.hostname, holder.claims.get(&addr)?);
+    let state = swarm.with_member(|member| member.local_manager.store())??.read();
+    let mut warnings = Vec::new();
+    for ((port, protocol), service) in HostPorts::of(&state).missing_at(&holder.node) {
+        warnings.push(format!(
+            "{addr} does not answer at {port}/{protocol}: service {service} publishes it in host mode, \
+             and has no task on {name}"
+        ));
+    }
+    let has_other_router = |router| claim.router.is_some_and(|own| own != router);
+    let mut others = view.claims(addr).filter(|(_, other)| other.router.is_some_and(has_other_router));
+    if let Some((other, _)) = others.find(|(_, other)| other.lan_version < claim.lan_version) {
+        let other = &other.hostname;
+        warnings.push(format!(
+            "{addr} stays on the LAN of {name}, though that of {other} has the same subnet; \
+             to change that: rnctl address move {addr} {other}"
+        ));
+    }
+    Some(warnings)
 }
 
 /// `GET /rn/addresses`.

@@ -1,6 +1,6 @@
 //! `version` and `info`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use axum::extract::State;
 use docker_api::{
@@ -10,7 +10,7 @@ use docker_api::{
 };
 use image::Proxies;
 use node::defaults::Defaults;
-use proto::model::{NetworkDriver, Role, SeccompProfile, Timestamp};
+use proto::model::{NetworkDriver, NodeId, Role, SeccompProfile, Timestamp};
 
 use super::{Answer, respond::json};
 use crate::{
@@ -202,20 +202,9 @@ fn swarm_info(context: &NodeContext, swarm_state: &SwarmState, senders: Option<u
 /// A member's data about its swarm.
 fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, info: SwarmInfo) -> SwarmInfo {
     let node_id = member.node_id().to_string();
-    let session = member.worker.session();
-    let mut managers: Vec<PeerNode> = session
-        .iter()
-        .flat_map(|s| &s.managers)
-        .map(|m| PeerNode {
-            node_id: m.node_id.clone(),
-            addr: outer_addr(member, &m.node_id).unwrap_or_else(|| m.addr.clone()),
-        })
-        .collect();
-    if managers.is_empty() && member.is_manager() {
-        // Used until the worker has a session, so that `swarm init` can print the join command.
-        let addr = member.addresses.advertise_addr.to_string();
-        managers.push(PeerNode { node_id: node_id.clone(), addr });
-    }
+    let peer =
+        |(node, addr): (NodeId, SocketAddr)| PeerNode { node_id: node.to_string(), addr: addr.to_string() };
+    let managers: Vec<PeerNode> = member.remote_managers().into_iter().map(peer).collect();
     let state = member.local_manager.store().map(|store| store.read());
     let mut info = SwarmInfo {
         node_id,
@@ -223,6 +212,7 @@ fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, in
         error: member.local_manager.error().map_or(member.worker.status().error, |e| e.to_string()),
         remote_managers: Some(managers).filter(|managers| !managers.is_empty()),
         rn: Some(MemberExtra {
+            join_addr: if member.is_manager() { member.join_addr().to_string() } else { String::new() },
             data_path_addr: member.addresses.data_path_addr.to_string(),
             level: state.as_ref().filter(|state| state.cluster.is_some()).map(|state| state.level().0),
             vxlan_from: match senders {
@@ -239,13 +229,4 @@ fn membership(context: &NodeContext, member: &Member, senders: Option<usize>, in
         info.cluster = state.cluster.as_deref().map(ClusterInfo::from);
     }
     info
-}
-
-/// Where new nodes reach a manager of a swarm that is inside WireGuard.
-fn outer_addr(member: &Member, node: &str) -> Option<String> {
-    let session = member.worker.session()?;
-    match session.vpn.as_ref()?.peers.iter().find(|peer| peer.node_id == node) {
-        Some(peer) => Some(peer.outer.as_ref()?.advertise.clone()),
-        None => (node == member.node_id().as_str()).then(|| member.addresses.advertise_addr.to_string()),
-    }
 }

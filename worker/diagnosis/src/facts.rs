@@ -51,6 +51,8 @@ pub struct VpnFacts {
     /// Why its device does not work.
     pub error: Option<String>,
     pub paths: Vec<VpnPath>,
+    /// Other nodes probe it at an address that the machine does not have.
+    pub is_translated: bool,
 }
 
 impl VpnFacts {
@@ -116,6 +118,8 @@ pub struct Membership {
     pub behind: Vec<(NodeId, String)>,
     /// The names of those in a later one.
     pub ahead: Vec<String>,
+    /// Its address, if it is a manager that others reach there.
+    pub join_addr: Option<SocketAddr>,
 }
 
 /// A TCP connection to a manager.

@@ -1,10 +1,10 @@
 //! Checks of how nodes stand with the managers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use proto::model::{ConditionCode::*, Node, NodeState};
 
-use super::{Directory, Evidence, NodeNames, facts::NodeFacts, finding::Findings};
+use super::{Directory, Evidence, Finding, NodeNames, facts::NodeFacts, finding::Findings};
 
 /// Less does no harm to logs and certificates.
 const MAX_CLOCK_OFFSET_MILLIS: u64 = 30_000;
@@ -60,7 +60,8 @@ pub(crate) fn check_swarm(directory: &Directory, answered: &[NodeFacts], finding
     let Directory { nodes, names, .. } = directory;
     let behind: BTreeMap<_, _> = answered.iter().flat_map(|facts| facts.membership.behind.clone()).collect();
     for (id, name) in &behind {
-        let manager = nodes.values().find_map(|node| node.raft_addr).filter(|_| nodes.contains_key(id));
+        let listed = || nodes.values().find_map(|node| node.raft_addr);
+        let manager = join_addr(answered).or_else(listed).filter(|_| nodes.contains_key(id));
         let node = names.peer(Some(id), name);
         findings.saying(StaleEpoch, STALE.into()).on(&node).because(Evidence::EarlierEpoch { node, manager });
     }
@@ -99,9 +100,29 @@ fn check_down(node: &Node, answered: &[NodeFacts], names: &NodeNames, findings: 
     if witnesses.is_empty() {
         let finding = findings.saying(NodeDown, "neither the managers nor other nodes hear it".into());
         finding.on(&name).because(Evidence::Reported(format!("{name}: {}", node.status.message)));
+        advise_following(finding, answered);
     } else {
         let finding = findings.saying(ManagerUnreachable, "it runs, but does not reach the managers".into());
         finding.on(&name).because(Evidence::HeardBy { node: name, witnesses });
+        advise_following(finding, answered);
+    }
+}
+
+fn join_addr(answered: &[NodeFacts]) -> Option<SocketAddr> {
+    let managers = answered
+        .iter()
+        .map(|facts| &facts.membership)
+        .filter(|node| node.join_addr.is_some() && node.ahead.is_empty());
+    managers.min_by_key(|node| node.is_leaderless)?.join_addr
+}
+
+/// Nothing tells a node of the managers' new addresses if it is behind NAT, or if it was away while all of them changed.
+pub(crate) fn advise_following(finding: &mut Finding, answered: &[NodeFacts]) {
+    if let Some(addr) = join_addr(answered) {
+        let help = finding.code.help();
+        finding.advise(format!(
+            "{help}; on a node that knows only former addresses of the managers: rnctl swarm follow {addr}"
+        ));
     }
 }
 

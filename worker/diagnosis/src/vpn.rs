@@ -2,7 +2,7 @@
 
 use proto::model::ConditionCode::{NetworkFailed, NoWireguardPath};
 
-use crate::{NodeNames, facts::NodeFacts, finding::Findings};
+use crate::{NodeNames, facts::NodeFacts, finding::Findings, membership::advise_following};
 
 pub(crate) fn check(node: &NodeFacts, all: &[NodeFacts], names: &NodeNames, findings: &mut Findings) {
     let Some(vpn) = &node.vpn else { return };
@@ -18,9 +18,8 @@ pub(crate) fn check(node: &NodeFacts, all: &[NodeFacts], names: &NodeNames, find
                 "probes of UDP port {} get no answer, neither directly nor through another node",
                 vpn.port
             );
-            findings
-                .saying(NoWireguardPath, message)
-                .between(&name, &names.peer(Some(&path.node), &path.hostname));
+            let finding = findings.saying(NoWireguardPath, message);
+            advise_following(finding.between(&name, &names.peer(Some(&path.node), &path.hostname)), all);
         }
     }
 }

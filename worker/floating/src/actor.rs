@@ -8,7 +8,7 @@ use std::{
 };
 
 use gossip::PeerView;
-use kernel::lease::{self, Interface};
+use kernel::lease::Interface;
 use proto::model::{AddressClaim, AddressClaims, Event, EventKind, Inability, NodeId};
 use tokio::{
     sync::{Notify, watch},
@@ -19,6 +19,7 @@ use crate::{
     Config, MeshHealth, Mode, Offers, Status, Stored,
     address::Address,
     election::{PROBE_INTERVAL, Rival, Situation},
+    fitness::{Fitness, Side},
     lan::Lan,
     succession,
 };
@@ -83,15 +84,14 @@ impl Actor {
     fn pass(&mut self, offers: &Offers, view: &PeerView, mode: Mode) {
         let now = Instant::now();
         for addr in offers.keys() {
-            self.stored
-                .addresses
-                .entry(*addr)
-                .or_insert_with(|| Address::new(*addr, AddressClaim::default(), now));
+            self.stored.addresses.entry(*addr).or_insert_with(|| {
+                Address::new(self.stored.platform.clone(), *addr, AddressClaim::default(), now)
+            });
         }
         self.look_around(view, now);
-        let health = (self.config.mesh_health)();
+        let mesh = (self.config.mesh)();
         self.mesh_broken_since =
-            (health == MeshHealth::Broken).then(|| self.mesh_broken_since.unwrap_or(now));
+            (mesh.health == MeshHealth::Broken).then(|| self.mesh_broken_since.unwrap_or(now));
         let is_broken = self.mesh_broken_since.is_some_and(|since| now > since + MESH_FAILURE_TOLERANCE);
         let of_node = (mode == Mode::Leaving)
             .then_some(Inability::Leaving)
@@ -99,7 +99,8 @@ impl Actor {
 
         let (me, has_hook) = (&self.config.me, self.config.hook.is_some());
         let successions = succession::of(offers.keys().copied(), view);
-        let is_in_minority = 2 * view.nodes.values().filter(|node| node.alive).count() <= view.nodes.len();
+        let side = Side::of(view, mesh.has_session);
+        let is_in_minority = side != Side::Majority;
         for (addr, address) in &mut self.stored.addresses {
             let others = view.claims(*addr).filter(|(node, _)| node.node != *me);
             let rivals = Vec::from_iter(others.map(|(node, claim)| Rival {
@@ -111,17 +112,30 @@ impl Actor {
             let offer = offers.get(addr);
             let by_managers = offer.map_or(Some(Inability::AddressRemoved), |offer| offer.inability);
             let has_rivals = rivals.iter().any(|rival| rival.claim.neighbour.is_some());
+            let last_move = offer.and_then(|offer| offer.last_move.as_ref());
+            let is_chosen = last_move.is_some_and(|last| last.to == *me);
+            let fitness = Fitness::new(*addr, &mesh.ports, side);
+            let is_contested = !is_in_minority && rivals.iter().any(|rival| !rival.is_alive);
+            address.reacquire(&fitness, is_contested, now);
+            address.assess(fitness, has_hook);
+            address.identify_lan(lan.filter(|_| !has_hook), &rivals);
+            let of_lan = (address.claim().is_elsewhere() && !is_chosen).then_some(Inability::NoSubnet);
             let situation = Situation {
                 now,
                 me,
                 rivals: &rivals,
                 succession: successions.get(addr).map_or(&[], Vec::as_slice),
-                inability: by_managers.or(of_node).or(address.inability(lan, has_hook, has_rivals, now)),
-                last_move: offer.and_then(|offer| offer.last_move.as_ref()),
+                inability: by_managers
+                    .or(of_node)
+                    .or(of_lan)
+                    .or(address.inability(lan, has_hook, has_rivals, now)),
+                last_move,
+                better_nodes: offer.map_or(&[], |offer| &offer.better_nodes),
+                is_fittest: address.is_fittest(),
                 is_in_minority,
                 has_hook,
             };
-            address.candidacy.claim.is_impaired = health == MeshHealth::Impaired;
+            address.candidacy.claim.is_impaired = mesh.health == MeshHealth::Impaired;
             address.observe(lan, &situation);
             address.candidacy.decide(&situation);
             // A silent node may only be restarting its daemon.
@@ -146,7 +160,7 @@ impl Actor {
     fn look_around(&mut self, view: &PeerView, now: Instant) {
         let mut peers = BTreeMap::<Interface, BTreeSet<IpAddr>>::new();
         for (addr, address) in &mut self.stored.addresses {
-            match lease::locate(*addr) {
+            match self.stored.platform.locate(*addr) {
                 Ok(location) => address.location = location,
                 Err(error) => tracing::warn!(%error, "cannot look for a floating address"),
             }
@@ -161,7 +175,7 @@ impl Actor {
         for (interface, peers) in peers {
             match self.lans.entry(interface) {
                 Entry::Occupied(mut lan) => lan.get_mut().listen(&peers, now),
-                Entry::Vacant(place) => match Lan::open(place.key(), now) {
+                Entry::Vacant(place) => match Lan::open(&*self.stored.platform, place.key(), now) {
                     Ok(lan) => _ = place.insert(lan),
                     Err(error) => {
                         tracing::error!(device = place.key().name, %error, "cannot open a packet socket")

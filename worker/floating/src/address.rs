@@ -1,6 +1,7 @@
 //! One floating address on this node: carries the election's decisions out.
 
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     path::Path,
     sync::Arc,
@@ -8,16 +9,19 @@ use std::{
 };
 
 use kernel::{
-    ConntrackFilter, IpFamily, Kernel, KernelError, Links, LinuxKernel, NamespaceScope, Ns, Ruleset, Scope,
-    Step, facts,
-    lease::{self, Location},
+    KernelError, Ruleset,
+    lease::Location,
+    neighbour_discovery::{Bid, Message},
 };
-use proto::model::{AddressClaim, Inability, Protocol};
+use proto::model::{AddressClaim, ClaimState, Inability, Mac};
 use tokio::sync::Notify;
 
 use crate::{
+    Platform,
     election::{Candidacy, Rival, Situation},
+    fitness::Fitness,
     handover,
+    health_check::HealthCheck,
     hook::{Action, Call},
     lan::Lan,
 };
@@ -34,10 +38,18 @@ const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// For how long others get the address after the kernel has refused something.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
+/// The first pause between runs of the hook that take the address back. It doubles.
+const ACQUIRE_PAUSE: Duration = Duration::from_secs(4);
+
 pub struct Address {
+    platform: Arc<dyn Platform>,
     addr: IpAddr,
     pub candidacy: Candidacy,
     pub location: Location,
+    fitness: Fitness,
+    health_check: Option<HealthCheck>,
+    /// The nodes that it has heard on the LAN with this address.
+    neighbours: BTreeSet<Mac>,
     renewed_at: Instant,
     refused_at: Option<Instant>,
     stranger_heard_at: Instant,
@@ -49,17 +61,23 @@ pub struct Address {
     /// What the kernel has refused, and is not asked again.
     refused_table: Option<Ruleset>,
     hook: Option<Call>,
+    /// When the hook is run again, and the pause after that.
+    next_acquisition: Option<(Instant, Duration)>,
     /// The hook's last error was that of a release.
     has_release_failed: bool,
 }
 
 impl Address {
     /// `claim` is from before the daemon's start, if there is one. It stands only if the kernel still has the address.
-    pub fn new(addr: IpAddr, claim: AddressClaim, now: Instant) -> Self {
+    pub fn new(platform: Arc<dyn Platform>, addr: IpAddr, claim: AddressClaim, now: Instant) -> Self {
         let mut address = Self {
             addr,
             candidacy: Candidacy::new(AddressClaim { is_restarting: false, hook_error: None, ..claim }, now),
-            location: lease::locate(addr).unwrap_or_default(),
+            location: platform.locate(addr).unwrap_or_default(),
+            platform,
+            fitness: Fitness::default(),
+            health_check: None,
+            neighbours: BTreeSet::new(),
             renewed_at: now,
             refused_at: None,
             stranger_heard_at: now,
@@ -69,6 +87,7 @@ impl Address {
             may_have_table: true,
             refused_table: None,
             hook: None,
+            next_acquisition: None,
             has_release_failed: false,
         };
         address.extend_lease();
@@ -81,7 +100,7 @@ impl Address {
 
     /// Renews the lease at once, or gives the address up if there is none.
     pub fn extend_lease(&mut self) {
-        let is_renewed = |device: &String| lease::renew(device, self.addr, LEASE_TIME).is_ok();
+        let is_renewed = |device: &String| self.platform.renew(device, self.addr, LEASE_TIME).is_ok();
         if self.candidacy.wants_address() && !self.location.leased_on.as_ref().is_some_and(is_renewed) {
             self.candidacy.release();
         }
@@ -95,6 +114,62 @@ impl Address {
             && self.hook.as_ref().is_none_or(is_done)
     }
 
+    /// A node that is cut off takes the address if it has all the tasks, and the holder cannot see that. So once the managers have
+    /// replaced that node's tasks, the holder acquires it again. It repeats that, since the other's hook may still be running.
+    pub fn reacquire(&mut self, fitness: &Fitness, is_contested: bool, now: Instant) {
+        if !(is_contested && self.claim().state == ClaimState::Holding) {
+            self.next_acquisition = None;
+        } else if fitness.served_ports() > self.fitness.served_ports() {
+            self.next_acquisition = Some((now, ACQUIRE_PAUSE));
+        }
+        if let Some((_, pause)) = self.next_acquisition.filter(|(due, _)| now >= *due)
+            && self.hook.take_if(|call| call.outcome() == Some(Ok(()))).is_some()
+        {
+            self.next_acquisition = Some((now + pause, pause.saturating_mul(2)));
+        }
+    }
+
+    /// Keeps a health check running while a decision depends on it.
+    pub fn assess(&mut self, fitness: Fitness, has_hook: bool) {
+        let is_in_doubt = if self.candidacy.wants_address() {
+            fitness.is_isolated()
+        } else {
+            self.candidacy.is_campaigning() && !fitness.is_full()
+        };
+        let ports = (has_hook && is_in_doubt).then(|| fitness.checked_ports());
+        if self.health_check.as_ref().map(|check| &check.ports) != ports.as_ref() {
+            self.health_check =
+                ports.map(|ports| HealthCheck::start(self.platform.clone(), self.addr, ports));
+        }
+        self.fitness = fitness;
+    }
+
+    fn answered_ports(&self) -> Option<usize> {
+        self.health_check.as_ref()?.answered()
+    }
+
+    pub fn is_fittest(&self) -> bool {
+        self.fitness.is_full() || self.answered_ports().is_some_and(|answered| self.fitness.exceeds(answered))
+    }
+
+    /// Two LANs may have one subnet, and one LAN two routers.
+    pub fn identify_lan(&mut self, lan: Option<&Lan>, rivals: &[Rival<'_>]) {
+        let (Some(lan), claim) = (lan, &mut self.candidacy.claim) else { return };
+        claim.router = lan.router_mac().or(claim.router);
+        for Rival { claim: other, .. } in rivals {
+            let Some((_, mac)) = other.neighbour else { continue };
+            if lan.answers_for(self.addr).any(|heard| heard == mac) {
+                self.neighbours.insert(mac);
+            }
+            if self.neighbours.contains(&mac) || (other.router.is_some() && other.router == claim.router) {
+                claim.lan_version = claim.lan_version.max(other.lan_version);
+                claim.other_lan_version = claim.other_lan_version.max(other.other_lan_version);
+            } else if other.router.is_some() && claim.router.is_some() {
+                claim.other_lan_version = claim.other_lan_version.max(other.lan_version);
+            }
+        }
+    }
+
     /// What the host itself has against holding the address.
     pub fn inability(
         &self,
@@ -105,12 +180,15 @@ impl Address {
     ) -> Option<Inability> {
         let Location { interface, has_carrier, is_foreign, .. } = &self.location;
         let is_refused = self.refused_at.is_some_and(|at| now < at + REFUSAL_PAUSE);
+        // Routers that follow the address by BGP would go on sending it clients.
+        let may_serve = self.candidacy.wants_address() && self.answered_ports() != Some(0);
         let causes = [
             (*is_foreign, Inability::OwnAddress),
             (interface.is_none() && !has_hook, Inability::NoSubnet),
             (interface.is_some() && !has_carrier, Inability::LinkDown),
             (is_refused || (lan.is_none() && !has_hook), Inability::KernelRefuses),
             (has_rivals && !has_hook && lan.is_some_and(Lan::is_silent), Inability::CutOff),
+            (has_hook && self.fitness.is_isolated() && !may_serve, Inability::MeshBroken),
         ];
         causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
     }
@@ -129,11 +207,16 @@ impl Address {
                 situation.rivals.iter().any(|rival| rival.claim.neighbour.is_some_and(|(_, own)| own == mac));
             // Only the holder can tell its own further interfaces from a stranger.
             let is_judge = self.claim().holds() || self.candidacy.is_campaigning();
-            let stranger = Some(mac).filter(|mac| is_judge && !is_rival && !lease::is_own_mac(*mac));
+            let stranger = Some(mac).filter(|mac| is_judge && !is_rival && !self.platform.is_own_mac(*mac));
             if stranger.is_some() {
                 self.stranger_heard_at = now;
             }
             self.candidacy.answered(stranger, now);
+        }
+        let is_higher = |bid: Bid| bid.addr == self.addr && bid.fitness > self.fitness.score();
+        if self.claim().holds() && lan.is_some_and(|lan| lan.bids().any(is_higher)) {
+            tracing::warn!(addr = %self.addr, "a node that does not hear this one serves the address better");
+            self.candidacy.outbid(now);
         }
         if now > self.stranger_heard_at + STRANGER_MEMORY
             || !(self.claim().holds() || self.candidacy.is_campaigning())
@@ -147,8 +230,7 @@ impl Address {
         if !claim.is_draining {
             self.drain_checked_at = now;
         } else if now > self.drain_checked_at + DRAIN_CHECK_INTERVAL {
-            (claim.is_draining, self.drain_checked_at) =
-                (lease::has_connections(self.addr).unwrap_or(false), now);
+            (claim.is_draining, self.drain_checked_at) = (self.platform.has_connections(self.addr), now);
         }
     }
 
@@ -175,7 +257,7 @@ impl Address {
             !situation.has_hook && situation.inability != Some(Inability::AddressRemoved);
         let ruleset =
             self.location.interface.as_ref().filter(|_| !situation.has_hook).and_then(|interface| {
-                let is_loose = facts::number("net/netfilter/nf_conntrack_tcp_loose") != Some(0);
+                let is_loose = self.platform.is_conntrack_loose();
                 handover::ruleset(self.addr, &interface.name, (situation.me, self.claim()), serving, is_loose)
             });
         self.set_table(ruleset);
@@ -194,18 +276,7 @@ impl Address {
         if !std::mem::replace(&mut self.may_have_table, ruleset.is_some()) && ruleset.is_none() {
             return;
         }
-        let (kernel, key) = (LinuxKernel::new(), handover::table(self.addr));
-        let tables = NamespaceScope { links: Links::NONE, ..NamespaceScope::default() };
-        let seen = kernel.observe(&Scope { namespaces: [(Ns::Host, tables)].into(), ..Scope::default() });
-        let digest = seen.ok().and_then(|seen| seen.ns(&Ns::Host)?.tables.get(&key)?.digest.clone());
-        if digest == ruleset.as_ref().map(Ruleset::digest) {
-            return;
-        }
-        let step = match ruleset.clone() {
-            Some(ruleset) => Step::ApplyRuleset { ns: Ns::Host, ruleset },
-            None => Step::DeleteTable { ns: Ns::Host, family: key.0, table: key.1 },
-        };
-        if let Err(error) = kernel.execute(&step) {
+        if let Err(error) = self.platform.set_table(self.addr, ruleset.clone()) {
             tracing::warn!(addr = %self.addr, %error, "open connections will not survive this move");
             (self.refused_table, self.may_have_table) = (ruleset, true);
         }
@@ -216,42 +287,31 @@ impl Address {
         let wanted = self.candidacy.wants_address().then(|| device.to_owned());
         let is_changed = wanted != self.location.leased_on;
         if let Some(device) = self.location.leased_on.as_ref().filter(|_| is_changed) {
-            lease::release(device, self.addr)?;
+            self.platform.release(device, self.addr)?;
             tracing::info!(addr = %self.addr, device, "released a floating address");
         }
         if let Some(device) =
             wanted.as_ref().filter(|_| is_changed || now >= self.renewed_at + RENEW_INTERVAL)
         {
-            lease::renew(device, self.addr, LEASE_TIME)?;
+            self.platform.renew(device, self.addr, LEASE_TIME)?;
             self.renewed_at = now;
             if is_changed {
                 tracing::info!(addr = %self.addr, device, "took a floating address");
                 self.announced = Default::default();
-                self.forget_stale_flows();
+                if let Err(error) = self.platform.forget_stale_flows(self.addr) {
+                    tracing::warn!(%error, "some flows may not follow the address");
+                }
             }
         }
         self.location.leased_on = wanted;
         Ok(())
     }
 
-    /// A sender on this node that never pauses would keep its way to the former holder, past the published port. And a closed
-    /// connection from this node's last term would catch the packets of one that has taken its port since, at another holder.
-    fn forget_stale_flows(&self) {
-        let all = ConntrackFilter::family(IpFamily::of(self.addr));
-        let filters = vec![
-            ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(self.addr), ..all },
-            ConntrackFilter { closed_to: Some(self.addr), ..all },
-        ];
-        if let Err(error) = LinuxKernel::new().execute(&Step::FlushConntrack { ns: Ns::Host, filters }) {
-            tracing::warn!(%error, "some flows may not follow the address");
-        }
-    }
-
     fn speak(&mut self, lan: &Lan, situation: &Situation<'_>) {
         if self.candidacy.take_probe() {
-            lan.socket.probe(self.addr);
+            lan.socket.send(Message::Bid(Bid { addr: self.addr, fitness: self.fitness.score() }));
         }
-        if self.claim().state != proto::model::ClaimState::Holding {
+        if self.claim().state != ClaimState::Holding {
             self.announced = Default::default();
             return;
         }
@@ -263,8 +323,8 @@ impl Address {
         }
         let (due, interval) = self.next_announcement;
         if situation.now >= due {
-            lan.socket.announce(self.addr);
-            lan.socket.probe(self.addr);
+            lan.socket.send(Message::Announce(self.addr));
+            lan.socket.send(Message::Probe(self.addr));
             self.next_announcement = (situation.now + interval, ANNOUNCE_INTERVALS.1.min(2 * interval));
         }
     }
@@ -276,7 +336,8 @@ impl Address {
             (false, _) => Action::Release,
         };
         if self.hook.as_ref().is_none_or(|call| call.action != action) {
-            self.hook = Some(Call::start(program.to_owned(), action, self.addr, wake.clone()));
+            self.hook =
+                Some(Call::start(self.platform.clone(), program.to_owned(), action, self.addr, wake.clone()));
         }
     }
 }

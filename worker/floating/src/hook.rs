@@ -21,6 +21,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use crate::Platform;
+
 const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// Providers limit the calls to their APIs.
@@ -54,12 +56,18 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn start(program: PathBuf, action: Action, addr: IpAddr, wake: Arc<Notify>) -> Self {
+    pub fn start(
+        platform: Arc<dyn Platform>,
+        program: PathBuf,
+        action: Action,
+        addr: IpAddr,
+        wake: Arc<Notify>,
+    ) -> Self {
         let (report, outcome) = watch::channel(None);
         let task = tokio::spawn(async move {
             let (mut failures, mut pause) = (0, FIRST_PAUSE);
             loop {
-                let ended = timeout(RUN_TIMEOUT, run(&program, action, addr)).await;
+                let ended = timeout(RUN_TIMEOUT, platform.run_hook(program.clone(), action, addr)).await;
                 failures += if ended.is_err() { TOLERATED_FAILURES } else { 1 };
                 let result = ended.unwrap_or_else(|_| Err(format!("no end within {RUN_TIMEOUT:?}")));
                 let result = result.map_err(|why| format!("{} {action} {addr}: {why}", program.display()));
@@ -98,7 +106,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-async fn run(program: &Path, action: Action, addr: IpAddr) -> Result<(), String> {
+pub async fn run(program: &Path, action: Action, addr: IpAddr) -> Result<(), String> {
     let mut command = Command::new(program);
     command.args([action.to_string(), addr.to_string()]).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -3,16 +3,17 @@
 use std::{
     collections::BTreeSet,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::IpAddr,
     time::{Duration, Instant},
 };
 
 use kernel::{
-    facts,
     lease::Interface,
-    neighbour_discovery::{Heard, NeighbourSocket},
+    neighbour_discovery::{Bid, Heard, Message},
 };
 use proto::model::Mac;
+
+use crate::{Neighbours, Platform};
 
 /// After so long without a frame, neighbours are asked for one.
 const QUIET_TIME: Duration = Duration::from_millis(1500);
@@ -23,30 +24,23 @@ const MAX_UNANSWERED: u32 = 4;
 const WITNESSES: usize = 2;
 
 pub struct Lan {
-    pub socket: NeighbourSocket,
+    pub socket: Box<dyn Neighbours>,
     heard: Vec<Heard>,
     router: Option<IpAddr>,
-    has_router_answered: bool,
+    router_mac: Option<Mac>,
     next_question: Instant,
     unanswered: u32,
 }
 
 impl Lan {
-    pub fn open(interface: &Interface, now: Instant) -> io::Result<Self> {
-        // Nothing is sent to these addresses, which are reserved for documents. They only find the default route.
-        let far = match interface.addr {
-            IpAddr::V4(_) => Ipv4Addr::new(203, 0, 113, 1).into(),
-            IpAddr::V6(_) => Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 1).into(),
-        };
-        let router =
-            facts::route_to(far).filter(|route| route.dev == interface.name).and_then(|route| route.via);
-        let socket = NeighbourSocket::open(interface)?;
-        router.into_iter().for_each(|router| socket.solicit(router));
+    pub fn open(platform: &dyn Platform, interface: &Interface, now: Instant) -> io::Result<Self> {
+        let (socket, router) = (platform.open(interface)?, platform.router(interface));
+        router.into_iter().for_each(|router| socket.send(Message::Solicit(router)));
         Ok(Self {
             socket,
             heard: Vec::new(),
             router,
-            has_router_answered: false,
+            router_mac: None,
             next_question: now + QUIET_TIME,
             unanswered: 0,
         })
@@ -55,17 +49,30 @@ impl Lan {
     /// Reads what has arrived. `peers`: the addresses here of the other live nodes.
     pub fn listen(&mut self, peers: &BTreeSet<IpAddr>, now: Instant) {
         self.heard = self.socket.receive();
-        self.has_router_answered |=
-            self.router.is_some_and(|router| self.answers_for(router).next().is_some());
-        if !self.heard.is_empty() || !(self.has_router_answered || peers.len() >= WITNESSES) {
+        if let Some(router) = self.router {
+            let heard = self.answers_for(router).next();
+            self.router_mac = heard.or(self.router_mac);
+            if self.router_mac.is_none() {
+                self.socket.send(Message::Solicit(router));
+            }
+        }
+        if !self.heard.is_empty() || !(self.router_mac.is_some() || peers.len() >= WITNESSES) {
             (self.unanswered, self.next_question) = (0, now + QUIET_TIME);
         } else if now >= self.next_question {
             self.router
                 .iter()
                 .chain(peers.iter().take(WITNESSES))
-                .for_each(|witness| self.socket.solicit(*witness));
+                .for_each(|witness| self.socket.send(Message::Solicit(*witness)));
             (self.unanswered, self.next_question) = (self.unanswered.saturating_add(1), now + ASK_INTERVAL);
         }
+    }
+
+    pub fn router_mac(&self) -> Option<Mac> {
+        self.router_mac
+    }
+
+    pub fn bids(&self) -> impl Iterator<Item = Bid> {
+        self.heard.iter().filter_map(|heard| heard.bid)
     }
 
     pub fn is_silent(&self) -> bool {

@@ -1,20 +1,25 @@
 //! Floating addresses: one node at a time holds each, and another takes over without the managers.
 //!
-//! * Pure: the `election` of a holder, the order of `succession`, and the rules for a `handover` of open connections.
-//! * `address` carries the decisions out, on the `lan` or by a `hook`. `actor` runs it all.
+//! * Pure: the `election` of a holder, the order of `succession`, a node's `fitness`, and the rules for a `handover` of open connections.
+//! * `address` carries the decisions out, on the `lan` or by a `hook` after a `health_check`, through the `platform`. `actor`
+//!   runs it all.
 
 mod actor;
 mod address;
 mod election;
+mod fitness;
 mod handover;
+mod health_check;
 mod hook;
 mod lan;
+mod platform;
 mod succession;
 
 use std::{
     collections::BTreeMap,
     net::IpAddr,
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,6 +28,11 @@ use proto::model::{AddressClaims, AddressMove, Event, Inability, NodeId};
 use tokio::{sync::watch, time::timeout};
 
 use self::{actor::Actor, address::Address};
+pub use self::{
+    fitness::PublishedPort,
+    hook::Action as HookAction,
+    platform::{Linux, Neighbours, Pending, Platform},
+};
 
 /// How long a node that goes waits for others to take its addresses. Their hooks may call a provider.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -33,6 +43,8 @@ pub struct Offer {
     /// Why they do not let this node hold it.
     pub inability: Option<Inability>,
     pub last_move: Option<AddressMove>,
+    /// They run tasks with host-mode ports that this node lacks.
+    pub better_nodes: Vec<NodeId>,
 }
 
 pub type Offers = BTreeMap<IpAddr, Offer>;
@@ -46,29 +58,38 @@ pub enum MeshHealth {
     Broken,
 }
 
+/// What clients would find at this node.
+pub struct Mesh {
+    pub health: MeshHealth,
+    pub ports: Vec<PublishedPort>,
+    pub has_session: bool,
+}
+
 pub struct Config {
     pub me: NodeId,
     pub gossip: Gossip,
     pub offers: watch::Receiver<Offers>,
     /// The program that moves addresses, if ARP does not.
     pub hook: Option<PathBuf>,
-    pub mesh_health: Box<dyn Fn() -> MeshHealth + Send + Sync>,
+    pub mesh: Box<dyn Fn() -> Mesh + Send + Sync>,
     pub on_event: Box<dyn Fn(Event) + Send + Sync>,
 }
 
 /// This node's addresses, whose claims outlive the daemon in a file.
 pub struct Stored {
     file: PathBuf,
+    platform: Arc<dyn Platform>,
     addresses: BTreeMap<IpAddr, Address>,
 }
 
 impl Stored {
     /// Adopts what the kernel still has. Without a readable file, the node begins as a standby. Blocks.
-    pub fn open(file: PathBuf) -> Self {
+    pub fn open(file: PathBuf, platform: Arc<dyn Platform>) -> Self {
         let claims =
             durable::load_as(&file, |text| serde_json::from_slice::<AddressClaims>(text)).ok().flatten();
-        let adopt = |(addr, claim)| (addr, Address::new(addr, claim, Instant::now()));
-        Self { file, addresses: claims.into_iter().flatten().map(adopt).collect() }
+        let adopt = |(addr, claim)| (addr, Address::new(platform.clone(), addr, claim, Instant::now()));
+        let addresses = claims.into_iter().flatten().map(adopt).collect();
+        Self { file, platform, addresses }
     }
 
     pub fn claims(&self) -> AddressClaims {

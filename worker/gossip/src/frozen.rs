@@ -81,3 +81,11 @@ fn epoch_of_a_node_keeps_its_form() {
     assert_eq!((fact.epoch, fact.superseded), (Some(7), true));
     assert!(serde_json::to_string(&fact).unwrap().contains(r#""epoch":7,"superseded":true"#));
 }
+
+#[test]
+fn lans_of_a_claim_keep_their_form() {
+    let frozen = include_str!("../tests/frozen/node_with_lans.json");
+    let fact: super::NodeFact = serde_json::from_str(frozen).unwrap();
+    let frozen: serde_json::Value = serde_json::from_str(frozen).unwrap();
+    assert_eq!(serde_json::to_value(&fact).unwrap()["claims"], frozen["claims"]);
+}

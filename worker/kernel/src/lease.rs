@@ -19,7 +19,7 @@ use super::{
         abi::{NLM_F_CREATE, NLM_F_REPLACE},
         wire::{Received, attrs},
     },
-    routing,
+    route_lookup, routing,
 };
 
 /// Marks these addresses. It is the metric of a route that they do not have, and spells "rn". Labels are for IPv4 only, and
@@ -73,13 +73,18 @@ pub fn locate(addr: IpAddr) -> Result<Location, KernelError> {
         let all = host
             .route()
             .dump(routing::addrs_of(0), |m| Ok(routing::read_addr(m).map(|read| (read, is_leased(m)))))?;
+        // An IPv6 address implies no prefix (RFC 5942): DHCPv6 gives single addresses, and routers say what is on the link.
+        let device = route_lookup::device_on_link(&mut host.route(), addr);
+        let is_on_link =
+            |index, own: SubnetAddr| is_neighbour(own, addr) || (device == Some(index) && own.addr.is_ipv6());
         let (mut location, mut interfaces) = (Location::default(), Vec::new());
         for ((index, own), is_leased) in all {
             if own.addr == addr && is_leased {
                 location.leased_on = link::name(host, index)?;
             } else if own.addr == addr {
                 location.is_foreign = true;
-            } else if is_neighbour(own, addr)
+            } else if !is_leased
+                && is_on_link(index, own)
                 && let Some(name) = link::name(host, index)?
                 && let Some(link) = link::find(host, &name)?
                 && let Some(mac) = link.mac.filter(|_| link.group != link::GROUP)

@@ -24,9 +24,13 @@ const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0
 const SOURCE_MAC_OFFSET: usize = 6;
 const ETHER_TYPE_OFFSET: usize = 12;
 const ARP_SENDER_OFFSET: usize = 28;
+const ARP_TARGET_MAC_OFFSET: usize = 32;
+const ARP_TARGET_OFFSET: usize = 38;
 const NEXT_HEADER_OFFSET: usize = 20;
 const ICMP_TYPE_OFFSET: usize = 54;
 const TARGET_OFFSET: usize = 62;
+const NONCE_OFFSET: usize = 88;
+const BID_MARK: [u8; 2] = *b"rn";
 /// What is kept of a frame.
 const SNAP_BYTES: usize = 96;
 /// A LAN that never falls silent must not keep the reader for ever.
@@ -38,6 +42,27 @@ pub struct Heard {
     pub from: Mac,
     /// The address that it says it has.
     pub addr: Option<IpAddr>,
+    pub bid: Option<Bid>,
+}
+
+/// Another node wants an address that somebody has. It travels in a field of its probe that other machines ignore: ARP's
+/// target MAC, or the nonce of a solicitation (RFC 3971).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bid {
+    pub addr: IpAddr,
+    pub fitness: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Message {
+    /// Asks a neighbour for its MAC, as the kernel would.
+    Solicit(IpAddr),
+    /// Asks whether anybody has an address. Routers with proxy ARP do not answer this form.
+    Probe(IpAddr),
+    /// The same, with a word for the one that has it.
+    Bid(Bid),
+    /// Tells all neighbours that this interface has an address.
+    Announce(IpAddr),
 }
 
 /// A socket on one interface, for the family of its address. It never blocks.
@@ -70,37 +95,10 @@ impl NeighbourSocket {
         Ok(Self { socket, interface: interface.clone() })
     }
 
-    /// Asks a neighbour for its MAC, as the kernel would.
-    pub fn solicit(&self, addr: IpAddr) {
-        match (self.interface.addr, addr) {
-            (IpAddr::V4(own), IpAddr::V4(addr)) => {
-                self.send(&arp(self.interface.mac, ARP_REQUEST, own, addr))
-            }
-            (IpAddr::V6(own), IpAddr::V6(addr)) => {
-                self.send(&discovery(self.interface.mac, SOLICITATION, own, addr))
-            }
-            _ => {}
-        }
-    }
-
-    /// Asks whether anybody has an address. Routers with proxy ARP do not answer this form.
-    pub fn probe(&self, addr: IpAddr) {
-        match addr {
-            IpAddr::V4(addr) => self.send(&arp(self.interface.mac, ARP_REQUEST, Ipv4Addr::UNSPECIFIED, addr)),
-            IpAddr::V6(_) => self.solicit(addr),
-        }
-    }
-
-    /// Tells all neighbours that this interface has an address.
-    pub fn announce(&self, addr: IpAddr) {
-        match addr {
-            // Some neighbours heed only one of the two.
-            IpAddr::V4(addr) => {
-                for operation in [ARP_REQUEST, ARP_REPLY] {
-                    self.send(&arp(self.interface.mac, operation, addr, addr));
-                }
-            }
-            IpAddr::V6(addr) => self.send(&discovery(self.interface.mac, ADVERTISEMENT, addr, addr)),
+    pub fn send(&self, message: Message) {
+        for frame in frames(&self.interface, message) {
+            // The LAN may lose it too, so everything is sent several times.
+            let _ = self.socket.send(&frame);
         }
     }
 
@@ -111,10 +109,30 @@ impl NeighbourSocket {
             std::iter::from_fn(|| (&self.socket).read(&mut frame).ok().map(|len| read(&frame[..len])));
         frames.take(MAX_FRAMES_PER_READ).flatten().filter(|heard| heard.from != self.interface.mac).collect()
     }
+}
 
-    fn send(&self, frame: &[u8]) {
-        // The LAN may lose it too, so everything is sent several times.
-        let _ = self.socket.send(frame);
+fn frames(&Interface { mac, addr: own, .. }: &Interface, message: Message) -> Vec<Vec<u8>> {
+    let (addr, mark) = match message {
+        Message::Solicit(addr) | Message::Probe(addr) | Message::Announce(addr) => (addr, None),
+        Message::Bid(Bid { addr, fitness }) => {
+            let ([r, n], [a, b, c, d]) = (BID_MARK, fitness.to_be_bytes());
+            (addr, Some([r, n, a, b, c, d]))
+        }
+    };
+    match (message, own, addr) {
+        // Some neighbours heed only one of the two.
+        (Message::Announce(_), _, IpAddr::V4(addr)) => {
+            vec![arp(mac, ARP_REQUEST, addr, addr, [0; 6]), arp(mac, ARP_REPLY, addr, addr, mac.0)]
+        }
+        (Message::Announce(_), _, IpAddr::V6(addr)) => vec![discovery(mac, ADVERTISEMENT, addr, addr, None)],
+        (Message::Solicit(_), IpAddr::V4(own), IpAddr::V4(addr)) => {
+            vec![arp(mac, ARP_REQUEST, own, addr, [0; 6])]
+        }
+        (_, IpAddr::V4(_), IpAddr::V4(addr)) => {
+            vec![arp(mac, ARP_REQUEST, Ipv4Addr::UNSPECIFIED, addr, mark.unwrap_or_default())]
+        }
+        (_, IpAddr::V6(own), IpAddr::V6(addr)) => vec![discovery(mac, SOLICITATION, own, addr, mark)],
+        _ => Vec::new(),
     }
 }
 
@@ -138,9 +156,8 @@ fn discovery_filter() -> [SockFilter; 7] {
     ]
 }
 
-fn arp(Mac(mac): Mac, operation: u8, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+fn arp(Mac(mac): Mac, operation: u8, sender: Ipv4Addr, target: Ipv4Addr, target_mac: [u8; 6]) -> Vec<u8> {
     let ethernet_and_ipv4 = [0, 1, 8, 0, 6, 4];
-    let target_mac = if operation == ARP_REPLY { mac } else { [0; 6] };
     [
         &[0xff; 6][..],
         &mac,
@@ -155,11 +172,11 @@ fn arp(Mac(mac): Mac, operation: u8, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<
     .concat()
 }
 
-fn discovery(Mac(mac): Mac, kind: u8, from: Ipv6Addr, target: Ipv6Addr) -> Vec<u8> {
+fn discovery(Mac(mac): Mac, kind: u8, from: Ipv6Addr, target: Ipv6Addr, nonce: Option<[u8; 6]>) -> Vec<u8> {
     const OVERRIDE: u8 = 0x20;
     const SOURCE_MAC: u8 = 1;
     const TARGET_MAC: u8 = 2;
-    const MESSAGE_BYTES: u8 = 32;
+    const NONCE: u8 = 14;
 
     let (to, flags, option) = match kind {
         SOLICITATION => (SOLICITED_NODES | Ipv6Addr::from(target.to_bits() & 0xff_ffff), 0, SOURCE_MAC),
@@ -167,9 +184,11 @@ fn discovery(Mac(mac): Mac, kind: u8, from: Ipv6Addr, target: Ipv6Addr) -> Vec<u
     };
     let ends = [from.octets(), to.octets()].concat();
     let mut message = [&[kind, 0, 0, 0, flags, 0, 0, 0][..], &target.octets(), &[option, 1], &mac].concat();
-    let sum = checksum(&[&ends[..], &[0, MESSAGE_BYTES, 0, ICMPV6], &message].concat());
+    message.extend(nonce.into_iter().flat_map(|nonce| [NONCE, 1].into_iter().chain(nonce)));
+    let length = message.len() as u8;
+    let sum = checksum(&[&ends[..], &[0, length, 0, ICMPV6], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
-    let header = [0x60, 0, 0, 0, 0, MESSAGE_BYTES, ICMPV6, u8::MAX];
+    let header = [0x60, 0, 0, 0, 0, length, ICMPV6, u8::MAX];
     [&[0x33, 0x33][..], &to.octets()[12..], &mac, &IPV6.to_be_bytes(), &header, &ends, &message].concat()
 }
 
@@ -186,12 +205,43 @@ pub(super) fn read(frame: &[u8]) -> Option<Heard> {
     fn field<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
         frame.get(offset..)?.first_chunk().copied()
     }
-    let addr = match u16::from_be_bytes(field(frame, ETHER_TYPE_OFFSET)?) {
-        ARP => Some(field::<4>(frame, ARP_SENDER_OFFSET)?.into()),
-        _ if field(frame, ICMP_TYPE_OFFSET)? == [ADVERTISEMENT] => {
-            Some(field::<16>(frame, TARGET_OFFSET)?.into())
-        }
-        _ => None,
+    let bid = |offset, addr: Option<IpAddr>| {
+        let [r, n, fitness @ ..] = field::<6>(frame, offset)?;
+        ([r, n] == BID_MARK).then_some(Bid { addr: addr?, fitness: u32::from_be_bytes(fitness) })
     };
-    Some(Heard { from: Mac(field(frame, SOURCE_MAC_OFFSET)?), addr })
+    let mut heard = Heard { from: Mac(field(frame, SOURCE_MAC_OFFSET)?), addr: None, bid: None };
+    if u16::from_be_bytes(field(frame, ETHER_TYPE_OFFSET)?) == ARP {
+        let sender = Ipv4Addr::from(field::<4>(frame, ARP_SENDER_OFFSET)?);
+        heard.addr = Some(sender.into());
+        let target = field::<4>(frame, ARP_TARGET_OFFSET).filter(|_| sender.is_unspecified());
+        heard.bid = bid(ARP_TARGET_MAC_OFFSET, target.map(IpAddr::from));
+    } else if field(frame, ICMP_TYPE_OFFSET)? == [ADVERTISEMENT] {
+        heard.addr = Some(field::<16>(frame, TARGET_OFFSET)?.into());
+    } else {
+        heard.bid = bid(NONCE_OFFSET, field::<16>(frame, TARGET_OFFSET).map(IpAddr::from));
+    }
+    Some(heard)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn bid_is_read_from_its_probe_and_from_nothing_else() {
+        for (own, addr) in [("192.0.2.1", "192.0.2.80"), ("2001:db8::1", "2001:db8::80")] {
+            let interface =
+                Interface { name: "eth0".into(), index: 2, mac: Mac(*b"rn1234"), addr: own.parse().unwrap() };
+            let bid = Bid { addr: addr.parse().unwrap(), fitness: 0x0102_0304 };
+            let bids = |message| {
+                Vec::from_iter(frames(&interface, message).iter().filter_map(|frame| read(frame)?.bid))
+            };
+            assert_eq!(bids(Message::Bid(bid)), [bid]);
+            for other in [Message::Solicit, Message::Probe, Message::Announce] {
+                assert_eq!(bids(other(bid.addr)), []);
+            }
+        }
+    }
 }

@@ -1,7 +1,10 @@
 //! Asks the kernel which way a packet would take, as `ip route get` does. That follows all routing rules, and costs the same
 //! on a router with a million routes.
 
-use std::{iter::successors, net::IpAddr};
+use std::{
+    iter::successors,
+    net::{IpAddr, Ipv6Addr},
+};
 
 use ipnet::IpNet;
 use libc::{RTA_CACHEINFO, RTA_GATEWAY, RTA_METRICS, RTA_OIF, RTA_PREFSRC};
@@ -77,6 +80,15 @@ pub(super) fn way(socket: &mut Socket, from: Option<IpAddr>, to: IpAddr) -> Opti
 /// The same with the table that has the route. Without the flag, IPv4 always names the main one.
 pub(super) fn way_with_table(socket: &mut Socket, to: IpAddr) -> Option<Way> {
     ask(socket, None, to, RouteFlags::LookupTable)
+}
+
+/// The device whose on-link prefix has this IPv6 address. If the machine has the address itself, one beside it tells.
+pub(super) fn device_on_link(socket: &mut Socket, addr: IpAddr) -> Option<u32> {
+    let IpAddr::V6(addr) = addr else { return None };
+    let near = (0..4).map(|bits| Ipv6Addr::from(addr.to_bits() ^ bits));
+    let mut ways = near.map_while(|near| ask(socket, None, near.into(), RouteFlags::FibMatch));
+    let way = ways.find(|way| way.prefix_len < 128)?;
+    (way.via.is_none() && way.prefix_len > 0).then_some(way.device)
 }
 
 /// The route that packets to `subnet` would take if it had none of its own. No request leaves a route out, so this asks for

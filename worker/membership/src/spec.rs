@@ -59,6 +59,10 @@ impl MemberSpec {
 pub struct VpnSpec {
     pub table: VpnTable,
     pub outer: OuterAddrs,
+    /// Those of the machine's interfaces.
+    pub own_addrs: Vec<IpAddr>,
+    /// From `swarm follow`. A manager may be there whose new address the table lacks.
+    pub given_addrs: Vec<IpAddr>,
     /// The manager's listen address, if that is not all of them.
     pub manager_listener: Option<SocketAddr>,
     /// Whenever it changes, the device gets a new key, as soon as all peers can follow.
@@ -84,7 +88,10 @@ impl Observed<'_> {
                 advertise: stored.advertise_addr,
                 data_path: stored.data_path_addr,
                 endpoints,
+                is_translated: stored.advertise_device.is_none(),
             },
+            own_addrs: self.machine.network.global().map(|(_, addr)| addr).collect(),
+            given_addrs: stored.managers.iter().map(SocketAddr::ip).collect(),
             manager_listener: Some(stored.listen_addr).filter(|addr| !addr.ip().is_unspecified()),
             key_generation: self.certificate.fingerprint,
         }

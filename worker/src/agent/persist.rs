@@ -160,7 +160,7 @@ impl WorkerDir {
     }
 
     /// The file with this node's claims to floating addresses.
-    pub(crate) fn floating_addresses(&self) -> PathBuf {
+    pub fn floating_addresses(&self) -> PathBuf {
         self.dir.join(FLOATING)
     }
 

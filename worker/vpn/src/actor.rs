@@ -2,24 +2,18 @@
 
 use std::{
     collections::BTreeMap,
-    future::pending,
     net::{Ipv4Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
 use diagnosis::facts::{VpnFacts, VpnPath, VpnRoute};
-use kernel::{
-    IpFamily, KernelError, WireguardPeer, facts,
-    shared_port::{Datagram, SharedPort},
-};
+use kernel::{KernelError, WireguardPeer, shared_port::Datagram};
 use membership::VpnSpec;
-use network::plan::vpn::DesiredVpn;
-use proto::model::{VpnNumber, VpnStage};
+use proto::model::{Port, VpnNumber, VpnStage};
 use tokio::{sync::watch, time::sleep_until};
 
 use crate::{
-    Config,
-    device::{Device, inner_mtu},
+    Device,
     paths::{Answer, PATH_TIMEOUT},
     peer::Peer,
     probe::{self, Probe},
@@ -52,12 +46,12 @@ impl Clock {
     }
 }
 
-pub struct Actor {
-    config: Config,
+pub struct Actor<D> {
+    port: Port,
     input: VpnSpec,
-    device: Device,
-    /// For IPv4 and IPv6. A machine may lack either.
-    ports: [Option<SharedPort>; 2],
+    device: D,
+    /// A direct probe has come for an address that the machine does not have. It is known anew when its addresses change.
+    is_translated: bool,
     peers: BTreeMap<VpnNumber, Peer>,
     clock: Clock,
     key_generation: u64,
@@ -66,30 +60,17 @@ pub struct Actor {
     passes: usize,
 }
 
-async fn receive(port: Option<&SharedPort>) -> Datagram {
-    match port {
-        Some(port) => port.receive().await,
-        None => pending().await,
-    }
-}
-
-impl Actor {
-    pub fn new(config: Config, input: VpnSpec) -> Self {
-        let open = |family| {
-            let opened = SharedPort::open(family, config.port, probe::FIRST_BYTE);
-            opened
-                .inspect_err(|error| tracing::warn!(?family, %error, "cannot probe paths for WireGuard"))
-                .ok()
-        };
+impl<D: Device> Actor<D> {
+    pub fn new(port: Port, device: D, input: VpnSpec) -> Self {
         Self {
-            device: Device::new(&config.netns_dir),
-            ports: [IpFamily::V4, IpFamily::V6].map(open),
+            device,
+            is_translated: false,
             peers: BTreeMap::new(),
             clock: Clock { start: Instant::now(), offset: rand::random() },
             key_generation: input.key_generation,
             key_due_since: None,
             passes: 0,
-            config,
+            port,
             input,
         }
     }
@@ -101,15 +82,16 @@ impl Actor {
             let is_news = tokio::select! {
                 changed = inputs.changed() => {
                     let Ok(()) = changed else { return };
-                    self.input = inputs.borrow_and_update().clone();
+                    let input = inputs.borrow_and_update().clone();
+                    self.is_translated &= input.own_addrs == self.input.own_addrs;
+                    self.input = input;
                     true
                 }
-                datagram = receive(self.ports[0].as_ref()) => self.hear(&datagram).unwrap_or(false),
-                datagram = receive(self.ports[1].as_ref()) => self.hear(&datagram).unwrap_or(false),
+                datagram = self.device.receive() => self.hear(&datagram).unwrap_or(false),
                 () = sleep_until(next_pass.into()) => {
                     let error = self.pass().err().map(|error| error.to_string());
-                    let error = error.or_else(|| self.device.is_blocked.then(|| BLOCKED.into()));
-                    let is_meeting = |peer: &Peer| peer.paths.current().is_some() && !peer.has_session(&self.device.seen);
+                    let error = error.or_else(|| self.device.is_blocked().then(|| BLOCKED.into()));
+                    let is_meeting = |peer: &Peer| peer.paths.current().is_some() && !peer.has_session(self.device.seen());
                     let is_urgent = error.is_none() && self.peers.values().any(is_meeting);
                     next_pass = Instant::now() + if is_urgent { HANDSHAKE_INTERVAL } else { PASS_INTERVAL };
                     self.report(error, &status);
@@ -125,13 +107,13 @@ impl Actor {
     fn pass(&mut self) -> Result<(), KernelError> {
         self.passes += 1;
         self.follow_table();
-        let key = self.device.seen.key;
-        self.device.reconcile(self.desired(), Instant::now())?;
+        let key = self.device.seen().key;
+        self.device.reconcile(&self.input, Instant::now())?;
         let now = Instant::now();
         if self.key_generation != self.input.key_generation {
             self.try_key_renewal(now)?;
         }
-        if self.device.seen.key != key {
+        if self.device.seen().key != key {
             self.peers.values_mut().for_each(|peer| _ = peer.set_knows_us(false, now));
         }
         self.choose_paths(now);
@@ -140,7 +122,7 @@ impl Actor {
         let due = Vec::from_iter(
             self.peers
                 .iter_mut()
-                .map(|(number, peer)| (*number, peer.paths.due(peer.has_session(&self.device.seen), now))),
+                .map(|(number, peer)| (*number, peer.paths.due(peer.has_session(self.device.seen()), now))),
         );
         for (number, paths) in due {
             paths.into_iter().for_each(|(remote, local)| self.send(number, remote, local, None));
@@ -173,34 +155,8 @@ impl Actor {
         }
     }
 
-    fn desired(&self) -> DesiredVpn {
-        let VpnSpec { table, outer, manager_listener, .. } = &self.input;
-        let port_of = |peer: &Peer| peer.endpoints().first().map_or(self.config.port, SocketAddr::port);
-        DesiredVpn {
-            daemon: self.config.daemon.clone(),
-            ns: self.device.ns.clone(),
-            own: table.own.number,
-            port: self.config.port,
-            mtu: self.mtu(),
-            outer: (table.stage != VpnStage::Complete).then_some(outer.data_path),
-            others: self.peers.iter().map(|(number, peer)| (*number, port_of(peer))).collect(),
-            manager_listener: *manager_listener,
-            container_ports: self.config.container_ports.clone(),
-        }
-    }
-
-    /// It follows the routes to the peers. Until those are known, it stays as it is, or follows the node's own interface.
-    fn mtu(&self) -> u32 {
-        let used = self.device.seen.peers.values().filter_map(|peer| Some(peer.endpoint?.ip()));
-        let routed = facts::smallest_mtu(None, used.filter(|addr| VpnNumber::of(*addr).is_none()));
-        match facts::mtu(network::plan::vpn::LINK) {
-            Some(present) if routed.is_none() => present,
-            _ => inner_mtu(routed.or_else(|| facts::mtu(&facts::device_with(self.input.outer.data_path)?))),
-        }
-    }
-
     fn choose_paths(&mut self, now: Instant) {
-        let device = &self.device.seen;
+        let device = self.device.seen();
         let mut relays = Vec::from_iter(self.peers.values().filter(|peer| peer.can_relay(device)));
         relays.sort_by_key(|peer| (!peer.paths.is_direct(), peer.listed.manager.is_none()));
         let relays = Vec::from_iter(relays.into_iter().map(|peer| peer.listed.number));
@@ -212,7 +168,14 @@ impl Actor {
                 .take(RELAYS)
                 .chain(others.cycle().skip(self.passes * RELAYS % relays.len().max(1)).take(in_turn));
             let roamed = peer.entry(device).and_then(|(_, entry)| entry.endpoint);
-            let published = peer.endpoints().to_vec();
+            let mut published = peer.endpoints().to_vec();
+            if let Some(port) = published
+                .first()
+                .map(SocketAddr::port)
+                .filter(|_| peer.listed.manager.is_some() && in_turn > 0)
+            {
+                published.extend(self.input.given_addrs.iter().map(|addr| SocketAddr::new(*addr, port)));
+            }
             for endpoint in
                 published.into_iter().chain(roamed).chain(tried.map(|relay| relay.relay_to(*number)))
             {
@@ -223,7 +186,7 @@ impl Actor {
     }
 
     fn wanted_peers(&mut self, now: Instant) -> Vec<WireguardPeer> {
-        let (table, device) = (&self.input.table, &self.device.seen);
+        let (table, device) = (&self.input.table, self.device.seen());
         let mut wanted = Vec::new();
         for peer in self.peers.values_mut() {
             let Some(entry) = peer.wanted(table.own.number, table.stage, device, now) else { continue };
@@ -251,15 +214,13 @@ impl Actor {
 
     /// Sends a probe, or the answer to one.
     fn send(&self, to: VpnNumber, remote: SocketAddr, local: Option<Ipv4Addr>, question: Option<&Probe>) {
-        let (Some(peer), Some(sender_key)) = (self.peers.get(&to), self.device.seen.key) else { return };
+        let (Some(peer), Some(sender_key)) = (self.peers.get(&to), self.device.seen().key) else { return };
         let (stamp, endpoint) =
             question.map_or((self.clock.stamp(), remote), |question| (question.stamp, question.endpoint));
-        let receiver_key = peer.entry(&self.device.seen).map(|(key, _)| *key);
+        let receiver_key = peer.entry(self.device.seen()).map(|(key, _)| *key);
         let probe = Probe { is_answer: question.is_some(), stamp, endpoint, sender_key, receiver_key };
-        if let Some(port) = &self.ports[usize::from(remote.is_ipv6())]
-            && let Some(payload) = probe.seal(self.input.table.own.number, &peer.listed.key, rand::random())
-        {
-            port.send(&Datagram { remote, local, payload });
+        if let Some(payload) = probe.seal(self.input.table.own.number, &peer.listed.key, rand::random()) {
+            self.device.send(&Datagram { remote, local, payload });
         }
     }
 
@@ -268,12 +229,12 @@ impl Actor {
         let (now, number) = (Instant::now(), probe::sender(payload)?);
         // Both legs of a relayed path have to be direct. Otherwise two neighbours may each take the other as their relay.
         if let Some(relay) = VpnNumber::of(remote.ip()) {
-            self.peers.get(&relay).filter(|relay| relay.can_relay(&self.device.seen))?;
+            self.peers.get(&relay).filter(|relay| relay.can_relay(self.device.seen()))?;
         }
         let peer = self.peers.get_mut(&number)?;
         let mut keys = std::iter::once(&peer.listed.key).chain(&peer.listed.other_key);
         let probe = keys.find_map(|key| Probe::open(payload, key))?;
-        let is_news = peer.set_knows_us(probe.receiver_key == self.device.seen.key, now);
+        let is_news = peer.set_knows_us(probe.receiver_key == self.device.seen().key, now);
         if probe.is_answer {
             let asked_at = self.clock.recent(probe.stamp, now)?;
             peer.paths.was_answered(
@@ -284,6 +245,8 @@ impl Actor {
                 is_news || peer.paths.current().is_none_or(|(_, known)| known.key != probe.sender_key),
             );
         }
+        let asked_at = probe.endpoint.ip();
+        self.is_translated |= VpnNumber::of(asked_at).is_none() && !self.input.own_addrs.contains(&asked_at);
         let needs_proof = peer.paths.was_probed(*remote, *local, probe.sender_key, now);
         // The answer goes first, so that the other node does not ask back in its turn.
         self.send(number, *remote, *local, Some(&probe));
@@ -295,7 +258,7 @@ impl Actor {
 
     fn report(&self, error: Option<String>, status: &watch::Sender<VpnFacts>) {
         let route = |peer: &Peer| {
-            let (endpoint, answer) = peer.paths.current().filter(|_| peer.has_session(&self.device.seen))?;
+            let (endpoint, answer) = peer.paths.current().filter(|_| peer.has_session(self.device.seen()))?;
             let relay = VpnNumber::of(endpoint.ip())
                 .and_then(|relay| Some(self.peers.get(&relay)?.listed.hostname.clone()));
             let is_published = peer.listed.outer.is_none() || peer.endpoints().contains(&endpoint);
@@ -306,7 +269,12 @@ impl Actor {
             hostname: peer.listed.hostname.clone(),
             route: route(peer),
         };
-        let now = VpnFacts { port: self.config.port, error, paths: self.peers.values().map(path).collect() };
+        let now = VpnFacts {
+            port: self.port,
+            is_translated: self.is_translated,
+            error,
+            paths: self.peers.values().map(path).collect(),
+        };
         let before = status.send_replace(now.clone());
         if let Some(error) = now.error.as_ref().filter(|_| now.error != before.error) {
             tracing::error!(error, "cannot set WireGuard up; trying again");

@@ -1,17 +1,24 @@
-//! Keeps the kernel's side of the VPN as it is planned.
+//! WireGuard's device, and the probes that share its port.
 
 use std::{
+    future::pending,
     io,
-    net::UdpSocket,
-    path::Path,
+    net::{SocketAddr, UdpSocket},
     time::{Duration, Instant},
 };
 
-use kernel::{Kernel, KernelError, LinuxKernel, Ns, Step, WireguardObserved, WireguardPeer};
+use kernel::{
+    IpFamily, Kernel, KernelError, LinuxKernel, Ns, Step, WireguardObserved, WireguardPeer, facts,
+    shared_port::{Datagram, SharedPort},
+};
+use membership::VpnSpec;
 use network::{
     desired::TUNNEL_NETNS,
     plan::vpn::{self, DesiredVpn},
 };
+use proto::model::{VpnNumber, VpnPeer, VpnStage};
+
+use crate::{Config, probe};
 
 /// The kernel reports changes by others, except for those of sysctls.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -25,7 +32,7 @@ const DELIVERY_ATTEMPTS: usize = 30;
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The MTU inside. `wireguard-go` pads packets beyond an MTU that is not its default, unless that is a multiple of the padding.
-pub fn inner_mtu(outer: Option<u32>) -> u32 {
+fn inner_mtu(outer: Option<u32>) -> u32 {
     match outer.unwrap_or(ETHERNET_MTU) {
         ETHERNET_MTU => ETHERNET_MTU - OVERHEAD_BYTES,
         outer => {
@@ -34,27 +41,100 @@ pub fn inner_mtu(outer: Option<u32>) -> u32 {
     }
 }
 
-pub struct Device {
+/// What the VPN needs from its machine, so that the simulation can stand in for it.
+pub trait Device: Send + 'static {
+    /// Sets up all but the peers, and looks at the device again.
+    fn reconcile(&mut self, spec: &VpnSpec, now: Instant) -> Result<(), KernelError>;
+    fn seen(&self) -> &WireguardObserved;
+    /// Whether the host's firewall drops what comes out of it.
+    fn is_blocked(&self) -> bool;
+    fn set_peers(&mut self, wanted: &[WireguardPeer]) -> Result<(), KernelError>;
+    /// The peers go too, so that each is met like a new one.
+    fn renew_key(&mut self) -> Result<(), KernelError>;
+    fn send(&self, probe: &Datagram);
+    /// Cancel safe.
+    fn receive(&mut self) -> impl Future<Output = Datagram> + Send;
+}
+
+pub struct LinuxDevice {
+    config: Config,
     kernel: LinuxKernel,
-    pub ns: Ns,
-    pub seen: WireguardObserved,
-    /// The host's firewall drops what comes out of the device.
-    pub is_blocked: bool,
+    ns: Ns,
+    /// For IPv4 and IPv6. A machine may lack either.
+    ports: [Option<SharedPort>; 2],
+    seen: WireguardObserved,
+    is_blocked: bool,
     applied: Option<(DesiredVpn, Instant)>,
 }
 
-impl Device {
-    pub fn new(netns_dir: &Path) -> Self {
+impl LinuxDevice {
+    pub fn new(config: Config) -> Self {
+        let open = |family| {
+            let opened = SharedPort::open(family, config.port, probe::FIRST_BYTE);
+            opened
+                .inspect_err(|error| tracing::warn!(?family, %error, "cannot probe paths for WireGuard"))
+                .ok()
+        };
         Self {
             kernel: LinuxKernel::new(),
-            ns: netns_dir.join(TUNNEL_NETNS).into(),
+            ns: config.netns_dir.join(TUNNEL_NETNS).into(),
+            ports: [IpFamily::V4, IpFamily::V6].map(open),
             seen: WireguardObserved::default(),
             is_blocked: false,
             applied: None,
+            config,
         }
     }
 
-    pub fn reconcile(&mut self, desired: DesiredVpn, now: Instant) -> Result<(), KernelError> {
+    fn desired(&self, spec: &VpnSpec) -> DesiredVpn {
+        let VpnSpec { table, outer, manager_listener, .. } = spec;
+        let endpoint = |peer: &VpnPeer| peer.outer.as_ref()?.endpoints.first().map(SocketAddr::port);
+        DesiredVpn {
+            daemon: self.config.daemon.clone(),
+            ns: self.ns.clone(),
+            own: table.own.number,
+            port: self.config.port,
+            mtu: self.mtu(spec),
+            outer: (table.stage != VpnStage::Complete).then_some(outer.data_path),
+            others: table
+                .peers
+                .iter()
+                .map(|peer| (peer.number, endpoint(peer).unwrap_or(self.config.port)))
+                .collect(),
+            manager_listener: *manager_listener,
+            container_ports: self.config.container_ports.clone(),
+        }
+    }
+
+    /// It follows the routes to the peers. Until those are known, it stays as it is, or follows the node's own interface.
+    fn mtu(&self, spec: &VpnSpec) -> u32 {
+        let used = self.seen.peers.values().filter_map(|peer| Some(peer.endpoint?.ip()));
+        let routed = facts::smallest_mtu(None, used.filter(|addr| VpnNumber::of(*addr).is_none()));
+        match facts::mtu(vpn::LINK) {
+            Some(present) if routed.is_none() => present,
+            _ => inner_mtu(routed.or_else(|| facts::mtu(&facts::device_with(spec.outer.data_path)?))),
+        }
+    }
+
+    fn reaches_host(&self, desired: &DesiredVpn) -> io::Result<bool> {
+        let sender = kernel::netns::in_ns(&self.ns, || UdpSocket::bind((desired.own.device(), 0)))??;
+        let receiver = UdpSocket::bind((desired.own.host(), 0))?;
+        receiver.set_read_timeout(Some(DELIVERY_TIMEOUT))?;
+        sender.connect(receiver.local_addr()?)?;
+        let attempts = if self.is_blocked { 1 } else { DELIVERY_ATTEMPTS };
+        Ok((0..attempts).any(|_| sender.send(&[0]).and(receiver.recv(&mut [0])).is_ok()))
+    }
+
+    fn observe(&mut self) -> Result<(), KernelError> {
+        let mut observed = self.kernel.observe(&vpn::device_scope(&self.ns))?;
+        self.seen = observed.namespaces.remove(&self.ns).and_then(|ns| ns.wireguard).unwrap_or_default();
+        Ok(())
+    }
+}
+
+impl Device for LinuxDevice {
+    fn reconcile(&mut self, spec: &VpnSpec, now: Instant) -> Result<(), KernelError> {
+        let desired = self.desired(spec);
         let changes = self.kernel.changes();
         // A new namespace would find its port taken by the device in this one.
         if let Some((from, path)) =
@@ -74,39 +154,48 @@ impl Device {
         self.observe()
     }
 
-    fn reaches_host(&self, desired: &DesiredVpn) -> io::Result<bool> {
-        let sender = kernel::netns::in_ns(&self.ns, || UdpSocket::bind((desired.own.device(), 0)))??;
-        let receiver = UdpSocket::bind((desired.own.host(), 0))?;
-        receiver.set_read_timeout(Some(DELIVERY_TIMEOUT))?;
-        sender.connect(receiver.local_addr()?)?;
-        let attempts = if self.is_blocked { 1 } else { DELIVERY_ATTEMPTS };
-        Ok((0..attempts).any(|_| sender.send(&[0]).and(receiver.recv(&mut [0])).is_ok()))
+    fn seen(&self) -> &WireguardObserved {
+        &self.seen
     }
 
-    fn observe(&mut self) -> Result<(), KernelError> {
-        let mut observed = self.kernel.observe(&vpn::device_scope(&self.ns))?;
-        self.seen = observed.namespaces.remove(&self.ns).and_then(|ns| ns.wireguard).unwrap_or_default();
-        Ok(())
+    fn is_blocked(&self) -> bool {
+        self.is_blocked
     }
 
-    pub fn set_peers(&mut self, wanted: &[WireguardPeer]) -> Result<(), KernelError> {
+    fn set_peers(&mut self, wanted: &[WireguardPeer]) -> Result<(), KernelError> {
         let steps = vpn::peers(&self.ns, wanted, &self.seen);
         self.kernel.execute_all(&steps)?;
         if steps.is_empty() { Ok(()) } else { self.observe() }
     }
 
-    /// The peers go too, so that each is met like a new one.
-    pub fn renew_key(&mut self) -> Result<(), KernelError> {
+    fn renew_key(&mut self) -> Result<(), KernelError> {
         self.set_peers(&[])?;
         self.kernel.execute(&Step::RenewWireguardKey { ns: self.ns.clone(), link: vpn::DEVICE.into() })?;
         self.observe()
     }
 
-    pub fn remove(&self, daemon: &str, keeps_device: bool) -> Result<(), KernelError> {
-        let mut steps = vpn::removal(daemon, &self.ns, &self.kernel.observe(&vpn::scope(&self.ns))?);
-        steps.extend(
-            self.ns.path().filter(|_| !keeps_device).map(|path| Step::DeleteNetns { path: path.to_owned() }),
-        );
-        self.kernel.execute_all(&steps)
+    fn send(&self, probe: &Datagram) {
+        if let Some(port) = &self.ports[usize::from(probe.remote.is_ipv6())] {
+            port.send(probe);
+        }
     }
+
+    async fn receive(&mut self) -> Datagram {
+        async fn at(port: Option<&SharedPort>) -> Datagram {
+            let Some(port) = port else { return pending().await };
+            port.receive().await
+        }
+        tokio::select! {
+            datagram = at(self.ports[0].as_ref()) => datagram,
+            datagram = at(self.ports[1].as_ref()) => datagram,
+        }
+    }
+}
+
+/// Removes a VPN that has stopped. With `keeps_device`, encrypted overlays go on without a pause. Blocks.
+pub fn remove(config: &Config, keeps_device: bool) -> Result<(), KernelError> {
+    let (kernel, ns) = (LinuxKernel::new(), Ns::from(config.netns_dir.join(TUNNEL_NETNS)));
+    let mut steps = vpn::removal(&config.daemon, &ns, &kernel.observe(&vpn::scope(&ns))?);
+    steps.extend(ns.path().filter(|_| !keeps_device).map(|path| Step::DeleteNetns { path: path.to_owned() }));
+    kernel.execute_all(&steps)
 }

@@ -11,8 +11,8 @@ mod probe;
 
 use std::{io, path::PathBuf};
 
+pub use device::{Device, remove};
 use diagnosis::facts::VpnFacts;
-use kernel::KernelError;
 use membership::VpnSpec;
 #[cfg(fuzzing)]
 pub use probe::fuzz;
@@ -38,13 +38,35 @@ pub struct Vpn {
 impl Vpn {
     /// Returns after the first attempt to set the device up. It gets a thread of its own, so that a busy node still answers.
     pub async fn start(config: Config, first: VpnSpec) -> io::Result<Self> {
-        let ((input, inputs), (report, mut status)) =
-            (watch::channel(first.clone()), watch::channel(VpnFacts::default()));
-        concurrency::priority::spawn_urgent("rn-vpn", async move {
-            actor::Actor::new(config, first).run(inputs, report).await
-        })?;
-        status.changed().await.map_err(io::Error::other)?;
-        Ok(Self { input, status })
+        let (vpn, actor) = Self::with_actor(config.port, || device::LinuxDevice::new(config), first);
+        concurrency::priority::spawn_urgent("rn-vpn", actor)?;
+        vpn.started().await
+    }
+
+    /// The same with any device, and on the caller's runtime.
+    pub async fn start_on(port: Port, device: impl Device, first: VpnSpec) -> io::Result<Self> {
+        let (vpn, actor) = Self::with_actor(port, || device, first);
+        tokio::spawn(actor);
+        vpn.started().await
+    }
+
+    /// The device is opened on the actor's runtime, which watches its sockets.
+    fn with_actor<D: Device>(
+        port: Port,
+        open: impl FnOnce() -> D,
+        first: VpnSpec,
+    ) -> (Self, impl Future<Output = ()>) {
+        let (input, inputs) = watch::channel(first.clone());
+        let (report, status) = watch::channel(VpnFacts::default());
+        (
+            Self { input, status },
+            async move { actor::Actor::new(port, open(), first).run(inputs, report).await },
+        )
+    }
+
+    async fn started(mut self) -> io::Result<Self> {
+        self.status.changed().await.map_err(io::Error::other)?;
+        Ok(self)
     }
 
     pub fn follow(&self, spec: VpnSpec) {
@@ -60,9 +82,4 @@ impl Vpn {
         drop(self.input);
         while self.status.changed().await.is_ok() {}
     }
-}
-
-/// Removes a VPN that has stopped. With `keeps_device`, encrypted overlays go on without a pause. Blocks.
-pub fn remove(config: &Config, keeps_device: bool) -> Result<(), KernelError> {
-    device::Device::new(&config.netns_dir).remove(&config.daemon, keeps_device)
 }

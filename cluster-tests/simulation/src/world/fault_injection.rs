@@ -8,8 +8,9 @@ use rand::Rng;
 
 use super::{World, replacement::Replacement};
 use crate::{
+    commands::Command,
     faults::{Fault, FaultLevel},
-    users::Op,
+    site::{PUBLIC, Site},
 };
 
 /// How a fault is ended.
@@ -18,6 +19,7 @@ pub(super) enum End {
     KillAndRestart(usize),
     Rejoin(usize),
     Mend,
+    Open(usize),
     Quick(usize),
     Lossless,
     Ordered,
@@ -72,7 +74,7 @@ impl World {
                 End::Restart(n)
             }
             Fault::Terminate(n) => {
-                self.hosts[n].ask(Op::Terminate);
+                self.hosts[n].send(Command::Terminate);
                 End::KillAndRestart(n)
             }
             Fault::Power(n) => {
@@ -134,8 +136,28 @@ impl World {
                 self.depart(n, how);
                 End::Rejoin(n)
             }
+            Fault::HalfCut(n, ref ports) => {
+                self.net.inner().hosts[n].place.closed.clone_from(ports);
+                End::Open(n)
+            }
+            Fault::Readdress(n) => {
+                let mut inner = self.net.inner();
+                let lan = inner.hosts[n].place.lan;
+                inner.hosts[n].place.addr = inner.lease(lan);
+                return inner.hosts[n].changes.notify_one();
+            }
+            Fault::Reconnect(n) => {
+                let mut inner = self.net.inner();
+                let (lan, public) = (inner.hosts[n].place.lan, inner.lease(PUBLIC));
+                if let Some(router) = inner.routers.get_mut(&lan) {
+                    router.public = public;
+                    router.flows.clear();
+                }
+                return;
+            }
             Fault::Demote(n) | Fault::Lose(n) => {
-                let lost = matches!(fault, Fault::Lose(_));
+                // Nothing could replace the only public machine, which all others need to reach each other.
+                let lost = matches!(fault, Fault::Lose(_)) && (n != 0 || self.site != Site::Homes);
                 self.replacement.get_or_insert_with(|| Replacement::planned(n, lost));
                 return;
             }
@@ -157,15 +179,11 @@ impl World {
                 }
                 End::Rejoin(n) => self.rejoin(n)?,
                 End::Mend => self.net.mend(),
+                End::Open(n) => self.net.inner().hosts[n].place.closed.clear(),
                 End::Quick(n) => self.net.set_slow(n, 0),
                 End::Lossless => self.net.set_loss(0.0),
                 End::Ordered => self.net.set_stragglers(0.0, 0),
-                End::Space(n) => {
-                    self.hosts[n].disk.set_full(false);
-                    // Raft stops after a failed write, and starts again with the daemon.
-                    self.hosts[n].kill(&self.net);
-                    self.restart(n)?;
-                }
+                End::Space(n) => self.hosts[n].disk.set_full(false),
                 End::QuickDisk(n) => self.hosts[n].disk.set_slowness(Duration::from_millis(6)),
                 End::Right(n) => self.hosts[n].skew_ms = 0,
                 End::Thaw(who) => who.iter().for_each(|n| self.hosts[*n].thaw()),

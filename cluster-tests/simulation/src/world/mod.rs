@@ -1,7 +1,9 @@
 //! One simulation: runs all hosts step by step, sends users' requests, injects faults, and checks all invariants after each
 //! step.
 
+mod episodes;
 mod fault_injection;
+mod operator;
 mod replacement;
 mod requests;
 mod restore;
@@ -17,24 +19,25 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use certs::transport::stack::use_stack;
 use gossip::Timing;
-use manager::{
-    bootstrap::{Bootstrap, InitOptions},
-    store::{Leadership, State, Store},
-};
-use proto::model::{ClusterSpec, Millis, NodeState, Role, ServiceMode, TaskState};
+use manager::store::{Leadership, State, Store};
+use proto::model::{ClusterSpec, Millis, NodeState, ServiceMode, TaskState, WIREGUARD_LABEL};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
-use self::{fault_injection::End, replacement::Replacement, requests::Named, turnover::Turnover};
+use self::{
+    fault_injection::End, operator::Operator, replacement::Replacement, requests::Named, turnover::Turnover,
+};
 use crate::{
     agent, clock_and_random,
+    commands::SwarmCommand,
+    daemon::{self, Daemon, Member},
     disk::Disk,
     endpoints::{self, Ends},
     faults::FaultLevel,
-    host::{Host, Kind, ShownWorker},
+    host::Host,
     invariants::{Circumstances, Invariants, complete},
-    net::{Net, addr},
-    processes::{self, AgentProcess, ManagerProcess, Origin},
+    net::Net,
     secrets,
+    site::Site,
     tcp::Hosts,
     trace::Trace,
     users::{Ledger, MISSING_IMAGE},
@@ -43,7 +46,13 @@ use crate::{
 /// Length of a step in microseconds.
 const STEP: u64 = 4_000;
 /// Time limit for the cluster to start, and to settle at the end, in microseconds.
-const PATIENCE: u64 = 90_000_000;
+const PATIENCE: u64 = 150_000_000;
+/// How long the operator waits for a swarm to heal by itself before asking `doctor`, in microseconds.
+const SELF_HEALING: u64 = 30_000_000;
+/// The interval of WireGuard's keepalives, in microseconds.
+const KEEPALIVE: u64 = 15_000_000;
+const SITES: [Site; 7] =
+    [Site::Lan, Site::Homes, Site::Cloud, Site::Lan, Site::Cloud, Site::Homes, Site::Lan];
 /// Time that nodes get to agree with managers that are at rest, in microseconds.
 const CONVERGENCE: u64 = 20_000_000;
 /// Bytes a second of thin lines, which every fifth seed has in turn.
@@ -66,7 +75,10 @@ pub struct World {
     net: Net,
     trace: Trace,
     rng: StdRng,
+    site: Site,
     hosts: Vec<Host>,
+    /// A machine for clones.
+    spare: Host,
     managers: usize,
     ledger: Ledger,
     invariants: Invariants,
@@ -83,7 +95,9 @@ pub struct World {
     over: Ends,
     /// Some agents may still count in the revisions of the lost managers.
     is_restoring: bool,
-    joins: Option<(String, String)>,
+    /// So many of the hosts are to be in the swarm.
+    joiners: usize,
+    operator: Operator,
     failures: f64,
     gossip: Timing,
     now: u64,
@@ -101,14 +115,15 @@ impl World {
             trace.line(format_args!("links carry {bandwidth} bytes a second"));
             trace.count("seeds with thin lines", 1);
         }
-        let net = Net::new(count, bandwidth, rng.random(), trace.clone());
+        let site = SITES[(plan.seed % 7) as usize];
+        trace.line(format_args!("{site:?} with {managers} managers and {count} hosts"));
+        let net = Net::new(site, count, bandwidth, rng.random(), trace.clone());
         use_stack(Some(Arc::new(Hosts(net.clone()))));
         let mut hosts = Vec::new();
-        for n in 0..count {
-            let kind = if n < managers { Kind::Manager } else { Kind::Agent };
+        for n in 0..=count {
             let dir = plan.dir.join(format!("host{n}"));
             std::fs::create_dir_all(&dir)?;
-            hosts.push(Host::new(n, kind, dir, Disk::new(rng.random(), plan.lying_disks)));
+            hosts.push(Host::new(n, &net, dir, Disk::new(rng.random(), plan.lying_disks)));
         }
         let climate = if rng.random_bool(0.25) { FaultLevel::Mild } else { FaultLevel::Rough };
         let failures = if climate == FaultLevel::Rough && rng.random_bool(0.5) { 0.02 } else { 0.0 };
@@ -122,6 +137,8 @@ impl World {
             net,
             ledger: Ledger::new(trace.clone()),
             trace,
+            site,
+            spare: hosts.pop().context("a spare host")?,
             hosts,
             managers,
             invariants: Invariants::default(),
@@ -132,11 +149,12 @@ impl World {
             ends: Vec::new(),
             // The dice choose one too rarely for a few seeds to have both kinds.
             replacement: (climate == FaultLevel::Rough && plan.seed.is_multiple_of(3))
-                .then(|| Replacement::planned(1, plan.seed.is_multiple_of(2))),
+                .then(|| Replacement::planned(1, plan.seed.is_multiple_of(9))),
             turnover: Turnover::default(),
             over: Ends::default(),
             is_restoring: false,
-            joins: None,
+            joiners: 0,
+            operator: Operator::default(),
             failures,
             gossip,
             now: 0,
@@ -165,15 +183,20 @@ impl World {
             self.step()?;
         }
         self.come_to_rest()?;
-        if self.climate == FaultLevel::Rough && plan.seed % 3 == 2 {
-            self.restore()?;
+        if self.climate == FaultLevel::Mild {
+            return Ok(());
         }
-        Ok(())
+        match plan.seed % 6 {
+            2 | 5 => self.restore(),
+            4 => self.force_new_cluster(),
+            _ => self.run_episodes(),
+        }
     }
 
     fn step(&mut self) -> Result<()> {
         self.follow_replacement()?;
         self.follow_turnover();
+        self.tend();
         self.now += STEP;
         self.trace.at(self.now);
         self.net.deliver(self.now);
@@ -182,7 +205,11 @@ impl World {
         for n in order {
             clock_and_random::set_now(self.now);
             self.hosts[n].run(&self.net, self.now);
+            if (self.now + n as u64 * 1_000_000).is_multiple_of(KEEPALIVE) {
+                self.net.inner().keep_alive(n);
+            }
         }
+        self.spare.run(&self.net, self.now);
         clock_and_random::set_skew(0);
         self.trace.count("steps", 1);
         if let Some(failure) = self.trace.failure() {
@@ -233,8 +260,12 @@ impl World {
     }
 
     fn until(&mut self, what: &str, mut done: impl FnMut(&Self) -> bool) -> Result<()> {
-        let end = self.now + PATIENCE;
+        let (end, mut consult_at) = (self.now + PATIENCE, self.now + SELF_HEALING);
         while !done(self) {
+            if self.now >= consult_at {
+                self.consult()?;
+                consult_at = self.now + SELF_HEALING;
+            }
             if self.now >= end {
                 self.describe();
                 bail!("after {} s still not: {what}", PATIENCE / 1_000_000);
@@ -249,7 +280,14 @@ impl World {
     /// Adds the state of all hosts to the trace.
     fn describe(&self) {
         for host in &self.hosts {
-            let ended = host.seen(|shown| (shown.ended.clone(), shown.in_session));
+            let state = |swarm: Arc<daemon::Swarm>| {
+                swarm.state().member().map(|member| member.links.status.borrow().clone())
+            };
+            let ended = (
+                self.net.inner().hosts[host.n].place.addr,
+                host.swarm().map(state),
+                host.swarm().and_then(|swarm| swarm.vpn_facts()),
+            );
             let raft = host.store().map(|s| (s.leadership().borrow().clone(), s.metrics()));
             self.trace.line(format_args!("host {}: {ended:?} {raft:?}", host.n));
         }
@@ -259,6 +297,12 @@ impl World {
     }
 
     fn describe_state(&self, state: &State) {
+        if let Some(cluster) = &state.cluster {
+            self.trace.line(format_args!(
+                "{:?} {:?} {:?}",
+                cluster.vpn, cluster.root_ca.rotation, cluster.key_renewal
+            ));
+        }
         for node in state.nodes.values() {
             let (state, drain) = (node.status.state, node.spec.availability);
             self.trace.line(format_args!("node {} {state:?} {drain:?} {:?}", node.id, node.status.addr));
@@ -282,92 +326,79 @@ impl World {
 
     fn come_up(&mut self) -> Result<()> {
         let spec = ClusterSpec {
+            labels: (self.site == Site::Homes)
+                .then(|| (WIREGUARD_LABEL.into(), "true".into()))
+                .into_iter()
+                .collect(),
             dispatcher_heartbeat: Millis(1000),
             // Small values make managers truncate their logs, so that slow ones need a snapshot.
             snapshot_interval: *[40, 200, 10_000].get(self.rng.random_range(0..3)).context("a number")?,
             log_entries_for_slow_followers: self.rng.random_range(5..60),
             ..ClusterSpec::default()
         };
-        let options = InitOptions { spec, ..InitOptions::default() };
-        let first = Bootstrap::new(options).map_err(|e| anyhow::anyhow!("{}", e.message))?;
-        self.start_manager(0, Some(Origin::First(Box::new(first))))?;
+        self.start(0)?;
+        self.hosts[0].command(SwarmCommand::Init(Box::new(spec)));
         self.await_first_manager()?;
         self.add_managers()?;
-        for n in self.managers..self.hosts.len() {
-            self.start_agent(n)?;
-        }
-        self.until("all agents are in session", Self::all_in_session)
+        (self.managers..self.hosts.len()).try_for_each(|n| self.start(n))?;
+        self.until("all nodes are in session", Self::all_in_session)
     }
 
     fn await_first_manager(&mut self) -> Result<()> {
         self.until("the first manager leads", |w| {
-            w.stores().iter().any(|s| s.leadership().borrow().is_leader() && s.read().cluster.is_some())
+            let is_ready = |s: &Store| {
+                s.read().cluster.as_ref().is_some_and(|c| w.is_restoring || !c.is_switching_vpn())
+            };
+            w.stores().iter().any(|s| s.leadership().borrow().is_leader() && is_ready(s))
+                && !w.hosts[0].is_busy()
         })
     }
 
     fn add_managers(&mut self) -> Result<()> {
-        let state = self.stores().first().context("a manager")?.read();
-        let ca = &state.cluster.as_ref().context("a cluster")?.root_ca;
-        let (worker, manager) = (ca.worker_token.clone(), ca.manager_token.clone());
-        self.joins = Some((worker, manager.clone()));
         for n in 1..self.managers {
-            self.start_manager(n, Some(Origin::Joins(addr(0), manager.clone())))?;
+            self.joiners = n + 1;
+            self.start(n)?;
             self.until("another manager has joined", |w| {
                 let voters = |s: &Store| s.metrics().members.iter().filter(|m| m.voter).count();
                 w.stores().len() == n + 1 && w.stores().iter().all(|s| voters(s) == n + 1)
             })?;
         }
+        self.joiners = self.hosts.len();
         Ok(())
     }
 
     fn all_in_session(&self) -> bool {
-        let mut agents = self.hosts[self.managers..].iter();
-        agents.all(|h| h.seen(|shown| shown.in_session) == Some(true))
+        self.hosts
+            .iter()
+            .all(|host| host.member(|member| member.links.status.borrow().manager.is_some()) == Some(true))
     }
 
-    fn start_manager(&mut self, n: usize, origin: Option<Origin>) -> Result<()> {
-        let host = &mut self.hosts[n];
-        let process = ManagerProcess {
+    /// Starts a host's daemon.
+    fn start(&mut self, n: usize) -> Result<()> {
+        let host = self.hosts.get_mut(n).unwrap_or(&mut self.spare);
+        let daemon = Daemon {
             host: n,
             dir: host.dir.clone(),
             disk: host.disk.clone(),
-            net: self.net.clone(),
-            origin,
-            ledger: self.ledger.clone(),
-        };
-        host.start(&self.net, self.now, |window, ops| processes::manager(process, window, ops))?;
-        Ok(())
-    }
-
-    fn start_agent(&mut self, n: usize) -> Result<()> {
-        let (token, _) = self.joins.clone().context("there is no cluster yet")?;
-        let host = &mut self.hosts[n];
-        let process = AgentProcess {
-            host: n,
-            dir: host.dir.clone(),
             containers: host.containers.clone(),
             volumes: host.volumes.clone(),
             net: self.net.clone(),
             over: self.over.clone(),
-            joins: (addr(0), token),
             failures: self.failures,
             timing: self.gossip,
             ledger: self.ledger.clone(),
+            tenure: Default::default(),
         };
-        host.start(&self.net, self.now, |window, ops| processes::worker(process, window, ops))?;
-        Ok(())
+        Ok(host.start(&self.net, self.now, |window, commands| daemon::run(daemon, window, commands))?)
     }
 
     fn restart(&mut self, n: usize) -> Result<()> {
-        if self.hosts[n].is_up() || self.is_replaced(n) {
+        if self.hosts[n].is_up() || self.is_lost(n) {
             return Ok(());
         }
         self.trace.line(format_args!("host {n} starts"));
         self.trace.count("restarts", 1);
-        match self.hosts[n].kind {
-            Kind::Manager => self.start_manager(n, None),
-            Kind::Agent => self.start_agent(n),
-        }
+        self.start(n)
     }
 
     fn come_to_rest(&mut self) -> Result<()> {
@@ -382,7 +413,7 @@ impl World {
         for n in 0..self.hosts.len() {
             self.restart(n)?;
         }
-        self.until("all managers agree, and all agents are in session", |w| {
+        self.until("all managers agree, and all nodes are in session", |w| {
             let stores = w.stores();
             let leaders = stores.iter().filter(|s| s.leadership().borrow().is_leader()).count();
             let all = stores.len() == w.managers && w.replacement.is_none();
@@ -397,6 +428,7 @@ impl World {
         if self.net.is_thin() {
             self.write_large_configs()?;
         }
+        self.check_entrances()?;
         let stores = self.stores();
         ensure!(stores.len() == self.managers, "a manager has ended");
         for store in stores {
@@ -428,14 +460,14 @@ impl World {
 
     fn check_workers(&self) -> Result<(), String> {
         let state = self.stores().first().ok_or("no manager runs")?.read();
-        self.hosts[self.managers..].iter().try_for_each(|host| {
-            let check = |worker: &ShownWorker| {
-                endpoints::at_rest(&state, &worker.node, &worker.assigned.borrow(), &worker.view.borrow())?;
-                let lag = worker.progress.borrow().lag.clone();
+        self.hosts.iter().try_for_each(|host| {
+            let check = |member: &Member| {
+                let view = member.links.gossip.view().borrow().clone();
+                endpoints::at_rest(&state, &member.node_id(), &member.links.assigned.borrow(), &view)?;
+                let lag = member.worker.progress.borrow().lag.clone();
                 lag.map_or(Ok(()), |lag| Err(format!("never converges (invariant 11): {lag}")))
             };
-            let checked = host.seen(|shown| shown.worker.as_ref().map(check)).flatten();
-            checked
+            host.member(check)
                 .unwrap_or_else(|| Err("it does not run".into()))
                 .map_err(|e| format!("host {}: {e}", host.n))
         })
@@ -451,9 +483,9 @@ fn agreed(stores: &[Store]) -> bool {
 /// managers report why not.
 fn served(state: &State) -> bool {
     // If a joining host did not receive the answer, the managers have a node that does not exist.
-    let mut agents = state.nodes.values().filter(|n| n.spec.role == Role::Worker);
-    let ready = agents.all(|n| n.status.state == NodeState::Ready && n.status.addr.is_some());
+    let ready = state.nodes.values().all(|n| n.status.state == NodeState::Ready && n.status.addr.is_some());
     ready
+        && state.cluster.as_ref().is_some_and(|cluster| !cluster.is_rotating() && !cluster.is_switching_vpn())
         && state.volume_moves.values().all(|moving| moving.phase.has_ended())
         && state.services.values().all(|service| {
             let (wanted, is_job) = match service.spec.mode {

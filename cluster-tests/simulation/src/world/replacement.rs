@@ -1,7 +1,7 @@
 //! Replacing managers: they are demoted and promoted again, or lost for good and replaced by a new machine. The
 //! administrators' requests for this go to managers that have faults of their own meanwhile.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use manager::store::Store;
 use proto::{
     model::{NodeId, NodeSpec, Role},
@@ -10,7 +10,7 @@ use proto::{
 use rand::Rng;
 
 use super::World;
-use crate::{net::addr, processes::Origin, users::Op};
+use crate::users::Op;
 
 /// How often administrators check the progress and repeat requests, in microseconds.
 const LOOK: u64 = 1_000_000;
@@ -21,6 +21,8 @@ pub(super) struct Replacement {
     /// Its machine is lost with all data; the new machine is a new node.
     lost: bool,
     stage: Stage,
+    /// It has been seen outside of raft. Once it is promoted, it comes back by itself.
+    is_out: bool,
     /// When administrators check next.
     look_at: u64,
 }
@@ -38,7 +40,7 @@ enum Stage {
 impl Replacement {
     /// Plans the replacement of the manager on this host.
     pub(super) fn planned(host: usize, lost: bool) -> Self {
-        Self { host, lost, stage: Stage::Planned, look_at: 0 }
+        Self { host, lost, stage: Stage::Planned, is_out: false, look_at: 0 }
     }
 
     /// Whether it has not begun yet.
@@ -48,9 +50,11 @@ impl Replacement {
 }
 
 impl World {
-    /// Whether the manager on this host is just being replaced. Then it must not be restarted with its old state.
-    pub(super) fn is_replaced(&self, host: usize) -> bool {
-        self.replacement.as_ref().is_some_and(|r| r.host == host && !r.is_planned())
+    /// Whether this host has been lost for good, and its successor is not there yet.
+    pub(super) fn is_lost(&self, host: usize) -> bool {
+        self.replacement
+            .as_ref()
+            .is_some_and(|r| r.host == host && r.lost && matches!(r.stage, Stage::Leaving(_)))
     }
 
     /// Whether there are no faults, and all managers know each other as voters.
@@ -93,27 +97,19 @@ impl World {
         let (host, lost) = (replacement.host, replacement.lost);
         replacement.look_at = now + LOOK;
         replacement.stage = match replacement.stage {
-            Stage::Leaving(node) if self.has_left(&node, lost) => {
-                self.wipe(host, lost)?;
+            Stage::Leaving(node) if self.has_left(&node, lost, &mut replacement.is_out) => {
+                if lost {
+                    self.hosts[host].wipe()?;
+                    self.start(host)?;
+                }
                 Stage::Joining
             }
-            Stage::Joining => match self.is_counted_on(host) {
-                Some(true) => {
-                    let what = if lost { "managers lost and replaced" } else { "managers demoted and back" };
-                    self.trace.line(format_args!("host {host} has a manager again"));
-                    self.trace.count(what, 1);
-                    return Ok(());
-                }
-                // Remove what a failed attempt left. The daemon also joins anew when it hears that it is not a member.
-                Some(false) => {
-                    self.wipe(host, false)?;
-                    Stage::Joining
-                }
-                None => {
-                    self.join(host)?;
-                    Stage::Joining
-                }
-            },
+            Stage::Joining if self.is_counted_on(host) == Some(true) => {
+                let what = if lost { "managers lost and replaced" } else { "managers demoted and back" };
+                self.trace.line(format_args!("host {host} has a manager again"));
+                self.trace.count(what, 1);
+                return Ok(());
+            }
             stage => stage,
         };
         self.replacement = Some(replacement);
@@ -121,7 +117,7 @@ impl World {
     }
 
     /// Whether a node has left raft, and after a loss also the swarm. If not, requests the missing step.
-    fn has_left(&mut self, id: &NodeId, lost: bool) -> bool {
+    fn has_left(&mut self, id: &NodeId, lost: bool, is_out: &mut bool) -> bool {
         let Some(store) = self.leader().and_then(|n| self.hosts[n].store()) else { return false };
         let state = store.read();
         let Some(node) = state.nodes.get(id.as_str()) else { return lost };
@@ -131,7 +127,9 @@ impl World {
             let version = node.meta.version.0;
             Op::Role(pb::UpdateNodeRequest { key: id.to_string(), version, spec: Some(spec.into()) })
         };
-        let op = match (node.raft_id != 0 || store.counts_on(id), node.spec.role) {
+        let is_in = node.raft_id != 0 || store.counts_on(id);
+        *is_out |= !is_in;
+        let op = match (is_in && !*is_out, node.spec.role) {
             (true, Role::Manager) => becomes(Role::Worker),
             // The leader will do that by itself.
             (true, Role::Worker) => return false,
@@ -151,32 +149,5 @@ impl World {
         let leader = self.leader().and_then(|n| self.hosts[n].store()).filter(Store::is_confirmed)?;
         let state = leader.read();
         Some(state.nodes.get(joined.node_id()).is_some_and(|node| node.raft_id == joined.raft_id()))
-    }
-
-    /// Erases a host's disk, or only the state of its manager.
-    pub(super) fn wipe(&mut self, host: usize, lost: bool) -> Result<()> {
-        let host = &mut self.hosts[host];
-        host.kill(&self.net);
-        host.disk.set_full(false);
-        let dir = if lost { host.dir.clone() } else { host.dir.join("raft") };
-        std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
-        std::fs::create_dir_all(&host.dir)?;
-        Ok(())
-    }
-
-    /// Makes a manager join from a host, unless one is already doing so.
-    fn join(&mut self, host: usize) -> Result<()> {
-        if self.hosts[host].seen(|shown| shown.ended.is_none()) == Some(true) {
-            return Ok(());
-        }
-        let others = (0..self.managers).filter(|n| *n != host && self.hosts[*n].store().is_some());
-        let others: Vec<usize> = others.collect();
-        if others.is_empty() {
-            return Ok(());
-        }
-        let at = others[self.rng.random_range(0..others.len())];
-        let (_, token) = self.joins.clone().context("there is no cluster yet")?;
-        self.hosts[host].kill(&self.net);
-        self.start_manager(host, Some(Origin::Joins(addr(at), token)))
     }
 }

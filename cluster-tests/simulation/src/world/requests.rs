@@ -9,8 +9,9 @@ use rand::{
 
 use super::World;
 use crate::{
+    commands::Command,
     faults::FaultLevel,
-    users::{Change, Op, Quirk},
+    users::{Change, Op, Quirk, SwarmChange},
 };
 
 /// The most large configs that are asked for while there are faults.
@@ -65,7 +66,7 @@ impl World {
         let address = |number: u64| format!("2001:db8::{number:x}");
         match self.named.last {
             last if last % 15 == 7 => {
-                self.hosts[n].ask(Op::Address(address(last), format!("host{}", self.managers)))
+                self.hosts[n].ask(Op::Address(address(last), Some(format!("host{}", self.managers))))
             }
             last if last % 30 == 9 => self.hosts[n].ask(Op::RemoveAddress(address(last - 2))),
             _ => {}
@@ -77,7 +78,16 @@ impl World {
             self.hosts[n].ask(op);
         }
         if self.rng.random_bool(0.05) {
-            self.hosts[n].ask(Op::Backup);
+            self.hosts[n].send(Command::Backup);
+        }
+        if self.climate == FaultLevel::Rough && dice.random_bool(0.06) {
+            let change = match dice.random_range(0..8) {
+                0..3 => SwarmChange::Autolock(dice.random_bool(0.7)),
+                3 => SwarmChange::RotateUnlockKey,
+                4 => SwarmChange::RotateRoot,
+                _ => SwarmChange::Wireguard(dice.random_bool(0.6)),
+            };
+            self.hosts[n].ask(Op::Swarm(change));
         }
         if self.climate == FaultLevel::Rough && self.rng.random_bool(0.03) {
             self.deploy_twice();
@@ -86,7 +96,7 @@ impl World {
             && let Some(network) = self.named.networks.choose(&mut self.rng)
         {
             let n = self.rng.random_range(self.managers..self.hosts.len());
-            self.hosts[n].ask(Op::Run(network.clone()));
+            self.hosts[n].send(Command::Run(network.clone()));
         }
     }
 

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use manager::store::State;
-use proto::model::NodeId;
+use proto::{
+    model::{NodeId, NodeSpec, Role},
+    pb,
+};
 use rand::Rng;
 
 use super::World;
-use crate::{faults::Departure, users::Op};
+use crate::{commands::SwarmCommand, faults::Departure, users::Op};
 
 /// How often administrators look for nodes to remove, in microseconds.
 const LOOK: u64 = 500_000;
@@ -16,10 +19,8 @@ const LOOK: u64 = 500_000;
 /// What administrators know about nodes.
 #[derive(Default)]
 pub(super) struct Turnover {
-    /// The node on each worker's machine, once it has joined.
-    workers: BTreeMap<usize, NodeId>,
-    /// Nodes that are or were managers, whose removal is a part of their replacement.
-    managers: BTreeSet<NodeId>,
+    /// The node on each machine, once it has joined.
+    nodes: BTreeMap<usize, NodeId>,
     /// Nodes to remove.
     gone: BTreeSet<NodeId>,
     /// Machines that get a new node soon.
@@ -33,12 +34,12 @@ impl World {
         self.note_nodes();
         self.turnover.going.insert(host);
         match how {
-            Departure::Leaves => self.hosts[host].ask(Op::Leave),
+            Departure::Leaves => self.hosts[host].command(SwarmCommand::Leave { force: false }),
             Departure::Lost => {
                 self.hosts[host].lose_power(&self.net);
-                self.turnover.gone.extend(self.turnover.workers.get(&host).cloned());
+                self.turnover.gone.extend(self.turnover.nodes.get(&host).cloned());
             }
-            Departure::Removed => self.turnover.gone.extend(self.turnover.workers.get(&host).cloned()),
+            Departure::Removed => self.turnover.gone.extend(self.turnover.nodes.get(&host).cloned()),
         }
     }
 
@@ -46,31 +47,34 @@ impl World {
     pub(super) fn rejoin(&mut self, host: usize) -> Result<()> {
         self.note_nodes();
         self.turnover.going.remove(&host);
-        self.turnover.gone.extend(self.turnover.workers.remove(&host));
+        self.turnover.gone.extend(self.turnover.nodes.remove(&host));
         self.hosts[host].lose_power(&self.net);
-        let dir = &self.hosts[host].dir;
-        std::fs::remove_dir_all(dir).with_context(|| format!("removing {}", dir.display()))?;
-        std::fs::create_dir_all(dir)?;
+        self.hosts[host].wipe()?;
         self.restart(host)
     }
 
-    /// Has the nodes of all managers so far removed. Returns the machines of the workers that `state` does not have.
-    pub(super) fn go_back_to(&mut self, state: &State) -> Vec<usize> {
+    pub(super) fn is_going(&self, host: usize) -> bool {
+        self.turnover.going.contains(&host)
+    }
+
+    /// Has the nodes of these machines removed.
+    pub(super) fn give_up(&mut self, hosts: std::ops::Range<usize>) {
         self.note_nodes();
-        let Turnover { workers, managers, gone, going, .. } = &mut self.turnover;
-        gone.append(managers);
-        going.extend(
-            workers.iter().filter(|(_, node)| state.nodes.get(*node).is_none()).map(|(host, _)| host),
-        );
+        self.turnover.gone.extend(hosts.filter_map(|host| self.turnover.nodes.remove(&host)));
+    }
+
+    /// Returns the machines of the workers that `state` does not have.
+    pub(super) fn go_back_to(&mut self, state: &State) -> Vec<usize> {
+        let Turnover { nodes, going, .. } = &mut self.turnover;
+        going.extend(nodes.iter().filter(|(_, node)| state.nodes.get(*node).is_none()).map(|(host, _)| host));
         going.iter().copied().collect()
     }
 
     fn note_nodes(&mut self) {
         for host in &self.hosts {
-            self.turnover.managers.extend(host.store().map(|store| store.node_id().clone()));
-            if let Some(node) = host.seen(|shown| shown.worker.as_ref().map(|w| w.node.clone())).flatten() {
-                self.turnover.workers.insert(host.n, node);
-            }
+            let Some(node) = host.member(|member| member.node_id()) else { continue };
+            let before = self.turnover.nodes.insert(host.n, node.clone());
+            self.turnover.gone.extend(before.filter(|before| *before != node));
         }
     }
 
@@ -84,12 +88,18 @@ impl World {
         let Some(state) = self.leader().and_then(|n| self.hosts[n].store()).map(|store| store.read()) else {
             return;
         };
-        let Turnover { workers, managers, gone, going, .. } = &self.turnover;
-        let all_have_joined = going.is_empty() && workers.len() == self.hosts.len() - self.managers;
-        for node in state.nodes.values().filter(|node| node.spec.role == proto::model::Role::Worker) {
-            let is_known = managers.contains(&node.id) || workers.values().any(|id| *id == node.id);
-            if gone.contains(&node.id) || (all_have_joined && !is_known) {
-                self.hosts[self.rng.random_range(0..self.managers)].ask(Op::Forget(node.id.to_string()));
+        let Turnover { nodes, gone, .. } = &self.turnover;
+        let all_have_joined = self.hosts.iter().all(|host| host.member(|_| ()).is_some());
+        for node in state.nodes.values() {
+            if gone.contains(&node.id) || (all_have_joined && !nodes.values().any(|id| *id == node.id)) {
+                let (key, version) = (node.id.to_string(), node.meta.version.0);
+                let spec = Some(NodeSpec { role: Role::Worker, ..node.spec.clone() }.into());
+                let op = if node.raft_id == 0 {
+                    Op::Forget(key)
+                } else {
+                    Op::Role(pb::UpdateNodeRequest { key, version, spec })
+                };
+                self.hosts[self.rng.random_range(0..self.managers)].ask(op);
             }
         }
     }

@@ -336,7 +336,12 @@ fn frozen_vpn_is_read_and_kept_from_level_5() {
     );
 
     let at = |port| std::net::SocketAddr::from(([192, 0, 2, 1], port));
-    let outer = OuterAddrs { advertise: at(2377), data_path: at(0).ip(), endpoints: vec![at(51820)] };
+    let outer = OuterAddrs {
+        advertise: at(2377),
+        data_path: at(0).ip(),
+        endpoints: vec![at(51820)],
+        is_translated: false,
+    };
     let report = VpnReport {
         outer,
         stage: VpnStage::Leaving,
@@ -380,11 +385,23 @@ fn frozen_messages_of_level_6_are_read() {
     check("certificate_reply_with_vpn", pb::IssueCertificateReply { has_vpn: true, ..Default::default() });
     check("get_vpn_reply", pb::GetVpnReply { table: Some(pb::VpnTable::default()) });
     let address = Some(pb::FloatingAddress { addr: addr(), ..Default::default() });
-    let addresses = vec![pb::AddressOffer { address, meets_constraints: true }];
+    let addresses = vec![pb::AddressOffer { address, meets_constraints: true, ..Default::default() }];
     check(
         "session_at_level_6",
         pb::SessionMessage { addresses, vpn: Some(pb::VpnTable::default()), ..Default::default() },
     );
+}
+
+#[test]
+fn frozen_offers_and_addresses_behind_nat_are_read() {
+    let offer = pb::AddressOffer { better_nodes: vec!["node".into()], ..Default::default() };
+    assert_eq!(
+        pb::AddressOffer::decode(&*frozen("offer_with_better_nodes", &offer.encode_to_vec())),
+        Ok(offer)
+    );
+    let outer =
+        pb::OuterAddrs { advertise: "192.0.2.1:2377".into(), is_translated: true, ..Default::default() };
+    assert_eq!(pb::OuterAddrs::decode(&*frozen("translated_addrs", &outer.encode_to_vec())), Ok(outer));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `node`.
 
 mod drain;
+pub(super) mod relay;
 
 use clap::{Args, Subcommand};
 use docker_api::{
@@ -149,7 +150,7 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
 }
 
 /// This node's id in the swarm; empty if it is not in one.
-async fn own_id(rn: &Client) -> Result<String, Failure> {
+pub(super) async fn own_id(rn: &Client) -> Result<String, Failure> {
     let info = rn.get(&["info"]).object().await?;
     let id = info.get("Swarm").and_then(|swarm| swarm.get("NodeID")).and_then(Value::as_str);
     Ok(id.unwrap_or_default().to_owned())
@@ -220,6 +221,9 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
                 .with_help(format!("to see the node's labels: rnctl node inspect {}", args.node))
         })?;
     }
+    if matches!(args.role, Some(super::swarm::Role::Worker)) {
+        relay::warn(rn, relay::Change::Demotion(&node.id)).await;
+    }
     if args.dry_run {
         return dry_run::run(rn, &changes(&node)).await;
     }
@@ -240,6 +244,9 @@ async fn change_role(rn: &Client, key: &str, role: Role) -> Result<String, Failu
     if node.spec.role == role.as_str() {
         return Ok(format!("Node {key} is already a {role}."));
     }
+    if role == Role::Worker {
+        relay::warn(rn, relay::Change::Demotion(&node.id)).await;
+    }
     node.spec.role = role.to_string();
     change(rn, &node).await?;
     Ok(match role {
@@ -249,6 +256,11 @@ async fn change_role(rn: &Client, key: &str, role: Role) -> Result<String, Failu
 }
 
 async fn remove(rn: &Client, args: RemoveArgs) -> Result<(), Failure> {
-    echo_each(&args.nodes, async |key| rn.delete(&["nodes", key]).flag("force", args.force).done().await)
-        .await
+    let remove = async |key: &str| {
+        if let Ok(node) = rn.get(&["nodes", key]).json::<DockerNode>().await {
+            relay::warn(rn, relay::Change::Removal(&node.id)).await;
+        }
+        rn.delete(&["nodes", key]).flag("force", args.force).done().await
+    };
+    echo_each(&args.nodes, remove).await
 }

@@ -9,7 +9,7 @@ mod takeover;
 mod typed;
 mod wireguard;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use docker_api::{
@@ -24,10 +24,13 @@ use docker_api::{
 use proto::parse::address;
 
 use self::settings::SpecFlags;
+use super::node::{own_id, relay};
 use crate::{api::Client, exit::Failure, output};
 
 /// Default port of managers.
 const PORT: u16 = 2377;
+/// A manager without a leader would keep a list of the nodes waiting, and that is when it has to leave.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Commands about the swarm.
 #[derive(Debug, Subcommand)]
@@ -210,6 +213,12 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Init(args) => init(rn, args).await,
         Command::Join(args) => join(rn, args).await,
         Command::Leave(args) => {
+            if args.force {
+                let warn = async {
+                    relay::warn(rn, relay::Change::Removal(&own_id(rn).await.unwrap_or_default())).await
+                };
+                let _ = tokio::time::timeout(WARNING_TIMEOUT, warn).await;
+            }
             rn.post(&["swarm", "leave"]).flag("force", args.force).done().await?;
             output::line("Node left the swarm.");
             Ok(())
@@ -307,6 +316,9 @@ async fn init(rn: &Client, args: InitArgs) -> Result<(), Failure> {
 /// The address at which other nodes can join through this manager.
 async fn own_addr(rn: &Client) -> Result<String, Failure> {
     let own = rn.get(&["info"]).json::<SystemInfo>().await?.swarm;
+    if let Some(addr) = own.rn.map(|rn| rn.join_addr).filter(|addr| !addr.is_empty()) {
+        return Ok(addr);
+    }
     let managers = own.remote_managers.unwrap_or_default();
     let addr = managers.into_iter().find(|m| m.node_id == own.node_id).map(|m| m.addr);
     Ok(with_port(&addr.unwrap_or(own.node_addr)))
@@ -416,6 +428,10 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
     let was_locked = swarm.info.spec.encryption_config.auto_lock_managers;
     args.spec.wireguard.map_or(Ok(()), |_| rn.needs_rnd("--wireguard"))?;
     args.spec.apply(&mut swarm.info.spec, "")?;
+    let locks = !was_locked && swarm.info.spec.encryption_config.auto_lock_managers;
+    if locks {
+        relay::warn(rn, relay::Change::Autolock).await;
+    }
     change(rn, &swarm, Rotate::Nothing).await?;
     output::line("Swarm updated.");
     if !args.spec.external_ca.is_empty() {
@@ -429,7 +445,7 @@ async fn update(rn: &Client, args: UpdateArgs) -> Result<(), Failure> {
             ));
         }
     }
-    if !was_locked && swarm.info.spec.encryption_config.auto_lock_managers {
+    if locks {
         output::line(&unlock_hint(&key(rn).await?));
     }
     if args.spec.wireguard.is_some() {

@@ -2,6 +2,7 @@
 //!
 //! There is no vote: each node decides for itself from the others' claims, so no majority is needed. Nodes that do not hear
 //! each other may both decide to hold. When they meet, both know from [`AddressClaim::rank`] who stays.
+//! Until then their [`Fitness`](crate::fitness::Fitness) decides.
 
 use std::{
     collections::BTreeMap,
@@ -42,6 +43,10 @@ pub struct Situation<'a> {
     pub succession: &'a [&'a NodeId],
     pub inability: Option<Inability>,
     pub last_move: Option<&'a AddressMove>,
+    /// A holder yields to them.
+    pub better_nodes: &'a [NodeId],
+    /// It would serve better than whoever answers at the address. Only a node with a hook needs to know.
+    pub is_fittest: bool,
     pub is_in_minority: bool,
     /// A program moves the address, and the LAN cannot be asked about it.
     pub has_hook: bool,
@@ -139,6 +144,12 @@ impl Candidacy {
         self.claim.state = ClaimState::Standby;
     }
 
+    /// Leaves the address to a node that does not hear this one, and gives that the time of two turns to take it.
+    pub fn outbid(&mut self, now: Instant) {
+        self.release();
+        self.vacancy = Some(Vacancy::opening_at(now + ANSWERED_PAUSE + 2 * TURN_TIME));
+    }
+
     pub fn decide(&mut self, situation: &Situation<'_>) {
         if situation.is_in_minority {
             self.last_in_minority = Some(situation.now);
@@ -182,6 +193,7 @@ impl Candidacy {
         if terms.iter().any(has_held) {
             self.claim.term = terms.values().copied().fold(self.claim.term, u64::max).saturating_add(1);
             self.superseded.extend(terms);
+            self.claim.lan_version = self.leading_lan_version();
         }
 
         match (self.successor(situation), situation.inability) {
@@ -209,16 +221,20 @@ impl Candidacy {
                 return Some(to.clone());
             }
         }
+        let is_sound = |claim: &AddressClaim| !claim.is_impaired && claim.hook_error.is_none();
+        let has_more_ports =
+            situation.better_nodes.iter().find(|node| situation.willing(node).is_some_and(is_sound));
         let is_better = |claim: &AddressClaim| {
-            situation.inability.is_some()
-                || (self.claim.is_impaired && !claim.is_impaired && claim.hook_error.is_none())
+            situation.inability.is_some() || (self.claim.is_impaired && is_sound(claim))
         };
-        situation
-            .succession
-            .iter()
-            .copied()
-            .find(|node| situation.willing(node).is_some_and(is_better))
+        let mut succession = situation.succession.iter().copied();
+        has_more_ports
+            .or_else(|| succession.find(|node| situation.willing(node).is_some_and(is_better)))
             .cloned()
+    }
+
+    fn leading_lan_version(&self) -> u64 {
+        self.claim.lan_version.max(self.claim.other_lan_version.saturating_add(1))
     }
 
     /// Gives way to another holder, who may never have seen this one. The term tells it that clients may have come here.
@@ -256,7 +272,7 @@ impl Candidacy {
             .iter()
             .take_while(|node| **node != me)
             .fold(vacancy.opens_at, |at, _| at + TURN_TIME);
-        if now < turn.max(vacancy.next_probe) {
+        if now < turn.max(vacancy.next_probe) || (has_hook && !situation.is_fittest) {
             return;
         }
         if has_hook || vacancy.probes_sent == PROBES {
@@ -276,6 +292,9 @@ impl Candidacy {
             term: self.superseded.values().copied().fold(self.claim.term, u64::max).saturating_add(1),
             moved_at,
             neighbour: self.claim.neighbour,
+            router: self.claim.router,
+            lan_version: self.leading_lan_version(),
+            other_lan_version: self.claim.other_lan_version,
             is_impaired: self.claim.is_impaired,
             ..AddressClaim::default()
         };

@@ -86,6 +86,8 @@ impl Swarm {
             succession: &Vec::from_iter(able.map(|rival| rival.node)),
             inability: *inability,
             last_move: self.last_move.as_ref(),
+            better_nodes: &[],
+            is_fittest: true,
             is_in_minority: 2 * views.filter(|rival| rival.is_alive).count() <= NODES,
             has_hook: self.has_hook,
         });

@@ -1,0 +1,166 @@
+//! Faults that last, one at a time, in a swarm that is otherwise well. What rn promises for them is checked while they do.
+
+use anyhow::{Context, Result, bail, ensure};
+use membership::State;
+use proto::model::Availability;
+use rand::Rng;
+
+use super::{STEP, World};
+use crate::{
+    commands::SwarmCommand,
+    faults, front,
+    users::{Op, Quirk},
+};
+
+/// The time within which clients are answered again, in microseconds. It includes that for which the managers wait for a node.
+const BOUND: u64 = 20_000_000;
+/// For how long that is then checked.
+const CHECKED: u64 = 3_000_000;
+
+impl World {
+    pub(super) fn run_episodes(&mut self) -> Result<()> {
+        let lan = self.open_front()?;
+        for _ in 0..2 {
+            let holder = self.net.inner().entry_of(lan, self.site.floating_address()).context("no holder")?;
+            let victim =
+                if self.rng.random_bool(0.5) { holder } else { self.rng.random_range(0..self.hosts.len()) };
+            match self.rng.random_range(0..6) {
+                0 => self.copy(victim)?,
+                1 => {
+                    self.trace.line(format_args!("host {victim} is off"));
+                    self.hosts[victim].lose_power(&self.net);
+                    self.watch_front(lan, Some(victim))?;
+                }
+                _ => {
+                    let ports = faults::draw_ports(&mut self.rng);
+                    self.trace.line(format_args!("host {victim} loses the ports {ports:?}"));
+                    self.trace.count(
+                        if victim == holder { "half cuts of a holder" } else { "half cuts of a standby" },
+                        1,
+                    );
+                    self.net.inner().hosts[victim].place.closed = ports;
+                    self.watch_front(lan, Some(victim))?;
+                }
+            }
+            self.come_to_rest()?;
+            self.until("the address is served", |w| w.check_front(lan, None).is_ok())
+                .or_else(|_| self.check_front(lan, None))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the LAN of the address's clients, which is that of its first holder.
+    fn open_front(&mut self) -> Result<usize> {
+        let leader = self.leader().context("nobody leads")?;
+        let addr = self.site.floating_address();
+        let mut ops: Vec<_> =
+            (self.managers..self.hosts.len()).map(|n| Op::Drain(format!("host{n}"), false)).collect();
+        ops.push(Op::Service {
+            name: front::SERVICE.into(),
+            job: false,
+            replicas: 1,
+            networks: Vec::new(),
+            ports: vec![(front::PORT.into(), false)],
+            secrets: Vec::new(),
+            quirk: self.rng.random_bool(0.3).then_some(Quirk::Global),
+        });
+        ops.push(Op::Address(addr.to_string(), None));
+        self.hosts[leader].ask(Op::Sequence(ops));
+        let lan = |w: &Self| (0..3).find(|lan| w.net.inner().entry_of(*lan, addr).is_some());
+        self.until("the address is served", |w| lan(w).is_some_and(|lan| w.is_answered(lan)))?;
+        lan(self).context("a LAN")
+    }
+
+    fn is_answered(&self, lan: usize) -> bool {
+        let mut inner = self.net.inner();
+        inner
+            .entry_of(lan, self.site.floating_address())
+            .is_some_and(|entry| inner.serves(entry, front::PORT))
+    }
+
+    fn watch_front(&mut self, lan: usize, victim: Option<usize>) -> Result<()> {
+        (0..BOUND / STEP).try_for_each(|_| self.step())?;
+        for _ in 0..CHECKED / 100_000 {
+            self.check_front(lan, victim).inspect_err(|_| self.describe_front())?;
+            (0..100_000 / STEP).try_for_each(|_| self.step())?;
+        }
+        Ok(())
+    }
+
+    /// Invariant 30: if a node that may hold the address can serve it, its clients are answered. Invariant 31: the holder that
+    /// `address ls` names gets their packets. The `victim` of a fault may be wrong about both.
+    fn check_front(&self, lan: usize, victim: Option<usize>) -> Result<()> {
+        let addr = self.site.floating_address();
+        let entry = self.net.inner().entry_of(lan, addr);
+        let others = || self.hosts.iter().filter(|host| Some(host.n) != victim);
+        let is_drained = |n: usize| {
+            let node = self.hosts[n].member(|member| member.links.assigned.borrow().node.clone()).flatten();
+            node.is_none_or(|node| node.spec.availability == Availability::Drain)
+        };
+        let able = others().map(|host| host.n).find(|n| {
+            let mut inner = self.net.inner();
+            inner.hosts[*n].place.lan == lan && inner.serves(*n, front::PORT) && !is_drained(*n)
+        });
+        if let Some(able) = able {
+            ensure!(
+                self.is_answered(lan),
+                "clients of {addr} are not answered at host {entry:?}, and host {able} could (invariant 30)"
+            );
+        }
+        let Some(leader) = self.leader().filter(|leader| Some(*leader) != victim) else { return Ok(()) };
+        let listed = self.hosts[leader]
+            .member(|member| Some(member.links.gossip.view().borrow().holder(addr)?.hostname.clone()));
+        match listed.flatten() {
+            Some(listed) if Some(&listed) != entry.map(|entry| format!("host{entry}")).as_ref() => {
+                bail!("address ls names {listed}, but host {entry:?} gets the packets (invariant 31)")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn describe_front(&self) {
+        for host in &self.hosts {
+            let claim = host.member(|member| {
+                let view = member.links.gossip.view().borrow().clone();
+                let alive: Vec<_> =
+                    view.nodes.values().filter(|node| node.alive).map(|node| node.hostname.clone()).collect();
+                (
+                    alive,
+                    view.nodes
+                        .get(&member.node_id())
+                        .and_then(|own| own.claims.get(&self.site.floating_address()).cloned()),
+                )
+            });
+            self.trace.line(format_args!("host {}: {claim:?}", host.n));
+        }
+    }
+
+    /// Invariant 20: a copy of a node's disk runs nothing on another machine, and the node does not notice.
+    fn copy(&mut self, n: usize) -> Result<()> {
+        self.trace.line(format_args!("host {n} is copied"));
+        self.trace.count("clones", 1);
+        self.spare.copy(&self.hosts[n])?;
+        let session = |w: &Self| {
+            w.hosts[n]
+                .member(|member| Some(member.links.session.borrow().as_ref()?.session_id.clone()))
+                .flatten()
+        };
+        let before = session(self);
+        self.start(self.spare.n)?;
+        self.until("the copy knows that it is a clone", |w| {
+            let Some(swarm) = w.spare.swarm() else { return false };
+            if matches!(*swarm.state(), State::Locked(_)) {
+                w.spare.command(SwarmCommand::Unlock(w.operator.unlock_keys.clone()));
+            }
+            matches!(*swarm.state(), State::Clone(_))
+        })?;
+        ensure!(self.spare.containers.lock().is_empty(), "a clone runs tasks (invariant 20)");
+        self.spare.command(SwarmCommand::Leave { force: false });
+        self.until("the copy has left", |w| {
+            w.spare.swarm().is_some_and(|swarm| matches!(*swarm.state(), State::Alone))
+        })?;
+        self.spare.lose_power(&self.net);
+        ensure!(session(self) == before, "the original has lost its session (invariant 20)");
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! The operator joins machines by what `join-token` prints, and mends what does not heal by doing what `doctor` says.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, ensure};
+use diagnosis::{Directory, Finding, Symptoms, diagnose, facts::NodeFacts};
+use membership::State;
+use proto::model::NodeState;
+use rand::seq::IndexedRandom;
+
+use super::{STEP, World};
+use crate::{
+    commands::{Command, SwarmCommand},
+    site::CLIENT_PORT,
+};
+
+/// How often the operator looks at the hosts, in microseconds.
+const LOOK: u64 = 500_000;
+/// How long `doctor` takes if a manager does not answer.
+const EXAMINATION: u64 = 6_000_000;
+
+#[derive(Default)]
+pub(super) struct Operator {
+    look_at: u64,
+    /// All that the swarm has had, the newest first.
+    pub unlock_keys: Vec<String>,
+}
+
+impl World {
+    /// Joins the machines that are in no swarm, and looks after those whose membership has stopped.
+    pub(super) fn tend(&mut self) {
+        if self.now < self.operator.look_at {
+            return;
+        }
+        self.operator.look_at = self.now + LOOK;
+        for store in self.stores() {
+            let key =
+                store.read().cluster.as_ref().map(|cluster| cluster.unlock_key.0.clone()).unwrap_or_default();
+            if !key.is_empty() && !self.operator.unlock_keys.contains(&key) {
+                self.operator.unlock_keys.insert(0, key);
+            }
+        }
+        for n in 0..self.hosts.len() {
+            let Some(swarm) = self.hosts[n].swarm() else { continue };
+            let (is_alone, is_member) =
+                (matches!(*swarm.state(), State::Alone), swarm.with_member(|_| ()).is_some());
+            if is_alone && n < self.joiners && !self.is_going(n) {
+                self.join(n);
+            } else if !is_member && !matches!(*swarm.state(), State::Joining(_)) {
+                let mut facts = NodeFacts { name: format!("host{n}"), ..NodeFacts::default() };
+                swarm.add_facts(&mut facts, Vec::new());
+                diagnose(&[facts], &Directory::default(), &Symptoms::default())
+                    .iter()
+                    .for_each(|finding| self.heed(finding));
+            }
+        }
+    }
+
+    fn join(&mut self, n: usize) {
+        let Some(manager) = self.hosts[..self.managers].choose(&mut self.rng) else { return };
+        let (Some(at), Some(store)) = (manager.member(|member| member.join_addr()), manager.store()) else {
+            return;
+        };
+        let Some(ca) = store.read().cluster.as_ref().map(|cluster| cluster.root_ca.clone()) else { return };
+        let is_manager = n < self.managers;
+        let token = if is_manager { ca.manager_token } else { ca.worker_token };
+        self.hosts[n].command(SwarmCommand::Join { at, token, is_manager });
+    }
+
+    /// Runs `doctor` on every host, and follows its advice.
+    pub(super) fn consult(&mut self) -> Result<()> {
+        self.hosts.iter().for_each(|host| host.send(Command::Examine));
+        (0..EXAMINATION / STEP).try_for_each(|_| self.step())?;
+        let facts: Vec<_> = self.hosts.iter().map(|host| host.take_facts()).collect();
+        for (n, own) in facts.iter().enumerate() {
+            let Some(own) = own else { continue };
+            let store = self.hosts[n].store();
+            let directory = own
+                .id
+                .clone()
+                .zip(store)
+                .map(|(me, store)| member::directory(me, &store.read()))
+                .unwrap_or_default();
+            // A manager reaches the nodes that have a session.
+            let answers = |facts: &&NodeFacts| {
+                let is_ready =
+                    |id| directory.nodes.get(id).is_some_and(|node| node.status.state == NodeState::Ready);
+                facts.id == own.id
+                    || (facts.id.as_ref().is_some_and(is_ready) && facts.membership.disconnected.is_none())
+            };
+            let answered: Vec<_> = facts.iter().flatten().filter(answers).cloned().collect();
+            for finding in diagnose(&answered, &directory, &Symptoms::default()) {
+                self.trace.line(format_args!(
+                    "doctor on host {n}: {} {}: {}",
+                    finding.code.as_str(),
+                    finding.place(),
+                    finding.message
+                ));
+                self.heed(&finding);
+            }
+        }
+        Ok(())
+    }
+
+    /// Types the first command that a finding gives for a machine that is there.
+    fn heed(&mut self, finding: &Finding) {
+        let evidence = finding.evidence.iter().map(ToString::to_string);
+        let repairs = finding.repairs.iter().map(|repair| repair.command.clone());
+        let text = repairs
+            .chain(evidence)
+            .chain([finding.message.clone(), finding.help.clone()])
+            .collect::<Vec<_>>()
+            .join(" ");
+        let follow = text.split_once("rnctl swarm follow ").and_then(|(_, rest)| {
+            rest.split_whitespace().next()?.trim_end_matches([',', ';', '.']).parse::<SocketAddr>().ok()
+        });
+        for host in self
+            .hosts
+            .iter()
+            .filter(|host| finding.nodes.iter().any(|node| node.label == format!("host{}", host.n)))
+        {
+            let command = match follow {
+                Some(manager) if self.net.inner().hosts[host.n].place.addr == manager.ip() => continue,
+                Some(manager) => SwarmCommand::Follow(manager),
+                None if text.contains("swarm unlock") => {
+                    SwarmCommand::Unlock(self.operator.unlock_keys.clone())
+                }
+                None if text.contains("rnctl swarm leave --force") => SwarmCommand::Leave { force: true },
+                None if text.contains("to stop trying: rnctl swarm leave") => {
+                    SwarmCommand::Leave { force: false }
+                }
+                None => continue,
+            };
+            self.trace.count("advice followed", 1);
+            host.command(command);
+        }
+    }
+
+    /// Invariant 31: a machine anywhere can join at the address that a manager prints, and so at those in `info` that are outer ones.
+    pub(super) fn check_entrances(&self) -> Result<()> {
+        for host in &self.hosts[..self.managers] {
+            let Some((printed, listed)) =
+                host.member(|member| (member.join_addr(), member.remote_managers()))
+            else {
+                continue;
+            };
+            let outer = listed
+                .into_iter()
+                .map(|(_, addr)| addr)
+                .filter(|addr| proto::model::VpnNumber::of(addr.ip()).is_none());
+            for addr in outer.chain([printed]) {
+                let mut inner = self.net.inner();
+                let spare = self.spare.n;
+                inner.hosts[spare].on = true;
+                let reached = inner.carry(spare, CLIENT_PORT, addr);
+                inner.hosts[spare].on = false;
+                let listens =
+                    reached.is_some_and(|arrival| inner.listener(arrival.host, addr.port()).is_some());
+                ensure!(listens, "nobody can join at {addr}, which host {} prints (invariant 31)", host.n);
+            }
+        }
+        Ok(())
+    }
+}
