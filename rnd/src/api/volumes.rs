@@ -1,10 +1,12 @@
 //! Volumes.
 
+use std::time::Duration;
+
 use axum::{body::Body, extract::State};
 use docker_api::volume::{self, VolumeCreate};
 use http::StatusCode;
 use node::engine::Engine;
-use proto::model::Volume;
+use proto::model::{LocalVolumes, Volume};
 use serde_json::json;
 
 use super::{
@@ -12,6 +14,20 @@ use super::{
     request::{Json, Key, Params, Version, with_archive},
     respond::{self, TAR, done, json, json_with},
 };
+use crate::swarm::Swarm;
+
+/// Local volumes work without the managers, so a leader that does not answer is not waited for any longer.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A service that is created next has to find the volume, or its task would start on another node with an empty one.
+async fn await_report(swarm: &Swarm, volume: Volume) {
+    let names = LocalVolumes::of(vec![volume]).names();
+    let links = swarm.with_member(|member| member.links.clone());
+    if let Some(mut links) = links.filter(|links| links.status.borrow().manager.is_some()) {
+        let reported = links.reported_volumes.wait_for(|known| names.iter().all(|name| known.contains(name)));
+        let _ = tokio::time::timeout(REPORT_TIMEOUT, reported).await;
+    }
+}
 
 /// `GET /volumes`.
 pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
@@ -27,8 +43,13 @@ pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
 }
 
 /// `POST /volumes/create`.
-pub async fn create(State(engine): State<Engine>, Json(wanted): Json<VolumeCreate>) -> Answer {
+pub async fn create(
+    State(engine): State<Engine>,
+    State(swarm): State<Swarm>,
+    Json(wanted): Json<VolumeCreate>,
+) -> Answer {
     let created = engine.volumes().create(wanted.wanted()?).await?;
+    await_report(&swarm, created.clone()).await;
     json_with(StatusCode::CREATED, &volume::volume(&created))
 }
 
@@ -58,7 +79,13 @@ pub async fn export(State(engine): State<Engine>, Key(name): Key) -> Answer {
 }
 
 /// `POST /rn/volumes/{id}/import`.
-pub async fn import(State(engine): State<Engine>, Key(name): Key, body: Body) -> Answer {
+pub async fn import(
+    State(engine): State<Engine>,
+    State(swarm): State<Swarm>,
+    Key(name): Key,
+    body: Body,
+) -> Answer {
     with_archive(body, |tar| engine.volumes().import(&name, tar)).await?;
+    await_report(&swarm, engine.volumes().get(&name).await?).await;
     done()
 }

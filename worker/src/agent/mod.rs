@@ -39,7 +39,7 @@ use node::{
     managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments, images::Peers, moves::Mover},
 };
 use proto::{
-    model::{NetworkKey, NodeDescription},
+    model::{LocalVolumes, NetworkKey, NodeDescription},
     pb,
 };
 use tokio::{
@@ -68,6 +68,8 @@ pub struct Links {
     pub assigned: watch::Receiver<Arc<Assigned>>,
     pub description: watch::Sender<NodeDescription>,
     pub outranked_by: watch::Receiver<Option<Generation>>,
+    /// The local volumes that the leader has last acknowledged.
+    pub reported_volumes: watch::Receiver<LocalVolumes>,
     pub gossip: Gossip,
 }
 
@@ -109,6 +111,7 @@ pub struct Agent {
     images: Option<Images>,
     mover: Option<Arc<dyn Mover>>,
     image_link: Arc<ImageLink>,
+    reported_volumes: watch::Sender<LocalVolumes>,
     tenure: Tenure,
 }
 
@@ -139,6 +142,7 @@ impl Agent {
             images: None,
             mover: None,
             image_link: Arc::default(),
+            reported_volumes: watch::Sender::default(),
             tenure: Tenure::default(),
         })
     }
@@ -170,6 +174,7 @@ impl Agent {
             assigned: self.assigned(),
             description: self.description(),
             outranked_by: gossip.outranked_by(),
+            reported_volumes: self.reported_volumes.subscribe(),
             gossip: gossip.clone(),
         }
     }
@@ -235,6 +240,7 @@ impl Agent {
             identity: self.config.identity,
             description: self.description.subscribe(),
             managers: self.config.managers,
+            reported_volumes: self.reported_volumes,
             assigned: self.assigned,
             session: self.session,
             keys: self.keys,

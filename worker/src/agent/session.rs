@@ -28,8 +28,8 @@ use proto::{
     convert::Malformed,
     error::{ApiError, Kind, Reason},
     model::{
-        ConditionCode, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp, VpnNumber,
-        VpnStage, VpnTable, members_digest,
+        ConditionCode, LocalVolumes, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp,
+        VpnNumber, VpnStage, VpnTable, members_digest,
     },
     pb::{self, dispatcher_client::DispatcherClient},
 };
@@ -127,6 +127,7 @@ pub(super) struct Sessions {
     pub(super) mover: Option<Arc<dyn Mover>>,
     pub(super) image_link: Arc<ImageLink>,
     pub(super) tenure: Tenure,
+    pub(super) reported_volumes: watch::Sender<LocalVolumes>,
     pub(super) progress: watch::Receiver<Progress>,
     pub(super) pace: RequestTimeouts,
 }
@@ -483,6 +484,7 @@ impl Sessions {
                 reply = within(&self.pace, limit, "a heartbeat", client.heartbeat(request)) => reply?.into_inner(),
                 never = repetitions => match never {},
             };
+            self.reported_volumes.send_replace(told.clone().unwrap_or_default());
             // Until then the roster may be that of other managers.
             if is_assigned.load(Ordering::Relaxed) {
                 self.gossip.confirm_roster();
