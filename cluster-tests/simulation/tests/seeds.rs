@@ -23,7 +23,6 @@ fn ten_seeds_keep_the_rules() {
         "seeds with thin lines",
         "terms of a former leader",
         "managers demoted and back",
-        "managers lost and replaced",
         "tasks that got their secrets",
         "secrets removed",
         "worker leaves",
@@ -51,6 +50,16 @@ fn ten_seeds_keep_the_rules() {
     for kind in kinds.into_iter().chain(others) {
         assert!(text(&output).contains(kind), "there was no {kind}");
     }
+}
+
+#[test]
+fn lost_manager_is_replaced() {
+    let output = rn_sim(&["--first", "18", "--seeds", "1"]);
+    assert!(
+        output.status.success() && text(&output).contains("managers lost and replaced"),
+        "{}",
+        text(&output)
+    );
 }
 
 #[test]

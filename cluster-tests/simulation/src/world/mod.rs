@@ -149,7 +149,7 @@ impl World {
             ends: Vec::new(),
             // The dice choose one too rarely for a few seeds to have both kinds.
             replacement: (climate == FaultLevel::Rough && plan.seed.is_multiple_of(3))
-                .then(|| Replacement::planned(1, plan.seed.is_multiple_of(9))),
+                .then(|| Replacement::planned(1, plan.seed.is_multiple_of(2))),
             turnover: Turnover::default(),
             over: Ends::default(),
             is_restoring: false,
