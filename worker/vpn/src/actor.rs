@@ -201,12 +201,7 @@ impl<D: Device> Actor<D> {
             let is_outside =
                 !entry.addrs.is_empty() && entry.addrs.iter().all(|addr| VpnNumber::of(*addr).is_none());
             if is_outside && wanted.iter().all(|peer| peer.key != *key) {
-                wanted.push(WireguardPeer {
-                    key: *key,
-                    endpoint: None,
-                    addrs: entry.addrs.clone(),
-                    keepalive_secs: 0,
-                });
+                wanted.push(WireguardPeer::unchanged(*key, entry));
             }
         }
         wanted

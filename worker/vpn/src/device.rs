@@ -14,7 +14,10 @@ use kernel::{
 use membership::VpnSpec;
 use network::{
     desired::TUNNEL_NETNS,
-    plan::vpn::{self, DesiredVpn},
+    plan::{
+        vpn::{self, DesiredVpn},
+        wireguard,
+    },
 };
 use proto::model::{VpnNumber, VpnPeer, VpnStage};
 
@@ -126,7 +129,7 @@ impl LinuxDevice {
     }
 
     fn observe(&mut self) -> Result<(), KernelError> {
-        let mut observed = self.kernel.observe(&vpn::device_scope(&self.ns))?;
+        let mut observed = self.kernel.observe(&wireguard::scope(&self.ns))?;
         self.seen = observed.namespaces.remove(&self.ns).and_then(|ns| ns.wireguard).unwrap_or_default();
         Ok(())
     }
@@ -163,14 +166,14 @@ impl Device for LinuxDevice {
     }
 
     fn set_peers(&mut self, wanted: &[WireguardPeer]) -> Result<(), KernelError> {
-        let steps = vpn::peers(&self.ns, wanted, &self.seen);
+        let steps = wireguard::peers(&self.ns, wanted, &self.seen);
         self.kernel.execute_all(&steps)?;
         if steps.is_empty() { Ok(()) } else { self.observe() }
     }
 
     fn renew_key(&mut self) -> Result<(), KernelError> {
         self.set_peers(&[])?;
-        self.kernel.execute(&Step::RenewWireguardKey { ns: self.ns.clone(), link: vpn::DEVICE.into() })?;
+        self.kernel.execute(&wireguard::renew_key(&self.ns))?;
         self.observe()
     }
 

@@ -44,6 +44,11 @@ impl WireguardPeer {
     pub fn at(key: WireguardKey, endpoint: SocketAddr, addr: IpAddr) -> Self {
         Self { key, endpoint: Some(endpoint), addrs: [addr].into(), keepalive_secs: 0 }
     }
+
+    /// A peer that is to stay as it was found.
+    pub fn unchanged(key: WireguardKey, seen: &WireguardCounts) -> Self {
+        Self { key, endpoint: None, addrs: seen.addrs.clone(), keepalive_secs: 0 }
+    }
 }
 
 /// What was found of a device.

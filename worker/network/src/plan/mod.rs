@@ -5,7 +5,7 @@
 //!
 //! * [`names`]: names of our kernel objects, and the packet marks of the mesh.
 //! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
-//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, [`vpn`], `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
+//! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, [`vpn`], [`wireguard`], `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
 //!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh.
 //! * `mesh_rules`: the mesh's routing rules among those of others. `neighbours`: the size of the kernel's neighbour tables.
@@ -56,6 +56,7 @@ pub mod succession;
 pub(crate) mod tunnel;
 pub mod underlay;
 pub mod vpn;
+pub mod wireguard;
 
 use diff::ChangeCache;
 pub use known::{DeviceKey, Forwarding, Known, LayerKey, Layers, TableKey};

@@ -1,4 +1,4 @@
-//! WireGuard between all nodes. It is the device of `plan/tunnel.rs`, whose namespace gets a link to the host and routes between the two.
+//! WireGuard between all nodes. It is the device of `plan/wireguard.rs`, whose namespace gets a link to the host and routes between the two.
 //!
 //! That namespace also relays. A node that cannot reach another sends it WireGuard's datagrams inside its own session with a
 //! third, at a port that stands for the receiver. The third gives them the port that stands for the sender, so both see one
@@ -12,16 +12,15 @@ use std::{
 };
 
 use kernel::{
-    ConntrackFilter, Family, IpFamily, LINK_GROUP, Links, NamespaceScope, Ns, Observed, Route, Ruleset,
-    Scope, Step, WireguardObserved, WireguardPeer, alias,
+    ConntrackFilter, Family, IpFamily, LINK_GROUP, NamespaceScope, Ns, Observed, Route, Ruleset, Scope, Step,
+    alias,
 };
 use proto::model::{Port, SubnetAddr, VPN_CONTAINER_SUBNET, VPN_DEVICE_SUBNET, VPN_SUBNET, VpnNumber};
 
-pub use super::tunnel::DEVICE;
 use super::{
     Known, Layers,
     diff::{ChangeCache, Diff},
-    tunnel,
+    wireguard::{self, DEVICE},
 };
 use crate::flows::DropReason::{HostPortClosed, NotListenAddr, WireguardBoundary};
 
@@ -67,17 +66,6 @@ pub fn scope(ns: &Ns) -> Scope {
     };
     let netns_dir = ns.path().and_then(Path::parent).map(Path::to_owned);
     Scope { namespaces: [(Ns::Host, host), (ns.clone(), own)].into(), netns_dir, descend: false }
-}
-
-/// What [`peers`] needs.
-pub fn device_scope(ns: &Ns) -> Scope {
-    let device = NamespaceScope {
-        links: Links::NONE,
-        without_tables: true,
-        wireguard: Some(DEVICE.into()),
-        ..NamespaceScope::default()
-    };
-    Scope { namespaces: [(ns.clone(), device)].into(), ..Scope::default() }
 }
 
 pub fn plan(desired: &DesiredVpn, observed: &Observed) -> Vec<Step> {
@@ -131,7 +119,7 @@ pub fn plan(desired: &DesiredVpn, observed: &Observed) -> Vec<Step> {
 
     // Last, so that a node without WireGuard still sends nothing for these addresses to its default gateway.
     let mut d = Diff { ns, seen: observed.ns(ns), steps: &mut steps };
-    tunnel::set_up(
+    wireguard::set_up(
         &mut d,
         desired.port,
         *mtu,
@@ -154,21 +142,6 @@ pub fn removal(daemon: &str, ns: &Ns, observed: &Observed) -> Vec<Step> {
         }
     }
     steps
-}
-
-/// Makes `wanted` the device's only peers.
-pub fn peers(ns: &Ns, wanted: &[WireguardPeer], device: &WireguardObserved) -> Vec<Step> {
-    let is_set = |peer: &WireguardPeer| {
-        let seen = device.peers.get(&peer.key);
-        seen.is_some_and(|seen| seen.addrs == peer.addrs && peer.endpoint.or(seen.endpoint) == seen.endpoint)
-    };
-    let set = wanted.iter().filter(|peer| !is_set(peer));
-    let set =
-        set.map(|peer| Step::SetWireguardPeer { ns: ns.clone(), link: DEVICE.into(), peer: peer.clone() });
-    let gone = device.peers.keys().filter(|key| wanted.iter().all(|peer| peer.key != **key));
-    gone.map(|key| Step::DelWireguardPeer { ns: ns.clone(), link: DEVICE.into(), key: *key })
-        .chain(set)
-        .collect()
 }
 
 /// Returns whether it has to be written.

@@ -285,7 +285,7 @@ impl State {
 
     /// Reads the key that this node's WireGuard device has generated.
     fn read_end(&self, tunnel: &Tunnel) -> Option<WireguardEnd> {
-        let seen = self.kernel.observe(&plan::tunnel::device(tunnel)).ok()?;
+        let seen = self.kernel.observe(&plan::wireguard::scope(&tunnel.ns)).ok()?;
         let key = seen.ns(&tunnel.ns)?.wireguard.as_ref()?.key?;
         Some(WireguardEnd { key, port: tunnel.port })
     }
