@@ -309,6 +309,7 @@ fn answer_for_volumes(dir: &Path, method: &str, request: &Value) -> Result<Value
     let (name, volumes, mounts) = (text(request, "Name"), dir.join("volumes"), dir.join("mounts"));
     [&volumes, &mounts].into_iter().try_for_each(fs::create_dir_all)?;
     let (volume, mount) = (volumes.join(name.replace('/', "%")), mounts.join(text(request, "ID")));
+    let unmounted = dir.join(format!("unmounted-{}", text(request, "ID")));
     match method {
         "Plugin.Activate" => return Ok(json!({"Implements": ["VolumeDriver"]})),
         "VolumeDriver.Capabilities" => return Ok(json!({"Capabilities": {"Scope": "global"}})),
@@ -324,7 +325,9 @@ fn answer_for_volumes(dir: &Path, method: &str, request: &Value) -> Result<Value
         _ if !volume.exists() => bail!("there is no volume {name}"),
         "VolumeDriver.Get" => return Ok(json!({"Volume": {"Name": name, "Status": {"kept": "well"}}})),
         "VolumeDriver.Remove" => fs::remove_dir_all(&volume)?,
-        "VolumeDriver.Unmount" if mount.exists() => fs::remove_file(mount)?,
+        "VolumeDriver.Unmount" if mount.exists() => fs::rename(mount, unmounted)?,
+        // The daemon repeats the call if either side was killed before the answer was noted.
+        "VolumeDriver.Unmount" if unmounted.exists() => {}
         "VolumeDriver.Mount" | "VolumeDriver.Unmount" => drop(fs::File::create_new(mount)?),
         _ => bail!("no such method"),
     }
