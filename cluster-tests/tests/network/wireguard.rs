@@ -209,7 +209,15 @@ fn managers_behind_nat_name_the_public_one_and_follow_it_to_a_new_address() -> R
     }
     cluster.wait_managers(3)?;
     all_reach_all(&cluster)?;
-    all_name_it(&cluster)
+    all_name_it(&cluster)?;
+
+    cluster.hosts[1].rnctl(&["node", "demote", "host1"])?;
+    wait::until("the public node leaves as a worker, and warns", wait::LONG, || {
+        let output = cluster.hosts[0].try_rnctl(&["swarm", "leave"])?;
+        let said = String::from_utf8(output.stderr)?;
+        ensure!(output.status.success() && said.contains("may lose each other"), "{said}");
+        Ok(())
+    })
 }
 
 #[test]

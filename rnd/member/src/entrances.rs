@@ -1,62 +1,64 @@
-//! Where new nodes reach the managers.
+//! Where the outside reaches the swarm: new nodes its managers, and nodes behind NAT their relays.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr};
 
-use proto::model::{NodeId, OuterAddrs, VpnTable};
+use diagnosis::relays::{self, Disruption, OuterNode};
+use proto::model::{NodeId, VpnPeer, VpnTable};
 
 use crate::Member;
 
 impl<W> Member<W> {
-    /// Those of all managers in a swarm with WireGuard, the oldest first.
-    fn outer_managers(&self) -> Vec<(NodeId, OuterAddrs)> {
-        let table = self
-            .links
-            .session
-            .borrow()
-            .as_ref()
-            .and_then(|session| VpnTable::try_from(session.vpn.clone()?).ok());
-        let Some(table) = table else { return Vec::new() };
-        let own = self.own_outer().map(|outer| (table.own.number, (self.node_id(), outer)));
-        let peers = table.peers.into_iter().filter(|peer| peer.manager.is_some());
-        let mut all: Vec<_> =
-            peers.filter_map(|peer| Some((peer.number, (peer.node, peer.outer?)))).chain(own).collect();
-        all.sort_by_key(|(number, _)| *number);
-        all.into_iter().map(|(_, manager)| manager).collect()
+    /// The oldest first. None without WireGuard.
+    fn outer_nodes(&self) -> Option<Vec<OuterNode>> {
+        let table = VpnTable::try_from(self.links.session.borrow().as_ref()?.vpn.clone()?).ok()?;
+        let view = self.links.gossip.view().borrow().clone();
+        let node = |id, hostname, outer, is_manager| OuterNode {
+            is_alive: view.is_alive(&id),
+            id,
+            hostname,
+            outer,
+            is_manager,
+        };
+        let own = self.links.description.borrow().clone();
+        let own = node(self.node_id(), own.hostname, own.vpn?.outer, self.is_manager());
+        let mut all = BTreeMap::from([(table.own.number, own)]);
+        for VpnPeer { number, node: id, hostname, outer, manager, .. } in table.peers {
+            all.extend(outer.map(|outer| (number, node(id, hostname, outer, manager.is_some()))));
+        }
+        Some(all.into_values().collect())
     }
 
-    /// Those of this node, if it is a manager in a swarm with WireGuard.
-    fn own_outer(&self) -> Option<OuterAddrs> {
-        self.links
-            .description
-            .borrow()
-            .vpn
-            .as_ref()
-            .filter(|_| self.is_manager())
-            .map(|report| report.outer.clone())
+    fn outer_managers(&self) -> Vec<OuterNode> {
+        self.outer_nodes().into_iter().flatten().filter(|node| node.is_manager).collect()
     }
 
     pub(crate) fn is_translated(&self) -> bool {
-        self.own_outer().is_some_and(|own| own.is_translated)
+        self.links.description.borrow().vpn.as_ref().is_some_and(|own| own.outer.is_translated)
+    }
+
+    /// What a user is told before the command acts. It needs no manager.
+    pub fn warning(&self, disruption: &Disruption) -> Option<String> {
+        let is_dependent = self.links.description.borrow().vpn.as_ref()?.is_dependent;
+        relays::warning(&self.outer_nodes()?, is_dependent, disruption)
     }
 
     /// All managers, for `info`.
     pub fn remote_managers(&self) -> Vec<(NodeId, SocketAddr)> {
-        let (session, outers) =
-            (self.links.session.borrow().clone().unwrap_or_default(), self.outer_managers());
-        let shown = |node: NodeId, listed| match outers.iter().find(|(other, _)| *other == node) {
-            Some((_, outer)) => (node, outer.join_addr(outers.iter().map(|(_, outer)| outer))),
-            None => (node, listed),
+        let session = self.links.session.borrow().clone().unwrap_or_default();
+        // Until the worker has a session, so that `swarm init` can print the join command.
+        if session.managers.is_empty() && self.is_manager() {
+            return vec![(self.node_id(), self.addresses.advertise_addr)];
+        }
+        let managers = self.outer_managers();
+        let shown = |id: NodeId, listed| match managers.iter().find(|manager| manager.id == id) {
+            Some(manager) => (id, manager.outer.join_addr(managers.iter().map(|other| &other.outer))),
+            None => (id, listed),
         };
-        let listed = session
+        session
             .managers
             .iter()
-            .filter_map(|m| Some(shown(m.node_id.parse().ok()?, m.addr.parse().ok()?)));
-        let mut managers: Vec<_> = listed.collect();
-        // Until the worker has a session, so that `swarm init` can print the join command.
-        if managers.is_empty() && self.is_manager() {
-            managers.push((self.node_id(), self.addresses.advertise_addr));
-        }
-        managers
+            .filter_map(|m| Some(shown(m.node_id.parse().ok()?, m.addr.parse().ok()?)))
+            .collect()
     }
 
     /// The address that `swarm join-token` prints on this manager. If all are behind NAT, others have joined at the oldest.
@@ -64,9 +66,9 @@ impl<W> Member<W> {
         if !self.is_translated() {
             return self.addresses.advertise_addr;
         }
-        let (view, managers) = (self.links.gossip.view().borrow().clone(), self.outer_managers());
-        let best = managers.iter().min_by_key(|(node, outer)| (outer.is_translated, !view.is_alive(node)));
+        let best =
+            self.outer_managers().into_iter().min_by_key(|node| (node.outer.is_translated, !node.is_alive));
         let joined_at = self.addresses.managers.first().copied();
-        best.map(|(_, outer)| outer.advertise).or(joined_at).unwrap_or(self.addresses.advertise_addr)
+        best.map(|node| node.outer.advertise).or(joined_at).unwrap_or(self.addresses.advertise_addr)
     }
 }

@@ -188,6 +188,7 @@ routes! {
     get    "/rn/volume-moves/{id}"          volume_moves::inspect,        Reader;
     get    "/rn/volume-moves/{id}/progress" volume_moves::progress,       Reader;
     get    "/rn/wireguard"                  wireguard::status,            Reader;
+    get    "/rn/wireguard/warnings"         wireguard::warnings,          Admin;
     post   "/rn/dry-run"                    dry_run::run,                 Admin;
     post   "/rn/dry-run/ports"              dry_run::ports,               Admin;
     post   "/rn/trace"                      trace::run,                   Admin;

@@ -1,10 +1,11 @@
 //! The swarm's WireGuard. It is switched by a label of the swarm.
 
 use axum::extract::State;
-use diagnosis::facts::VpnPath;
+use diagnosis::{facts::VpnPath, relays::Disruption};
 use docker_api::swarm::wireguard::{Wireguard, WireguardPath};
+use proto::error::ApiError;
 
-use super::{Answer, respond::json};
+use super::{Answer, request::Params, respond::json};
 use crate::{managers::Managers, swarm::Swarm};
 
 fn shown(VpnPath { node, route, .. }: VpnPath) -> WireguardPath {
@@ -26,4 +27,25 @@ pub async fn status(State(swarm): State<Swarm>, State(managers): State<Managers>
         waiting: awaited.map(|(node, why)| format!("{} {why}", node.hostname())).collect(),
         paths: swarm.vpn_facts().into_iter().flat_map(|facts| facts.paths).map(shown).collect(),
     })
+}
+
+/// `GET /rn/wireguard/warnings`.
+pub async fn warnings(State(swarm): State<Swarm>, query: Params) -> Answer {
+    let state = swarm.state();
+    let member = state.member()?;
+    let node = match query.text("node") {
+        "" => member.node_id(),
+        id => id.parse().map_err(|error| ApiError::invalid(format!("node {id:?}: {error}")))?,
+    };
+    let disruption = match query.text("before") {
+        "demote" => Disruption::Demotion(node),
+        "remove" => Disruption::Removal(node),
+        "autolock" => Disruption::Autolock,
+        other => {
+            return Err(ApiError::invalid(format!("before={other:?} is unknown"))
+                .help("use demote, remove or autolock")
+                .into());
+        }
+    };
+    json(&member.warning(&disruption).as_slice())
 }

@@ -8,7 +8,7 @@
 //!   `membership`; `services`; `floating` addresses; the `docker` beside a node. `next_hops` adds causes to faulty paths. For a dry run, [`taken_ports`].
 //! * The checks that begin with a symptom: `tasks` that are missing or keep ending, `calls` that fail, `published` ports
 //!   that do not answer, and `mentions` of names that cannot resolve. For the last three, a trace finds where the connection ends.
-//! * [`trace`]: the way of one connection.
+//! * [`trace`]: the way of one connection. [`relays`]: commands that cut nodes off.
 
 mod barrier;
 mod calls;
@@ -27,6 +27,7 @@ mod node_names;
 mod parties;
 mod paths;
 mod published;
+pub mod relays;
 mod services;
 pub mod taken_ports;
 mod tasks;

@@ -1,6 +1,7 @@
 //! One simulation: runs all hosts step by step, sends users' requests, injects faults, and checks all invariants after each
 //! step.
 
+mod disruptions;
 mod episodes;
 mod fault_injection;
 mod operator;
@@ -184,7 +185,7 @@ impl World {
         }
         self.come_to_rest()?;
         if self.climate == FaultLevel::Mild {
-            return Ok(());
+            return self.disrupt();
         }
         match plan.seed % 6 {
             2 | 5 => self.restore(),

@@ -26,6 +26,12 @@ pub(super) struct Operator {
     pub unlock_keys: Vec<String>,
 }
 
+impl Operator {
+    pub(super) fn go_away(&mut self) {
+        self.look_at = u64::MAX;
+    }
+}
+
 impl World {
     /// Joins the machines that are in no swarm, and looks after those whose membership has stopped.
     pub(super) fn tend(&mut self) {
@@ -138,7 +144,7 @@ impl World {
 
     /// Invariant 31: a machine anywhere can join at the address that a manager prints, and so at those in `info` that are outer ones.
     pub(super) fn check_entrances(&self) -> Result<()> {
-        for host in &self.hosts[..self.managers] {
+        for host in self.hosts.iter().filter(|host| host.store().is_some()) {
             let Some((printed, listed)) =
                 host.member(|member| (member.join_addr(), member.remote_managers()))
             else {

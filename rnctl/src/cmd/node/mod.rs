@@ -150,7 +150,7 @@ async fn list(rn: &Client, args: ListArgs) -> Result<(), Failure> {
 }
 
 /// This node's id in the swarm; empty if it is not in one.
-pub(super) async fn own_id(rn: &Client) -> Result<String, Failure> {
+async fn own_id(rn: &Client) -> Result<String, Failure> {
     let info = rn.get(&["info"]).object().await?;
     let id = info.get("Swarm").and_then(|swarm| swarm.get("NodeID")).and_then(Value::as_str);
     Ok(id.unwrap_or_default().to_owned())

@@ -9,7 +9,7 @@ mod takeover;
 mod typed;
 mod wireguard;
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use docker_api::{
@@ -24,13 +24,11 @@ use docker_api::{
 use proto::parse::address;
 
 use self::settings::SpecFlags;
-use super::node::{own_id, relay};
+use super::node::relay;
 use crate::{api::Client, exit::Failure, output};
 
 /// Default port of managers.
 const PORT: u16 = 2377;
-/// A manager without a leader would keep a list of the nodes waiting, and that is when it has to leave.
-const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Commands about the swarm.
 #[derive(Debug, Subcommand)]
@@ -213,12 +211,7 @@ pub async fn run(rn: &Client, command: Command) -> Result<(), Failure> {
         Command::Init(args) => init(rn, args).await,
         Command::Join(args) => join(rn, args).await,
         Command::Leave(args) => {
-            if args.force {
-                let warn = async {
-                    relay::warn(rn, relay::Change::Removal(&own_id(rn).await.unwrap_or_default())).await
-                };
-                let _ = tokio::time::timeout(WARNING_TIMEOUT, warn).await;
-            }
+            relay::warn(rn, relay::Change::Leave).await;
             rn.post(&["swarm", "leave"]).flag("force", args.force).done().await?;
             output::line("Node left the swarm.");
             Ok(())
