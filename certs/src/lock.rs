@@ -3,6 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
+use proto::error::ApiError;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     rand::{SecureRandom, SystemRandom},
@@ -60,7 +61,18 @@ impl FromStr for UnlockKey {
     }
 }
 
+impl From<LockError> for ApiError {
+    fn from(error: LockError) -> Self {
+        Self::invalid(error.to_string())
+    }
+}
+
 impl UnlockKey {
+    /// Reads the key as the managers keep it: empty without autolock.
+    pub fn parse_optional(text: &str) -> Result<Option<Self>, LockError> {
+        if text.is_empty() { Ok(None) } else { text.parse().map(Some) }
+    }
+
     /// Creates a key.
     ///
     /// # Errors

@@ -1,19 +1,14 @@
 //! A node's membership in a swarm: starts the agent, which talks to the managers, and gossip, and connects both to the
 //! machine's engine.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use certs::SharedIdentity;
 use diagnosis::facts::NodeFacts;
 use floating::Floating;
 use gossip::{Gossip, GossipConfig, Timing};
 use kernel::facts::HostFacts;
+use membership::MemberSpec;
 use network::{
     desired::{Underlay, UnderlayVpn},
     keys::DataKeys,
@@ -35,7 +30,7 @@ use tokio::{
     task::JoinSet,
 };
 
-pub use crate::underlay::Ownership;
+use crate::underlay::Ownership;
 use crate::{
     addresses,
     agent::Agent,
@@ -91,33 +86,28 @@ async fn follow_volumes(engine: Engine, progress: watch::Sender<Progress>) {
     engine.volumes().follow_local(tell).await;
 }
 
-/// Configuration of a worker.
+/// What a worker gets from the node's membership.
+pub struct WorkerSetup {
+    pub spec: MemberSpec,
+    pub identity: SharedIdentity,
+    pub description: NodeDescription,
+    pub managers: Managers,
+    /// The swarm's WireGuard, as it changes.
+    pub vpn: watch::Receiver<Option<UnderlayVpn>>,
+}
+
+/// What it gets from the daemon.
 pub struct WorkerConfig {
     /// Directory for state that has to survive a reboot.
     pub data_root: PathBuf,
-    /// This node's identity.
-    pub identity: SharedIdentity,
-    /// This node's description, including its data-path address.
-    pub description: NodeDescription,
-    pub managers: Managers,
     /// Listen address of gossip.
     pub gossip_bind: SocketAddr,
-    /// Address at which other nodes reach this node's gossip.
-    pub gossip_advertise: SocketAddr,
     /// Intervals and limits of gossip.
     pub gossip_timing: Timing,
-    /// Address at which other nodes send VXLAN.
-    pub data_path_addr: IpAddr,
-    /// Whether an interface should have that address.
-    pub data_path_ownership: Ownership,
-    /// UDP port of VXLAN if already known; otherwise the managers send it.
-    pub data_path_port: Port,
     /// UDP port of WireGuard.
     pub wireguard_port: Port,
     /// The program that moves floating addresses.
     pub address_hook: Option<PathBuf>,
-    /// The swarm's WireGuard, as it changes.
-    pub vpn: watch::Receiver<Option<UnderlayVpn>>,
     /// The machine's engine.
     pub engine: Engine,
     /// Takes the managers' connections to this node's API.
@@ -145,23 +135,21 @@ impl Worker {
     ///
     /// # Errors
     /// The state on disk is unreadable, the gossip port is in use, or the kernel refused something.
-    pub async fn start(config: WorkerConfig) -> Result<Self, ApiError> {
+    pub async fn start(config: WorkerConfig, setup: WorkerSetup) -> Result<Self, ApiError> {
+        let WorkerSetup { spec, identity, description, managers, vpn } = setup;
+        let advertise = SocketAddr::new(spec.advertise_addr.ip(), config.gossip_bind.port());
+        let ownership = if spec.is_data_path_assigned { Ownership::Assigned } else { Ownership::Advertised };
         let internal = |error: &dyn std::fmt::Display| ApiError::internal(error.to_string());
         let dir = WorkerDir::open(&config.data_root).map_err(|e| internal(&e))?;
-        let me = config.identity.current();
+        let me = identity.current();
         let (node, cluster): (_, ClusterId) = (me.node_id().clone(), me.cluster_id().clone());
-        let hostname = config.description.hostname.clone();
-        let agent = Agent::open(AgentConfig {
-            dir: dir.clone(),
-            identity: config.identity.clone(),
-            description: config.description,
-            managers: config.managers,
-        })
-        .map_err(|e| internal(&e))?
-        .with_tunnels(config.tunnels)
-        .with_tenure(config.tenure)
-        .with_mover(config.engine.volumes().moves().clone())
-        .with_images(config.engine.images().clone());
+        let hostname = description.hostname.clone();
+        let agent = Agent::open(AgentConfig { dir: dir.clone(), identity, description, managers })
+            .map_err(|e| internal(&e))?
+            .with_tunnels(config.tunnels)
+            .with_tenure(config.tenure)
+            .with_mover(config.engine.volumes().moves().clone())
+            .with_images(config.engine.images().clone());
 
         let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {
             Some(session) => session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect(),
@@ -176,8 +164,8 @@ impl Worker {
             hostname: hostname.clone(),
             ingress_addrs: agent.assigned().borrow().ingress_addrs(),
             bind: config.gossip_bind,
-            advertise: config.gossip_advertise,
-            vtep: config.data_path_addr,
+            advertise,
+            vtep: spec.data_path_addr,
             host_addrs: facts.global().map(|(_, addr)| addr).collect(),
             seeds,
             generation: dir.next_generation().map_err(|e| internal(&e))?,
@@ -193,11 +181,10 @@ impl Worker {
 
         let stored = agent.session().borrow().clone();
         let (port, reported) =
-            (underlay::port(&stored).unwrap_or(config.data_path_port), underlay::reported_mtu(&stored));
-        let assumed = Underlay::at(config.data_path_addr, port, config.wireguard_port);
-        let assumed =
-            Underlay { mtu: reported.unwrap_or(assumed.mtu), vpn: config.vpn.borrow().clone(), ..assumed };
-        let underlay = underlay::observe(&assumed, config.data_path_ownership, &BTreeSet::new());
+            (underlay::port(&stored).unwrap_or(spec.data_path_port), underlay::reported_mtu(&stored));
+        let assumed = Underlay::at(spec.data_path_addr, port, config.wireguard_port);
+        let assumed = Underlay { mtu: reported.unwrap_or(assumed.mtu), vpn: vpn.borrow().clone(), ..assumed };
+        let underlay = underlay::observe(&assumed, ownership, &BTreeSet::new());
         // A restart must not widen the networks beyond what routes and probes have shown before.
         let was_here = underlay::reported_addr(&stored)
             .is_none_or(|addr| VpnNumber::of(addr) == VpnNumber::of(underlay.addr));
@@ -214,11 +201,11 @@ impl Worker {
             view: gossip.view(),
         };
         let (targets, followed) = watch::channel(sources.targets());
-        let prober = Prober::start(node.clone(), config.gossip_advertise, gossip.clone(), followed, path_mtu)
+        let prober = Prober::start(node.clone(), advertise, gossip.clone(), followed, path_mtu)
             .map_err(|e| internal(&e))?;
         let follower = Follower {
-            ownership: config.data_path_ownership,
-            vpn: config.vpn,
+            ownership,
+            vpn,
             session: agent.session(),
             view: gossip.view(),
             probes: prober.status(),

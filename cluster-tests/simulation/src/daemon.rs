@@ -14,7 +14,7 @@ use manager::{
     run::{Manager, ManagerConfig, Start},
     store::database::{Database, OpenDatabase},
 };
-use member::{Settings, WorkerSetup};
+use member::Settings;
 use membership::{Machine, MemberSpec, VpnSpec};
 use node::managers::Attachments;
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ use vpn::Vpn;
 use worker::{
     addresses,
     agent::{Agent, AgentConfig, LeaveNotice, Links, Progress, Tenure, WorkerDir},
+    worker::WorkerSetup,
 };
 
 use crate::{

@@ -92,13 +92,13 @@ impl Backup {
                 })?
             }
         };
-        let unlock = Some(&cluster.unlock_key.0).filter(|key| !key.is_empty()).map(|key| key.parse());
+        let unlock = UnlockKey::parse_optional(&cluster.unlock_key.0)?;
         let ids = |is: fn(&Node) -> bool| {
             self.state.nodes.values().filter(|n| is(n)).map(|n| n.id.clone()).collect()
         };
         Ok(Restored {
             identity: Identity::new(&cluster.root_ca.trusted_pem(), &cert_pem, &key_pem)?,
-            unlock: unlock.transpose().map_err(|e: certs::LockError| ApiError::invalid(e.to_string()))?,
+            unlock,
             workers: ids(|node| !manages(node) && node.status.state != NodeState::Down),
             managers: ids(manages),
             node,

@@ -98,8 +98,8 @@ pub use meta::{Meta, Millis, Revision, Timestamp};
 pub use mount::{Mount, MountKind, MountPoint};
 pub use network::{IpamConfig, Network, NetworkAllocation, NetworkMember, NetworkSpec, ROUTERS, Subnet};
 pub use node::{
-    Availability, DRAIN_DEADLINE, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec, NodeState,
-    NodeStatus, Reachability, Role,
+    AddressFlags, Availability, DRAIN_DEADLINE, ManagerStatus, Node, NodeDescription, NodeKey, NodeSpec,
+    NodeState, NodeStatus, Reachability, Role,
 };
 pub use path::{Change, ChangeKind, PathStat};
 pub use platform::go_arch;

@@ -9,6 +9,16 @@ use super::{
 };
 use crate::parse::duration;
 
+/// The addresses that a user has typed for a node; each is empty for its default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AddressFlags {
+    /// Where other nodes reach it.
+    pub advertise: String,
+    pub listen: String,
+    /// Where they send VXLAN.
+    pub data_path: String,
+}
+
 /// Label of a node: how long after the start of a drain the tasks that are left are stopped at once.
 pub const DRAIN_DEADLINE: &str = "rn.drain-deadline";
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use certs::{Connector, Identity, LockError, SharedIdentity, Target, UnlockKey, join, transport::explain};
+use certs::{Connector, Identity, SharedIdentity, Target, UnlockKey, join, transport::explain};
 use manager::ca;
 use membership::{Claim, ClaimQuestion, table_outside};
 use proto::{
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use worker::managers::ask_any;
 
-use crate::{LocalManager, REQUEST_TIMEOUT};
+use crate::{COMMAND_TIMEOUT, LocalManager, REQUEST_TIMEOUT};
 
 /// How long a start on the node's own machine waits for the answer to its claim. That is a little more than a challenge takes.
 const RESIDENT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -31,6 +31,11 @@ pub struct Asker {
 }
 
 impl Asker {
+    /// For an identity that nothing else uses yet.
+    pub fn new(identity: Identity, managers: impl IntoIterator<Item = SocketAddr>) -> Self {
+        Self { identity: SharedIdentity::new(identity), managers: managers.into_iter().collect() }
+    }
+
     async fn ask<T, F>(&self, call: impl Fn(Channel) -> F) -> Result<(SocketAddr, T), ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,
@@ -52,11 +57,8 @@ impl Asker {
     /// the root's key signs its own; otherwise an external CA may help.
     pub async fn renew(&self, local: &LocalManager) -> Result<(), ApiError> {
         let current = self.identity.current();
-        let own = local
-            .store()
-            .map(|store| store.read())
-            .filter(|_| !current.peer().is_valid_at(SystemTime::now()));
-        let renewed = match own {
+        let is_valid = current.peer().is_valid_at(SystemTime::now());
+        let renewed = match local.state().filter(|_| !is_valid) {
             Some(state) => match ca::renew_own(&state, &current).await {
                 Err(_) if !ca::has_key(&state) => self.new_certificate().await?,
                 renewed => renewed?,
@@ -71,15 +73,8 @@ impl Asker {
     /// The key that the managers lock their disks with, if any, and the manager that has told it.
     pub async fn unlock_key(&self) -> Result<(SocketAddr, Option<UnlockKey>), ApiError> {
         self.ask(async |channel| {
-            let key = ControlClient::new(channel)
-                .get_unlock_key(pb::GetUnlockKeyRequest {})
-                .await?
-                .into_inner()
-                .key;
-            (!key.is_empty())
-                .then(|| key.parse())
-                .transpose()
-                .map_err(|error: LockError| ApiError::internal(error.to_string()))
+            let reply = ControlClient::new(channel).get_unlock_key(pb::GetUnlockKeyRequest {}).await?;
+            Ok(UnlockKey::parse_optional(&reply.get_ref().key)?)
         })
         .await
     }
@@ -91,12 +86,8 @@ impl Asker {
             let reply = timeout(REQUEST_TIMEOUT, dispatcher.get_vpn(pb::GetVpnRequest {})).await;
             let reply = reply
                 .map_err(|_| ApiError::unavailable("no manager has sent this node's peers for WireGuard"))?;
-            Ok(reply
-                .map_err(|status| explain(&status))?
-                .into_inner()
-                .table
-                .map(VpnTable::try_from)
-                .transpose()?)
+            let table = reply.map_err(|status| explain(&status))?.into_inner().table;
+            Ok(table.map(VpnTable::try_from).transpose()?)
         });
         Ok(answer.await?.1)
     }
@@ -116,11 +107,8 @@ impl Asker {
     /// Asks the managers to delete this node, because it could not start as a manager. Workers have no right to that.
     pub async fn withdraw(&self) {
         let request = pb::RemoveRequest { key: self.identity.current().node_id().to_string(), force: true };
-        let removal = self.ask(|channel| {
-            let request = request.clone();
-            async move { Ok(ControlClient::new(channel).remove_node(request).await?) }
-        });
-        if !matches!(timeout(crate::COMMAND_TIMEOUT, removal).await, Ok(Ok(_))) {
+        let remove = async |channel| Ok(ControlClient::new(channel).remove_node(request.clone()).await?);
+        if !matches!(timeout(COMMAND_TIMEOUT, self.ask(remove)).await, Ok(Ok(_))) {
             tracing::warn!("the managers still list this node");
         }
     }
@@ -135,13 +123,9 @@ impl Asker {
         let since = deferred_since.unwrap_or_else(Instant::now);
         let request =
             pb::ClaimRequest { standing: standing.into(), hostname, waited: Millis::from(since.elapsed()).0 };
-        let answer =
-            self.ask(|channel| {
-                let request = request.clone();
-                async move {
-                    DispatcherClient::new(channel).claim(request).await.map_err(|status| explain(&status))
-                }
-            });
+        let answer = self.ask(async |channel| {
+            DispatcherClient::new(channel).claim(request.clone()).await.map_err(|status| explain(&status))
+        });
         let limit = if standing == Standing::Resident { RESIDENT_TIMEOUT } else { REQUEST_TIMEOUT };
         let open = match timeout(limit, answer).await {
             Ok(Ok((_, reply))) if reply.get_ref().granted => return Claim::Granted,
@@ -157,10 +141,8 @@ impl Asker {
     async fn meet_original(&self, original: Option<SocketAddr>) -> Option<ApiError> {
         let (addr, node) = (original?, self.identity.current().node_id().clone());
         let connector = Connector::member(self.identity.clone());
-        timeout(RESIDENT_TIMEOUT, connector.connect(Target::manager_node(addr, node.clone())))
-            .await
-            .ok()?
-            .ok()?;
+        let original = Target::manager_node(addr, node.clone());
+        timeout(RESIDENT_TIMEOUT, connector.connect(original)).await.ok()?.ok()?;
         Some(ApiError::precondition(format!("node {node} already runs at {}", addr.ip())))
     }
 }

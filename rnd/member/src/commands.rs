@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use certs::{Announcement, LockError};
+use certs::Announcement;
 use diagnosis::facts::VpnFacts;
 use docker_api::swarm::membership::{Init, JoinRequest};
 use manager::backup::Backup;
-use membership::{AddressFlags, Addresses, Change, State, not_a_manager};
+use membership::{Addresses, Change, State, not_a_manager};
 use proto::{
     error::{ApiError, Kind, Reason},
-    model::{Availability, Level, NodeId, NodeState},
+    model::{AddressFlags, Availability, Level, NodeId, NodeState},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -34,13 +34,8 @@ impl<H: Host> Swarm<H> {
     /// Returns once the stored membership has been resumed, if there is one and that is possible.
     pub async fn start(host: Arc<H>, settings: Settings) -> Self {
         let state = watch::Sender::new(State::Changing(Change::Resuming));
-        let shared = Arc::new(Shared {
-            host,
-            files: Files::new(&settings.data_root),
-            settings,
-            vpn: Default::default(),
-            state,
-        });
+        let files = Files::new(&settings.data_root);
+        let shared = Arc::new(Shared { host, files, settings, vpn: Default::default(), state });
         let (requests, inbox) = mpsc::unbounded_channel();
         tokio::spawn(Reconciler::start(shared.clone()).await.run(inbox));
         Self { shared, requests }
@@ -84,31 +79,21 @@ impl<H: Host> Swarm<H> {
     }
 
     /// `swarm init`. Returns this node's id.
-    pub async fn init(&self, mut request: Init) -> Result<NodeId, ApiError> {
-        let flags = AddressFlags {
-            advertise: std::mem::take(&mut request.advertise_addr),
-            listen: std::mem::take(&mut request.listen_addr),
-            data_path: std::mem::take(&mut request.data_path_addr),
-        };
+    pub async fn init(&self, request: Init) -> Result<NodeId, ApiError> {
         let admitted = self.admit(Change::Initialising).await;
         if request.force_new_cluster {
             let Some(before) = self.with_member(|member| member.addresses.clone()) else {
                 return Err(admitted.err().unwrap_or_else(nothing_to_start_from));
             };
+            let flags = request.addresses;
             let is_moved = !(flags.advertise.is_empty() && flags.data_path.is_empty());
-            let Addresses { data_path_port, managers, has_restored, gossip_port, .. } = before;
             let chosen = is_moved.then(|| self.shared.choose(flags, None)).transpose()?;
-            let addresses = chosen.map(|chosen| Addresses {
-                data_path_port,
-                managers,
-                has_restored,
-                gossip_port,
-                ..chosen
-            });
-            self.command(Change::StartingOver, Command::StartOver(addresses)).await?;
+            let Addresses { data_path_port, managers, has_restored, gossip_port, .. } = before;
+            let keep = |chosen| Addresses { data_path_port, managers, has_restored, gossip_port, ..chosen };
+            self.command(Change::StartingOver, Command::StartOver(chosen.map(keep))).await?;
         } else {
             admitted?;
-            self.command(Change::Initialising, Command::Found(self.shared.init(request, flags)?)).await?;
+            self.command(Change::Initialising, Command::Found(self.shared.init(request)?)).await?;
         }
         self.await_own_manager().await
     }
@@ -149,8 +134,7 @@ impl<H: Host> Swarm<H> {
 
     pub async fn unlock(&self, key: &str) -> Result<(), ApiError> {
         self.admit(Change::Unlocking).await?;
-        let key = key.parse().map_err(|error: LockError| ApiError::invalid(error.to_string()))?;
-        self.command(Change::Unlocking, Command::Unlock(key)).await?;
+        self.command(Change::Unlocking, Command::Unlock(key.parse()?)).await?;
         self.state().member().map(drop)
     }
 
@@ -160,17 +144,15 @@ impl<H: Host> Swarm<H> {
 
     /// `swarm follow`: points this node to a manager of its swarm. Its tasks keep running.
     pub async fn follow(&self, manager: &str) -> Result<(), ApiError> {
-        let to = Announcement { manager: manager_addr(manager)?, epoch: 0 };
+        let addr = manager_addr(manager)?;
         self.admit(Change::Following).await?;
-        let (identity, known) = self
-            .state()
-            .member()
-            .map(|member| (member.identity.clone(), member.links.assigned.borrow().epoch))?;
-        let turn = match Turn::prepare(&identity, to, known).await {
+        let identity = self.state().member()?.identity.clone();
+        let known = self.state().member()?.links.assigned.borrow().epoch;
+        let turn = match Turn::prepare(&identity, Announcement { manager: addr, epoch: 0 }, known).await {
             Err(error)
                 if matches!(error.kind, Kind::Unavailable | Kind::Timeout) && self.vpn_facts().is_some() =>
             {
-                Turn::prepare_leaderless(&identity, manager_addr(manager)?, known).await.ok_or(error)?
+                Turn::prepare_leaderless(&identity, addr, known).await.ok_or(error)?
             }
             prepared => prepared?,
         };

@@ -56,8 +56,7 @@ impl Turn {
             ))
             .help("if that manager is the right one, set its clock, and run there: rnctl swarm init --force-new-cluster"));
         }
-        let table =
-            Asker { identity: SharedIdentity::new(Identity::clone(&identity)), ..asker }.table().await.ok();
+        let table = Asker::new(Identity::clone(&identity), [manager]).table().await.ok();
         Ok(Self { manager, epoch, goes_back, identity, table })
     }
 }
@@ -86,15 +85,14 @@ pub async fn heed(links: Links, identity: SharedIdentity, followed: u64) -> Resu
 /// earlier epoch, since the backup may lack them, and waits until there are some. Returns whether no node is missing.
 pub async fn announce(local: LocalManager, gossip: Gossip, identity: SharedIdentity, own: Addresses) -> bool {
     let Addresses { advertise_addr, has_restored, .. } = own;
-    let state = || local.store().map(|store| store.read());
-    let epoch = || Some(state()?.cluster.as_ref()?.epoch);
+    let epoch = || Some(local.state()?.cluster.as_ref()?.epoch);
     let behind = |view: &PeerView| -> Vec<SocketAddr> {
         let foreign = view.foreign.values().filter(|fact| fact.epoch.is_some() && fact.epoch < epoch());
         foreign.map(|fact| fact.gossip_addr).collect()
     };
     let mut view = gossip.view();
     let _ = view.wait_for(|view| has_restored || !behind(view).is_empty()).await;
-    let (Some(state), Some(epoch)) = (state(), epoch()) else { return false };
+    let (Some(state), Some(epoch)) = (local.state(), epoch()) else { return false };
     let missing = if has_restored { missing(&state) } else { Vec::new() };
     let is_complete = missing.is_empty();
     match (Announcement { epoch, manager: advertise_addr }).signed_by(&identity.current()) {
@@ -109,15 +107,9 @@ fn missing(state: &State) -> Vec<SocketAddr> {
         let described = node.description.as_ref()?;
         // The node does not know a restored manager as a peer of WireGuard yet.
         let outer = node.vpn_report().map(|report| report.outer.advertise.ip());
-        Some(SocketAddr::new(
-            outer.or(described.advertise_addr)?,
-            described.gossip_port.unwrap_or(GOSSIP_PORT),
-        ))
+        let port = described.gossip_port.unwrap_or(GOSSIP_PORT);
+        Some(SocketAddr::new(outer.or(described.advertise_addr)?, port))
     };
-    state
-        .nodes
-        .values()
-        .filter(|node| node.status.state != NodeState::Ready)
-        .filter_map(gossip_addr)
-        .collect()
+    let absent = state.nodes.values().filter(|node| node.status.state != NodeState::Ready);
+    absent.filter_map(gossip_addr).collect()
 }

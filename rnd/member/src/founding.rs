@@ -2,17 +2,17 @@
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use certs::{Identity, LockError, SharedIdentity, UnlockKey, join, transport::DialOptions};
+use certs::{Identity, UnlockKey, join, transport::DialOptions};
 use concurrency::{Backoff, blocking};
 use docker_api::swarm::membership::{Init, Join, JoinRequest};
 use manager::{
     backup::{Backup, Heir, Restored},
     bootstrap::{Bootstrap, InitOptions},
 };
-use membership::{AddressFlags, Addresses, CONTROL_PORT, FIRST_PAUSE, LONGEST_PAUSE, MemberSpec, host_port};
+use membership::{Addresses, CONTROL_PORT, FIRST_PAUSE, LONGEST_PAUSE, MemberSpec, host_port};
 use proto::{
     error::ApiError,
-    model::{Availability, NodeId, Role, VpnTable, WIREGUARD_LABEL},
+    model::{AddressFlags, Availability, NodeId, Role, VpnTable, WIREGUARD_LABEL},
 };
 use tokio::time::{Instant, sleep};
 
@@ -76,11 +76,11 @@ impl<H: Host> Shared<H> {
         self.host.check(&spec, needs_wireguard).map(|()| spec)
     }
 
-    pub(crate) fn init(&self, request: Init, flags: AddressFlags) -> Result<Founding, ApiError> {
+    pub(crate) fn init(&self, request: Init) -> Result<Founding, ApiError> {
         let defaults = InitOptions::default();
         let data_path_port = request.data_path_port.unwrap_or(defaults.data_path_port);
-        let addresses =
-            Addresses { gossip_port: request.gossip_port, data_path_port, ..self.choose(flags, None)? };
+        let chosen = self.choose(request.addresses, None)?;
+        let addresses = Addresses { gossip_port: request.gossip_port, data_path_port, ..chosen };
         let needs_wireguard = request.spec.labels.get(WIREGUARD_LABEL).is_some_and(|value| value == "true");
         let spec = self.checked(&addresses, needs_wireguard)?;
         let pools = request.default_addr_pools;
@@ -94,11 +94,7 @@ impl<H: Host> Shared<H> {
             description: Some(self.host.describe(&spec)),
             root: request.root,
         })?;
-        let key = Some(&bootstrap.cluster.unlock_key.0).filter(|key| !key.is_empty());
-        let lock = key
-            .map(|key| key.parse())
-            .transpose()
-            .map_err(|error: LockError| ApiError::internal(error.to_string()))?;
+        let lock = UnlockKey::parse_optional(&bootstrap.cluster.unlock_key.0)?;
         let identity = bootstrap.identity.clone();
         Ok(Founding { addresses, identity, lock, table: None, origin: Origin::Init(Box::new(bootstrap)) })
     }
@@ -109,19 +105,11 @@ impl<H: Host> Shared<H> {
         let token = request.token.parse()?;
         let managers =
             request.remote_addrs.iter().map(|text| manager_addr(text)).collect::<Result<Vec<_>, _>>()?;
-        let first = *managers.first().ok_or_else(|| {
-            ApiError::invalid(
-                "swarm join needs the address of a manager: rnctl swarm join --token TOKEN HOST:PORT",
-            )
-        })?;
+        let first = *managers.first().ok_or_else(|| ApiError::invalid("no manager's address is given"))?;
+        let flags = request.addresses;
         let is_advertise_chosen =
-            !request.advertise_addr.is_empty() || self.settings.default_advertise_addr.is_some();
-        let is_data_path_chosen = !request.data_path_addr.is_empty();
-        let flags = AddressFlags {
-            advertise: request.advertise_addr,
-            listen: request.listen_addr,
-            data_path: request.data_path_addr,
-        };
+            !flags.advertise.is_empty() || self.settings.default_advertise_addr.is_some();
+        let is_data_path_chosen = !flags.data_path.is_empty();
         let chosen = self.choose(flags, self.host.source_towards(first))?;
         let mut addresses = Addresses { gossip_port: request.gossip_port, managers: vec![first], ..chosen };
         self.checked(&addresses, false)?;
@@ -132,11 +120,7 @@ impl<H: Host> Shared<H> {
         if let Some(seen) = joined.observed_addr.filter(|seen| !is_advertise_chosen && !seen.is_loopback()) {
             addresses = addresses.seen_at(seen, is_data_path_chosen, &machine.network);
         }
-        let asker = Asker {
-            identity: SharedIdentity::new(joined.identity),
-            managers: managers.into_iter().collect(),
-        };
-        Ok(Admitted { addresses, asker, has_vpn: joined.has_vpn })
+        Ok(Admitted { addresses, asker: Asker::new(joined.identity, managers), has_vpn: joined.has_vpn })
     }
 
     /// Fails if a node of the backup answers as a manager of its swarm, since there would be two swarms with the same nodes. Workers
@@ -147,11 +131,8 @@ impl<H: Host> Shared<H> {
         flags: AddressFlags,
         availability: Availability,
     ) -> Result<(Founding, RestoreOutcome), ApiError> {
-        let addresses = Addresses {
-            data_path_port: backup.cluster.data_path_port,
-            has_restored: true,
-            ..self.choose(flags, None)?
-        };
+        let data_path_port = backup.cluster.data_path_port;
+        let addresses = Addresses { data_path_port, has_restored: true, ..self.choose(flags, None)? };
         let description = Some(self.host.describe(&self.checked(&addresses, false)?));
         let addr = addresses.advertise_addr;
         let restored = backup.restore(Heir { addr, availability, description }).await?;
@@ -159,26 +140,21 @@ impl<H: Host> Shared<H> {
             let outer = node.vpn_report().map(|report| report.outer.advertise);
             outer.or(node.raft_addr).or_else(|| Some((node.status.addr?, CONTROL_PORT).into()))
         });
-        let asker =
-            Asker { identity: SharedIdentity::new(restored.identity.clone()), managers: nodes.collect() };
-        if let Some(rival) = asker.find_manager().await {
+        if let Some(rival) = Asker::new(restored.identity.clone(), nodes).find_manager().await {
             return Err(ApiError::precondition(format!("a manager of this swarm still runs at {rival}")).help(
                 "to go on with its state, run there: rnctl swarm init --force-new-cluster. To go back to the \
                  backup, stop all managers first",
             ));
         }
         let (identity, lock) = (restored.identity.clone(), restored.unlock.clone());
-        let node = identity.node_id().clone();
         let outcome = RestoreOutcome {
-            node,
+            node: identity.node_id().clone(),
             addr,
             workers: restored.workers.clone(),
             old_managers: restored.managers.clone(),
         };
-        Ok((
-            Founding { addresses, identity, lock, table: None, origin: Origin::Restore(Box::new(restored)) },
-            outcome,
-        ))
+        let origin = Origin::Restore(Box::new(restored));
+        Ok((Founding { addresses, identity, lock, table: None, origin }, outcome))
     }
 }
 

@@ -6,7 +6,6 @@ use std::{
     path::PathBuf,
 };
 
-use certs::SharedIdentity;
 use manager::{
     api::validate::cluster::Limits,
     loops::LoopSettings,
@@ -14,14 +13,12 @@ use manager::{
     store::OpenDatabase,
 };
 use membership::{Machine, MemberSpec, VpnSpec};
-use network::desired::UnderlayVpn;
 use proto::{
     error::ApiError,
     model::{NodeDescription, Port},
 };
-use tokio::sync::watch;
 use vpn::Vpn;
-use worker::{agent::Links, managers::Managers};
+use worker::{agent::Links, worker::WorkerSetup};
 
 pub struct Settings {
     pub data_root: PathBuf,
@@ -30,14 +27,6 @@ pub struct Settings {
     pub limits: Limits,
     pub loops: LoopSettings,
     pub database: OpenDatabase,
-}
-
-pub struct WorkerSetup {
-    pub spec: MemberSpec,
-    pub identity: SharedIdentity,
-    pub description: NodeDescription,
-    pub managers: Managers,
-    pub vpn: watch::Receiver<Option<UnderlayVpn>>,
 }
 
 pub trait Host: Send + Sync + 'static {

@@ -25,7 +25,7 @@ use certs::SharedIdentity;
 pub use commands::Swarm;
 pub use facts::directory;
 pub use founding::RestoreOutcome;
-pub use host::{Host, Settings, WorkerSetup};
+pub use host::{Host, Settings};
 pub use local_manager::LocalManager;
 use membership::{Addresses, Change, State};
 use proto::model::{NodeId, Role};

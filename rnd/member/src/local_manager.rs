@@ -46,6 +46,10 @@ impl LocalManager {
         if let Status::Running(store, _) = &*self.0.lock() { Some(store.clone()) } else { None }
     }
 
+    pub fn state(&self) -> Option<Arc<State>> {
+        Some(self.store()?.read())
+    }
+
     /// Why it has stopped, or could not be started.
     pub fn error(&self) -> Option<ApiError> {
         if let Status::Failed(error) = &*self.0.lock() { Some(error.clone()) } else { None }
@@ -53,16 +57,13 @@ impl LocalManager {
 
     /// The key with which the swarm wants its managers' disks locked, if that is known here.
     pub(crate) fn wanted_lock(&self) -> Option<Option<UnlockKey>> {
-        let state = self.store()?.read();
-        let key = &state.cluster.as_ref()?.unlock_key.0;
-        if key.is_empty() { Some(None) } else { key.parse().ok().map(Some) }
+        UnlockKey::parse_optional(&self.state()?.cluster.as_ref()?.unlock_key.0).ok()
     }
 
     /// Returns at once if no manager runs.
     pub(crate) async fn wait_for(&self, condition: impl Fn(&State) -> bool) {
         let Some(mut changes) = self.store().map(|store| store.watch()) else { return };
-        while self.store().is_some_and(|store| !condition(&store.read())) && changes.changed().await.is_ok() {
-        }
+        while self.state().is_some_and(|state| !condition(&state)) && changes.changed().await.is_ok() {}
     }
 
     /// Why a manager needs `--force` to leave (Docker's message).
@@ -86,12 +87,8 @@ impl LocalManager {
     /// How many can be reached, out of how many.
     async fn count_managers(&self) -> Option<(usize, usize)> {
         let mut control = ControlClient::new(self.api()?);
-        let nodes = timeout(REQUEST_TIMEOUT, control.list_nodes(pb::ListNodesRequest {}))
-            .await
-            .ok()?
-            .ok()?
-            .into_inner()
-            .nodes;
+        let reply = timeout(REQUEST_TIMEOUT, control.list_nodes(pb::ListNodesRequest {})).await;
+        let nodes = reply.ok()?.ok()?.into_inner().nodes;
         let managers =
             nodes.iter().filter_map(|node| node.manager_status.as_ref()).filter(|status| status.raft_id != 0);
         let is_reachable = |status: &&pb::ManagerStatus| {

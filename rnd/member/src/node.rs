@@ -26,11 +26,10 @@ use tokio::{sync::watch, time::timeout};
 use worker::{
     agent::{Links, WorkerDir},
     managers::Managers,
+    worker::WorkerSetup,
 };
 
-use crate::{
-    Host, LocalManager, Member, Shared, WorkerSetup, follow::Turn, founding::Origin, local_manager::Status,
-};
+use crate::{Host, LocalManager, Member, Shared, follow::Turn, founding::Origin, local_manager::Status};
 
 /// How long the other managers may take to remove this one.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -355,13 +354,8 @@ impl<H: Host> Node<H> {
         let mut description = host.describe(&spec);
         description.vpn = self.vpn_report();
         let (identity, managers) = (self.identity.clone(), self.managers.clone());
-        let setup = WorkerSetup {
-            spec,
-            identity: identity.clone(),
-            description,
-            managers,
-            vpn: vpn.underlay.subscribe(),
-        };
+        let vpn = vpn.underlay.subscribe();
+        let setup = WorkerSetup { spec, identity: identity.clone(), description, managers, vpn };
         let started = host.start_worker(setup).await;
         self.failure = started.as_ref().err().cloned();
         let (worker, links) = started?;

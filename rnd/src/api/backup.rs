@@ -12,8 +12,10 @@ use docker_api::{
 };
 use http::{HeaderMap, header};
 use manager::backup::{Backup, stragglers};
-use membership::AddressFlags;
-use proto::{error::ApiError, model::NodeId};
+use proto::{
+    error::ApiError,
+    model::{AddressFlags, NodeId},
+};
 
 use super::{
     Answer,

@@ -14,7 +14,7 @@ use manager::{
     run::{Manager, ManagerConfig, ManagerError, Start},
     store::error::Shortage,
 };
-use member::{Host, Settings, WorkerSetup};
+use member::{Host, Settings};
 use membership::{MemberSpec, VpnSpec};
 use node::engine::Engine;
 use proto::{
@@ -25,7 +25,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use vpn::Vpn;
 use worker::{
     agent::{InboundTunnel, Links},
-    worker::{Ownership, Worker, WorkerConfig},
+    worker::{Worker, WorkerConfig, WorkerSetup},
 };
 
 use super::{events, plugins::LocalPlugins};
@@ -184,31 +184,17 @@ impl Host for NodeContext {
     }
 
     async fn start_worker(&self, setup: WorkerSetup) -> Result<(Worker, Links), ApiError> {
-        let WorkerSetup { spec, identity, description, managers, vpn } = setup;
-        let gossip_bind = self.gossip_bind(&spec);
         let config = WorkerConfig {
             gossip_timing: gossip::Timing { threshold: self.config.gossip_threshold, ..Default::default() },
             data_root: self.paths.data_root.clone(),
-            identity,
-            description,
-            managers,
-            gossip_bind,
-            gossip_advertise: SocketAddr::new(spec.advertise_addr.ip(), gossip_bind.port()),
-            data_path_addr: spec.data_path_addr,
-            data_path_ownership: if spec.is_data_path_assigned {
-                Ownership::Assigned
-            } else {
-                Ownership::Advertised
-            },
-            data_path_port: spec.data_path_port,
+            gossip_bind: self.gossip_bind(&setup.spec),
             wireguard_port: self.config.wireguard_port,
             address_hook: self.config.address_hook.clone(),
-            vpn,
             engine: self.engine.clone(),
             tunnels: self.tunnels.clone(),
             tenure: self.tenure.clone(),
         };
-        let worker = Worker::start(config).await?;
+        let worker = Worker::start(config, setup).await?;
         let links = worker.links().clone();
         Ok((worker, links))
     }

@@ -6,21 +6,13 @@ use std::{
 };
 
 use kernel::facts::HostFacts;
-use proto::error::ApiError;
+use proto::{error::ApiError, model::AddressFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::Machine;
 
 /// TCP port of the managers.
 pub const CONTROL_PORT: u16 = 2377;
-
-/// What a user has typed; empty for the default.
-#[derive(Debug, Clone, Default)]
-pub struct AddressFlags {
-    pub advertise: String,
-    pub listen: String,
-    pub data_path: String,
-}
 
 /// The content of `swarm/membership.json`: the parameters of `swarm init` or `swarm join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ mod state;
 use std::time::Duration;
 
 pub use action::{Action, Question, Step};
-pub use addresses::{AddressFlags, Addresses, CONTROL_PORT, host_port};
+pub use addresses::{Addresses, CONTROL_PORT, host_port};
 pub use claim::{Claim, ClaimQuestion};
 pub use machine::{Home, Machine};
 pub use managers::{ManagerList, Scope};

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use proto::{
     error::ApiError,
-    model::{Availability, ClusterSpec, GivenRoot, Port},
+    model::{AddressFlags, Availability, ClusterSpec, GivenRoot, Port},
     parse::address,
 };
 use serde::{Deserialize, Serialize};
@@ -55,12 +55,7 @@ pub struct InitRequest {
 /// A parsed [`InitRequest`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Init {
-    /// Address on which to listen.
-    pub listen_addr: String,
-    /// Address at which other nodes reach this one; found automatically if empty.
-    pub advertise_addr: String,
-    /// Address to which other nodes send VXLAN packets; the same as above if empty.
-    pub data_path_addr: String,
+    pub addresses: AddressFlags,
     /// UDP port of VXLAN; `None` for the default.
     pub data_path_port: Option<Port>,
     /// Start again with this node as the only manager.
@@ -102,9 +97,11 @@ impl TryFrom<InitRequest> for Init {
         let port = request.data_path_port;
         let size = request.subnet_size;
         Ok(Self {
-            listen_addr: or(request.listen_addr, LISTEN),
-            advertise_addr: request.advertise_addr,
-            data_path_addr: request.data_path_addr,
+            addresses: AddressFlags {
+                advertise: request.advertise_addr,
+                listen: or(request.listen_addr, LISTEN),
+                data_path: request.data_path_addr,
+            },
             data_path_port: match Port::try_from(port) {
                 Ok(0) => None,
                 Ok(port) => Some(port),
@@ -165,12 +162,7 @@ impl std::fmt::Debug for JoinRequest {
 /// A parsed [`JoinRequest`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Join {
-    /// Address on which to listen.
-    pub listen_addr: String,
-    /// Address at which other nodes reach this one; found automatically if empty.
-    pub advertise_addr: String,
-    /// Address to which other nodes send VXLAN packets; the same as above if empty.
-    pub data_path_addr: String,
+    pub addresses: AddressFlags,
     /// Addresses of managers, at least one.
     pub remote_addrs: Vec<String>,
     /// The join token; it also determines the node's role.
@@ -188,9 +180,11 @@ impl TryFrom<JoinRequest> for Join {
             return Err(ApiError::invalid("at least 1 RemoteAddr is required to join"));
         }
         Ok(Self {
-            listen_addr: or(request.listen_addr, LISTEN),
-            advertise_addr: request.advertise_addr,
-            data_path_addr: request.data_path_addr,
+            addresses: AddressFlags {
+                advertise: request.advertise_addr,
+                listen: or(request.listen_addr, LISTEN),
+                data_path: request.data_path_addr,
+            },
             remote_addrs: request.remote_addrs,
             token: request.join_token,
             gossip_port: request.rn.gossip_port.map(Port::from),

@@ -7,7 +7,7 @@ use proto::{
 };
 
 use super::*;
-use crate::{AddressFlags, Addresses, Certificate, Claim, Machine, ManagerList, Schedule, Scope, StoredNode};
+use crate::{Addresses, Certificate, Claim, Machine, ManagerList, Schedule, Scope, StoredNode};
 
 fn machine(host: u8, mac: u8) -> Machine {
     let addrs = vec![SubnetAddr::single([192, 0, 2, host].into())];
@@ -19,7 +19,7 @@ fn machine(host: u8, mac: u8) -> Machine {
 /// The steps of a node that has last run on `machine(1, 1)`, until nothing is left to do, and its state then.
 fn start_on(machine: &Machine, role: Role, claim: Claim) -> (Vec<Step>, State<()>) {
     let first = self::machine(1, 1);
-    let addresses = Addresses::choose(&first, &AddressFlags::default(), None).unwrap();
+    let addresses = Addresses::choose(&first, &Default::default(), None).unwrap();
     let mut stored = StoredNode { addresses, home: Some(first.home(None)), table: None };
     let (mut claim, mut steps, mut running) = (claim, Vec::new(), None);
     let mut manager = ManagerStatus::Stopped { has_state: role == Role::Manager };
