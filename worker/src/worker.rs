@@ -151,10 +151,6 @@ impl Worker {
             .with_mover(config.engine.volumes().moves().clone())
             .with_images(config.engine.images().clone());
 
-        let seeds: Vec<SocketAddr> = match &*agent.session().borrow() {
-            Some(session) => session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect(),
-            None => Vec::new(),
-        };
         let facts = HostFacts::read().map_err(|e| internal(&e))?;
         let held = floating::Stored::open(dir.floating_addresses(), Arc::new(floating::Linux));
         let gossip = GossipConfig {
@@ -167,7 +163,7 @@ impl Worker {
             advertise,
             vtep: spec.data_path_addr,
             host_addrs: facts.global().map(|(_, addr)| addr).collect(),
-            seeds,
+            seeds: agent.gossip_seeds(advertise.port()),
             generation: dir.next_generation().map_err(|e| internal(&e))?,
             timing: config.gossip_timing,
         };

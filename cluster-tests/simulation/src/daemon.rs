@@ -229,8 +229,6 @@ impl member::Host for Daemon {
             Arc::new(front::Kernel { net: self.net.clone(), host: self.host }),
         );
         let agent = Agent::open(AgentConfig { dir, identity, description, managers }).map_err(internal)?;
-        let seeds =
-            agent.session().borrow().iter().flat_map(|s| &s.gossip_seeds).flat_map(|s| s.parse()).collect();
         let advertise = SocketAddr::new(spec.advertise_addr.ip(), GOSSIP_PORT);
         let config = GossipConfig {
             cluster: me.cluster_id().clone(),
@@ -242,7 +240,7 @@ impl member::Host for Daemon {
             vtep: spec.data_path_addr,
             claims: held.claims(),
             host_addrs: Vec::new(),
-            seeds,
+            seeds: agent.gossip_seeds(GOSSIP_PORT),
             generation,
             timing: self.timing,
         };

@@ -14,7 +14,7 @@ pub const RETURN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The status message of such a worker. It is stored, and never changes.
 pub(crate) const AWAITED: &str = "waiting for the node to follow the restored manager";
 
-pub(crate) fn is_awaited(node: &Node) -> bool {
+pub fn is_awaited(node: &Node) -> bool {
     node.status.state == NodeState::Unknown && node.status.message == AWAITED
 }
 

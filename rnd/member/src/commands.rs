@@ -148,10 +148,9 @@ impl<H: Host> Swarm<H> {
         self.admit(Change::Following).await?;
         let identity = self.state().member()?.identity.clone();
         let known = self.state().member()?.links.assigned.borrow().epoch;
+        let is_stranded = self.state().member()?.links.status.borrow().manager.is_none();
         let turn = match Turn::prepare(&identity, Announcement { manager: addr, epoch: 0 }, known).await {
-            Err(error)
-                if matches!(error.kind, Kind::Unavailable | Kind::Timeout) && self.vpn_facts().is_some() =>
-            {
+            Err(error) if matches!(error.kind, Kind::Unavailable | Kind::Timeout) && is_stranded => {
                 Turn::prepare_leaderless(&identity, addr, known).await.ok_or(error)?
             }
             prepared => prepared?,

@@ -9,7 +9,10 @@ use diagnosis::{
 };
 use futures::future::join_all;
 use gossip::PeerView;
-use manager::store::{self, Leadership};
+use manager::{
+    backup::stragglers::is_awaited,
+    store::{self, Leadership},
+};
 use membership::State;
 use proto::model::{NodeId, ServiceOutline, Timestamp};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -145,6 +148,7 @@ pub fn directory(me: NodeId, state: &store::State) -> Directory {
         outlines: state.services.values().map(|s| Arc::new(ServiceOutline::from(&**s))).collect(),
         tasks: state.tasks.values().cloned().collect(),
         services: state.services.values().map(|service| manager::with_conditions(state, service)).collect(),
+        stragglers: state.nodes.values().filter(|node| is_awaited(node)).map(|n| n.id.clone()).collect(),
         exhausted: manager::exhausted_networks(state),
     }
 }

@@ -26,7 +26,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// A manager that is cut off inside WireGuard has no leader to sign a certificate, until others have followed it.
+    /// A manager whose address the others have lost has no leader to sign a certificate, until they have followed it.
     pub async fn prepare_leaderless(
         identity: &SharedIdentity,
         manager: SocketAddr,

@@ -18,6 +18,8 @@ pub struct Directory {
     pub now: Timestamp,
     pub me: Option<NodeId>,
     pub is_manager: bool,
+    /// The nodes that a restored manager still waits for.
+    pub stragglers: Vec<NodeId>,
     pub names: NodeNames,
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
     pub networks: BTreeMap<NetworkId, Arc<Network>>,

@@ -1,6 +1,6 @@
 //! Checks of how nodes stand with the managers.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, slice};
 
 use proto::model::{ConditionCode::*, Node, NodeState};
 
@@ -29,26 +29,31 @@ pub(crate) fn check_node(node: &NodeFacts, names: &NodeNames, findings: &mut Fin
     let lacks_quorum = !failed.is_empty() && 2 * failed.len() >= links.len();
     let has_no_leader = membership.is_leaderless && (lacks_quorum || membership.disconnected.is_some());
     if has_no_leader {
-        findings
-            .saying(NoLeader, "the managers have no leader; tasks go on, but nothing can change".into())
-            .on(name);
+        let message = "the managers have no leader; tasks go on, but nothing can change";
+        advise_following(findings.saying(NoLeader, message.into()).on(name), slice::from_ref(node));
     }
     // One manager that is away may be restarting, and the others will say if it is down.
     let is_stranded = has_no_leader || failed.len() == links.len();
     for &link in failed.iter().filter(|link| link.is_heard || is_stranded) {
-        findings
+        let finding = findings
             .saying(
                 ManagerUnreachable,
                 format!("no connection to the manager's port {}/tcp", link.addr.port()),
             )
             .between(name, &names.peer(link.id.as_ref(), &link.name))
             .because(Evidence::ManagerLink(link.clone()));
+        if !link.is_heard {
+            advise_following(finding, &[]);
+        }
     }
     if let Some(error) = membership.disconnected.as_ref().filter(|_| failed.is_empty() || !is_stranded) {
-        findings
+        let finding = findings
             .saying(ManagerUnreachable, "it has no session with the managers".into())
             .on(name)
             .because(Evidence::Reported(error.clone()));
+        if node.id.is_some() && links.is_empty() {
+            advise_following(finding, &[]);
+        }
     }
 }
 
@@ -67,11 +72,12 @@ pub(crate) fn check_swarm(directory: &Directory, answered: &[NodeFacts], finding
     }
     for node in nodes.values().filter(|node| !behind.contains_key(&node.id)) {
         let has_answered = answered.iter().any(|facts| facts.id.as_ref() == Some(&node.id));
-        match node.status.state {
-            NodeState::Down | NodeState::Disconnected if !has_answered => {
-                check_down(node, answered, names, findings)
-            }
-            _ => check_up(node, has_answered, names, findings),
+        let is_missing = matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+            || directory.stragglers.contains(&node.id);
+        if is_missing && !has_answered {
+            check_down(node, answered, names, findings);
+        } else {
+            check_up(node, has_answered, names, findings);
         }
     }
     check_clocks(answered, names, findings);
@@ -118,12 +124,11 @@ fn join_addr(answered: &[NodeFacts]) -> Option<SocketAddr> {
 
 /// Nothing tells a node of the managers' new addresses if it is behind NAT, or if it was away while all of them changed.
 pub(crate) fn advise_following(finding: &mut Finding, answered: &[NodeFacts]) {
-    if let Some(addr) = join_addr(answered) {
-        let help = finding.code.help();
-        finding.advise(format!(
-            "{help}; on a node that knows only former addresses of the managers: rnctl swarm follow {addr}"
-        ));
-    }
+    let manager = join_addr(answered).map_or_else(|| "MANAGER".to_owned(), |addr| addr.to_string());
+    let help = finding.code.help();
+    finding.advise(format!(
+        "{help}; on a node that knows only former addresses of the managers: rnctl swarm follow {manager}"
+    ));
 }
 
 fn check_up(node: &Node, has_answered: bool, names: &NodeNames, findings: &mut Findings) {

@@ -155,6 +155,17 @@ impl Background {
         }
     }
 
+    /// The seeds that neither an instance nor the roster leads to.
+    pub(super) fn unlisted_seeds(&self, peers: &PeerTable) -> Vec<SocketAddr> {
+        if self.instances.contains_key(&None) {
+            return Vec::new();
+        }
+        let listed = || peers.roster().into_iter().flat_map(|roster| roster.members.values());
+        let known =
+            || listed().chain(peers.others().map(|fact| &fact.gossip_addr)).chain([&self.config.advertise]);
+        self.config.seeds.iter().filter(|seed| !known().any(|addr| addr == *seed)).copied().collect()
+    }
+
     /// Contacts seeds that are not known to be alive.
     pub(super) fn contact_seeds(&mut self, peers: &PeerTable) {
         let Some(chat) = self.instances.get(&None) else { return };

@@ -16,6 +16,8 @@ const REPETITIONS: usize = 4;
 pub(super) struct UnknownPeers {
     new: VecDeque<(NodeId, SocketAddr)>,
     greeted: VecDeque<(NodeId, SocketAddr)>,
+    /// Where a user has said that a member is now. They are greeted in each round.
+    pub(super) seeds: Vec<SocketAddr>,
 }
 
 impl UnknownPeers {
@@ -40,7 +42,7 @@ impl UnknownPeers {
             );
         }
         self.greeted.extend(due.iter().cloned());
-        due.into_iter().map(|(_, addr)| addr).collect()
+        due.into_iter().map(|(_, addr)| addr).chain(self.seeds.iter().copied()).collect()
     }
 }
 

@@ -34,6 +34,10 @@ pub enum Scope {
 }
 
 impl ManagerList {
+    pub fn is_inside(&self) -> bool {
+        self.table.as_ref().is_some_and(|table| table.own.is_inside)
+    }
+
     /// `heard_at` is the address of a live node in gossip, which knows first when a manager has moved.
     pub fn addresses(
         &self,
@@ -49,8 +53,7 @@ impl ManagerList {
             }
             (.., None) => self.listed.iter().map(|(node, addr)| (node, *addr)).collect(),
         };
-        let is_inside = self.table.as_ref().is_some_and(|table| table.own.is_inside);
-        let takes_given = !is_inside && (scope != Scope::Current || others.is_empty());
+        let takes_given = !self.is_inside() && (scope != Scope::Current || others.is_empty());
         let moved =
             |(node, addr): (_, SocketAddr)| SocketAddr::new(heard_at(node).unwrap_or(addr.ip()), addr.port());
         others.into_iter().map(moved).chain(self.own).chain(given.filter(|_| takes_given)).collect()

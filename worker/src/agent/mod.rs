@@ -30,7 +30,7 @@ mod tests;
 mod timeouts;
 mod tunnels;
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use certs::SharedIdentity;
 use network::assigned::Assigned;
@@ -177,6 +177,18 @@ impl Agent {
             reported_volumes: self.reported_volumes.subscribe(),
             gossip: gossip.clone(),
         }
+    }
+
+    /// Where gossip begins. After `swarm follow` that includes the given manager, presumably at this node's own `port`:
+    /// managers that have lost each other's addresses meet by gossip, before there can be a session.
+    pub fn gossip_seeds(&self, port: u16) -> Vec<SocketAddr> {
+        let Some(session) = self.session.borrow().clone() else { return Vec::new() };
+        let mut seeds: Vec<_> = session.gossip_seeds.iter().filter_map(|seed| seed.parse().ok()).collect();
+        let managers = self.config.managers.list();
+        if session.managers.is_empty() && !managers.is_inside() {
+            seeds.extend(managers.given.iter().map(|manager| SocketAddr::new(manager.ip(), port)));
+        }
+        seeds
     }
 
     /// The images of the other nodes.

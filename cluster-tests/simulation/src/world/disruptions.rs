@@ -57,8 +57,12 @@ impl World {
 
     fn reboot_locked(&mut self) -> Result<()> {
         let warning = self.warning(1, &Disruption::Autolock);
-        self.hosts[1].ask(Op::Swarm(SwarmChange::Autolock(true)));
-        self.until("autolock is on", |w| w.trace.counts().contains_key("changes of autolock"))?;
+        self.until("autolock is on", |w| {
+            if w.is_time_to_repeat() {
+                w.hosts[1].ask(Op::Swarm(SwarmChange::Autolock(true)));
+            }
+            w.trace.counts().contains_key("changes of autolock")
+        })?;
         self.hosts[0].lose_power(&self.net);
         self.restart(0)?;
         self.judge(warning, |w| w.check_paths(0))

@@ -6,11 +6,12 @@ use anyhow::{Result, ensure};
 use diagnosis::{Directory, Finding, Symptoms, diagnose, facts::NodeFacts};
 use membership::State;
 use proto::model::NodeState;
-use rand::seq::IndexedRandom;
+use rand::{Rng, seq::IndexedRandom};
 
 use super::{STEP, World};
 use crate::{
     commands::{Command, SwarmCommand},
+    host::Host,
     site::CLIENT_PORT,
 };
 
@@ -78,7 +79,9 @@ impl World {
         self.hosts.iter().for_each(|host| host.send(Command::Examine));
         (0..EXAMINATION / STEP).try_for_each(|_| self.step())?;
         let facts: Vec<_> = self.hosts.iter().map(|host| host.take_facts()).collect();
-        for (n, own) in facts.iter().enumerate() {
+        // An operator whom one machine's advice has not helped asks another.
+        let first = self.rng.random_range(0..self.managers);
+        for (n, own) in facts.iter().enumerate().cycle().skip(first).take(facts.len()) {
             let Some(own) = own else { continue };
             let store = self.hosts[n].store();
             let directory = own
@@ -120,11 +123,14 @@ impl World {
         let follow = text.split_once("rnctl swarm follow ").and_then(|(_, rest)| {
             rest.split_whitespace().next()?.trim_end_matches([',', ';', '.']).parse::<SocketAddr>().ok()
         });
-        for host in self
-            .hosts
-            .iter()
-            .filter(|host| finding.nodes.iter().any(|node| node.label == format!("host{}", host.n)))
-        {
+        // That advice names its nodes by a condition, since the managers may never have heard their names.
+        let is_meant = |host: &&Host| match follow {
+            Some(_) if text.contains("knows only former addresses") => {
+                host.member(|member| member.links.status.borrow().manager.is_none()) == Some(true)
+            }
+            _ => finding.nodes.iter().any(|node| node.label == format!("host{}", host.n)),
+        };
+        for host in self.hosts.iter().filter(is_meant) {
             let command = match follow {
                 Some(manager) if self.net.inner().hosts[host.n].place.addr == manager.ip() => continue,
                 Some(manager) => SwarmCommand::Follow(manager),

@@ -57,7 +57,7 @@ pub enum Command {
     Backup(backup::Args),
     /// Make this machine the only manager of the swarm in a backup
     Restore(restore::Args),
-    /// Point this node to a restored manager, and keep its tasks
+    /// Point this node to a manager that was restored or has moved, and keep its tasks
     Follow(restore::FollowArgs),
 }
 

@@ -272,7 +272,10 @@ impl Actor {
             Command::ChangingSides(is_changing) => {
                 *self.mux.only_side_of.lock() = (!is_changing).then_some(self.fact.gossip_addr.ip())
             }
-            Command::Seeds(seeds) => self.background.set_seeds(seeds),
+            Command::Seeds(seeds) => {
+                self.unknown_peers.seeds.retain(|seed| seeds.contains(seed));
+                self.background.set_seeds(seeds);
+            }
             Command::Roster(roster) => self.set_roster(roster).await,
             Command::RosterConfirmed => {
                 let is_superseded = self.peers.others().any(|other| self.fact.is_behind(other));

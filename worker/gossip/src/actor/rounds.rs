@@ -115,6 +115,7 @@ impl Actor {
         if std::mem::take(&mut self.rounds.members_changed) {
             self.adjust_background().await;
             let members = self.peers.roster().map(|roster| roster.members.clone()).unwrap_or_default();
+            self.unknown_peers.seeds = self.background.unlisted_seeds(&self.peers);
             self.unknown_peers.find(&members, |node| self.peers.fact_of(node).is_some());
         }
         for addr in self.unknown_peers.due(|node| self.peers.fact_of(node).is_some()) {
