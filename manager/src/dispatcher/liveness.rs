@@ -181,6 +181,8 @@ fn plan(state: &State, known: impl Fn(&NodeId) -> NodeLiveness) -> Vec<Command> 
         let NodeLiveness { presence, clock, remark } = known(&node.id);
         let remarked = remark.is_some();
         let (wanted, message) = match (presence, node.status.state) {
+            // Its first registration is still in raft. Without the description in that, the scheduler would refuse it nothing.
+            (Presence::Here, NodeState::Unknown | NodeState::Down) if node.description.is_none() => continue,
             (Presence::Here, _) => (NodeState::Ready, remark.unwrap_or_else(|| clock.remark())),
             (Presence::Silent, _) => (NodeState::Down, "heartbeat failure".to_owned()),
             (Presence::Left, _) => {
@@ -271,6 +273,7 @@ mod tests {
         ] {
             let mut node = joined(&id, Role::Worker, Availability::Active);
             node.status.state = from;
+            node.description = Some(Default::default());
             state.put(node);
             let commands = plan(&state, |_| NodeLiveness { presence, ..NodeLiveness::default() });
             let said = commands.first().map(|c| match c {
@@ -280,6 +283,16 @@ mod tests {
             assert_eq!(said, to, "{presence:?} {from:?}");
         }
     }
+
+    #[test]
+    fn new_node_is_not_ready_before_its_description_is_stored() {
+        let mut state = State::default();
+        state.put(joined(&NodeId::random(), Role::Worker, Availability::Active));
+        assert!(
+            plan(&state, |_| NodeLiveness { presence: Presence::Here, ..NodeLiveness::default() }).is_empty()
+        );
+    }
+
     #[test]
     fn a_clock_that_is_far_off_is_named_and_named_right_again() {
         let mut state = State::default();

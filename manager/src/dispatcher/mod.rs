@@ -47,7 +47,7 @@ pub mod status;
 pub mod view;
 mod wakeups;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use concurrency::KeyedLocks;
 use parking_lot::{Mutex, MutexGuard};
@@ -87,6 +87,8 @@ pub struct Nodes {
     sessions: Mutex<Sessions>,
     /// Held from reading a node's description until its new one is stored.
     registrations: KeyedLocks<NodeId>,
+    /// Raft may still apply the last report of these nodes, so the state does not tell whether another is needed.
+    undecided: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Wakes the liveness loop: a deadline is earlier now, or a node's status has to be updated.
     deadlines: Notify,
     views: Views,
@@ -106,6 +108,7 @@ impl Dispatcher {
         self.terms.begin(number, |over| Nodes {
             sessions: Mutex::new(Sessions::new(over)),
             registrations: KeyedLocks::default(),
+            undecided: Arc::default(),
             deadlines: Notify::new(),
             views: Views::default(),
             reports: Reports::spawn(store.clone(), over.clone()),

@@ -46,10 +46,10 @@ impl Nodes {
             begun
         };
         self.deadlines.notify_one();
-        if news {
+        if news || self.undecided.lock().contains(node) {
             let description = description.map(Box::new);
             let report = Command::ReportNode { id: node.clone(), status: Some(status), description };
-            if let Err(error) = self.keeping_alive(node, self.report(report, lock)).await {
+            if let Err(error) = self.keeping_alive(node, self.report(node, report, lock)).await {
                 self.sessions().withdraw(node, &begun.0);
                 return Err(error);
             }
@@ -69,14 +69,25 @@ impl Nodes {
         let lock = self.registrations.lock(node).await;
         self.sessions().check(node, session)?;
         let description = description.map(|d| Box::new(with_address(d, remote)));
-        self.report(Command::ReportNode { id: node.clone(), status: None, description }, lock).await
+        self.report(node, Command::ReportNode { id: node.clone(), status: None, description }, lock).await
     }
 
     /// Keeps `lock` until raft has decided, since the entry is applied even if the caller disconnects.
-    async fn report(&self, report: Command, lock: OwnedMutexGuard<()>) -> Result<(), ApiError> {
+    async fn report(
+        &self,
+        node: &NodeId,
+        report: Command,
+        lock: OwnedMutexGuard<()>,
+    ) -> Result<(), ApiError> {
+        self.undecided.lock().insert(node.clone());
         let store = self.store.clone();
+        let undecided = self.undecided.clone();
+        let node = node.clone();
         let proposal = tokio::spawn(async move {
             let outcome = store.propose_one(report).await;
+            if outcome.is_ok() {
+                undecided.lock().remove(&node);
+            }
             drop(lock);
             outcome
         });
