@@ -47,6 +47,7 @@ pub fn message(view: &View, node: &NodeId, session: &SessionId) -> Option<pb::Se
         gossip_seeds: seeds.map(|(_, addr)| addr.clone()).collect(),
         level: state.level().0,
         challenge: 0,
+        heartbeat_period: cluster.spec.dispatcher_heartbeat.0,
         awaited_key_clock: cluster.awaited_key_clock(),
         vpn: crate::vpn::table(state, &node.id).map(Into::into),
         addresses: cluster.floating_addresses.values().map(|address| offer(address, node, view)).collect(),

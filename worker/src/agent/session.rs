@@ -247,6 +247,10 @@ impl Sessions {
         self.pace.answered(began.elapsed());
         let first = first.ok_or(SessionError::Ended("session"))?;
         let session = first.session_id.clone();
+        // This manager may hang before it answers a heartbeat. Those of earlier releases do not send the period.
+        if first.heartbeat_period != 0 {
+            self.pace.set(Duration::from_millis(first.heartbeat_period));
+        }
         self.learn(first)?;
         tracing::info!(manager = %addr, "connected to the managers");
         self.managers.list().connected = Some(addr);

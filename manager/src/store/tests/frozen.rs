@@ -405,6 +405,15 @@ fn frozen_offers_and_addresses_behind_nat_are_read() {
 }
 
 #[test]
+fn frozen_session_at_level_7_is_read() {
+    let session = pb::SessionMessage { awaited_key_clock: 7, heartbeat_period: 5000, ..Default::default() };
+    assert_eq!(
+        pb::SessionMessage::decode(&*frozen("session_at_level_7", &session.encode_to_vec())),
+        Ok(session)
+    );
+}
+
+#[test]
 fn frozen_moves_of_volumes_are_read_and_kept_from_level_6() {
     use proto::model::{MovePhase, MoveScope, MoveSide, MovingSlot, VolumeMove};
 
