@@ -1,6 +1,6 @@
 //! The handle by which the API looks at the membership, and gives commands.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use certs::Announcement;
 use diagnosis::facts::VpnFacts;
@@ -148,9 +148,13 @@ impl<H: Host> Swarm<H> {
         self.admit(Change::Following).await?;
         let identity = self.state().member()?.identity.clone();
         let known = self.state().member()?.links.assigned.borrow().epoch;
-        let is_stranded = self.state().member()?.links.status.borrow().manager.is_none();
+        let has_session = self.state().member()?.links.status.borrow().manager.is_some();
         let turn = match Turn::prepare(&identity, Announcement { manager: addr, epoch: 0 }, known).await {
-            Err(error) if matches!(error.kind, Kind::Unavailable | Kind::Timeout) && is_stranded => {
+            Err(error) if !matches!(error.kind, Kind::Unavailable | Kind::Timeout) => return Err(error),
+            Err(error) if self.state().member()?.is_inside_vpn() => {
+                return self.find_peer(addr).await.ok_or(error);
+            }
+            Err(error) if !has_session => {
                 Turn::prepare_leaderless(&identity, addr, known).await.ok_or(error)?
             }
             prepared => prepared?,
@@ -161,6 +165,15 @@ impl<H: Host> Swarm<H> {
             "manager {manager} has accepted this node, but sent no tasks yet: {why}"
         ))
         .help("the node keeps trying: rnctl info shows its state"))
+    }
+
+    /// Inside WireGuard a path is all that is missing, so the node there may be a worker, and needs no leader.
+    async fn find_peer(&self, addr: SocketAddr) -> Option<()> {
+        self.command(Change::Following, Command::Suggest(addr)).await.ok()?;
+        let is_found = |facts: &VpnFacts| {
+            facts.paths.iter().flat_map(|path| &path.route).any(|route| route.endpoint.ip() == addr.ip())
+        };
+        timeout(COMMAND_TIMEOUT, self.shared.vpn.status()?.wait_for(is_found)).await.ok()?.ok().map(drop)
     }
 
     pub async fn backup(&self) -> Result<Backup, ApiError> {

@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use diagnosis::relays::{self, Disruption, OuterNode};
-use proto::model::{NodeId, VpnPeer, VpnTable};
+use proto::model::{NodeId, VpnNumber, VpnPeer, VpnTable};
 
 use crate::Member;
 
 impl<W> Member<W> {
     /// The oldest first. None without WireGuard.
-    fn outer_nodes(&self) -> Option<Vec<OuterNode>> {
+    pub(crate) fn outer_nodes(&self) -> Option<Vec<OuterNode>> {
         let table = VpnTable::try_from(self.links.session.borrow().as_ref()?.vpn.clone()?).ok()?;
         let view = self.links.gossip.view().borrow().clone();
         let node = |id, hostname, outer, is_manager| OuterNode {
@@ -30,6 +30,10 @@ impl<W> Member<W> {
 
     fn outer_managers(&self) -> Vec<OuterNode> {
         self.outer_nodes().into_iter().flatten().filter(|node| node.is_manager).collect()
+    }
+
+    pub(crate) fn is_inside_vpn(&self) -> bool {
+        self.links.description.borrow().advertise_addr.and_then(VpnNumber::of).is_some()
     }
 
     pub(crate) fn is_translated(&self) -> bool {

@@ -122,12 +122,15 @@ fn membership<W>(member: &Member<W>, tried: Vec<(SocketAddr, Option<String>)>) -
     let peers = || view.nodes.values().chain(view.foreign.values());
     let behind = peers().filter(|fact| fact.alive && own.is_some_and(|own| fact.is_behind(own)));
     let ahead = peers().filter(|fact| own.is_some_and(|own| own.is_behind(fact)));
+    // A public worker at a new address is lost to all nodes behind NAT, and has no manager to speak for it.
+    let is_lost_relay = status.manager.is_none()
+        && member.outer_nodes().iter().flatten().any(|node| node.outer.is_translated);
     Membership {
         behind: behind.map(|fact| (fact.node.clone(), fact.hostname.clone())).collect(),
         ahead: ahead.map(|fact| fact.hostname.clone()).collect(),
         failure: member.local_manager.error().map(|error| error.to_string()),
         is_clone: false,
-        join_addr: (member.is_manager() && !member.is_translated())
+        join_addr: ((member.is_manager() || is_lost_relay) && !member.is_translated())
             .then_some(member.addresses.advertise_addr),
         disconnected: status.lost_at.filter(|at| at.elapsed() >= DISCONNECTED).map(|_| status.error),
         is_leaderless: leadership == Some(Leadership::None),

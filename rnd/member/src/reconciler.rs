@@ -3,6 +3,7 @@
 use std::{
     future::{pending, poll_fn},
     mem::discriminant,
+    net::SocketAddr,
     sync::Arc,
     task::Poll,
     time::{Duration, Instant},
@@ -51,6 +52,8 @@ pub enum Command {
     /// `swarm init --force-new-cluster`, perhaps at other addresses.
     StartOver(Option<Addresses>),
     Follow(Turn),
+    /// An address at which WireGuard should look for peers.
+    Suggest(SocketAddr),
     Leave,
 }
 
@@ -282,7 +285,14 @@ impl<H: Host> Reconciler<H> {
                 node.start_manager(node.spec(&self.machine), Start::ForceNewCluster).await
             }
             (Command::Follow(turn), Stored::Node(node)) => node.turn(turn).await,
-            (Command::StartOver(_) | Command::Follow(_), _) => Err(not_a_manager()),
+            (Command::Suggest(addr), Stored::Node(node)) => {
+                let mut addresses = node.stored.addresses.clone();
+                addresses.managers.truncate(1);
+                addresses.managers.push(addr);
+                node.save_addresses(addresses);
+                Ok(())
+            }
+            (Command::StartOver(_) | Command::Follow(_) | Command::Suggest(_), _) => Err(not_a_manager()),
             (Command::Leave, Stored::Node(node))
                 if is_member && node.is_manager() && change == (Change::Leaving { force: false }) =>
             {

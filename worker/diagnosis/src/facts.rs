@@ -118,7 +118,7 @@ pub struct Membership {
     pub behind: Vec<(NodeId, String)>,
     /// The names of those in a later one.
     pub ahead: Vec<String>,
-    /// Its address, if it is a manager that others reach there.
+    /// Its address, if others can follow it there.
     pub join_addr: Option<SocketAddr>,
 }
 

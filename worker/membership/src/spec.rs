@@ -61,7 +61,7 @@ pub struct VpnSpec {
     pub outer: OuterAddrs,
     /// Those of the machine's interfaces.
     pub own_addrs: Vec<IpAddr>,
-    /// From `swarm follow`. A manager may be there whose new address the table lacks.
+    /// From `swarm follow`. A node may be there whose new address the table lacks.
     pub given_addrs: Vec<IpAddr>,
     /// The manager's listen address, if that is not all of them.
     pub manager_listener: Option<SocketAddr>,

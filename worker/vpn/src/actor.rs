@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -52,6 +52,8 @@ pub struct Actor<D> {
     device: D,
     /// A direct probe has come for an address that the machine does not have. It is known anew when its addresses change.
     is_translated: bool,
+    /// Probes for them may still wait in the socket.
+    former_addrs: Vec<IpAddr>,
     peers: BTreeMap<VpnNumber, Peer>,
     clock: Clock,
     key_generation: u64,
@@ -65,6 +67,7 @@ impl<D: Device> Actor<D> {
         Self {
             device,
             is_translated: false,
+            former_addrs: Vec::new(),
             peers: BTreeMap::new(),
             clock: Clock { start: Instant::now(), offset: rand::random() },
             key_generation: input.key_generation,
@@ -83,7 +86,10 @@ impl<D: Device> Actor<D> {
                 changed = inputs.changed() => {
                     let Ok(()) = changed else { return };
                     let input = inputs.borrow_and_update().clone();
-                    self.is_translated &= input.own_addrs == self.input.own_addrs;
+                    if input.own_addrs != self.input.own_addrs {
+                        self.is_translated = false;
+                        self.former_addrs.clone_from(&self.input.own_addrs);
+                    }
                     self.input = input;
                     true
                 }
@@ -169,11 +175,7 @@ impl<D: Device> Actor<D> {
                 .chain(others.cycle().skip(self.passes * RELAYS % relays.len().max(1)).take(in_turn));
             let roamed = peer.entry(device).and_then(|(_, entry)| entry.endpoint);
             let mut published = peer.endpoints().to_vec();
-            if let Some(port) = published
-                .first()
-                .map(SocketAddr::port)
-                .filter(|_| peer.listed.manager.is_some() && in_turn > 0)
-            {
+            if let Some(port) = published.first().map(SocketAddr::port).filter(|_| in_turn > 0) {
                 published.extend(self.input.given_addrs.iter().map(|addr| SocketAddr::new(*addr, port)));
             }
             for endpoint in
@@ -241,7 +243,8 @@ impl<D: Device> Actor<D> {
             );
         }
         let asked_at = probe.endpoint.ip();
-        self.is_translated |= VpnNumber::of(asked_at).is_none() && !self.input.own_addrs.contains(&asked_at);
+        let is_own = self.input.own_addrs.contains(&asked_at) || self.former_addrs.contains(&asked_at);
+        self.is_translated |= VpnNumber::of(asked_at).is_none() && !is_own;
         let needs_proof = peer.paths.was_probed(*remote, *local, probe.sender_key, now);
         // The answer goes first, so that the other node does not ask back in its turn.
         self.send(number, *remote, *local, Some(&probe));

@@ -13,8 +13,8 @@ use rand::Rng;
 use super::{STEP, World};
 use crate::{
     commands::SwarmCommand,
-    faults::FaultLevel,
-    site::VXLAN_PORT,
+    faults::{Fault, FaultLevel},
+    site::{Site, VXLAN_PORT},
     users::{Op, SwarmChange},
 };
 
@@ -32,6 +32,9 @@ impl World {
         }
         let node = self.hosts[victim].member(|member| member.node_id()).context("it is no member")?;
         self.demote(victim, &node)?;
+        if self.site == Site::Homes && self.rng.random_bool(0.5) {
+            return self.readdress_worker(victim);
+        }
         let warning = self.warning(victim, &Disruption::Removal(node));
         self.hosts[victim].command(SwarmCommand::Leave { force: false });
         self.until("it has left", |w| {
@@ -53,6 +56,13 @@ impl World {
             w.hosts[victim].member(|member| member.is_manager()) == Some(false)
         })?;
         self.judge(warning, Self::check_entrances)
+    }
+
+    /// If it is the public one, there is no manager to follow.
+    fn readdress_worker(&mut self, host: usize) -> Result<()> {
+        self.strike(&Fault::Readdress(host), 0);
+        (0..REROUTING / STEP).try_for_each(|_| self.step())?;
+        self.until("all have found it again", |w| w.all_in_session() && w.check_paths(host).is_ok())
     }
 
     fn reboot_locked(&mut self) -> Result<()> {

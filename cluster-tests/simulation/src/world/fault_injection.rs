@@ -64,7 +64,7 @@ impl World {
         leading.max().map(|(_, n)| n)
     }
 
-    fn strike(&mut self, fault: &Fault, lasts: u64) {
+    pub(super) fn strike(&mut self, fault: &Fault, lasts: u64) {
         self.trace.line(format_args!("{fault:?} for {} ms", lasts / 1000));
         self.trace.count(fault.kind(), 1);
         let until = self.now + lasts;

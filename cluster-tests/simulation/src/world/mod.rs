@@ -249,6 +249,7 @@ impl World {
                 leads_us: leads_since.map(|since| self.now - since),
                 mild: self.climate == FaultLevel::Mild,
             };
+            self.operator.note_unlock_key(&state);
             if !self.is_restoring {
                 self.over.note(&state);
             }
@@ -303,6 +304,11 @@ impl World {
                 "{:?} {:?} {:?}",
                 cluster.vpn, cluster.root_ca.rotation, cluster.key_renewal
             ));
+            for (node, why) in
+                cluster.vpn.iter().flat_map(|vpn| vpn.awaited(state.nodes.values().map(|node| &**node)))
+            {
+                self.trace.line(format_args!("{} {why}", node.hostname()));
+            }
         }
         for node in state.nodes.values() {
             let (state, drain) = (node.status.state, node.spec.availability);
@@ -429,7 +435,6 @@ impl World {
         if self.net.is_thin() {
             self.write_large_configs()?;
         }
-        self.check_entrances()?;
         let stores = self.stores();
         ensure!(stores.len() == self.managers, "a manager has ended");
         for store in stores {
@@ -449,7 +454,9 @@ impl World {
     /// Waits until every node sends traffic to the running tasks and to no others, and says that it has converged.
     fn converge(&mut self) -> Result<()> {
         let end = self.now + CONVERGENCE;
-        while let Err(broken) = self.check_workers() {
+        while let Err(broken) =
+            self.check_workers().and_then(|()| self.check_entrances().map_err(|e| e.to_string()))
+        {
             if self.now >= end {
                 self.describe();
                 bail!(broken);

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use diagnosis::{Directory, Finding, Symptoms, diagnose, facts::NodeFacts};
 use membership::State;
 use proto::model::NodeState;
-use rand::{Rng, seq::IndexedRandom};
+use rand::seq::IndexedRandom;
 
 use super::{STEP, World};
 use crate::{
@@ -23,11 +23,22 @@ const EXAMINATION: u64 = 6_000_000;
 #[derive(Default)]
 pub(super) struct Operator {
     look_at: u64,
+    consultations: usize,
+    /// The manager to which all nodes are pointed in this consultation.
+    followed: Option<SocketAddr>,
     /// All that the swarm has had, the newest first.
     pub unlock_keys: Vec<String>,
 }
 
 impl Operator {
+    /// The command that makes a key prints it.
+    pub(super) fn note_unlock_key(&mut self, state: &manager::store::State) {
+        let mut keys = state.cluster.iter().map(|cluster| &cluster.unlock_key.0);
+        if let Some(key) = keys.find(|key| !key.is_empty() && !self.unlock_keys.contains(key)) {
+            self.unlock_keys.insert(0, key.clone());
+        }
+    }
+
     pub(super) fn go_away(&mut self) {
         self.look_at = u64::MAX;
     }
@@ -40,13 +51,6 @@ impl World {
             return;
         }
         self.operator.look_at = self.now + LOOK;
-        for store in self.stores() {
-            let key =
-                store.read().cluster.as_ref().map(|cluster| cluster.unlock_key.0.clone()).unwrap_or_default();
-            if !key.is_empty() && !self.operator.unlock_keys.contains(&key) {
-                self.operator.unlock_keys.insert(0, key);
-            }
-        }
         for n in 0..self.hosts.len() {
             let Some(swarm) = self.hosts[n].swarm() else { continue };
             let (is_alone, is_member) =
@@ -80,7 +84,9 @@ impl World {
         (0..EXAMINATION / STEP).try_for_each(|_| self.step())?;
         let facts: Vec<_> = self.hosts.iter().map(|host| host.take_facts()).collect();
         // An operator whom one machine's advice has not helped asks another.
-        let first = self.rng.random_range(0..self.managers);
+        let first = self.operator.consultations % self.managers;
+        self.operator.consultations += 1;
+        self.operator.followed = None;
         for (n, own) in facts.iter().enumerate().cycle().skip(first).take(facts.len()) {
             let Some(own) = own else { continue };
             let store = self.hosts[n].store();
@@ -123,12 +129,14 @@ impl World {
         let follow = text.split_once("rnctl swarm follow ").and_then(|(_, rest)| {
             rest.split_whitespace().next()?.trim_end_matches([',', ';', '.']).parse::<SocketAddr>().ok()
         });
+        let follow = follow.map(|advised| *self.operator.followed.get_or_insert(advised));
         // That advice names its nodes by a condition, since the managers may never have heard their names.
-        let is_meant = |host: &&Host| match follow {
-            Some(_) if text.contains("knows only former addresses") => {
-                host.member(|member| member.links.status.borrow().manager.is_none()) == Some(true)
-            }
-            _ => finding.nodes.iter().any(|node| node.label == format!("host{}", host.n)),
+        let is_for_stranded = follow.is_some() && text.contains("knows only former addresses");
+        let is_meant = |host: &&Host| {
+            let is_stranded =
+                host.member(|member| member.links.status.borrow().manager.is_none()) == Some(true);
+            (is_for_stranded && is_stranded)
+                || finding.nodes.iter().any(|node| node.label == format!("host{}", host.n))
         };
         for host in self.hosts.iter().filter(is_meant) {
             let command = match follow {
