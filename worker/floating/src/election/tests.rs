@@ -119,6 +119,23 @@ fn planned_moves_never_leave_the_address_without_a_holder() {
 }
 
 #[test]
+fn holder_takes_its_clients_back_from_a_successor_that_falls_silent() {
+    for seed in 0..50 {
+        let mut swarm = Swarm::settled(seed);
+        swarm.ask_for_move(3);
+        for _ in 0..60 {
+            if swarm.routed_to != Some(3) {
+                swarm.run(1);
+            }
+        }
+        assert_eq!(swarm.routed_to, Some(3), "seed {seed}");
+        swarm.nodes[3].side = 1;
+        swarm.run(100);
+        assert_ne!(swarm.routed_to, Some(3), "seed {seed}");
+    }
+}
+
+#[test]
 fn returning_node_does_not_take_the_address_back() {
     for seed in 0..50 {
         let mut swarm = Swarm::settled(seed);
