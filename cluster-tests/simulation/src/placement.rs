@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use manager::store::State;
-use proto::model::{MovePhase, Task, TaskId, TaskState, VolumeMove};
+use proto::model::{MovePhase, Node, Task, TaskId, TaskState, VolumeMove};
 
 use crate::invariants::Broken;
 
@@ -58,6 +58,13 @@ impl Placements {
         let earlier = state.tasks.values().map(|old| &**old).filter(is_earlier);
         let last = earlier.filter(|old| old.has_run()).max_by_key(|old| old.meta.created_in)?;
         let node = state.nodes.get(last.node_id.as_ref()?)?;
+        // A restored state knows nothing of the moves since its backup.
+        let has_data =
+            |node: &Node| node.volumes.as_ref().is_some_and(|all| all.contains(&task.service_name));
+        let is_restored = state.cluster.as_ref()?.epoch != 0;
+        if is_restored && !has_data(node) && has_data(state.nodes.get(task.node_id.as_ref()?)?) {
+            return None;
+        }
         // A successor only gets its image on the target of a move, until the volume has arrived.
         let is_excused = |moving: &VolumeMove| {
             moving.from == node.id

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::model::{
-    ConditionCode::VolumeLeftBehind, Level, Node, NodeId, Service, Task, TaskState, Timestamp, VolumeClaim,
+    ConditionCode::VolumeLeftBehind, Level, MovePhase, MovingSlot, Node, NodeId, Service, Task, TaskState,
+    Timestamp, VolumeClaim,
 };
 
 use super::volumes::{has, last_runs, names};
@@ -38,6 +39,7 @@ pub(super) fn plan(state: &State, plan: &mut Plan, now: Timestamp) {
             }
         }
     }
+    follow_moves(state, &mut claims);
     let mut by_node: BTreeMap<&NodeId, Vec<VolumeClaim>> = BTreeMap::new();
     claims.into_iter().for_each(|(claim, node)| by_node.entry(node).or_default().push(claim));
     for node in state.nodes.values() {
@@ -78,6 +80,20 @@ fn follow<'a>(state: &'a State, service: &Service, claims: &mut Claims<'a>) -> V
         claims.extend(there.into_iter().map(|claim| (claim, &home.id)));
     }
     at_home
+}
+
+/// Until a slot has run on the target of its move, its last run is still the one on the source, and must not take the claim back.
+fn follow_moves<'a>(state: &'a State, claims: &mut Claims<'a>) {
+    for moved in
+        state.volume_moves.values().filter(|moving| moving.phase == MovePhase::Moved && moving.holds_slots)
+    {
+        for (claim, node) in claims.iter_mut().filter(|(_, node)| ***node == moved.from) {
+            let slot = MovingSlot { service: claim.service.clone(), slot: claim.slot };
+            if moved.scope.slots.contains(&slot) && moved.scope.volumes.contains(&claim.volume) {
+                *node = &moved.to;
+            }
+        }
+    }
 }
 
 fn node_of<'a>(task: &Task, state: &'a State) -> Option<&'a Node> {

@@ -164,6 +164,26 @@ fn move_takes_along_all_that_shares_a_task_or_a_volume() {
 }
 
 #[test]
+fn claim_stays_on_the_target_if_another_slot_runs_there_first() {
+    let mut world = World::new(&["n1", "n2"]);
+    let db = world.run_on_n1("db", &["data"], follows);
+    world.begin("data", "n2");
+    world.run_to(Some(Moved));
+    let mut other =
+        proto::model::Task::clone(world.state.tasks_by_service(&db).find(|task| task.has_run()).unwrap());
+    other.id = proto::model::TaskId::random();
+    other.slot = 2;
+    other.node_id = Some(node_id("n2"));
+    other.allocation = None;
+    other.status.state = TaskState::Running;
+    world.state.put(other);
+    let plan = crate::scheduler::plan(&world.state, world.now);
+    world.apply(&plan);
+    let claims = |node| world.state.nodes.get::<str>(node).unwrap().claims.len();
+    assert_eq!([claims("n1"), claims("n2")], [0, 2]);
+}
+
+#[test]
 fn move_starts_a_slot_that_waits_for_its_drained_node() {
     let mut world = World::new(&["n1", "n2"]);
     let db = world.run_on_n1("db", &["data"], follows);

@@ -313,17 +313,22 @@ impl World {
         for node in state.nodes.values() {
             let (state, drain) = (node.status.state, node.spec.availability);
             self.trace.line(format_args!("node {} {state:?} {drain:?} {:?}", node.id, node.status.addr));
+            self.trace.line(format_args!("  has {:?} {:?}", node.volumes, node.claims));
+        }
+        for moving in state.volume_moves.values() {
+            self.trace.line(format_args!("{moving:?}"));
         }
         for service in state.services.values() {
             let (spec, status) = (&service.spec, &service.update_status);
             let image = &spec.task.container.image;
             self.trace.line(format_args!("service {} {:?} {image} {status:?}", spec.name, spec.mode));
         }
-        for task in
-            state.tasks.values().filter(|t| !t.status.state.is_terminal() || t.desired <= TaskState::Running)
-        {
+        for task in state.tasks.values() {
             let (name, node, status) = (task.name(), &task.node_id, &task.status);
-            self.trace.line(format_args!("task {name} {node:?} {} {status:?}", task.desired));
+            self.trace.line(format_args!(
+                "task {name} {node:?} {} {} {status:?}",
+                task.meta.created_in, task.desired
+            ));
         }
     }
 
