@@ -18,6 +18,7 @@ use tokio::{
 
 use crate::{
     COMMAND_TIMEOUT, Host, Member, REQUEST_TIMEOUT, Remains, RestoreOutcome, Settings, Shared,
+    asker::Asker,
     files::Files,
     follow::Turn,
     founding::manager_addr,
@@ -155,16 +156,16 @@ impl<H: Host> Swarm<H> {
                 return self.find_peer(addr).await.ok_or(error);
             }
             Err(error) if !has_session => {
-                Turn::prepare_leaderless(&identity, addr, known).await.ok_or(error)?
+                Turn::prepare_leaderless(Asker { identity, managers: [addr].into() }, known)
+                    .await
+                    .ok_or(error)?
             }
             prepared => prepared?,
         };
         self.command(Change::Following, Command::Follow(turn)).await?;
         let Some(why) = self.await_session().await? else { return Ok(()) };
-        Err(ApiError::timeout(format!(
-            "manager {manager} has accepted this node, but sent no tasks yet: {why}"
-        ))
-        .help("the node keeps trying: rnctl info shows its state"))
+        let message = format!("manager {manager} has accepted this node, but sent no tasks yet: {why}");
+        Err(ApiError::timeout(message).help("the node keeps trying: rnctl info shows its state"))
     }
 
     /// Inside WireGuard a path is all that is missing, so the node there may be a worker, and needs no leader.

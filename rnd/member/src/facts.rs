@@ -28,18 +28,13 @@ const DISCONNECTED: Duration = Duration::from_secs(20);
 impl<H: Host> Swarm<H> {
     /// The address of each manager, and why it accepts no connection.
     pub async fn try_managers(&self) -> Vec<(SocketAddr, Option<String>)> {
-        let own = self
-            .with_member(|member| (member.links.session.borrow().clone(), member.addresses.advertise_addr));
-        let Some((Some(session), own)) = own else { return Vec::new() };
+        let Some(own) = self.with_member(|member| member.addresses.advertise_addr) else { return Vec::new() };
+        let session = self.with_member(|member| member.links.session.borrow().clone()).flatten();
         let addrs: Vec<SocketAddr> =
-            session.managers.iter().filter_map(|manager| manager.addr.parse().ok()).collect();
+            session.unwrap_or_default().managers.iter().flat_map(|m| m.addr.parse()).collect();
         // Behind NAT, a machine may not reach its own address, and need not.
-        join_all(
-            addrs
-                .into_iter()
-                .map(|addr| async move { (addr, if addr == own { None } else { refusal(addr).await }) }),
-        )
-        .await
+        let attempt = |addr| async move { (addr, if addr == own { None } else { refusal(addr).await }) };
+        join_all(addrs.into_iter().map(attempt)).await
     }
 
     /// `tried` is from [`Self::try_managers`], or empty.
@@ -94,11 +89,9 @@ async fn refusal(addr: SocketAddr) -> Option<String> {
 }
 
 fn membership<W>(member: &Member<W>, tried: Vec<(SocketAddr, Option<String>)>) -> Membership {
-    let (view, status, session) = (
-        view(member),
-        member.links.status.borrow().clone(),
-        member.links.session.borrow().clone().unwrap_or_default(),
-    );
+    let view = view(member);
+    let status = member.links.status.borrow().clone();
+    let session = member.links.session.borrow().clone().unwrap_or_default();
     let link = |(addr, error): (SocketAddr, _)| {
         // It may have been demoted meanwhile.
         let manager = session.managers.iter().find(|manager| manager.addr.parse() == Ok(addr))?;

@@ -27,13 +27,9 @@ pub struct Turn {
 
 impl Turn {
     /// A manager whose address the others have lost has no leader to sign a certificate, until they have followed it.
-    pub async fn prepare_leaderless(
-        identity: &SharedIdentity,
-        manager: SocketAddr,
-        epoch: u64,
-    ) -> Option<Self> {
-        Asker { identity: identity.clone(), managers: [manager].into() }.find_manager().await?;
-        Some(Self { manager, epoch, goes_back: false, identity: identity.current(), table: None })
+    pub async fn prepare_leaderless(asker: Asker, epoch: u64) -> Option<Self> {
+        let manager = asker.find_manager().await?;
+        Some(Self { manager, epoch, goes_back: false, identity: asker.identity.current(), table: None })
     }
 
     /// Before anything changes, a new certificate proves that the manager is of this swarm and knows the node. It also brings
@@ -73,9 +69,8 @@ pub async fn heed(links: Links, identity: SharedIdentity, followed: u64) -> Resu
         let is_new = |announced: &Announcement| {
             follows(announced.epoch, known, now) && follows(announced.epoch, followed, now)
         };
-        if let Some(announced) =
-            Announcement::verified(&received, &identity.current(), SystemTime::now()).filter(is_new)
-        {
+        let verified = Announcement::verified(&received, &identity.current(), SystemTime::now());
+        if let Some(announced) = verified.filter(is_new) {
             return Turn::prepare(&identity, announced, known).await;
         }
     }

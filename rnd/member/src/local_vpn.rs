@@ -68,21 +68,16 @@ impl LocalVpn {
             managers.iter().filter_map(|peer| facts.route_to(&peer.node).and(peer.manager)).collect()
         };
         for (limit, needed) in [(COMMAND_TIMEOUT, 1), (REQUEST_TIMEOUT, managers.len())] {
-            let _ = timeout(
-                limit,
-                status.wait_for(|facts| facts.error.is_some() || reached(facts).len() >= needed),
-            )
-            .await;
+            let is_decided = |facts: &VpnFacts| facts.error.is_some() || reached(facts).len() >= needed;
+            let _ = timeout(limit, status.wait_for(is_decided)).await;
         }
         let facts = status.borrow();
         let endpoint = |peer: &&VpnPeer| Some(format!("{}/udp", peer.outer.as_ref()?.endpoints.first()?));
+        let endpoints: Vec<_> = managers.iter().filter_map(endpoint).collect();
         let cause = match &facts.error {
             Some(error) => format!("it cannot be set up here: {error}"),
             None if !reached(&facts).is_empty() => return Ok(reached(&facts)),
-            None => format!(
-                "no manager answers at {}",
-                managers.iter().filter_map(endpoint).collect::<Vec<_>>().join(", ")
-            ),
+            None => format!("no manager answers at {}", endpoints.join(", ")),
         };
         Err(ApiError::precondition(format!("this swarm is inside WireGuard, and {cause}"))
             .help("mend that, and join again; if rnctl node ls shows a node without a name, remove it"))

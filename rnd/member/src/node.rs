@@ -1,7 +1,6 @@
 //! A stored membership, and the parts of it that run.
 
 use std::{
-    future::pending,
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::{Duration, SystemTime},
@@ -9,6 +8,7 @@ use std::{
 
 use certs::{Identity, SharedIdentity, UnlockKey, renewal};
 use concurrency::blocking;
+use futures::future::OptionFuture;
 use manager::{
     run::{Environment, Manager, ManagerConfig, Start},
     store::rewrap,
@@ -167,10 +167,7 @@ impl<H: Host> Node<H> {
         let relocked = local.wait_for(|_| local.wanted_lock().is_some_and(|wanted| wanted != lock));
         let is_running = self.manager.is_some();
         let failed = async { Some(self.manager.as_mut()?.failed().await) };
-        let worker = async {
-            let Some(links) = &mut self.links else { return pending().await };
-            links.changed().await;
-        };
+        let worker = OptionFuture::from(self.links.as_mut().map(Links::changed));
         let vpn = self.shared.vpn.status();
         let paths = async {
             let mut status = vpn?;
@@ -180,7 +177,7 @@ impl<H: Host> Node<H> {
         tokio::select! {
             Some(error) = failed => return Some(error.into()),
             () = relocked, if is_running && is_manager => {}
-            () = worker => {}
+            Some(()) = worker => {}
             Some(()) = paths => {}
             Ok(()) = self.renewals.changed() => {}
         }
@@ -408,15 +405,11 @@ impl<H: Host> Node<H> {
 
     /// Leaves Raft, stops the tasks, and removes the networks.
     pub async fn leave(mut self, worker: Option<H::Worker>) {
-        if let Some(manager) =
-            self.manager.as_ref().filter(|manager| manager.store().metrics().members.len() > 1)
-        {
-            match timeout(RESIGN_TIMEOUT, manager.leave(&self.identity)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "leaving although the other managers refused to remove this one")
-                }
-                Err(_) => tracing::warn!("leaving without the other managers: none answered"),
+        let has_peers = |manager: &&Manager| manager.store().metrics().members.len() > 1;
+        if let Some(manager) = self.manager.as_ref().filter(has_peers) {
+            let left = timeout(RESIGN_TIMEOUT, manager.leave(&self.identity)).await;
+            if let Err(error) = left.unwrap_or_else(|_| Err(ApiError::timeout("none has answered"))) {
+                tracing::warn!(%error, "leaving although the other managers have not removed this one");
             }
             self.stop_manager(Status::Stopped).await;
         }

@@ -1,18 +1,17 @@
 //! The loop: plans, carries out what is due, and waits for a change, an answer or a command.
 
 use std::{
-    future::{pending, poll_fn},
+    future::pending,
     mem::discriminant,
     net::SocketAddr,
     sync::Arc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
 use certs::UnlockKey;
 use concurrency::blocking;
 use docker_api::swarm::membership::JoinRequest;
-use futures::{FutureExt, TryFutureExt};
+use futures::{TryFutureExt, future::select_all};
 use manager::run::{Manager, Start};
 use membership::{
     Action, Addresses, Change, Claim, LONGEST_PAUSE, Machine, Plan, Schedule, State, Stored, StoredNode,
@@ -184,14 +183,14 @@ impl<H: Host> Reconciler<H> {
 
     /// Cancel safe. Nothing reports a jump of the wall clock, so the wait is limited.
     async fn next_event(&mut self) -> Event {
-        let answer = poll_fn(|cx| {
-            let mut polled = self.questions.iter_mut().map(|(_, task)| task.poll_unpin(cx)).enumerate();
-            let Some((index, Poll::Ready(answer))) = polled.find(|(_, poll)| poll.is_ready()) else {
-                return Poll::Pending;
-            };
+        let answer = async {
+            if self.questions.is_empty() {
+                return pending().await;
+            }
+            let (answer, index, _) = select_all(self.questions.iter_mut().map(|(_, task)| task)).await;
             let answer = answer.unwrap_or_else(|panic| Err(ApiError::internal(panic.to_string())));
-            Poll::Ready(Event::Answer(self.questions.remove(index).0, answer))
-        });
+            Event::Answer(self.questions.remove(index).0, answer)
+        };
         let is_node = matches!(self.stored, Stored::Node(_));
         let node = async {
             let Stored::Node(node) = &mut self.stored else { return pending().await };
@@ -219,9 +218,8 @@ impl<H: Host> Reconciler<H> {
                     Ok(()) => tracing::info!("joined the swarm after earlier attempts had failed"),
                     Err(error) => {
                         tracing::error!(%error, "the managers accepted this node, but it cannot join the swarm");
-                        self.stored = Stored::Abandoned(
-                            error.help("mend that, then: rnctl swarm leave --force, and join again"),
-                        );
+                        let help = "mend that, then: rnctl swarm leave --force, and join again";
+                        self.stored = Stored::Abandoned(error.help(help));
                     }
                 }
             }
@@ -275,6 +273,7 @@ impl<H: Host> Reconciler<H> {
         if !is_member {
             self.shared.begin(change);
         }
+        let is_unforced = is_member && change == Change::Leaving { force: false };
         let result = match (command, &mut self.stored) {
             (Command::Found(founding), _) => self.found(founding).await,
             (Command::Join(request), _) => self.join(request).await,
@@ -293,9 +292,7 @@ impl<H: Host> Reconciler<H> {
                 Ok(())
             }
             (Command::StartOver(_) | Command::Follow(_) | Command::Suggest(_), _) => Err(not_a_manager()),
-            (Command::Leave, Stored::Node(node))
-                if is_member && node.is_manager() && change == (Change::Leaving { force: false }) =>
-            {
+            (Command::Leave, Stored::Node(node)) if is_unforced && node.is_manager() => {
                 Err(node.local_manager.refusal_to_leave().await)
             }
             (Command::Leave, _) => self.leave(change).await,

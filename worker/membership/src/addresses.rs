@@ -62,12 +62,10 @@ impl Addresses {
         let (host, port) = host_port(&flags.advertise, listen_addr.port(), "--advertise-addr")?;
         let host = Some(host).filter(|host| !host.is_empty());
         let listening = facts.global().map(|(_, own)| own).find(|own| *own == listen_addr.ip());
-        let ip = facts.advertise(host.as_deref()).or_else(|error| {
-            fallback
-                .or(listening)
-                .filter(|_| host.is_none())
-                .ok_or_else(|| ApiError::invalid(error.to_string()))
-        })?;
+        let guess = fallback.or(listening).filter(|_| host.is_none());
+        let ip = facts
+            .advertise(host.as_deref())
+            .or_else(|error| guess.ok_or_else(|| ApiError::invalid(error.to_string())))?;
         let data_path_addr = match flags.data_path.as_str() {
             "" => ip,
             text => data_path_addr(facts, text)?,
@@ -158,13 +156,11 @@ fn listen_addr(machine: &Machine, text: &str) -> Result<SocketAddr, ApiError> {
         return Ok(SocketAddr::new(any, CONTROL_PORT));
     }
     let (host, port) = host_port(text, CONTROL_PORT, "--listen-addr")?;
+    let invalid = |error| ApiError::invalid(format!("--listen-addr: {error}"));
     let addr = match host.parse::<IpAddr>() {
         Ok(addr) if addr == Ipv4Addr::UNSPECIFIED => any,
         Ok(addr) => addr,
-        Err(_) => machine
-            .network
-            .advertise(Some(&host))
-            .map_err(|e| ApiError::invalid(format!("--listen-addr: {e}")))?,
+        Err(_) => machine.network.advertise(Some(&host)).map_err(invalid)?,
     };
     Ok(SocketAddr::new(addr, port))
 }

@@ -73,10 +73,8 @@ impl Observed<'_> {
     pub fn vpn_spec(&self, table: &VpnTable) -> VpnSpec {
         let stored = &self.stored.addresses;
         let mut addrs = vec![stored.data_path_addr];
-        for addr in [stored.advertise_addr.ip()]
-            .into_iter()
-            .chain(self.machine.network.global().map(|(_, addr)| addr))
-        {
+        let own_addrs: Vec<_> = self.machine.network.global().map(|(_, addr)| addr).collect();
+        for &addr in [stored.advertise_addr.ip()].iter().chain(&own_addrs) {
             if !addrs.contains(&addr) && addrs.len() < MAX_ENDPOINTS {
                 addrs.push(addr);
             }
@@ -90,7 +88,7 @@ impl Observed<'_> {
                 endpoints,
                 is_translated: stored.advertise_device.is_none(),
             },
-            own_addrs: self.machine.network.global().map(|(_, addr)| addr).collect(),
+            own_addrs,
             given_addrs: stored.managers.iter().map(SocketAddr::ip).collect(),
             manager_listener: Some(stored.listen_addr).filter(|addr| !addr.ip().is_unspecified()),
             key_generation: self.certificate.fingerprint,
