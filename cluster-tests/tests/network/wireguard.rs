@@ -198,6 +198,14 @@ fn managers_behind_nat_name_the_public_one_and_follow_it_to_a_new_address() -> R
         ensure!(said.starts_with("WARNING: host1 is the only") && said.contains(words), "{line}: {said}");
     }
 
+    renumber_public_host(&mut cluster)?;
+    cluster.wait_managers(3)?;
+    all_reach_all(&cluster)?;
+    all_name_it(&cluster)
+}
+
+/// Gives the first host a new address, and does on the others what its `doctor` says.
+fn renumber_public_host(cluster: &mut Cluster) -> Result<()> {
     cluster.hosts[0].renumber([10, 77, 0, 150].into())?;
     let advised = wait::until("doctor advises to follow", wait::LONG, || {
         manager_to_follow(&cluster.hosts[0])?
@@ -207,17 +215,27 @@ fn managers_behind_nat_name_the_public_one_and_follow_it_to_a_new_address() -> R
     for host in &cluster.hosts[1..] {
         host.rnctl(&["swarm", "follow", &advised.to_string()])?;
     }
-    cluster.wait_managers(3)?;
-    all_reach_all(&cluster)?;
-    all_name_it(&cluster)?;
+    Ok(())
+}
 
-    cluster.hosts[1].rnctl(&["node", "demote", "host1"])?;
-    wait::until("the public node leaves as a worker, and warns", wait::LONG, || {
-        let output = cluster.hosts[0].try_rnctl(&["swarm", "leave"])?;
-        let said = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success() && said.contains("may lose each other"), "{said}");
-        Ok(())
-    })
+#[test]
+fn public_worker_is_followed_to_a_new_address_and_warns_before_it_leaves() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 3, &[])?;
+    cluster.form(2)?;
+    serve(&cluster)?;
+    cluster.ask(1);
+    rnctl(&cluster, "node demote host1")?;
+    wait::until("it is a worker", wait::LONG, || {
+        cluster.hosts[0].says(&["node", "ls"], &["not a swarm manager"])
+    })?;
+    renumber_public_host(&mut cluster)?;
+    cluster.wait_ready(3)?;
+    all_reach_all(&cluster)?;
+
+    let output = cluster.hosts[0].try_rnctl(&["swarm", "leave"])?;
+    let said = String::from_utf8(output.stderr)?;
+    ensure!(output.status.success() && said.contains("may lose each other"), "{said}");
+    Ok(())
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Host, leaderships, probe::Load, wait};
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{Cluster, Host, doctor, leaderships, probe::Load, wait};
 use nix::sys::signal::Signal;
 
 /// Checks that the network exists according to this host.
@@ -371,6 +371,24 @@ fn a_new_cluster_keeps_tasks_traffic_and_workers_and_takes_old_managers_back() -
     let (after, list) = cluster.running("web")?;
     ensure!(after == before, "no task was replaced:\n{list}");
     Ok(())
+}
+
+#[test]
+fn swarm_whose_nodes_have_all_moved_meets_again_by_doctors_advice() -> Result<()> {
+    let mut cluster = Cluster::managed(2, 3)?;
+    cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGTERM))?;
+    for (host, number) in cluster.hosts.iter_mut().zip(100..) {
+        host.renumber([10, 77, 0, number].into())?;
+        host.start()?;
+    }
+    let advised = wait::until("doctor advises to follow", wait::LONG, || {
+        doctor::manager_to_follow(&cluster.hosts[0])?.context("no such advice")
+    })?;
+    for host in &cluster.hosts[1..] {
+        host.rnctl(&["swarm", "follow", &advised.to_string()])?;
+    }
+    cluster.wait_ready(3)?;
+    cluster.wait_managers(2).map(drop)
 }
 
 #[test]
