@@ -312,7 +312,7 @@ fn hook_is_run_only_by_the_side_that_serves() -> Result<()> {
         fs::write(&calls, "")?;
         cluster.lan.close_ports(&cluster.hosts[2].port, &SWARM_PORTS)?;
         await_down(&cluster, "host3")?;
-        ensure!(!fs::read_to_string(&calls)?.contains("acquire"), "a standby has taken the address");
+        ensure!(!fs::read_to_string(&calls)?.contains("host3 acquire"), "a standby has taken the address");
         is_served()?;
         cluster.lan.open_ports()?;
         cluster.wait_ready(3)?;

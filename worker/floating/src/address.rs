@@ -37,8 +37,7 @@ const STRANGER_MEMORY: Duration = Duration::from_secs(25);
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// For how long others get the address after the kernel has refused something.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
-
-/// The first pause between runs of the hook that take the address back. It doubles.
+/// The pause before the hook is run to take the address back. It doubles. A holder that is cut off has noticed that by then.
 const ACQUIRE_PAUSE: Duration = Duration::from_secs(4);
 
 pub struct Address {
@@ -63,6 +62,8 @@ pub struct Address {
     hook: Option<Call>,
     /// When the hook is run again, and the pause after that.
     next_acquisition: Option<(Instant, Duration)>,
+    /// The number of nodes against which it does.
+    silent_rivals: usize,
     /// The hook's last error was that of a release.
     has_release_failed: bool,
 }
@@ -88,6 +89,7 @@ impl Address {
             refused_table: None,
             hook: None,
             next_acquisition: None,
+            silent_rivals: 0,
             has_release_failed: false,
         };
         address.extend_lease();
@@ -114,14 +116,16 @@ impl Address {
             && self.hook.as_ref().is_none_or(is_done)
     }
 
-    /// A node that is cut off takes the address if it has all the tasks, and the holder cannot see that. So once the managers have
-    /// replaced that node's tasks, the holder acquires it again. It repeats that, since the other's hook may still be running.
-    pub fn reacquire(&mut self, fitness: &Fitness, is_contested: bool, now: Instant) {
-        if !(is_contested && self.claim().state == ClaimState::Holding) {
+    /// A holder cannot see the `acquire` of a silent node. So one that is sure to be the fittest repeats its own.
+    pub fn reacquire(&mut self, rivals: &[Rival<'_>], now: Instant) {
+        let is_entitled = self.claim().state == ClaimState::Holding && self.fitness.is_full();
+        let silent_rivals = rivals.iter().filter(|rival| is_entitled && !rival.is_alive).count();
+        if silent_rivals == 0 {
             self.next_acquisition = None;
-        } else if fitness.served_ports() > self.fitness.served_ports() {
-            self.next_acquisition = Some((now, ACQUIRE_PAUSE));
+        } else if silent_rivals > self.silent_rivals {
+            self.next_acquisition = Some((now + ACQUIRE_PAUSE, 2 * ACQUIRE_PAUSE));
         }
+        self.silent_rivals = silent_rivals;
         if let Some((_, pause)) = self.next_acquisition.filter(|(due, _)| now >= *due)
             && self.hook.take_if(|call| call.outcome() == Some(Ok(()))).is_some()
         {

@@ -53,7 +53,7 @@ impl Fitness {
         Self { ports: ports.iter().filter(is_here).copied().collect(), side }
     }
 
-    pub fn served_ports(&self) -> u16 {
+    fn served_ports(&self) -> u16 {
         self.ports.iter().filter(|port| port.is_served).count().try_into().unwrap_or(u16::MAX)
     }
 

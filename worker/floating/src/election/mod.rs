@@ -202,12 +202,14 @@ impl Candidacy {
             }
             // Either nobody could take over, or there is nothing to serve meanwhile.
             (_, Some(_)) => self.release(),
-            // The node to which it has yielded may have taken the address before it fell silent.
-            (None, None) if self.claim.state != ClaimState::Holding => {
+            (None, None) if self.claim.state == ClaimState::Holding => {}
+            // The node to which it has yielded may have taken the address. If this one is cut off, only a candidate's health
+            // check can tell.
+            (None, None) if situation.has_hook && !situation.is_fittest => self.release(),
+            (None, None) => {
                 self.claim.state = ClaimState::Holding;
                 self.claim.term = self.claim.term.saturating_add(1);
             }
-            (None, None) => {}
         }
     }
 
