@@ -57,6 +57,8 @@ pub(crate) fn plan(
 ) -> Option<Step> {
     // As long as there is no cluster object, the state does not say who is a member.
     let cluster = state.cluster.as_ref()?;
+    // A leader that has removed itself goes on for a moment, but openraft allows it no further change.
+    membership.get_node(&own_id)?;
     // Openraft needs a second request to leave the joint configuration, and the leader that should have sent it may have
     // failed. No other change is possible before that.
     if membership.get_joint_config().len() > 1 {

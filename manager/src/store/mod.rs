@@ -538,6 +538,10 @@ impl Store {
     ) -> Result<(), RaftError<u64, ClientWriteError<u64, Member>>> {
         let deadline = tokio::time::Instant::now() + PROPOSE_TIMEOUT;
         loop {
+            // A leader that has removed itself may change nothing more.
+            if self.metrics().member(self.inner.raft_id).is_none() {
+                return Err(RaftError::APIError(openraft::error::ForwardToLeader::empty().into()));
+            }
             match self.inner.raft.add_learner(raft_id, member.clone(), false).await {
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
