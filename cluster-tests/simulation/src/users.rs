@@ -80,8 +80,10 @@ pub enum Op {
     CancelMove(String),
     /// Several requests, with a pause after each.
     Sequence(Vec<Op>),
-    /// Create this floating address, and perhaps move it to a node.
-    Address(String, Option<String>),
+    /// Create this floating address.
+    Address(String),
+    /// Move this floating address to a node.
+    MoveAddress(String, String),
     /// Remove this floating address.
     RemoveAddress(String),
     /// Change the swarm itself.
@@ -225,7 +227,8 @@ impl Ledger {
             | Op::Rebalance(_)
             | Op::MoveVolume(..)
             | Op::CancelMove(_)
-            | Op::Address(..)
+            | Op::Address(_)
+            | Op::MoveAddress(..)
             | Op::RemoveAddress(_)
             | Op::Sequence(_)
             | Op::Swarm(_)
@@ -422,7 +425,7 @@ async fn carry_out(
             ledger.1.line(format_args!("acknowledged removal of {name}"));
             ledger.1.count("writes acknowledged", 1);
         }
-        Op::Address(addr, node) => {
+        Op::Address(addr) => {
             control
                 .create_address(pb::CreateAddressRequest { addr: addr.clone(), constraints: Vec::new() })
                 .await?;
@@ -432,9 +435,9 @@ async fn carry_out(
             let entry = if is_stale { u64::MAX } else { version(read.get_ref().meta.as_ref()) };
             ledger.tell("address", addr, addr.clone(), entry, None);
             ledger.1.count("floating addresses", 1);
-            if let Some(node) = node.clone() {
-                control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node }).await?;
-            }
+        }
+        Op::MoveAddress(addr, node) => {
+            control.move_address(pb::MoveAddressRequest { addr: addr.clone(), node: node.clone() }).await?;
         }
         Op::RemoveAddress(addr) => {
             control.remove_address(pb::RemoveRequest { key: addr.clone(), force: false }).await?;

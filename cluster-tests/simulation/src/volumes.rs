@@ -10,7 +10,7 @@ use node::managers::moves::{Connect, Mover};
 use parking_lot::Mutex;
 use proto::{
     error::ApiError,
-    model::{LocalVolumes, MoveId, MovePhase, MoveSide, Task, VolumeMove},
+    model::{LocalVolumes, MoveId, MovePhase, MoveSide, NodeId, Task, VolumeMove},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -27,8 +27,21 @@ const UNMOUNT_POLL: Duration = Duration::from_millis(20);
 struct Volume {
     writes: u64,
     is_mounted: bool,
-    /// The move, and its step.
-    seal: Option<(MoveId, u64)>,
+    seal: Option<Seal>,
+}
+
+#[derive(Clone)]
+pub struct Seal {
+    pub id: MoveId,
+    step: u64,
+    /// The node that this machine was then.
+    pub node: NodeId,
+}
+
+impl Seal {
+    fn new(moving: &VolumeMove, node: &NodeId) -> Self {
+        Self { id: moving.id.clone(), step: moving.step, node: node.clone() }
+    }
 }
 
 /// A host's volumes. They outlive its agent.
@@ -37,6 +50,15 @@ pub struct HostVolumes {
     volumes: BTreeMap<String, Volume>,
     /// The writes in the copies that have not been given their names yet.
     copies: BTreeMap<(MoveId, String), u64>,
+}
+
+impl HostVolumes {
+    /// Deletes seals by hand.
+    pub fn lift_seals(&mut self, is_stale: impl Fn(&Seal) -> bool) {
+        for volume in self.volumes.values_mut() {
+            volume.seal.take_if(|seal| is_stale(seal));
+        }
+    }
 }
 
 /// The writes that the target of each move has got, for its source to compare.
@@ -87,8 +109,8 @@ impl Volumes {
         let mut host = self.host.lock();
         let key = (moving.id.clone(), name.clone());
         let seal = host.volumes.get(name).and_then(|volume| volume.seal.clone());
-        let is_sealed = seal.as_ref().is_some_and(|(id, _)| *id == moving.id);
-        let is_outdated = is_sealed && seal.is_some_and(|(_, step)| step < moving.step);
+        let is_sealed = seal.as_ref().is_some_and(|seal| seal.id == moving.id);
+        let is_outdated = is_sealed && seal.is_some_and(|seal| seal.step < moving.step);
         match (side, moving.phase) {
             (MoveSide::Source, MovePhase::Moved) if is_sealed => {
                 let left = host.volumes.remove(name).map(|volume| volume.writes);
@@ -117,8 +139,7 @@ impl Volumes {
                     return Err(ApiError::conflict(format!("there is a volume {name} already")));
                 }
                 if phase == MovePhase::Finishing {
-                    host.volumes.entry(name.clone()).or_default().seal =
-                        Some((moving.id.clone(), moving.step));
+                    host.volumes.entry(name.clone()).or_default().seal = Some(Seal::new(moving, &moving.to));
                 }
             }
         }
@@ -129,7 +150,7 @@ impl Volumes {
     /// Seals a volume if the phase asks for that. Returns its writes, once they may be sent.
     fn offer(&self, moving: &VolumeMove, name: &String) -> Result<Option<u64>, ApiError> {
         let mut host = self.host.lock();
-        let is_usable = |volume: &&mut Volume| volume.seal.as_ref().is_none_or(|(id, _)| *id == moving.id);
+        let is_usable = |volume: &&mut Volume| volume.seal.as_ref().is_none_or(|seal| seal.id == moving.id);
         let volume = host
             .volumes
             .get_mut(name)
@@ -138,7 +159,7 @@ impl Volumes {
         if moving.phase != MovePhase::Finishing {
             return Ok(Some(volume.writes));
         }
-        volume.seal = Some((moving.id.clone(), moving.step));
+        volume.seal = Some(Seal::new(moving, &moving.from));
         Ok((!volume.is_mounted).then_some(volume.writes))
     }
 }

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use membership::State;
 use proto::model::Availability;
-use rand::Rng;
+use rand::{Rng, seq::IteratorRandom};
 
 use super::{STEP, World};
 use crate::{
@@ -16,6 +16,8 @@ use crate::{
 const BOUND: u64 = 20_000_000;
 /// For how long that is then checked.
 const CHECKED: u64 = 3_000_000;
+/// A move of the address takes no longer, with its hook.
+const MOVE_STEPS: u64 = 512;
 
 impl World {
     pub(super) fn run_episodes(&mut self) -> Result<()> {
@@ -24,7 +26,11 @@ impl World {
             let holder = self.net.inner().entry_of(lan, self.site.floating_address()).context("no holder")?;
             let victim =
                 if self.rng.random_bool(0.5) { holder } else { self.rng.random_range(0..self.hosts.len()) };
-            match self.rng.random_range(0..6) {
+            let kind = self.rng.random_range(0..6);
+            if kind > 0 && self.rng.random_bool(0.4) {
+                self.begin_move(lan, holder, victim)?;
+            }
+            match kind {
                 0 => self.copy(victim)?,
                 1 => {
                     self.trace.line(format_args!("host {victim} is off"));
@@ -64,11 +70,27 @@ impl World {
             secrets: Vec::new(),
             quirk: self.rng.random_bool(0.3).then_some(Quirk::Global),
         });
-        ops.push(Op::Address(addr.to_string(), None));
+        ops.push(Op::Address(addr.to_string()));
         self.hosts[leader].ask(Op::Sequence(ops));
         let lan = |w: &Self| (0..3).find(|lan| w.net.inner().entry_of(*lan, addr).is_some());
         self.until("the address is served", |w| lan(w).is_some_and(|lan| w.is_answered(lan)))?;
         lan(self).context("a LAN")
+    }
+
+    /// Lets the address be on its way to or from the victim when the fault comes.
+    fn begin_move(&mut self, lan: usize, holder: usize, victim: usize) -> Result<()> {
+        let is_target =
+            |n: &usize| *n != holder && (victim == holder || *n == victim) && self.site.lan_of(*n) == lan;
+        let Some(target) = (0..self.hosts.len()).filter(is_target).choose(&mut self.rng) else {
+            return Ok(());
+        };
+        let leader = self.leader().context("nobody leads")?;
+        self.trace.line(format_args!("the address is moved to host {target}"));
+        self.trace.count("faults during a move of an address", 1);
+        self.hosts[leader]
+            .ask(Op::MoveAddress(self.site.floating_address().to_string(), format!("host{target}")));
+        let steps = 1 << self.rng.random_range(2..=MOVE_STEPS.ilog2());
+        (0..self.rng.random_range(steps / 2..steps)).try_for_each(|_| self.step())
     }
 
     fn is_answered(&self, lan: usize) -> bool {

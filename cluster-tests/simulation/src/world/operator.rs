@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use diagnosis::{Directory, Finding, Symptoms, diagnose, facts::NodeFacts};
 use membership::State;
-use proto::model::NodeState;
+use proto::model::{ConditionCode, NodeState};
 use rand::seq::IndexedRandom;
 
 use super::{STEP, World};
@@ -112,9 +112,24 @@ impl World {
                     finding.message
                 ));
                 self.heed(&finding);
+                if finding.code == ConditionCode::TasksFailing {
+                    self.lift_stale_seals(n);
+                }
             }
         }
         Ok(())
+    }
+
+    /// The error of a task that meets a seal says to delete that, if the node has left the swarm or `manager` lists no such move.
+    fn lift_stale_seals(&self, manager: usize) {
+        let Some(state) = self.hosts[manager].store().map(|store| store.read()) else { return };
+        let is_restored = state.cluster.as_ref().is_some_and(|cluster| cluster.epoch != 0);
+        for host in &self.hosts {
+            let Some(node) = host.member(|member| member.node_id()) else { continue };
+            host.volumes.lock().lift_seals(|seal| {
+                seal.node != node || (is_restored && state.volume_moves.get(&seal.id).is_none())
+            });
+        }
     }
 
     /// Types the first command that a finding gives for a machine that is there.

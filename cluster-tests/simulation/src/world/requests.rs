@@ -66,7 +66,8 @@ impl World {
         let address = |number: u64| format!("2001:db8::{number:x}");
         match self.named.last {
             last if last % 15 == 7 => {
-                self.hosts[n].ask(Op::Address(address(last), Some(format!("host{}", self.managers))))
+                let moving = Op::MoveAddress(address(last), format!("host{}", self.managers));
+                self.hosts[n].ask(Op::Sequence(vec![Op::Address(address(last)), moving]));
             }
             last if last % 30 == 9 => self.hosts[n].ask(Op::RemoveAddress(address(last - 2))),
             _ => {}
