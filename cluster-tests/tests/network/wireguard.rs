@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{
     Client, Cluster, Host, Site,
     doctor::{Healthy, finds, finds_nothing, manager_to_follow},
@@ -14,6 +14,7 @@ use cluster_tests::{
     wire::Pings,
 };
 use nix::sys::signal::Signal;
+use serde_json::Value;
 use skip::Need;
 
 use crate::sites::tasks_download;
@@ -80,8 +81,13 @@ fn nothing_is_readable(cluster: &Cluster) -> Result<()> {
 
 /// The keys of a host's device and of its peers.
 fn keys(host: &Host, which: &str) -> Result<String> {
+    wg(host, "show", which)
+}
+
+/// Runs `wg` on a host's device, which is the kernel's or a program's.
+fn wg(host: &Host, command: &str, args: &str) -> Result<String> {
     let script = format!(
-        "wg show wg0 {which} 2>/dev/null || wg show $(printf rnwg%x $(stat -Lc %i /proc/self/ns/net)) {which}"
+        "wg {command} wg0 {args} 2>/dev/null || wg {command} $(printf rnwg%x $(stat -Lc %i /proc/self/ns/net)) {args}"
     );
     let shown =
         lan::run(lan::command(&host.exec_root().join("netns/wireguard"), "sh").args(["-c", &script]))?;
@@ -130,6 +136,40 @@ fn homes_find_their_paths_and_keep_them_without_daemons() -> Result<()> {
     cluster.hosts[..2].iter_mut().try_for_each(Host::reboot)?;
     cluster.hosts[2..].iter_mut().try_for_each(Host::start)?;
     all_reach_all(&cluster)
+}
+
+#[test]
+fn datagram_does_not_go_round_between_two_relays() -> Result<()> {
+    let mut cluster = Healthy::daemons_at(Site::Homes, 4, &[])?;
+    cluster.form(1)?;
+    for (from, to) in [(0, "host2"), (0, "host4"), (3, "host2")] {
+        await_path(&cluster.hosts[from], to, false)?;
+    }
+    cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGKILL))?;
+    let [public, lost, _, neighbour] = &cluster.hosts[..] else { bail!("four hosts") };
+    cluster.lan.cut(&lost.port)?;
+    let ip = |host: &Host, args: &str| -> Result<Value> {
+        let shown = lan::run(host.ns.command("ip").args(args.split(' ')).args(["show", "rn-wg"]))?;
+        Ok(serde_json::from_slice(&shown.stdout)?)
+    };
+    let number = |host| -> Result<u16> {
+        let shown = ip(host, "-4 -j address")?;
+        let addr = shown[0]["addr_info"][0]["local"].as_str().context("an address")?;
+        Ok(addr.trim_start_matches("240.114.0.").parse()?)
+    };
+    let key = keys(lost, "public-key")?;
+    for (host, relay) in [(public, neighbour), (neighbour, public)] {
+        let endpoint = format!("240.115.0.{}:{}", number(relay)?, 49152 + number(lost)?);
+        wg(host, "set", &format!("peer {} endpoint {endpoint}", key.trim()))?;
+    }
+
+    let sent = || ip(public, "-s -j link")?[0]["stats64"]["tx"]["packets"].as_u64().context("a count");
+    let before = sent()?;
+    public.ns.shell(&format!("! ping -c1 -W0.1 240.114.0.{}", number(lost)?))?;
+    public.ns.shell(&format!("ping -c20 -i0.02 240.114.0.{}", number(neighbour)?))?;
+    let more = sent()? - before;
+    ensure!(more < 200, "21 pings have caused {more} packets");
+    Ok(())
 }
 
 #[test]

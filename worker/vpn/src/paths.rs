@@ -55,6 +55,8 @@ struct Path {
     asked_at: Option<Instant>,
     asked_back_at: Option<Instant>,
     answer: Option<Answer>,
+    /// It has answered an earlier probe too.
+    is_confirmed: bool,
 }
 
 impl Path {
@@ -86,8 +88,14 @@ impl Paths {
     /// Adds a path to try. It is forgotten unless it is suggested again, or works.
     pub fn suggest(&mut self, endpoint: SocketAddr, now: Instant) {
         if self.all.len() < MAX_PATHS || self.all.contains_key(&endpoint) {
-            let new =
-                Path { local: None, suggested_at: now, asked_at: None, asked_back_at: None, answer: None };
+            let new = Path {
+                local: None,
+                suggested_at: now,
+                asked_at: None,
+                asked_back_at: None,
+                answer: None,
+                is_confirmed: false,
+            };
             self.all.entry(endpoint).or_insert(new).suggested_at = now;
         }
     }
@@ -118,6 +126,7 @@ impl Paths {
             .get_mut(&endpoint)
             .filter(|path| path.answer.is_none_or(|last| last.asked_at < answer.asked_at))
         {
+            path.is_confirmed = path.working(answer.asked_at).is_some();
             path.answer = Some(answer);
         }
     }
@@ -136,8 +145,12 @@ impl Paths {
         now: Instant,
     ) {
         self.all.retain(|_, path| now < path.suggested_at + PATH_TIMEOUT || path.working(now).is_some());
-        let usable =
-            self.all.iter().filter(|(endpoint, _)| VpnNumber::of(endpoint.ip()).is_none_or(&can_relay));
+        // After a daemon's start, a relay may be the first to answer although the device's own path has never failed.
+        let is_device_direct = roamed.is_some_and(|endpoint| kind(endpoint) != Kind::Relayed);
+        let usable = self.all.iter().filter(|(endpoint, path)| {
+            VpnNumber::of(endpoint.ip())
+                .is_none_or(|relay| can_relay(relay) && (path.is_confirmed || !is_device_direct))
+        });
         let working =
             BTreeMap::from_iter(usable.filter_map(|(endpoint, path)| Some((*endpoint, path.working(now)?))));
         let rank = |(endpoint, answer): &(&SocketAddr, &Answer)| {
@@ -217,6 +230,21 @@ mod tests {
                 }
             }
             assert_eq!(paths.current().map(|(endpoint, _)| endpoint), working.first().copied());
+        }
+    }
+
+    #[test]
+    fn direct_device_goes_to_a_relay_only_at_its_second_answer() {
+        let direct = "198.51.100.2:51820".parse().unwrap();
+        let (relayed, mut now) = (VpnNumber(1).relay_to(VpnNumber(2)), Instant::now());
+        let mut paths = Paths::new(now);
+        paths.suggest(relayed, now);
+        for chosen in [None, Some(relayed)] {
+            now += SEARCH_INTERVAL;
+            let answer = Answer { asked_at: now, round_trip: Duration::ZERO, key: WireguardKey([1; 32]) };
+            paths.was_answered(relayed, answer);
+            paths.choose(Some(direct), |_| true, now);
+            assert_eq!(paths.current().map(|(endpoint, _)| endpoint), chosen);
         }
     }
 

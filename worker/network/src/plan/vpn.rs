@@ -30,6 +30,10 @@ pub const LINK: &str = "rn-wg";
 pub(super) const HOST_LINK: &str = "host";
 /// TCP between the daemons then fits any path, also by a relay. Probes find the MTU only for overlays.
 const MAX_SEGMENT_BYTES: u32 = 1080;
+/// The first byte of WireGuard's own datagrams is at most this. That of probes is higher.
+const LAST_MESSAGE_TYPE: u8 = 4;
+/// Longer than a datagram takes to a relay and back.
+const RELAYED_SECS: u32 = 1;
 
 const SYSCTLS: [(&str, &str); 3] = [
     ("net/ipv4/ip_forward", "1"),
@@ -154,7 +158,8 @@ fn set_table(d: &mut Diff<'_>, body: String) -> bool {
 
 /// `input`: hosts must not reach the VXLAN of encrypted overlays. It also keeps a datagram for an unknown node from leaving an
 /// untranslated flow behind.
-fn relay_rules(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
+fn relay_rules(desired @ DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
+    let loop_guard = loop_guard(desired);
     let (device, mut receivers, mut senders) = (own.device(), String::new(), String::new());
     for (other, port) in others {
         let (host, relay) = (other.host(), own.relay_to(*other));
@@ -162,10 +167,11 @@ fn relay_rules(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
         let _ = writeln!(senders, "  ct status dnat ip saddr {host} udp sport {port} snat ip to {relay}");
     }
     format!(
-        " chain prerouting_raw {{
+        " set relayed {{ type mark; flags dynamic, timeout; timeout {RELAYED_SECS}s; size 65536; }}
+ chain prerouting_raw {{
   type filter hook prerouting priority -300
   tcp flags & (syn | rst) == syn tcp option maxseg size set {MAX_SEGMENT_BYTES}
-  ip daddr != {device} notrack
+{loop_guard}  ip daddr != {device} notrack
  }}
  chain prerouting_nat {{
   type nat hook prerouting priority -100
@@ -178,6 +184,29 @@ fn relay_rules(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
   type filter hook input priority 0
   ip saddr {VPN_SUBNET} ip saddr != {VPN_DEVICE_SUBNET} drop # {WireguardBoundary}
  }}
+"
+    )
+}
+
+/// Two nodes may take each other as their relay to a third at the same moment, and a datagram that goes round between them grows
+/// and splits without end. So the set `relayed` notes the nodes that this one's device reaches by a relay, and no leg leads to those.
+fn loop_guard(DesiredVpn { own, others, .. }: &DesiredVpn) -> String {
+    if others.is_empty() {
+        return String::new();
+    }
+    let numbers_by = |key: &dyn Fn(VpnNumber) -> String| {
+        Vec::from_iter(others.keys().map(|other| format!("{} : {}", key(*other), other.0))).join(", ")
+    };
+    let by_port = numbers_by(&|other| own.relay_to(other).port().to_string());
+    let by_addr = numbers_by(&|other| other.device().to_string());
+    let receiver = format!("meta mark set udp dport map {{ {by_port} }}");
+    let relay = format!("meta mark set ip daddr map {{ {by_addr} }}");
+    let is_own = format!("ip saddr {} ip daddr {VPN_DEVICE_SUBNET}", own.host());
+    let device = own.device();
+    format!(
+        "  {is_own} {receiver} @th,64,8 <= {LAST_MESSAGE_TYPE} update @relayed {{ meta mark }}
+  {is_own} {relay} meta mark @relayed drop # {WireguardBoundary}
+  ip daddr {device} {receiver} meta mark @relayed drop # {WireguardBoundary}
 "
     )
 }
