@@ -312,8 +312,9 @@ impl Address {
     }
 
     fn speak(&mut self, lan: &Lan, situation: &Situation<'_>) {
+        let bid = Message::Bid(Bid { addr: self.addr, fitness: self.fitness.score() });
         if self.candidacy.take_probe() {
-            lan.socket.send(Message::Bid(Bid { addr: self.addr, fitness: self.fitness.score() }));
+            lan.socket.send(bid);
         }
         if self.claim().state != ClaimState::Holding {
             self.announced = Default::default();
@@ -328,7 +329,9 @@ impl Address {
         let (due, interval) = self.next_announcement;
         if situation.now >= due {
             lan.socket.send(Message::Announce(self.addr));
-            lan.socket.send(Message::Probe(self.addr));
+            // A silent node may hold the address too, and knows no claim by which it would concede.
+            let is_contested = live().count() < situation.rivals.len();
+            lan.socket.send(if is_contested { bid } else { Message::Probe(self.addr) });
             self.next_announcement = (situation.now + interval, ANNOUNCE_INTERVALS.1.min(2 * interval));
         }
     }

@@ -1,4 +1,4 @@
-//! Faults that last, one at a time, in a swarm that is otherwise well. What rn promises for them is checked while they do.
+//! Faults that last, one or two at a time, in a swarm that is otherwise well. What rn promises for them is checked while they do.
 
 use anyhow::{Context, Result, bail, ensure};
 use membership::State;
@@ -8,7 +8,8 @@ use rand::{Rng, seq::IteratorRandom};
 use super::{STEP, World};
 use crate::{
     commands::SwarmCommand,
-    faults, front,
+    faults::{self, Fault},
+    front,
     users::{Op, Quirk},
 };
 
@@ -16,6 +17,8 @@ use crate::{
 const BOUND: u64 = 20_000_000;
 /// For how long that is then checked.
 const CHECKED: u64 = 3_000_000;
+/// For how long a half-cut host loses the other hosts on its LAN too.
+const PARTITION: u64 = 2_500_000;
 /// A move of the address takes no longer, with its hook.
 const MOVE_STEPS: u64 = 512;
 
@@ -35,7 +38,7 @@ impl World {
                 1 => {
                     self.trace.line(format_args!("host {victim} is off"));
                     self.hosts[victim].lose_power(&self.net);
-                    self.watch_front(lan, Some(victim))?;
+                    self.watch_front(lan, &[victim])?;
                 }
                 _ => {
                     let ports = faults::draw_ports(&mut self.rng);
@@ -45,12 +48,15 @@ impl World {
                         1,
                     );
                     self.net.inner().hosts[victim].place.closed = ports;
-                    self.watch_front(lan, Some(victim))?;
+                    self.watch_front(lan, &[victim])?;
+                    if self.rng.random_bool(0.5) {
+                        self.hide_holder(lan, victim)?;
+                    }
                 }
             }
             self.come_to_rest()?;
-            self.until("the address is served", |w| w.check_front(lan, None).is_ok())
-                .or_else(|_| self.check_front(lan, None))?;
+            self.until("the address is served", |w| w.check_front(lan, &[]).is_ok())
+                .or_else(|_| self.check_front(lan, &[]))?;
         }
         Ok(())
     }
@@ -93,6 +99,22 @@ impl World {
         (0..self.rng.random_range(steps / 2..steps)).try_for_each(|_| self.step())
     }
 
+    /// The half-cut `victim` gets no answer from the holder, so it may take the address beside a node that it does not hear.
+    fn hide_holder(&mut self, lan: usize, victim: usize) -> Result<()> {
+        let holder = self.net.inner().entry_of(lan, self.site.floating_address());
+        let Some(holder) = holder.filter(|holder| *holder != victim) else { return Ok(()) };
+        self.trace.count("holders lost during a half cut", 1);
+        if self.rng.random_bool(0.5) {
+            self.trace.line(format_args!("host {holder} is off"));
+            self.hosts[holder].lose_power(&self.net);
+            return self.watch_front(lan, &[victim, holder]);
+        }
+        self.strike(&Fault::Partition(vec![victim]), 0);
+        (0..PARTITION / STEP).try_for_each(|_| self.step())?;
+        self.end_faults()?;
+        self.watch_front(lan, &[victim])
+    }
+
     fn is_answered(&self, lan: usize) -> bool {
         let mut inner = self.net.inner();
         inner
@@ -100,21 +122,21 @@ impl World {
             .is_some_and(|entry| inner.serves(entry, front::PORT))
     }
 
-    fn watch_front(&mut self, lan: usize, victim: Option<usize>) -> Result<()> {
+    fn watch_front(&mut self, lan: usize, victims: &[usize]) -> Result<()> {
         (0..BOUND / STEP).try_for_each(|_| self.step())?;
         for _ in 0..CHECKED / 100_000 {
-            self.check_front(lan, victim).inspect_err(|_| self.describe_front())?;
+            self.check_front(lan, victims).inspect_err(|_| self.describe_front())?;
             (0..100_000 / STEP).try_for_each(|_| self.step())?;
         }
         Ok(())
     }
 
     /// Invariant 30: if a node that may hold the address can serve it, its clients are answered. Invariant 31: the holder that
-    /// `address ls` names gets their packets. The `victim` of a fault may be wrong about both.
-    fn check_front(&self, lan: usize, victim: Option<usize>) -> Result<()> {
+    /// `address ls` names gets their packets. The `victims` of faults may be wrong about both.
+    fn check_front(&self, lan: usize, victims: &[usize]) -> Result<()> {
         let addr = self.site.floating_address();
         let entry = self.net.inner().entry_of(lan, addr);
-        let others = || self.hosts.iter().filter(|host| Some(host.n) != victim);
+        let others = || self.hosts.iter().filter(|host| !victims.contains(&host.n));
         let is_drained = |n: usize| {
             let node = self.hosts[n].member(|member| member.links.assigned.borrow().node.clone()).flatten();
             node.is_none_or(|node| node.spec.availability == Availability::Drain)
@@ -129,7 +151,7 @@ impl World {
                 "clients of {addr} are not answered at host {entry:?}, and host {able} could (invariant 30)"
             );
         }
-        let Some(leader) = self.leader().filter(|leader| Some(*leader) != victim) else { return Ok(()) };
+        let Some(leader) = self.leader().filter(|leader| !victims.contains(leader)) else { return Ok(()) };
         let listed = self.hosts[leader]
             .member(|member| Some(member.links.gossip.view().borrow().holder(addr)?.hostname.clone()));
         match listed.flatten() {
