@@ -123,7 +123,10 @@ fn restore_after_all_managers_were_wiped_keeps_tasks_secrets_and_traffic() -> Re
     cluster.hosts.push(spare);
     cluster.ask(2);
     cluster.wait_ready(2)?;
-    doctor::finds_among_others(cluster.manager(), "node-down", &["host5: waiting", "rnctl swarm follow"])?;
+    // The finding's code depends on whether the worker's gossip is heard.
+    wait::until("doctor advises to follow", wait::LONG, || {
+        doctor::manager_to_follow(cluster.manager())?.context("no such advice")
+    })?;
     run_printed(&cluster.hosts[1], &text, "rnctl swarm follow")?;
     run(cluster.hosts[1].ns.command("nft").arg("delete table inet deaf"))?;
     run_printed(cluster.manager(), &text, "rnctl node rm")?;

@@ -21,7 +21,9 @@ use anyhow::{Context, Result, bail, ensure};
 use certs::transport::stack::use_stack;
 use gossip::Timing;
 use manager::store::{Leadership, State, Store};
-use proto::model::{ClusterSpec, Millis, NodeState, ServiceMode, TaskState, WIREGUARD_LABEL};
+use proto::model::{
+    ClusterSpec, Millis, MovePhase, NodeState, ServiceMode, TaskState, VolumeMove, WIREGUARD_LABEL,
+};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use self::{
@@ -492,6 +494,13 @@ fn agreed(stores: &[Store]) -> bool {
     revisions.windows(2).all(|w| w[0] == w[1])
 }
 
+/// A move waits for its service's update, which never ends if it is told to continue with an image that does not exist.
+fn awaits_missing_image(state: &State, moving: &VolumeMove) -> bool {
+    let mut mistyped = state.services.values().filter(|s| s.spec.task.container.image == MISSING_IMAGE);
+    moving.phase == MovePhase::Copying
+        && mistyped.any(|service| moving.scope.slots.iter().any(|slot| slot.service == service.spec.name))
+}
+
 /// Whether each service has the right number of running tasks, and each job the right number of completed ones, unless the
 /// managers report why not.
 fn served(state: &State) -> bool {
@@ -499,7 +508,10 @@ fn served(state: &State) -> bool {
     let ready = state.nodes.values().all(|n| n.status.state == NodeState::Ready && n.status.addr.is_some());
     ready
         && state.cluster.as_ref().is_some_and(|cluster| !cluster.is_rotating() && !cluster.is_switching_vpn())
-        && state.volume_moves.values().all(|moving| moving.phase.has_ended())
+        && state
+            .volume_moves
+            .values()
+            .all(|moving| moving.phase.has_ended() || awaits_missing_image(state, moving))
         && state.services.values().all(|service| {
             let (wanted, is_job) = match service.spec.mode {
                 ServiceMode::Replicated(wanted) => (wanted, false),
