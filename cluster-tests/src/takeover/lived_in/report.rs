@@ -57,7 +57,10 @@ impl Report {
     }
 
     pub fn says_down(&self, name: &str) -> bool {
-        self.text.contains(&format!(" {name} is down\n"))
+        // A service that keeps crashing may just be running when the command looks. It is named as the cause then.
+        let is_cause =
+            |line: &str| line.contains(", on its way to ") && line.contains(&format!("service {name}: "));
+        self.text.contains(&format!(" {name} is down\n")) || self.text.lines().any(is_cause)
     }
 
     /// The arguments of the commands that it names for what is between the two sides.
