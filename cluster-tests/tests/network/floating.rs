@@ -312,7 +312,8 @@ fn hook_is_run_only_by_the_side_that_serves() -> Result<()> {
         fs::write(&calls, "")?;
         cluster.lan.close_ports(&cluster.hosts[2].port, &SWARM_PORTS)?;
         await_down(&cluster, "host3")?;
-        ensure!(!fs::read_to_string(&calls)?.contains("host3 acquire"), "a standby has taken the address");
+        let by_standbys = fs::read_to_string(&calls)?.replace("host2 acquire", "");
+        ensure!(!by_standbys.contains("acquire"), "a standby has taken the address");
         is_served()?;
         cluster.lan.open_ports()?;
         cluster.wait_ready(3)?;
