@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use proto::model::Port;
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{
+    Rng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
 
 use crate::site::{CONTROL_PORT, GOSSIP_PORT, VXLAN_PORT, WIREGUARD_PORT};
 
@@ -51,10 +55,11 @@ pub enum Fault {
     Reconnect(usize),
 }
 
-/// All of the swarm's ports, or one.
+/// All of the swarm's ports, or some.
 pub fn draw_ports(rng: &mut StdRng) -> BTreeSet<Port> {
     let all = [CONTROL_PORT, GOSSIP_PORT, VXLAN_PORT, WIREGUARD_PORT];
-    all.get(rng.random_range(0..2 * all.len())).map_or(all.into(), |port| [*port].into())
+    let count = rng.random_range(1..2 * all.len());
+    all.choose_multiple(rng, count).copied().collect()
 }
 
 /// How a worker goes.

@@ -5,6 +5,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,7 +17,7 @@ use kernel::{
     neighbour_discovery::{Heard, Message},
 };
 use network::{assigned::Assigned, services::ServiceTable};
-use proto::model::{Mac, NodeId, Port, TaskId, TaskState};
+use proto::model::{Mac, NodeId, Port, PublishMode, Task, TaskId, TaskState};
 use rand::Rng;
 
 use crate::{
@@ -40,6 +41,14 @@ pub struct Entry {
 
 /// What a node's reconciler would give its kernel for the port of the front.
 pub fn mesh(assigned: &Assigned, view: &PeerView, me: &NodeId) -> BTreeMap<Port, Vec<(IpAddr, TaskId)>> {
+    let is_published = |task: &&Arc<Task>| {
+        let mut ports = task.allocation.iter().flat_map(|allocation| &allocation.ports);
+        task.desired == TaskState::Running
+            && ports.any(|port| port.mode == PublishMode::Host && port.published == PORT)
+    };
+    if let Some((task, own)) = assigned.tasks.values().find(is_published).zip(view.nodes.get(me)) {
+        return [(PORT, vec![(own.vtep, task.id.clone())])].into();
+    }
     let Some(front) = assigned.services.values().find(|service| service.name == SERVICE) else {
         return BTreeMap::new();
     };

@@ -184,6 +184,14 @@ pub struct LedgerEntries {
     pub backups: Vec<Vec<u8>>,
     /// What moves have brought to their targets.
     pub arrivals: Arrivals,
+    /// Each request has a clone until it is answered, or its process ends.
+    open: Arc<()>,
+}
+
+impl LedgerEntries {
+    pub fn has_open_requests(&self) -> bool {
+        Arc::strong_count(&self.open) > 1
+    }
 }
 
 impl Ledger {
@@ -299,6 +307,7 @@ fn service(
 
 /// Sends a request and records the answer.
 pub async fn ask(op: Op, gate: LeaderProxy, ledger: Ledger) {
+    let _open = ledger.book().open.clone();
     if let Op::Sequence(ops) = op {
         for op in ops {
             Box::pin(ask(op, gate.clone(), ledger.clone())).await;

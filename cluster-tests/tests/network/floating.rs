@@ -4,6 +4,7 @@ use std::{
     fs,
     net::{IpAddr, SocketAddr},
     os::unix::fs::PermissionsExt,
+    path::Path,
     time::Duration,
 };
 
@@ -288,22 +289,42 @@ fn await_down(cluster: &Cluster, node: &str) -> Result<()> {
     })
 }
 
-#[test]
-fn hook_is_run_only_by_the_side_that_serves() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let (hook, calls) = (dir.path().join("hook"), dir.path().join("calls"));
+/// Three nodes in a cloud, of which the second holds `addr`. Their hook writes its calls to the file `calls` in `dir`.
+fn serving_by_hook(dir: &Path, addr: IpAddr) -> Result<Healthy> {
+    let (hook, calls) = (dir.join("hook"), dir.join("calls"));
     let cluster = serving(Site::Vpc, 3, &[&format!("--address-hook={}", hook.display())])?;
-    let (router, addr) = (cluster.lan.router().context("the router")?, IpAddr::from([198, 51, 100, 7]));
+    let router = cluster.lan.router().context("the router")?;
     let route = format!("ip -n {} route replace $2 via 10.0.10.${{me#host}}", router.name());
     fs::write(
         &hook,
         format!("#!/bin/sh\nme=$(hostname); echo $me $1 >>{}\ntest $1 = release || {route}", calls.display()),
     )?;
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
-    let is_served = || probe::get_from(&cluster.client.path(), SocketAddr::new(addr, 8080), "/").map(drop);
     rnctl(&cluster, &format!("address create {addr}"))?;
     rnctl(&cluster, &format!("address move {addr} host2"))?;
+    Ok(cluster)
+}
 
+#[test]
+fn silent_node_with_the_only_task_serves_and_is_named() -> Result<()> {
+    let (dir, addr) = (tempfile::tempdir()?, IpAddr::from([198, 51, 100, 7]));
+    let cluster = serving_by_hook(dir.path(), addr)?;
+    rnctl(&cluster, "service rm web")?;
+    cluster.service(&["--name=own", "-p8081:80", "--constraint=node.hostname==host3"])?;
+    rnctl(&cluster, "wait --converged")?;
+    cluster.lan.close_ports(&cluster.hosts[2].port, &[7946, 4789])?;
+    wait::until("the silent node serves, and is named", wait::LONG, || {
+        let warned = String::from_utf8(cluster.manager().try_rnctl(&["address", "ls"])?.stderr)?;
+        ensure!(warned.contains(&format!("{addr} may lead to host3 instead")), "{warned}");
+        probe::get_from(&cluster.client.path(), SocketAddr::new(addr, 8081), "/").map(drop)
+    })
+}
+
+#[test]
+fn hook_is_run_only_by_the_side_that_serves() -> Result<()> {
+    let (dir, addr) = (tempfile::tempdir()?, IpAddr::from([198, 51, 100, 7]));
+    let (cluster, calls) = (serving_by_hook(dir.path(), addr)?, dir.path().join("calls"));
+    let is_served = || probe::get_from(&cluster.client.path(), SocketAddr::new(addr, 8080), "/").map(drop);
     for has_own_task in [false, true] {
         if has_own_task {
             cluster.service(&["--name=own", "-p8081:80", "--constraint=node.hostname==host3"])?;

@@ -57,6 +57,9 @@ pub struct AddressClaim {
     /// The routing mesh does not reach it from most nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_impaired: bool,
+    /// It holds the address by a hook, and none of the published ports answers there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unanswered: bool,
     /// It has lately heard no more than half of the nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_in_minority: bool,

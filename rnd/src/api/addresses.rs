@@ -43,6 +43,13 @@ fn warnings(swarm: &Swarm, view: &PeerView, addr: IpAddr) -> Option<Vec<String>>
              and has no task on {name}"
         ));
     }
+    for other in view.contenders(addr) {
+        let other = &other.hostname;
+        warnings.push(format!(
+            "{addr} may lead to {other} instead: {name} does not hear that node, and reaches no task; \
+             rnctl doctor says why"
+        ));
+    }
     let has_other_router = |router| claim.router.is_some_and(|own| own != router);
     let mut others = view.claims(addr).filter(|(_, other)| other.router.is_some_and(has_other_router));
     if let Some((other, _)) = others.find(|(_, other)| other.lan_version < claim.lan_version) {

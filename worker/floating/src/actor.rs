@@ -114,7 +114,7 @@ impl Actor {
             let has_rivals = rivals.iter().any(|rival| rival.claim.neighbour.is_some());
             let last_move = offer.and_then(|offer| offer.last_move.as_ref());
             let is_chosen = last_move.is_some_and(|last| last.to == *me);
-            address.assess(Fitness::new(*addr, &mesh.ports, side), has_hook);
+            address.assess(Fitness::new(*addr, &mesh.ports, side), has_hook, &rivals);
             address.reacquire(&rivals, now);
             address.identify_lan(lan.filter(|_| !has_hook), &rivals);
             let of_lan = (address.claim().is_elsewhere() && !is_chosen).then_some(Inability::NoSubnet);

@@ -116,9 +116,11 @@ impl Address {
             && self.hook.as_ref().is_none_or(is_done)
     }
 
-    /// A holder cannot see the `acquire` of a silent node. So one that is sure to be the fittest repeats its own.
+    /// A holder cannot see the `acquire` of a silent node. So one that serves on the majority's side repeats its own.
     pub fn reacquire(&mut self, rivals: &[Rival<'_>], now: Instant) {
-        let is_entitled = self.claim().state == ClaimState::Holding && self.fitness.is_full();
+        let serves = self.fitness.is_full() || self.answered_ports().is_some_and(|answered| answered > 0);
+        let is_entitled =
+            self.claim().state == ClaimState::Holding && self.fitness.is_in_majority() && serves;
         let silent_rivals = rivals.iter().filter(|rival| is_entitled && !rival.is_alive).count();
         if silent_rivals == 0 {
             self.next_acquisition = None;
@@ -134,11 +136,12 @@ impl Address {
     }
 
     /// Keeps a health check running while a decision depends on it.
-    pub fn assess(&mut self, fitness: Fitness, has_hook: bool) {
-        let is_in_doubt = if self.candidacy.wants_address() {
-            fitness.is_isolated()
-        } else {
-            self.candidacy.is_campaigning() && !fitness.is_full()
+    pub fn assess(&mut self, fitness: Fitness, has_hook: bool, rivals: &[Rival<'_>]) {
+        let is_in_doubt = match self.claim().state {
+            // The mesh still tries tasks that gossip does not hear, if there are no others.
+            ClaimState::Holding if rivals.iter().any(|rival| !rival.is_alive) => fitness.serves_nothing(),
+            _ if self.candidacy.wants_address() => fitness.is_isolated(),
+            _ => self.candidacy.is_campaigning() && !fitness.is_full(),
         };
         let ports = (has_hook && is_in_doubt).then(|| fitness.checked_ports());
         if self.health_check.as_ref().map(|check| &check.ports) != ports.as_ref() {
@@ -146,6 +149,7 @@ impl Address {
                 ports.map(|ports| HealthCheck::start(self.platform.clone(), self.addr, ports));
         }
         self.fitness = fitness;
+        self.candidacy.claim.is_unanswered = self.claim().holds() && self.answered_ports() == Some(0);
     }
 
     fn answered_ports(&self) -> Option<usize> {

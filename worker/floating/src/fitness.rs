@@ -60,22 +60,26 @@ impl Fitness {
     /// What a bid carries. Serving anything counts first, then the majority, then the number of ports, then the managers.
     pub fn score(&self) -> u32 {
         let [high, low] = self.served_ports().to_be_bytes();
-        let rank = 2 * u8::from(self.served_ports() > 0) + u8::from(self.side == Side::Majority);
+        let rank = 2 * u8::from(self.served_ports() > 0) + u8::from(self.is_in_majority());
         u32::from_be_bytes([rank, high, low, u8::from(self.side == Side::WithManagers)])
     }
 
-    fn serves_nothing(&self) -> bool {
+    pub fn serves_nothing(&self) -> bool {
         !self.ports.is_empty() && self.served_ports() == 0
+    }
+
+    pub fn is_in_majority(&self) -> bool {
+        self.side == Side::Majority
     }
 
     /// Whether no silent node can be fitter.
     pub fn is_full(&self) -> bool {
-        self.side == Side::Majority && !self.serves_nothing()
+        self.is_in_majority() && !self.serves_nothing()
     }
 
     /// Whether it has probably lost the swarm, and all tasks with it.
     pub fn is_isolated(&self) -> bool {
-        self.side != Side::Majority && self.serves_nothing()
+        !self.is_in_majority() && self.serves_nothing()
     }
 
     fn checked(&self) -> impl Iterator<Item = &PublishedPort> {

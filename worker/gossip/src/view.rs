@@ -45,6 +45,15 @@ impl PeerView {
         holders.max_by_key(|&(node, claim)| claim.rank(&node.node)).map(|(node, _)| node)
     }
 
+    /// The silent nodes that may have run their hook, and to which the holder leaves the address because it serves nothing.
+    pub fn contenders(&self, addr: IpAddr) -> Vec<&NodeFact> {
+        let held = self.holder(addr).and_then(|holder| holder.claims.get(&addr));
+        if !held.is_some_and(|claim| claim.is_unanswered) {
+            return Vec::new();
+        }
+        self.claims(addr).map(|(node, _)| node).filter(|node| !node.alive).collect()
+    }
+
     /// Endpoints on one network, ordered by task id.
     pub fn endpoints_of<'a>(
         &'a self,

@@ -1,8 +1,8 @@
 //! Faults that last, one or two at a time, in a swarm that is otherwise well. What rn promises for them is checked while they do.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use membership::State;
-use proto::model::Availability;
+use proto::model::{Availability, PublishMode};
 use rand::{Rng, seq::IteratorRandom};
 
 use super::{STEP, World};
@@ -10,6 +10,7 @@ use crate::{
     commands::SwarmCommand,
     faults::{self, Fault},
     front,
+    site::Site,
     users::{Op, Quirk},
 };
 
@@ -24,13 +25,16 @@ const MOVE_STEPS: u64 = 512;
 
 impl World {
     pub(super) fn run_episodes(&mut self) -> Result<()> {
-        let lan = self.open_front()?;
+        // An address stays on its LAN, also if the task of a host-mode port is on another.
+        let is_host_mode = self.site != Site::Homes && self.rng.random_bool(0.3);
+        let lan = self.open_front(is_host_mode)?;
         for _ in 0..2 {
             let holder = self.net.inner().entry_of(lan, self.site.floating_address()).context("no holder")?;
             let victim =
                 if self.rng.random_bool(0.5) { holder } else { self.rng.random_range(0..self.hosts.len()) };
             let kind = self.rng.random_range(0..6);
-            if kind > 0 && self.rng.random_bool(0.4) {
+            // A user who moves the address away from a host-mode port's task is obeyed.
+            if kind > 0 && !is_host_mode && self.rng.random_bool(0.4) {
                 self.begin_move(lan, holder, victim)?;
             }
             match kind {
@@ -62,17 +66,26 @@ impl World {
     }
 
     /// Returns the LAN of the address's clients, which is that of its first holder.
-    fn open_front(&mut self) -> Result<usize> {
+    fn open_front(&mut self, is_host_mode: bool) -> Result<usize> {
         let leader = self.leader().context("nobody leads")?;
         let addr = self.site.floating_address();
         let mut ops: Vec<_> =
             (self.managers..self.hosts.len()).map(|n| Op::Drain(format!("host{n}"), false)).collect();
+        if is_host_mode {
+            self.trace.count("addresses in front of a host-mode port", 1);
+            // The address would not follow at the cost of another host-mode port.
+            let state = self.hosts[leader].store().context("the leader is no manager")?.read();
+            let others = state.services.values().filter(|service| {
+                service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host)
+            });
+            ops.extend(others.map(|service| Op::Remove(service.spec.name.clone())));
+        }
         ops.push(Op::Service {
             name: front::SERVICE.into(),
             job: false,
             replicas: 1,
             networks: Vec::new(),
-            ports: vec![(front::PORT.into(), false)],
+            ports: vec![(front::PORT.into(), is_host_mode)],
             secrets: Vec::new(),
             quirk: self.rng.random_bool(0.3).then_some(Quirk::Global),
         });
@@ -132,7 +145,7 @@ impl World {
     }
 
     /// Invariant 30: if a node that may hold the address can serve it, its clients are answered. Invariant 31: the holder that
-    /// `address ls` names gets their packets. The `victims` of faults may be wrong about both.
+    /// `address ls` names gets their packets, or a node of which it warns. The `victims` of faults may be wrong about both.
     fn check_front(&self, lan: usize, victims: &[usize]) -> Result<()> {
         let addr = self.site.floating_address();
         let entry = self.net.inner().entry_of(lan, addr);
@@ -152,14 +165,15 @@ impl World {
             );
         }
         let Some(leader) = self.leader().filter(|leader| !victims.contains(leader)) else { return Ok(()) };
-        let listed = self.hosts[leader]
-            .member(|member| Some(member.links.gossip.view().borrow().holder(addr)?.hostname.clone()));
-        match listed.flatten() {
-            Some(listed) if Some(&listed) != entry.map(|entry| format!("host{entry}")).as_ref() => {
-                bail!("address ls names {listed}, but host {entry:?} gets the packets (invariant 31)")
-            }
-            _ => Ok(()),
-        }
+        let view = self.hosts[leader].member(|member| member.links.gossip.view().borrow().clone());
+        let view = view.context("the leader is no member")?;
+        let named = view.holder(addr).into_iter().chain(view.contenders(addr));
+        let named = Vec::from_iter(named.map(|node| node.hostname.clone()));
+        ensure!(
+            named.is_empty() || entry.is_some_and(|entry| named.contains(&format!("host{entry}"))),
+            "address ls names {named:?}, but host {entry:?} gets the packets (invariant 31)"
+        );
+        Ok(())
     }
 
     fn describe_front(&self) {

@@ -433,6 +433,8 @@ impl World {
             let all = stores.len() == w.managers && w.replacement.is_none();
             all && leaders == 1 && w.all_in_session() && agreed(&stores)
         })?;
+        // On a thin line, the status reports that nodes need in order to converge wait behind a user's large config.
+        self.until("all requests are answered", |w| !w.ledger.book().has_open_requests())?;
         self.until("services are as users want them", |w| {
             let stores = w.stores();
             agreed(&stores) && stores.iter().all(|s| served(&s.read()))
