@@ -58,7 +58,7 @@ pub fn mesh(links: &Links, health: MeshHealth) -> Mesh {
         let fixed = ports.iter().filter(|port| port.mode == mode && port.published != 0);
         let PortConfig { published, protocol, host_ip, .. } =
             *fixed.min_by_key(|port| port.protocol != Protocol::Tcp)?;
-        Some(PublishedPort { port: published, protocol, host_ip, is_served })
+        Some(PublishedPort { port: published, protocol, host_ip, mode, is_served })
     };
     let meshed = assigned
         .services

@@ -57,6 +57,9 @@ pub struct AddressClaim {
     /// The routing mesh does not reach it from most nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_impaired: bool,
+    /// How many of its tasks publish a port at the address in host mode.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub host_ports: u64,
     /// It holds the address by a hook, and none of the published ports answers there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unanswered: bool,

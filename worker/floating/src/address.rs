@@ -148,6 +148,7 @@ impl Address {
             self.health_check =
                 ports.map(|ports| HealthCheck::start(self.platform.clone(), self.addr, ports));
         }
+        self.candidacy.claim.host_ports = fitness.host_ports();
         self.fitness = fitness;
         self.candidacy.claim.is_unanswered = self.claim().holds() && self.answered_ports() == Some(0);
     }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use gossip::PeerView;
-use proto::model::{Port, Protocol};
+use proto::model::{Port, Protocol, PublishMode};
 
 /// So many ports are enough to tell whether an address is served.
 const MAX_CHECKED_PORTS: usize = 32;
@@ -14,6 +14,7 @@ pub struct PublishedPort {
     pub port: Port,
     pub protocol: Protocol,
     pub host_ip: Option<IpAddr>,
+    pub mode: PublishMode,
     /// It has a task on a node that this one hears.
     pub is_served: bool,
 }
@@ -55,6 +56,11 @@ impl Fitness {
 
     fn served_ports(&self) -> u16 {
         self.ports.iter().filter(|port| port.is_served).count().try_into().unwrap_or(u16::MAX)
+    }
+
+    /// Nodes that hear each other differ only in these.
+    pub fn host_ports(&self) -> u64 {
+        self.ports.iter().filter(|port| port.mode == PublishMode::Host).count() as u64
     }
 
     /// What a bid carries. Serving anything counts first, then the majority, then the number of ports, then the managers.
@@ -102,8 +108,13 @@ mod tests {
     use super::*;
 
     fn fitness(served: u16, side: Side) -> Fitness {
-        let port =
-            |port| PublishedPort { port, protocol: Protocol::Tcp, host_ip: None, is_served: port <= served };
+        let port = |port| PublishedPort {
+            port,
+            protocol: Protocol::Tcp,
+            host_ip: None,
+            mode: PublishMode::Ingress,
+            is_served: port <= served,
+        };
         Fitness::new([192, 0, 2, 80].into(), &[1, 2, 3].map(port), side)
     }
 

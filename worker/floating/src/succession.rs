@@ -1,11 +1,12 @@
 //! The order in which nodes take addresses, which spreads them. Pure.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use gossip::PeerView;
 use proto::model::{ClaimState, NodeId};
 
-/// For each address the live nodes that are able to hold it: the sound ones first, and of those the ones that hold the fewest.
+/// For each address the live nodes that are able to hold it: the sound ones first, then those with the most host-mode ports,
+/// then those that hold the fewest addresses. Only the first bids often against a silent holder, so it has to be the fittest.
 pub fn of(
     addresses: impl Iterator<Item = IpAddr> + Clone,
     view: &PeerView,
@@ -31,7 +32,7 @@ pub fn of(
         able.sort_by_key(|&(node, claim)| {
             let load =
                 held.get(&node.node).into_iter().chain(inherited.get(&(from, &node.node))).sum::<usize>();
-            (claim.hook_error.is_some(), claim.is_impaired, load, &node.node)
+            (claim.hook_error.is_some(), claim.is_impaired, Reverse(claim.host_ports), load, &node.node)
         });
         if let Some((first, _)) = able.first() {
             *inherited.entry((from, &first.node)).or_default() += 1;

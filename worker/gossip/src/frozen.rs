@@ -91,8 +91,8 @@ fn lans_of_a_claim_keep_their_form() {
 }
 
 #[test]
-fn unanswered_claim_keeps_its_form() {
-    let frozen = r#"{"state":"holding","term":1,"moved_at":0,"is_unanswered":true}"#;
+fn ports_of_a_claim_keep_their_form() {
+    let frozen = r#"{"state":"holding","term":1,"moved_at":0,"host_ports":2,"is_unanswered":true}"#;
     let claim: proto::model::AddressClaim = serde_json::from_str(frozen).unwrap();
     assert_eq!(serde_json::to_string(&claim).unwrap(), frozen);
 }

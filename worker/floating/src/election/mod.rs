@@ -303,6 +303,7 @@ impl Candidacy {
             lan_version: self.leading_lan_version(),
             other_lan_version: self.claim.other_lan_version,
             is_impaired: self.claim.is_impaired,
+            host_ports: self.claim.host_ports,
             ..AddressClaim::default()
         };
         self.vacancy = None;
