@@ -11,18 +11,33 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// The report on these seeds, which must all pass.
+fn passed(first: u64, count: u64) -> String {
+    let output = rn_sim(&["--first", &first.to_string(), "--seeds", &count.to_string()]);
+    let report = text(&output);
+    println!("{report}");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    report
+}
+
+/// Any change of the code changes what a seed does, so further seeds run until the rare events have happened too.
 #[test]
 fn ten_seeds_keep_the_rules() {
-    let output = rn_sim(&["--seeds", "10"]);
-    println!("{}", text(&output));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let kinds =
-        ["kill -9", "power", "partition", "delay", "loss", "reorder", "disk full", "clock skew", "freeze"];
-    let others = [
+    let mut unseen = vec![
+        "kill -9",
+        "power",
+        "partition",
+        "delay",
+        "loss",
+        "reorder",
+        "disk full",
+        "clock skew",
+        "freeze",
         "mild seeds",
         "seeds with thin lines",
         "terms of a former leader",
         "managers demoted and back",
+        "managers lost and replaced",
         "tasks that got their secrets",
         "secrets removed",
         "worker leaves",
@@ -47,19 +62,16 @@ fn ten_seeds_keep_the_rules() {
         "advice followed",
         "clones",
     ];
-    for kind in kinds.into_iter().chain(others) {
-        assert!(text(&output).contains(kind), "there was no {kind}");
+    let report = passed(0, 10);
+    unseen.retain(|event| !report.contains(event));
+    for seed in 10..100 {
+        if unseen.is_empty() {
+            break;
+        }
+        let report = passed(seed, 1);
+        unseen.retain(|event| !report.contains(event));
     }
-}
-
-#[test]
-fn lost_manager_is_replaced() {
-    let output = rn_sim(&["--first", "18", "--seeds", "1"]);
-    assert!(
-        output.status.success() && text(&output).contains("managers lost and replaced"),
-        "{}",
-        text(&output)
-    );
+    assert!(unseen.is_empty(), "no seed had {unseen:?}");
 }
 
 #[test]
