@@ -11,8 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{run::ManagerError, store::Store};
 
-/// How often the address is compared.
+/// The shortest time between two looks,
 const PERIOD: Duration = Duration::from_millis(500);
+/// and the longest while the state stays the same. Connections may be made meanwhile.
+const LONGEST_PERIOD: Duration = Duration::from_secs(5);
 /// Timeout for the leader's answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -26,7 +28,9 @@ pub(crate) async fn run(
 ) -> Result<(), ManagerError> {
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut revisions = store.watch();
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
+        revisions.mark_unchanged();
         let state = store.read();
         // Managers listen on both sides of the swarm's WireGuard, so a connection on the side that both have left would stay.
         peers.forget(&|peer| {
@@ -40,6 +44,7 @@ pub(crate) async fn run(
             .get(store.node_id())
             .is_some_and(|n| n.raft_id == store.raft_id() && n.raft_addr != Some(addr));
         if !moved {
+            stop.run_until_cancelled(tokio::time::timeout(LONGEST_PERIOD, revisions.changed())).await;
             continue;
         }
         let told = tokio::time::timeout(PATIENCE, tell(&store, addr, &identity));

@@ -59,7 +59,7 @@ pub async fn of_node(context: &NodeContext, since: Option<Timestamp>) -> json::F
         reason: reason.to_string(),
         packets,
     });
-    let flows = engine.flows().connections(since).into_iter().map(|flow| json::Flow {
+    let flows = engine.current_flows().await.connections(since).into_iter().map(|flow| json::Flow {
         from: end(flow.from),
         to: end(flow.to),
         opened: flow.outcomes.opened,

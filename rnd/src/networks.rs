@@ -174,7 +174,7 @@ impl Networks {
     ) -> Result<BTreeMap<String, ServiceInfo>, ApiError> {
         let Ok(services) = self.managers.services().await else {
             // A worker knows from gossip who is on its own networks.
-            let running = view.endpoints.values().filter(|e| e.network.as_str() == found.id);
+            let running = view.endpoints.iter().filter(|e| e.network.as_str() == found.id);
             let running = running.filter(|e| e.state == EndpointState::Ready && view.is_alive(&e.node));
             let endpoints = running.map(|endpoint| NetworkEndpoint {
                 service: endpoint.service.clone(),
@@ -204,7 +204,8 @@ impl Networks {
             return Vec::new();
         };
         let status = self.engine.network_status();
-        let there: BTreeSet<&NodeId> = view.endpoints_of(network).map(|endpoint| &endpoint.node).collect();
+        let there: BTreeSet<&NodeId> =
+            view.endpoints.on(network).iter().map(|endpoint| &endpoint.node).collect();
         let nodes = there.into_iter().filter_map(|id| view.nodes.get(id));
         let pair = |node: &Arc<NodeFact>| {
             Some(EncryptedPair {

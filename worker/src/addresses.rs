@@ -51,7 +51,7 @@ pub async fn follow_offers(
 /// A port of each service in the mesh, and of each own task with host-mode ports.
 pub fn mesh(links: &Links, health: MeshHealth) -> Mesh {
     let (assigned, view) = (links.assigned.borrow().clone(), links.gossip.view().borrow().clone());
-    let ready = view.endpoints.values().filter(|record| record.state == EndpointState::Ready);
+    let ready = view.endpoints.iter().filter(|record| record.state == EndpointState::Ready);
     let served: BTreeSet<_> =
         ready.filter(|record| view.is_alive(&record.node)).map(|record| &record.service).collect();
     let pick = |ports: &[PortConfig], mode, is_served| {

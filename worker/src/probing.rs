@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use concurrency::ScaledPause;
 use diagnosis::facts;
+use futures::TryFutureExt;
 use gossip::PeerView;
 use network::{assigned::Assigned, desired::Underlay};
 use probe::{End, Targets};
@@ -13,7 +14,7 @@ use proto::{
 };
 use tokio::sync::watch;
 
-/// Most views only change endpoints, which are no targets.
+/// Nodes join in bursts, and each look goes through all of them.
 const PAUSE: ScaledPause =
     ScaledPause { per_member: Duration::from_millis(5), longest: Duration::from_millis(500) };
 
@@ -58,14 +59,15 @@ impl Sources {
     /// Keeps `targets` up to date.
     pub async fn follow(mut self, targets: watch::Sender<Targets>) {
         loop {
+            let (assigned, view) = (self.assigned.borrow().clone(), self.view.borrow().clone());
             let now = self.targets();
             let pause = PAUSE.among(now.peers.len());
             targets.send_if_modified(|targets| std::mem::replace(targets, now) != *targets);
             tokio::time::sleep(pause).await;
             tokio::select! {
                 Ok(()) = self.session.changed() => {}
-                Ok(()) = self.assigned.changed() => {}
-                Ok(()) = self.view.changed() => {}
+                Ok(()) = self.assigned.wait_for(|now| now.networks != assigned.networks).map_ok(drop) => {}
+                Ok(()) = self.view.wait_for(|now| now.nodes != view.nodes || now.down != view.down).map_ok(drop) => {}
                 Ok(()) = self.underlay.changed() => {}
                 else => return,
             }

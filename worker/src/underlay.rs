@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
-use gossip::PeerView;
+use gossip::{NodeFact, Nodes, PeerView};
 use kernel::{
     Ns,
     events::Events,
@@ -92,6 +92,7 @@ impl Follower {
             .inspect_err(|error| tracing::warn!(%error, "cannot watch the routes for changes"))
             .ok();
         let (mut known_peers, mut has_changed) = (BTreeSet::new(), true);
+        let mut nodes = Nodes::new();
         let mut are_routes_known = false;
         let mut rest = std::pin::pin!(sleep(Duration::ZERO));
         loop {
@@ -100,7 +101,11 @@ impl Follower {
                 Ok(()) = self.session.changed() => {}
                 Ok(()) = self.probes.changed() => {}
                 Ok(()) = self.vpn.changed() => {}
-                Ok(()) = self.view.changed(), if !has_changed => has_changed = self.peers() != known_peers,
+                Ok(()) = self.view.changed(), if !has_changed => {
+                    let before = std::mem::replace(&mut nodes, self.view.borrow().nodes.clone());
+                    let vtep = |node: Option<&Arc<NodeFact>>| node.map(|node| node.vtep);
+                    has_changed = persistent::changes(&before, &nodes).any(|node| vtep(node.old) != vtep(node.new));
+                }
                 () = routes_changed(&mut events), if are_routes_known => (has_changed, are_routes_known) = (true, false),
                 () = &mut rest, if has_changed => {
                     let (before, ownership, all) = (self.current(), self.ownership, self.peers());

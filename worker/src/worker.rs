@@ -26,7 +26,7 @@ use proto::{
     pb,
 };
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
 };
 
@@ -213,7 +213,9 @@ impl Worker {
         let applied = gossip.clone();
         let (reached, progress) = watch::channel(Progress { is_probing: true, ..Progress::default() });
         let own_progress = reached.clone();
+        let (begun, has_begun) = oneshot::channel();
         let membership = Membership {
+            begun,
             node: NodeName { id: node.clone(), hostname },
             underlay,
             data_keys: keys.clone(),
@@ -238,32 +240,41 @@ impl Worker {
                 });
             }),
         };
-        if let Err(error) = config.engine.enter(membership).await {
+        let (links, reports, leave_notice) = (agent.links(&gossip), agent.reports(), agent.leave_notice());
+        let logs = Arc::new(config.engine.task_logs(agent.assigned()));
+        // The managers hear of this node while it adopts its tasks. They would replace them if that took long.
+        let connect = async {
+            has_begun.await.map(|()| agent.start(gossip.clone(), logs, progress)).unwrap_or_default()
+        };
+        let (entered, agent) = tokio::join!(config.engine.enter(membership), connect);
+        if let Err(error) = entered {
             gossip.shutdown().await;
             return Err(error);
         }
         let mut work = JoinSet::new();
         work.spawn(sources.follow(targets));
         work.spawn(follow_volumes(config.engine.clone(), own_progress.clone()));
-        work.spawn(follow_keys(agent.session(), config.engine.clone(), keys, agent.description()));
+        work.spawn(follow_keys(
+            links.session.clone(),
+            config.engine.clone(),
+            keys,
+            links.description.clone(),
+        ));
         work.spawn(follower.run());
         let (offered, offers) = watch::channel(floating::Offers::new());
-        work.spawn(addresses::follow_offers(agent.session(), agent.status(), offered));
+        work.spawn(addresses::follow_offers(links.session.clone(), links.status.clone(), offered));
         let (engine, events, probes, view) =
             (config.engine.clone(), config.engine.events().clone(), prober.status(), gossip.view());
         let health = move || addresses::mesh_health(&engine, &probes.borrow(), &view.borrow());
-        let links = agent.links(&gossip);
+        let of_mesh = links.clone();
         let floating = floating::Config {
             me: node,
             gossip: gossip.clone(),
             offers,
             hook: config.address_hook,
-            mesh: Box::new(move || addresses::mesh(&links, health())),
+            mesh: Box::new(move || addresses::mesh(&of_mesh, health())),
             on_event: Box::new(move |event| events.publish(event)),
         };
-        let (links, reports, leave_notice) = (agent.links(&gossip), agent.reports(), agent.leave_notice());
-        let logs = config.engine.task_logs(agent.assigned());
-        let agent = agent.start(gossip, Arc::new(logs), progress);
         Ok(Self {
             engine: config.engine,
             reports,

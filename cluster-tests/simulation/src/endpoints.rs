@@ -60,7 +60,7 @@ impl Ends {
     fn check(&self, view: &PeerView, revision: u64) -> Result<(), Broken> {
         let records = self.0.lock();
         let is_over = |end: Option<&Option<u64>>| end.copied().flatten().is_some_and(|end| end <= revision);
-        let task = view.endpoints.values().find(|record| is_over(records.tasks.get(&record.task)));
+        let task = view.endpoints.iter().find(|record| is_over(records.tasks.get(&record.task)));
         let task = task.map(|record| format!("task {} is {:?}", record.task_name, record.state));
         let node = || view.nodes.keys().find(|node| is_over(records.nodes.get(*node)));
         match task.or_else(|| node().map(|node| format!("node {node} is a member"))) {
@@ -113,8 +113,13 @@ pub fn at_rest(state: &State, me: &NodeId, assigned: &Assigned, view: &PeerView)
             let running = state.tasks_by_service(&service.id).filter(runs);
             let running: BTreeSet<IpAddr> =
                 running.filter_map(|t| addrs(t, id, is_ingress)).flatten().collect();
-            let all = table.networks.get(id).map_or(&*table.mesh_backends, |table| &table.backends);
-            let backends = all.get(&service.id).into_iter().flatten().flat_map(|b| b.addrs.clone()).collect();
+            let all = table.networks.get(id).map_or(&table.mesh_backends, |table| &table.backends);
+            let backends = all
+                .get(&service.id)
+                .into_iter()
+                .flat_map(|tasks| &tasks.backends)
+                .flat_map(|b| b.addrs.clone())
+                .collect();
             let mut found: Vec<(&str, BTreeSet<IpAddr>)> = vec![("backends", backends)];
             if !is_ingress {
                 let answer = table.resolve(&[id.clone()], &format!("tasks.{}", service.spec.name));

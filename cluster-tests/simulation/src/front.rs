@@ -53,7 +53,7 @@ pub fn mesh(assigned: &Assigned, view: &PeerView, me: &NodeId) -> BTreeMap<Port,
         return BTreeMap::new();
     };
     let table = ServiceTable::compute(assigned, view, me);
-    let backends = table.mesh_backends.get(&front.id).into_iter().flatten();
+    let backends = table.mesh_backends_of(&front.id).iter();
     [(
         PORT,
         backends.filter_map(|task| Some((view.nodes.get(&task.node)?.vtep, task.task.clone()))).collect(),

@@ -46,7 +46,7 @@ pub fn settle(path: &Path) -> io::Result<bool> {
         Err(e) => Err(e),
     };
     there(fs::rename(&draft, &settling))?;
-    if !there(File::open(&settling).and_then(|file| file.sync_all()))? {
+    if !there(File::open(&settling).and_then(|file| write::fsync(&file)))? {
         return Ok(false);
     }
     rename(&settling, path)?;

@@ -9,6 +9,7 @@
 //!   aside](load_or_set_aside) when damaged, and the caller continues without them; for others the error names the file and
 //!   the damage.
 //! * A full disk: records that must change even then have room [reserved](reserve).
+//! * Records that need not outlast the machine are [volatile](save_volatile), and never synced.
 //!
 //! All functions block; async callers choose the thread.
 
@@ -19,13 +20,15 @@ mod draft;
 mod read;
 pub mod record;
 mod spare;
+mod volatile;
 mod write;
 
 pub use draft::{discard_drafts, draft, load_latest_or_set_aside, settle};
 pub use read::{Damage, Loaded, ReadError, SetAside, load, load_as, load_or_set_aside, set_aside};
 pub use spare::{is_full, remove_reserved, reserve, save_and_reserve, save_reserved};
+pub use volatile::{is_volatile, save_volatile};
 pub use write::{
-    create, create_private_dir, remove, rename, replace, save, save_unsynced, sweep, sync, sync_dir,
+    create, create_private_dir, fsyncs, remove, rename, replace, save, save_unsynced, sweep, sync, sync_dir,
 };
 
 /// Mode of files that only root can read.

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{record, remove, rename, save};
+use crate::{is_volatile, record, remove, rename, save, write::fsync};
 
 /// By how many bytes a record can grow without room, its header included.
 const GROWTH: usize = 1024;
@@ -64,23 +64,24 @@ pub fn save_and_reserve(path: &Path, content: &[u8], mode: u32) -> io::Result<()
     Ok(())
 }
 
-/// Like [`remove`], with the room that was reserved for it.
+/// Like [`remove`], with the room that was reserved for it. The removal of a volatile record is not synced.
 ///
 /// # Errors
 /// Those of the file system.
 pub fn remove_reserved(path: &Path) -> io::Result<()> {
     match fs::remove_file(spare(path)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ if is_volatile(path) => fs::remove_file(path),
         _ => remove(path),
     }
 }
 
-fn save_in_spare(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn save_in_spare(path: &Path, content: &[u8]) -> io::Result<()> {
     let (spare, old, bytes) = (spare(path), beside(path, ".spare-next"), record::seal(content));
     let mut file = OpenOptions::new().write(true).open(&spare)?;
     file.write_all(&bytes)?;
     file.set_len(bytes.len() as u64)?;
-    file.sync_all()?;
+    fsync(&file)?;
     // The old record's blocks are the next spare. If they were freed, whatever fills the disk would take them.
     let _ = fs::remove_file(&old);
     let is_kept = fs::hard_link(path, &old).is_ok();

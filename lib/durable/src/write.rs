@@ -63,7 +63,7 @@ pub fn create(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 pub fn sync(path: &Path) -> io::Result<()> {
     thread::scope(|scope| {
         let name = thread::Builder::new().spawn_scoped(scope, move || sync_dir(parent(path)))?;
-        let content = File::open(path).and_then(|file| file.sync_all());
+        let content = File::open(path).and_then(|file| fsync(&file));
         name.join().unwrap_or_else(|panic| resume_unwind(panic)).and(content)
     })
 }
@@ -95,7 +95,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Those of the file system.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    fsync(&File::open(dir)?)
 }
 
 /// Removes temporary files that interrupted writes have left in a folder. To be called by the folder's owner before anyone
@@ -114,9 +114,21 @@ pub fn sweep(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+static FSYNCS: AtomicU64 = AtomicU64::new(0);
+
+/// How often this process has waited for the disk here.
+pub fn fsyncs() -> u64 {
+    FSYNCS.load(Ordering::Relaxed)
+}
+
+pub(crate) fn fsync(file: &File) -> io::Result<()> {
+    FSYNCS.fetch_add(1, Ordering::Relaxed);
+    file.sync_all()
+}
+
 fn put(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
     let new = Temporary::create(path, parts, mode)?;
-    new.file.sync_all()?;
+    fsync(&new.file)?;
     new.rename(path)
 }
 

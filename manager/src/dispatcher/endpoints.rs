@@ -40,6 +40,6 @@ fn list(view: &View, network: &NetworkId) -> Vec<pb::Endpoint> {
             ipv4_only: if is_mesh { task.status.ipv4_only_by_mesh } else { task.status.ipv4_only },
         })
     };
-    let tasks = view.roster.holders(network).iter().filter_map(|holder| view.state.tasks.get(&holder.id));
+    let tasks = view.roster.tasks(network).filter_map(|task| view.state.tasks.get(task));
     tasks.filter_map(endpoint).collect()
 }

@@ -5,6 +5,7 @@
 //! * [`sessions`]: which nodes have a session, and when each is declared down. Pure.
 //! * `registration`: starts a session, and stores the node's description.
 //! * `claims`: whether a machine may run as a node. [`holder`]: which of two has its session. [`clones`]: the others. Both pure.
+//! * `cohort`: the nodes that are awaited together, as after a restart of all. Pure.
 //! * `overload`: whether nodes are slow rather than dead. Pure.
 //! * [`session`]: the content of a session's stream.
 //! * [`view`], [`assignments`]: the part of the state that one node needs, and changes to it. Pure.
@@ -28,6 +29,7 @@ pub mod attach;
 mod claims;
 pub mod clock;
 pub mod clones;
+mod cohort;
 pub mod convergence;
 pub mod endpoints;
 pub mod faults;
@@ -92,6 +94,8 @@ pub struct Nodes {
     /// Wakes the liveness loop: a deadline is earlier now, or a node's status has to be updated.
     deadlines: Notify,
     views: Views,
+    /// Somebody waits for the nodes to have the newest roster.
+    roster_awaited: Notify,
     reports: Reports,
 }
 
@@ -111,6 +115,7 @@ impl Dispatcher {
             undecided: Arc::default(),
             deadlines: Notify::new(),
             views: Views::default(),
+            roster_awaited: Notify::new(),
             reports: Reports::spawn(store.clone(), over.clone()),
             store,
         })
@@ -124,7 +129,12 @@ impl Dispatcher {
         let term = self.terms.get().await?;
         // Heartbeats need the table too, so it is not held while the services are examined.
         let progress = |node: &NodeId| term.sessions().standing_of(node);
-        Ok(convergence::unsettled(state, Timestamp::now(), revision, progress))
+        let unsettled = convergence::unsettled(state, Timestamp::now(), revision, progress);
+        // While tasks are still changing, the roster would have to be sent again.
+        if !unsettled.iter().any(|unsettled| matches!(unsettled, Unsettled::Service { .. })) {
+            term.roster_awaited.notify_one();
+        }
+        Ok(unsettled)
     }
 }
 

@@ -2,12 +2,12 @@
 //! gossip that contradicts it. Pure.
 
 use std::{
-    cmp::Ordering,
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
+use persistent::{Change, OrdMap};
 use proto::{
     model::{
         Cluster, EndpointDigest, NetworkId, NodeId, NodeState, Task, TaskId, TaskState, endpoint_digest,
@@ -16,14 +16,22 @@ use proto::{
     pb,
 };
 
-use super::{session::gossip_addr, view::Audience};
+use super::{session::gossip_addr, view::Concerned};
 use crate::store::{change::Edit, state::State};
 
 /// Beyond so many members, a new one wakes nobody. It greets all others itself, and their next message lists it.
 const ANNOUNCED_MEMBERS: usize = 64;
 
-/// The tasks on one network, ordered by id. Only what the roster says of them is current.
-type Holders = Arc<Vec<Arc<Task>>>;
+/// What the roster says of a task on one network.
+#[derive(PartialEq, Eq)]
+struct Holder {
+    node: Option<NodeId>,
+    addrs: Vec<IpAddr>,
+    is_running: bool,
+}
+
+/// The tasks on one network.
+type Holders = OrdMap<TaskId, Arc<Holder>>;
 
 /// The roster of some networks.
 #[derive(Clone, Default)]
@@ -62,35 +70,24 @@ impl Roster {
         [before, state]: [&State; 2],
         tasks: &[Edit<Task>],
         have_nodes_changed: bool,
-        audience: &mut Audience,
+        concerned: &mut Concerned,
     ) -> Self {
-        let mut edits: BTreeMap<&NetworkId, BTreeMap<&TaskId, Option<&Arc<Task>>>> = BTreeMap::new();
+        let mut next = Self { cluster: state.cluster.clone(), ..self.clone() };
         for Edit { old, new } in tasks {
-            let [was, is] = [(old, before), (new, state)].map(|(task, state)| {
-                let networks =
-                    task.iter().flat_map(|task| held(task, state).map(move |network| (network, task)));
-                networks.collect::<BTreeMap<_, _>>()
-            });
-            for (network, task) in was.iter().chain(&is) {
-                let [old, new] = [&was, &is].map(|on| on.get(network).map(|task| holder(task, network)));
-                if old != new {
-                    edits.entry(network).or_default().insert(&task.id, is.get(network).copied());
+            let Some(task) = new.as_ref().or(old.as_ref()) else { continue };
+            let was: Vec<&NetworkId> = old.iter().flat_map(|task| held(task, before)).collect();
+            let is: Vec<&NetworkId> = new.iter().flat_map(|task| held(task, state)).collect();
+            for network in was.iter().chain(&is).copied() {
+                let holder = is.contains(&network).then(|| Arc::new(Holder::of(task, network)));
+                let holders = next.networks.entry(network.clone()).or_default();
+                if holders.get(&task.id) != holder.as_ref() {
+                    persistent::assign(holders, &task.id, holder);
+                    concerned.eventually.networks.insert(network.clone());
                 }
             }
         }
-        let mut next = Self { cluster: state.cluster.clone(), ..self.clone() };
-        for (network, edits) in edits {
-            let kept = self.holders(network).iter().filter(|task| !edits.contains_key(&task.id));
-            let mut holders: Vec<Arc<Task>> =
-                kept.chain(edits.values().flatten().copied()).cloned().collect();
-            // Two sorted runs, which this merges.
-            holders.sort_by(|a, b| a.id.cmp(&b.id));
-            match holders.is_empty() {
-                true => next.networks.remove(network),
-                false => next.networks.insert(network.clone(), Arc::new(holders)),
-            };
-            audience.networks.insert(network.clone());
-        }
+        next.networks.retain(|_, holders| !holders.is_empty());
+        let audience = &mut concerned.soon;
         if have_nodes_changed {
             let down = state.nodes.values().filter(|node| node.status.state == NodeState::Down);
             let members = state.nodes.values().filter_map(|node| Some((node.id.clone(), gossip_addr(node)?)));
@@ -106,8 +103,9 @@ impl Roster {
 
     /// The digest of a network's running endpoints, for nodes that know no rosters.
     pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
-        let running = self.holders(network).iter().filter(|task| task.status.state == TaskState::Running);
-        endpoint_digest(running.map(|task| &task.id))
+        let running =
+            self.networks.get(network).into_iter().flatten().filter(|(_, holder)| holder.is_running);
+        endpoint_digest(running.map(|(task, _)| task))
     }
 
     /// The part for a node on these networks.
@@ -118,8 +116,13 @@ impl Roster {
     }
 
     /// The tasks on a network.
-    pub fn holders(&self, network: &NetworkId) -> &[Arc<Task>] {
-        self.networks.get(network).map_or(&[], |tasks| tasks.as_slice())
+    pub fn tasks(&self, network: &NetworkId) -> impl Iterator<Item = &TaskId> {
+        self.networks.get(network).into_iter().flat_map(Holders::keys)
+    }
+
+    /// The nodes of those tasks.
+    pub fn nodes(&self, network: &NetworkId) -> impl Iterator<Item = &NodeId> {
+        self.networks.get(network).into_iter().flat_map(Holders::values).flat_map(|holder| &holder.node)
     }
 
     fn removed(&self) -> &[NodeId] {
@@ -140,8 +143,10 @@ impl Roster {
         before: &Self,
         networks: impl Iterator<Item = &'a NetworkId>,
     ) -> Option<pb::Roster> {
-        let networks = networks.filter(|id| !std::ptr::eq(before.holders(id), self.holders(id)));
-        let networks = networks.map(|id| changes(id, before.holders(id), self.holders(id)));
+        let none = Holders::new();
+        let networks = networks.map(|id| {
+            changes(id, before.networks.get(id).unwrap_or(&none), self.networks.get(id).unwrap_or(&none))
+        });
         let networks: Vec<_> = networks.filter(|n| !n.holders.is_empty() || !n.ended.is_empty()).collect();
         let removed = self.removed().get(before.removed().len()..).unwrap_or_default();
         let ids = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect();
@@ -180,35 +185,29 @@ pub fn addrs(task: &Task, network: &NetworkId) -> Vec<IpAddr> {
     }
 }
 
-fn holder(task: &Task, network: &NetworkId) -> pb::Holder {
-    pb::Holder {
-        task_id: task.id.to_string(),
-        node_id: task.node_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-        addrs: addrs(task, network).iter().map(ToString::to_string).collect(),
-        running: task.status.state == TaskState::Running,
+impl Holder {
+    fn of(task: &Task, network: &NetworkId) -> Self {
+        let is_running = task.status.state == TaskState::Running;
+        Self { node: task.node_id.clone(), addrs: addrs(task, network), is_running }
+    }
+
+    fn to_message(&self, task: &TaskId) -> pb::Holder {
+        pb::Holder {
+            task_id: task.to_string(),
+            node_id: self.node.as_ref().map(ToString::to_string).unwrap_or_default(),
+            addrs: self.addrs.iter().map(ToString::to_string).collect(),
+            running: self.is_running,
+        }
     }
 }
 
-/// Walks both lists at once. Nearly all tasks are the same objects, which costs one comparison of pointers each.
-fn changes(network: &NetworkId, mut before: &[Arc<Task>], mut after: &[Arc<Task>]) -> pb::NetworkRoster {
+fn changes(network: &NetworkId, before: &Holders, after: &Holders) -> pb::NetworkRoster {
     let mut changes = pb::NetworkRoster { network_id: network.to_string(), ..Default::default() };
-    loop {
-        let order = match (before.first(), after.first()) {
-            (None, None) => return changes,
-            (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {
-                (before, after) = (&before[1..], &after[1..]);
-                continue;
-            }
-            (Some(old), Some(new)) => old.id.cmp(&new.id),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-        };
-        let old = if order.is_le() { before.split_off_first() } else { None };
-        let new = if order.is_ge() { after.split_off_first() } else { None };
-        match (old, new.map(|task| holder(task, network))) {
-            (Some(old), None) => changes.ended.push(old.id.to_string()),
-            (old, new) if old.map(|task| holder(task, network)) != new => changes.holders.extend(new),
-            _ => {}
+    for Change { key: task, new, .. } in persistent::changes(before, after) {
+        match new {
+            Some(holder) => changes.holders.push(holder.to_message(task)),
+            None => changes.ended.push(task.to_string()),
         }
     }
+    changes
 }

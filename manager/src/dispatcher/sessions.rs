@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     clock::ClockOffset,
     clones::Clones,
+    cohort::Cohort,
     faults::Fault,
     holder::{Claimant, Holder},
     leader_pause::{self, PauseCheck, PauseDetector, ResetReasons},
@@ -38,6 +39,7 @@ pub struct Sessions {
     left: BTreeSet<NodeId>,
     /// Nodes whose deadline was reset because most fell silent together. Happens once, until they are heard again.
     doubted: BTreeSet<NodeId>,
+    cohort: Cohort,
     remarks: ResetReasons,
     attention: PauseDetector,
     overload: Overload,
@@ -131,6 +133,7 @@ impl Sessions {
         self.silent.remove(node);
         self.left.remove(node);
         self.doubted.remove(node);
+        self.cohort.arrive(node, deadline);
         begun
     }
 
@@ -169,7 +172,10 @@ impl Sessions {
 
     /// Gives `node` until `deadline` to register. For nodes that an earlier leader knew.
     pub fn expect(&mut self, node: &NodeId, deadline: Instant) {
-        self.deadlines.entry(node.clone()).or_insert(deadline);
+        if !self.deadlines.contains_key(node) {
+            self.deadlines.insert(node.clone(), deadline);
+            self.cohort.add(node, deadline);
+        }
     }
 
     /// Moves the deadline of `node` to a later time, unless it has been declared down.
@@ -195,6 +201,7 @@ impl Sessions {
         self.check(node, session)?;
         self.deadlines.insert(node.clone(), deadline);
         self.doubted.remove(node);
+        self.cohort.remove(node);
         Ok(())
     }
 
@@ -293,6 +300,11 @@ impl Sessions {
     pub fn expire(&mut self, now: Instant, beat: Duration, grace: Duration) -> ExpiredSessions {
         self.remarks.retain(now, |node| self.deadlines.contains_key(node));
         self.clones.expire(now);
+        for (node, extended) in self.cohort.extensions() {
+            if let Some(deadline) = self.deadlines.get_mut(node) {
+                *deadline = extended.max(*deadline);
+            }
+        }
         let mut silence = ExpiredSessions::default();
         let fresh =
             |(node, deadline): &(&NodeId, &Instant)| **deadline <= now && !self.doubted.contains(*node);
@@ -303,6 +315,7 @@ impl Sessions {
             for node in silent {
                 if self.doubted.insert(node.clone()) {
                     self.deadlines.insert(node.clone(), anew);
+                    self.cohort.add(&node, anew);
                     self.remarks.make(&node, &why, anew);
                     silence.doubted.push(node);
                 }
@@ -335,6 +348,7 @@ impl Sessions {
     pub fn end(&mut self, node: &NodeId) {
         self.deadlines.remove(node);
         self.doubted.remove(node);
+        self.cohort.remove(node);
         if let Some(session) = self.sessions.remove(node) {
             session.ended.cancel();
         }
@@ -507,10 +521,34 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.expect(&late, start + Duration::from_secs(30));
         sessions.expect(&back, start + Duration::from_secs(30));
-        let (_, ended) = sessions.register(&back, start + Duration::from_secs(45));
+        let (id, ended) = sessions.register(&back, start + GRACE);
+        sessions.beat(&back, id.as_str(), start + Duration::from_secs(45)).unwrap();
         sessions.expect(&back, start); // does not shorten the deadline of its session
         assert_eq!(expire(&mut sessions, start + Duration::from_secs(31)), [late]);
         assert!(!ended.is_cancelled());
+    }
+
+    #[test]
+    fn awaited_nodes_have_time_while_others_arrive_but_not_for_ever() {
+        // One node registers every 10 s, so many do, and when the first is down.
+        for (arriving, down_at) in [(20, 215), (60, 330)] {
+            let start = Instant::now();
+            let at = |s: u64| start + Duration::from_secs(s);
+            let nodes: Vec<_> = (0..61).map(|_| NodeId::random()).collect();
+            let mut sessions = Sessions::default();
+            nodes.iter().for_each(|node| sessions.expect(node, at(30)));
+            // Those that stay away are no majority.
+            (0..100).for_each(|_| _ = sessions.register(&NodeId::random(), at(1000)));
+            let mut waiting = nodes.iter().take(arriving);
+            let has_verdict = |second: &u64| {
+                if let Some(node) = second.is_multiple_of(10).then(|| waiting.next()).flatten() {
+                    let (id, _) = sessions.register(node, at(*second) + GRACE);
+                    sessions.beat(node, id.as_str(), at(1000)).unwrap();
+                }
+                !expire(&mut sessions, at(*second)).is_empty()
+            };
+            assert_eq!((1..1000).find(has_verdict), Some(down_at));
+        }
     }
 
     #[test]

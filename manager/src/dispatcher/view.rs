@@ -69,6 +69,10 @@ pub struct Audience {
 }
 
 impl Audience {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Its nodes; none for all.
     pub fn resolve(self, view: &View) -> Option<BTreeSet<NodeId>> {
         let has_ingress =
@@ -76,8 +80,8 @@ impl Audience {
         if self.is_everybody || has_ingress {
             return None;
         }
-        let holders = self.networks.iter().flat_map(|network| view.roster.holders(network));
-        Some(holders.filter_map(|task| task.node_id.clone()).chain(self.nodes).collect())
+        let on_networks = self.networks.iter().flat_map(|network| view.roster.nodes(network));
+        Some(on_networks.cloned().chain(self.nodes).collect())
     }
 }
 
@@ -86,8 +90,10 @@ impl Audience {
 pub struct Concerned {
     /// Nodes that have to act.
     pub urgently: Audience,
-    /// Nodes that only have to know. Gossip tells them of endpoints meanwhile.
+    /// Nodes that only have to know.
     pub soon: Audience,
+    /// Nodes whose roster has other tasks. Gossip has told them, and the roster only confirms or revokes that.
+    pub eventually: Audience,
 }
 
 impl View {
@@ -99,10 +105,12 @@ impl View {
 
     /// The view of a later state. Adds whom the differences concern.
     pub fn following(&self, state: Arc<State>, concerned: &mut Concerned) -> Self {
-        let (before, Concerned { urgently, soon }) = (&self.state, concerned);
+        let before = &self.state;
         let nodes = state.nodes.edits_since(&before.nodes);
-        urgently.nodes.extend(nodes.iter().filter_map(Edit::either).map(|node| node.id.clone()));
         let tasks = state.tasks.edits_since(&before.tasks);
+        let roster = self.roster.following([before, &state], &tasks, !nodes.is_empty(), concerned);
+        let Concerned { urgently, soon, .. } = concerned;
+        urgently.nodes.extend(nodes.iter().filter_map(Edit::either).map(|node| node.id.clone()));
         let moved = tasks.iter().flat_map(|edit| edit.old.iter().chain(&edit.new));
         urgently.nodes.extend(moved.filter_map(|task| task.node_id.clone()));
         for moving in state.volume_moves.edits_since(&before.volume_moves).iter().filter_map(Edit::either) {
@@ -124,7 +132,6 @@ impl View {
         let is_indexed = services.is_empty() && networks.is_empty();
         let services = if is_indexed { self.services.clone() } else { Arc::new(ServiceIndex::of(&state)) };
 
-        let roster = self.roster.following([before, &state], &tasks, !nodes.is_empty(), soon);
         let directory =
             (!nodes.is_empty()).then(|| Directory::of(&state)).filter(|new| *new != *self.directory);
         let outer = |node: &Option<Arc<Node>>| Some(node.as_ref()?.vpn_report()?.outer.clone());

@@ -1,14 +1,14 @@
 //! Wakes the streams of the nodes that a change concerns, and of no others.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use concurrency::{Pacer, ScaledPause};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    Nodes,
-    view::{Audience, Concerned, View},
+    Nodes, grace,
+    view::{Concerned, View},
 };
 use crate::store::state::State;
 
@@ -19,6 +19,8 @@ const SWEEP_PAUSE: ScaledPause = ScaledPause { per_member: Duration::from_millis
 const MAX_PAUSE_FACTOR: u32 = 8;
 /// Below the time for which nodes bear a difference between their roster and gossip.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Changes that only concern the roster's tasks are collected for so long, or for a heartbeat period if that is shorter.
+const ROSTER_DELAY: Duration = LONGEST_PAUSE;
 const VIEW_PACER: Pacer = Pacer { factor: 4, longest_pause: LONGEST_PAUSE };
 
 /// The newest view, and who has yet to hear of it.
@@ -69,25 +71,34 @@ impl Nodes {
     pub(crate) async fn wake_streams(&self) {
         let mut changed = self.store.watch();
         let mut sweeps = Sweeps { next: Instant::now(), busy_since: Instant::now() };
+        let mut roster_due = None;
         loop {
             changed.mark_unchanged();
             let began = Instant::now();
             self.views.at(self.store.read());
-            let (view, urgently, soon) = {
-                let (view, Concerned { urgently, soon }) = &mut *self.views.lock();
-                let is_due = began >= sweeps.next || *soon == Audience::default();
-                (view.clone(), std::mem::take(urgently), is_due.then(|| std::mem::take(soon)))
-            };
-            let (revision, is_swept) = (view.state.revision, soon.is_some());
-            self.sessions().wake(urgently.resolve(&view), revision);
-            if let Some(soon) = soon {
-                if soon != Audience::default() {
-                    sweeps.record(began, view.state.nodes.len());
+            let (view, taken, is_swept) = {
+                let (view, concerned) = &mut *self.views.lock();
+                let mut taken =
+                    Concerned { urgently: mem::take(&mut concerned.urgently), ..Concerned::default() };
+                if began >= sweeps.next {
+                    taken.soon = mem::take(&mut concerned.soon);
                 }
-                let nodes = soon.resolve(&view);
-                let mut sessions = self.sessions();
-                sessions.wake(nodes, revision);
-                sessions.swept = revision;
+                if taken.soon.is_everybody || roster_due.is_some_and(|due| due <= began) {
+                    taken.eventually = mem::take(&mut concerned.eventually);
+                }
+                let delay = ROSTER_DELAY.min(grace(&view.state, 1));
+                roster_due = (!concerned.eventually.is_empty()).then(|| roster_due.unwrap_or(began + delay));
+                (view.clone(), taken, concerned.soon.is_empty())
+            };
+            if !taken.soon.is_empty() || !taken.eventually.is_empty() {
+                sweeps.record(began, view.state.nodes.len());
+            }
+            for audience in [taken.urgently, taken.soon, taken.eventually] {
+                let nodes = audience.resolve(&view);
+                self.sessions().wake(nodes, view.state.revision);
+            }
+            if is_swept && roster_due.is_none() {
+                self.sessions().swept = view.state.revision;
             }
             drop(view);
             if let Some(pause) = VIEW_PACER.pause_after(began.elapsed()) {
@@ -96,6 +107,8 @@ impl Nodes {
             tokio::select! {
                 alive = changed.changed() => if alive.is_err() { return },
                 () = sleep_until(sweeps.next), if !is_swept => {}
+                () = sleep_until(roster_due.unwrap_or(began)), if roster_due.is_some() => {}
+                () = self.roster_awaited.notified() => roster_due = roster_due.map(|due| due.min(sweeps.next)),
             }
         }
     }

@@ -113,25 +113,30 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
     let period = pace.heartbeat().div_f32(2.0).max(Duration::from_millis(5));
     let (mut isolation, mut backoff) = (Isolation::default(), ElectionBackoff::new(pace.election()));
     let (mut leader, mut has_polled) = (contact.leader(), false);
+    let mut metrics = raft.server_metrics();
+    // None while this manager has no reason to stand, whatever the time.
+    let mut pause = Some(period);
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             () = contact.next_resignation() => backoff = ElectionBackoff::new(Duration::ZERO),
-            () = pace.wait(period) => {}
+            () = pace.wait(pause.unwrap_or_default()), if pause.is_some() => {}
+            Ok(()) = metrics.changed(), if pause.is_none() => {}
         }
+        pause = Some(period);
         // Otherwise a manager that has drawn a long timeout keeps it, and loses every election.
         if std::mem::replace(&mut leader, contact.leader()) != leader {
             backoff.share = ElectionBackoff::random_share();
         }
         let (membership, state) = {
-            let metrics = raft.server_metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_and_update();
             (metrics.membership_config.membership().clone(), metrics.state)
         };
         let votes = membership.voter_ids().any(|id| id == network.own_id);
         if !votes || state == ServerState::Leader || network.is_superseded() {
             isolation = Isolation::default();
+            pause = None;
             continue;
         }
         let alone = membership.voter_ids().count() == 1;
@@ -142,7 +147,13 @@ pub(crate) async fn run(booth: ElectionContext, stop: CancellationToken) {
             None if contact.leader() == Some(network.own_id) => pace.lease(),
             None => pace.election(),
         };
-        if !backoff.is_over() || (!alone && contact.silence() < borne.mul_f32(backoff.share)) {
+        let left = if alone {
+            Duration::ZERO
+        } else {
+            borne.mul_f32(backoff.share).saturating_sub(contact.silence())
+        };
+        if !backoff.is_over() || !left.is_zero() {
+            pause = Some(left.max(period));
             continue;
         }
         let verdict = if alone {

@@ -86,7 +86,12 @@ fn reign(raft: &Raft, own: u64) -> Option<(Vote, Membership)> {
     leads.then(|| (metrics.vote, metrics.membership_config.membership().clone()))
 }
 
-/// Sends heartbeats while this manager leads, until `stop`.
+/// Whether this manager has neither other voters nor learners, and so needs no timers.
+pub(crate) fn is_alone(membership: &Membership, own: u64) -> bool {
+    membership.nodes().map(|(id, _)| *id).eq([own])
+}
+
+/// Sends heartbeats while this manager leads others, until `stop`.
 pub(crate) async fn run(
     raft: Raft,
     network: Network,
@@ -98,10 +103,18 @@ pub(crate) async fn run(
     let pace = network.pace.clone();
     let mut on_the_way: BTreeMap<u64, Arc<()>> = BTreeMap::new();
     let mut silent = false;
+    let mut metrics = raft.server_metrics();
     while stop.run_until_cancelled(pace.wait(pace.heartbeat())).await.is_some() {
-        let Some((vote, membership)) = reign(&raft, network.own_id) else {
+        metrics.mark_unchanged();
+        let reign = reign(&raft, network.own_id);
+        let is_alone = reign.as_ref().is_some_and(|(_, membership)| is_alone(membership, network.own_id));
+        raft.runtime_config().tick(!is_alone);
+        let Some((vote, membership)) = reign.filter(|_| !is_alone) else {
             on_the_way.clear();
-            continue;
+            match stop.run_until_cancelled(metrics.changed()).await {
+                Some(Ok(())) => continue,
+                Some(Err(_)) | None => return,
+            }
         };
         let asked = raft.clone();
         core.ask(async move { asked.with_raft_state(|_| ()).await.is_ok() });

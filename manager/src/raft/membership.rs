@@ -101,6 +101,7 @@ pub(crate) async fn run(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Where the log ended in the last periods.
     let mut ends = VecDeque::new();
+    let (mut revisions, mut configurations) = (published.watch(), raft.server_metrics());
     loop {
         if !leadership.borrow().is_leader() {
             ends.clear();
@@ -111,19 +112,33 @@ pub(crate) async fn run(
         {
             return;
         }
+        revisions.mark_unchanged();
+        configurations.mark_unchanged();
+        let has_learners;
         let step = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow();
             let matched = metrics.replication.iter().flatten();
             let matched = matched.filter_map(|(id, log)| Some((*id, (*log)?.index))).collect();
             let membership = metrics.membership_config.membership();
+            has_learners = membership.learner_ids().next().is_some();
             ends.push_front(metrics.last_log_index.unwrap_or(0));
             ends.truncate(CAUGHT_UP + 1);
             let joined = metrics.membership_config.log_id().map_or(0, |id| id.index);
             let required = ends.back().map_or(joined, |end| joined.max(*end));
             plan(&published.read(), membership, metrics.id, required, &matched)
         };
-        let Some(step) = step else { continue };
+        let Some(step) = step else {
+            // Only a learner's progress can call for a step without a change of the state or of the membership.
+            if !has_learners {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    _ = revisions.changed() => {}
+                    _ = configurations.changed() => {}
+                }
+            }
+            continue;
+        };
         tracing::info!(?step, "raft membership");
         let change = match step {
             // Adding no voters leaves the newer of the two sets as the only one.

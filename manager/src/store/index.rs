@@ -4,15 +4,13 @@
 use std::{fmt, net::IpAddr};
 
 use ipnet::IpNet;
+use persistent::{OrdMap, OrdSet};
 use proto::model::{
     IdempotencyKey, IdempotencyRecord, Network, NetworkId, Node, NodeId, Port, PortConfig, Protocol,
     Revision, Service, ServiceId, Task, TaskId,
 };
 
-use super::{
-    change::Edit,
-    state::{Map, Set},
-};
+use super::change::Edit;
 
 /// The owner of an address on a network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,13 +44,13 @@ type Claims = Vec<(PortConfig, ServiceId)>;
 /// Look-up tables for a state.
 #[derive(Clone, Default)]
 pub struct Index {
-    service_tasks: Map<ServiceId, Set<TaskId>>,
-    node_tasks: Map<NodeId, Set<TaskId>>,
-    addresses: Map<(NetworkId, IpAddr), Owner>,
-    ports: Map<(Protocol, Port), Claims>,
+    service_tasks: OrdMap<ServiceId, OrdSet<TaskId>>,
+    node_tasks: OrdMap<NodeId, OrdSet<TaskId>>,
+    addresses: OrdMap<(NetworkId, IpAddr), Owner>,
+    ports: OrdMap<(Protocol, Port), Claims>,
     ingress: Option<NetworkId>,
     /// In the order in which the changes were applied.
-    idempotency_keys: Set<(Revision, IdempotencyKey)>,
+    idempotency_keys: OrdSet<(Revision, IdempotencyKey)>,
 }
 
 impl Index {
@@ -72,7 +70,7 @@ impl Index {
     }
 
     pub(super) fn oldest_idempotency_key(&self) -> Option<&IdempotencyKey> {
-        self.idempotency_keys.into_iter().next().map(|(_, key)| key)
+        self.idempotency_keys.get_min().map(|(_, key)| key)
     }
 
     pub(super) fn address_owner(&self, network: &NetworkId, addr: IpAddr) -> Option<&Owner> {
@@ -97,10 +95,10 @@ impl Index {
     pub(super) fn idempotency_record(&mut self, edit: &Edit<IdempotencyRecord>) {
         let key = |record: &IdempotencyRecord| (record.meta.created_in, record.id.clone());
         if let Some(old) = &edit.old {
-            self.idempotency_keys.remove_cow(&key(old));
+            self.idempotency_keys.remove(&key(old));
         }
         if let Some(new) = &edit.new {
-            self.idempotency_keys.insert_cow(key(new));
+            self.idempotency_keys.insert(key(new));
         }
     }
 
@@ -141,15 +139,15 @@ impl Index {
                     .cloned()
                     .collect();
                 if left.is_empty() {
-                    self.ports.remove_cow(&key);
+                    self.ports.remove(&key);
                 } else {
-                    self.ports.insert_cow(key, left);
+                    self.ports.insert(key, left);
                 }
             }
         }
         if let Some(new) = &edit.new {
             for port in published(new) {
-                let claims = self.ports.get_or_default_cow((port.protocol, port.published));
+                let claims = self.ports.entry((port.protocol, port.published)).or_default();
                 if !claims.iter().any(|(held, id)| (held, id) == (port, &new.id)) {
                     claims.push((port.clone(), new.id.clone()));
                 }
@@ -163,14 +161,14 @@ impl Index {
     }
 
     pub(super) fn task(&mut self, edit: &Edit<Task>) {
-        fn belongs<K: Ord + Clone>(map: &mut Map<K, Set<TaskId>>, key: &K, id: &TaskId) {
-            map.get_or_default_cow(key.clone()).insert_cow(id.clone());
+        fn belongs<K: Ord + Clone>(map: &mut OrdMap<K, OrdSet<TaskId>>, key: &K, id: &TaskId) {
+            map.entry(key.clone()).or_default().insert(id.clone());
         }
-        fn leaves<K: Ord + Clone>(map: &mut Map<K, Set<TaskId>>, key: &K, id: &TaskId) {
-            let Some(set) = map.get_mut_cow(key) else { return };
-            set.remove_cow(id);
-            if set.len() == 0 {
-                map.remove_cow(key);
+        fn leaves<K: Ord + Clone>(map: &mut OrdMap<K, OrdSet<TaskId>>, key: &K, id: &TaskId) {
+            let Some(set) = map.get_mut(key) else { return };
+            set.remove(id);
+            if set.is_empty() {
+                map.remove(key);
             }
         }
         let service = |t: &Task| Some(t.service_id.clone());
@@ -213,11 +211,11 @@ impl Index {
         }
         for (key, owner) in before {
             if self.addresses.get(&key) == Some(&owner) {
-                self.addresses.remove_cow(&key);
+                self.addresses.remove(&key);
             }
         }
         for (key, owner) in after {
-            self.addresses.insert_cow(key, owner);
+            self.addresses.insert(key, owner);
         }
     }
 }

@@ -14,7 +14,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::raft::{
-    Member, Raft, contact::LeaderContact, heartbeat::Acknowledged, peer_addresses::PeerAddresses,
+    Member, Raft,
+    contact::LeaderContact,
+    heartbeat::{Acknowledged, is_alone},
+    peer_addresses::PeerAddresses,
     timing::RaftTiming,
 };
 
@@ -112,6 +115,7 @@ pub(crate) async fn run(
     let mut last_vote = None;
     loop {
         let patience = pace.patience();
+        let has_peers;
         let (mut now, vote) = {
             let metrics = metrics.borrow_and_update();
             if metrics.has_changed() {
@@ -122,6 +126,7 @@ pub(crate) async fn run(
                 heard.vote = Instant::now();
             }
             let now = read(&metrics, heard, &peer_addresses, &acknowledged, patience);
+            has_peers = !is_alone(metrics.membership_config.membership(), metrics.id);
             (now, metrics.vote)
         };
         // Openraft's followers remember a leader until somebody else stands for election.
@@ -148,7 +153,7 @@ pub(crate) async fn run(
                 // `changed` marks the metrics as seen, although they are only read in the next iteration.
                 metrics.mark_changed();
             }
-            _ = tick.tick() => {}
+            _ = tick.tick(), if has_peers => {}
         }
     }
     leadership.send_replace(Leadership::None);

@@ -46,6 +46,9 @@ use crate::{
 /// Maximum number of proposals in the queue.
 const QUEUE: usize = 1024;
 
+/// The least interval of openraft's own heartbeats. A commit is told at once, so they only repeat what a member has missed.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(600);
+
 /// Raft's configured timing.
 #[derive(Debug, Clone, Copy)]
 struct Timing {
@@ -66,7 +69,7 @@ impl Timing {
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         // Timeouts and elections are up to `RaftTiming` and `raft::election`. Openraft's own heartbeats tell the commit index to
         // members that get no new entries.
-        let heartbeat = ms(self.heartbeat);
+        let heartbeat = ms(self.heartbeat.max(COMMIT_INTERVAL));
         let config = Config {
             cluster_name: "rn".into(),
             heartbeat_interval: heartbeat,

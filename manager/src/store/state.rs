@@ -1,9 +1,9 @@
 //! The replicated state: tables in memory. They are persistent maps, so a clone for readers or for a snapshot is cheap.
 
-use std::{borrow::Borrow, cmp::Ordering, net::IpAddr, sync::Arc};
+use std::{borrow::Borrow, net::IpAddr, sync::Arc};
 
-use immutable_chunkmap::{map, set};
 use ipnet::IpNet;
+use persistent::OrdMap;
 use proto::model::{
     Cluster, Config, GenericResources, IdempotencyRecord, Network, NetworkId, Node, NodeId, PortConfig,
     Revision, Secret, Service, ServiceId, Task, VolumeMove,
@@ -16,21 +16,33 @@ use super::{
     snapshot,
 };
 
-/// Elements per chunk of a map. A change copies one chunk, because readers keep the old version, and even the smallest
-/// map allocates a whole one. The crate's default of 512 suits maps that are mostly read.
-const CHUNK: usize = 16;
+/// An object that equals only itself, so that a comparison of two tables never looks into one.
+struct Version<K>(Arc<K>);
 
-/// A persistent map.
-pub(super) type Map<K, V> = map::Map<K, V, CHUNK>;
-/// A persistent set.
-pub(super) type Set<K> = set::Set<K, CHUNK>;
+impl<K> Version<K> {
+    fn shared(&self) -> Arc<K> {
+        Arc::clone(&self.0)
+    }
+}
+
+impl<K> Clone for Version<K> {
+    fn clone(&self) -> Self {
+        Self(self.shared())
+    }
+}
+
+impl<K> PartialEq for Version<K> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
 
 /// All objects of one kind, with an index of their unique names.
 pub struct Table<K: Kind> {
-    objects: Map<K::Id, Arc<K>>,
+    objects: OrdMap<K::Id, Version<K>>,
     /// Ids by lower-case name. There is only more than one if they were created when names were still case-sensitive.
     /// Shared, because a change copies a whole chunk of them.
-    names: Map<Arc<str>, Arc<[K::Id]>>,
+    names: OrdMap<Arc<str>, Arc<[K::Id]>>,
 }
 
 impl<K: Kind> Clone for Table<K> {
@@ -41,7 +53,7 @@ impl<K: Kind> Clone for Table<K> {
 
 impl<K: Kind> Default for Table<K> {
     fn default() -> Self {
-        Self { objects: Map::new(), names: Map::new() }
+        Self { objects: OrdMap::new(), names: OrdMap::new() }
     }
 }
 
@@ -51,7 +63,7 @@ impl<K: Kind> Table<K> {
     where
         K::Id: Borrow<Q>,
     {
-        self.objects.get(id)
+        self.objects.get(id).map(|version| &version.0)
     }
 
     /// The object with exactly this name.
@@ -62,17 +74,17 @@ impl<K: Kind> Table<K> {
     /// Objects with this name, whatever its case, in id order.
     pub fn named_in_any_case(&self, name: &str) -> impl Iterator<Item = &Arc<K>> {
         let ids = self.names.get(name.to_ascii_lowercase().as_str());
-        ids.into_iter().flat_map(|ids| ids.iter()).filter_map(|id| self.objects.get(id))
+        ids.into_iter().flat_map(|ids| ids.iter()).filter_map(|id| self.get(id))
     }
 
     /// All objects in id order.
     pub fn iter(&self) -> impl Iterator<Item = (&K::Id, &Arc<K>)> {
-        self.objects.into_iter()
+        self.objects.iter().map(|(id, version)| (id, &version.0))
     }
 
     /// All objects in id order.
     pub fn values(&self) -> impl Iterator<Item = &Arc<K>> {
-        self.objects.into_iter().map(|(_, object)| object)
+        self.objects.values().map(|version| &version.0)
     }
 
     /// Number of objects.
@@ -82,28 +94,15 @@ impl<K: Kind> Table<K> {
 
     /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
-        self.objects.len() == 0
+        self.objects.is_empty()
     }
 
-    /// What differs from an earlier version. Nearly all objects are the same, which costs one comparison of pointers each.
+    /// What differs from an earlier version.
     pub fn edits_since(&self, before: &Self) -> Vec<Edit<K>> {
-        let (mut before, mut after) = (before.iter().peekable(), self.iter().peekable());
-        let mut edits = Vec::new();
-        loop {
-            let order = match (before.peek(), after.peek()) {
-                (None, None) => return edits,
-                (Some((_, old)), Some((_, new))) if Arc::ptr_eq(old, new) => {
-                    _ = (before.next(), after.next());
-                    continue;
-                }
-                (Some((old, _)), Some((new, _))) => old.cmp(new),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-            };
-            let old = before.next_if(|_| order.is_le()).map(|(_, object)| object.clone());
-            let new = after.next_if(|_| order.is_ge()).map(|(_, object)| object.clone());
-            edits.push(Edit { old, new });
-        }
+        let changes = persistent::changes(&before.objects, &self.objects);
+        changes
+            .map(|change| Edit { old: change.old.map(Version::shared), new: change.new.map(Version::shared) })
+            .collect()
     }
 
     /// Only for [`State::set`].
@@ -118,22 +117,22 @@ impl<K: Kind> Table<K> {
                 let ids = self.names.get(&name).into_iter().flat_map(|ids| ids.iter());
                 let left: Arc<[K::Id]> = ids.filter(|other| *other != id).cloned().collect();
                 if left.is_empty() {
-                    self.names.remove_cow(&name);
+                    self.names.remove(&name);
                 } else {
-                    self.names.insert_cow(name, left);
+                    self.names.insert(name, left);
                 }
             }
             if let Some(name) = after {
                 let mut ids = self.names.get(&name).map_or_else(Vec::new, |ids| ids.to_vec());
                 if let Err(place) = ids.binary_search(id) {
                     ids.insert(place, id.clone());
-                    self.names.insert_cow(name, ids.into());
+                    self.names.insert(name, ids.into());
                 }
             }
         }
         match &edit.new {
-            Some(new) => self.objects.insert_cow(id.clone(), new.clone()),
-            None => self.objects.remove_cow(id),
+            Some(new) => self.objects.insert(id.clone(), Version(new.clone())),
+            None => self.objects.remove(id),
         };
     }
 }

@@ -23,6 +23,12 @@ impl EndpointDigest {
         self.count += 1;
         self.hash ^= fnv1a(task.as_str().as_bytes());
     }
+
+    /// Removes one that was added.
+    pub fn remove(&mut self, task: &TaskId) {
+        self.count = self.count.saturating_sub(1);
+        self.hash ^= fnv1a(task.as_str().as_bytes());
+    }
 }
 
 /// The digest of a set of endpoints.

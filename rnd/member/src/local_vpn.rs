@@ -1,6 +1,6 @@
 //! This node's part in the swarm's WireGuard. It outlives restarts of the member.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use diagnosis::facts::VpnFacts;
 use membership::VpnSpec;
@@ -88,6 +88,6 @@ fn underlay(VpnSpec { table, outer, .. }: &VpnSpec) -> UnderlayVpn {
     let is_complete = table.stage == VpnStage::Complete;
     let outers = table.peers.iter().filter(|_| !is_complete).flat_map(|peer| &peer.outer);
     let outside = outers.flat_map(|outer| &outer.endpoints).map(SocketAddr::ip);
-    let senders = table.peers.iter().map(|peer| peer.number.host()).chain(outside).collect();
+    let senders = Arc::new(table.peers.iter().map(|peer| peer.number.host()).chain(outside).collect());
     UnderlayVpn { is_mixed: !is_complete && outer.data_path.is_ipv4(), is_complete, senders }
 }

@@ -4,6 +4,7 @@
 
 mod docker;
 mod edge;
+mod work;
 
 use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::atomic::Ordering};
 
@@ -149,8 +150,10 @@ async fn own_series(numbers: &mut Numbers<'_>, swarm: &Swarm) {
         numbers.one("disk_pressure", "Whether space or inodes are running out there", i64::from(is_short));
     }
     flows_part(numbers, engine).await;
+    work::of_process(numbers);
     if let SwarmState::Member(member) = &*swarm.state() {
         worker_part(numbers, &member.worker, engine);
+        work::of_worker(numbers, &member.worker, engine);
         edge::addresses(numbers, member);
         swarm.vpn_facts().inspect(|facts| edge::paths(numbers, facts));
         let store = member.local_manager.store();
@@ -168,7 +171,7 @@ async fn flows_part(numbers: &mut Numbers<'_>, engine: &Engine) {
         let end = flows::end(end);
         vec![(kind, end.kind), (name, end.name)]
     };
-    let connections = engine.flows().connections(None).into_iter().flat_map(|flow| {
+    let connections = engine.current_flows().await.connections(None).into_iter().flat_map(|flow| {
         let ends = [labels(["from_kind", "from"], flow.from), labels(["to_kind", "to"], flow.to)].concat();
         let results = [
             ("opened", flow.outcomes.opened),
@@ -219,7 +222,7 @@ fn worker_part(numbers: &mut Numbers<'_>, worker: &Worker, engine: &Engine) {
     let view = worker.gossip().view().borrow().clone();
     let alive = view.nodes.values().map(|fact| if fact.alive { "alive" } else { "dead" });
     numbers.many("gossip_nodes", "Nodes known by gossip, including this one", by("state", count(alive)));
-    let states = view.endpoints.values().map(|record| match record.state {
+    let states = view.endpoints.iter().map(|record| match record.state {
         gossip::EndpointState::Starting => "starting",
         gossip::EndpointState::Ready => "ready",
         gossip::EndpointState::Draining => "draining",

@@ -2,6 +2,7 @@
 // what translates their addresses, and an open connection costs nothing.
 #define PAIRS 8192
 #include "counts.h"
+#include "listeners.h"
 
 // The context as far as it is used (linux/bpf.h). Volatile, because clang would otherwise compute the address of a field,
 // and the verifier only takes constant offsets.
@@ -16,11 +17,11 @@ struct bpf_sock_ops {
 #define BPF_SOCK_OPS_TCP_CONNECT_CB 3
 #define BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB 5
 #define BPF_SOCK_OPS_STATE_CB 10
+#define BPF_SOCK_OPS_TCP_LISTEN_CB 11
 #define BPF_SOCK_OPS_STATE_CB_FLAG 4
 
 #define AF_INET 2
 #define TCP_SYN_SENT 2
-#define TCP_CLOSE 7
 
 static long (*bpf_sock_ops_cb_flags_set)(struct bpf_sock_ops *ctx, int flags) = (void *)59;
 
@@ -69,6 +70,9 @@ SEC("sockops") int rn_connections(struct bpf_sock_ops *ctx)
         break;
     case BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB:
         count_peer(ctx, WAS_ACCEPTED);
+        break;
+    case BPF_SOCK_OPS_TCP_LISTEN_CB:
+        report(ctx);
         break;
     case BPF_SOCK_OPS_STATE_CB:
         if (ctx->old_state != TCP_SYN_SENT)

@@ -1,4 +1,4 @@
-// Connections by container and peer. The daemon empties the map every second; src/counts.rs has the same types.
+// Connections by container and peer. The daemon empties the map every few seconds; src/counts.rs has the same types.
 //
 // Nothing here is pinned, so this file may change without the maps of maps.h. The including file defines PAIRS.
 #pragma once

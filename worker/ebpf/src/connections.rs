@@ -24,10 +24,11 @@ use crate::{
     address::{RawAddr, raw},
     counts::CountMaps,
     error::reason,
+    listeners::ListenerHooks,
     loader,
-    sockets::query,
+    sockets::{Cookie, query},
 };
-pub use crate::{counts::Counted, error::CounterError};
+pub use crate::{counts::Counted, error::CounterError, listeners::ListenerReports};
 
 static PROGRAM: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/connections.o"));
 /// With its number in `enum bpf_attach_type`.
@@ -47,6 +48,9 @@ struct Loaded {
     /// The link, with the inode of its cgroup.
     link: Option<(u64, SockOpsLink)>,
     counts: CountMaps,
+    listeners: ListenerHooks,
+    /// Until somebody takes them.
+    reports: Option<ListenerReports>,
     subnets: LpmTrie<MapData, RawAddr, u8>,
     /// The content of `subnets`.
     written: BTreeSet<IpNet>,
@@ -84,9 +88,25 @@ impl ConnectionCounter {
         self.loaded.lock().counts.take()
     }
 
+    /// Has the next change of a namespace's listening sockets reported. Returns whether that is possible.
+    pub fn watch_listeners(&self, namespace: Cookie) -> bool {
+        self.loaded.lock().listeners.watch(namespace)
+    }
+
+    pub fn forget_listeners(&self, namespace: Cookie) {
+        self.loaded.lock().listeners.forget(namespace);
+    }
+
+    /// Where those reports arrive; none for all callers but the first.
+    pub fn take_listener_reports(&self) -> Option<ListenerReports> {
+        self.loaded.lock().reports.take()
+    }
+
     /// Stops counting for good, and removes the cgroup if it is empty.
     pub fn end(&self) {
-        self.loaded.lock().link = None;
+        let mut loaded = self.loaded.lock();
+        loaded.link = None;
+        loaded.listeners.detach();
         let _ = fs::remove_dir(&self.group);
     }
 }
@@ -103,7 +123,8 @@ impl Loaded {
         program(&mut object)?.load()?;
         let counts = CountMaps::of(&mut object)?;
         let subnets = object.take_map("rn_subnets").ok_or("rn_subnets")?.try_into()?;
-        Ok(Self { object, link: None, counts, subnets, written: BTreeSet::new() })
+        let (listeners, reports) = (ListenerHooks::of(&mut object)?, Some(ListenerReports::of(&mut object)?));
+        Ok(Self { object, link: None, counts, listeners, reports, subnets, written: BTreeSet::new() })
     }
 
     fn attach(&mut self, group: &Path) -> Result<(), Box<dyn Error>> {
@@ -111,6 +132,7 @@ impl Loaded {
         if let Some((group, hook)) = query::taken(group, &[HOOK]) {
             return Err(crate::error::SocketsError::Taken { group, hook }.into());
         }
+        self.listeners.attach(&mut self.object, group);
         let (group, program) = (File::open(group)?, program(&mut self.object)?);
         // A link always allows others beside it.
         let link = program.attach(&group, CgroupAttachMode::Single)?;

@@ -11,6 +11,7 @@ mod address;
 pub mod connections;
 mod counts;
 mod error;
+mod listeners;
 mod loader;
 mod map;
 pub mod mesh;

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::Command,
     time::Duration,
 };
@@ -34,6 +34,7 @@ fn connections_are_counted_by_peer_and_outcome() {
         assert!(Command::new("sh").args(["-c", NETWORK]).status().unwrap().success());
         outcomes_are_told_apart(&counter);
         pairs_beyond_the_limit_are_summed_up(&counter);
+        listeners_are_reported_once(&counter);
     };
     Scratch::new().unwrap().run(test).unwrap();
 }
@@ -84,4 +85,26 @@ fn pairs_beyond_the_limit_are_summed_up(counter: &ConnectionCounter) {
     assert_eq!(counted.iter().filter(|counted| counted.sandbox.is_some()).count(), 8192);
     assert_eq!(counted.iter().map(|counted| counted.refused).sum::<u32>(), 9000);
     assert_eq!(counter.take().unwrap(), []);
+}
+
+fn listeners_are_reported_once(counter: &ConnectionCounter) {
+    let (here, mut reports) = (Cookie::here().unwrap(), counter.take_listener_reports().unwrap());
+    let mut is_reported = || {
+        let reported: Vec<Cookie> = reports.by_ref().collect();
+        assert!(counter.watch_listeners(here) && [vec![], vec![here]].contains(&reported));
+        !reported.is_empty()
+    };
+    assert!(!is_reported());
+    let servers = [TcpListener::bind("0.0.0.0:90").unwrap(), TcpListener::bind("[::]:91").unwrap()];
+    assert!(is_reported());
+    drop((TcpStream::connect("127.0.0.1:90").unwrap(), servers[0].accept().unwrap()));
+    assert!(!is_reported(), "connections are no listeners");
+    drop(servers);
+    assert!(is_reported());
+    for addr in ["0.0.0.0:53", "[::]:53"] {
+        let server = UdpSocket::bind(addr).unwrap();
+        assert!(is_reported());
+        drop(server);
+        assert!(is_reported());
+    }
 }

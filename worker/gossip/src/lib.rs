@@ -1,10 +1,10 @@
 //! Gossip: nodes tell each other directly where endpoints are and which nodes are alive, without involving the managers.
 //!
-//! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`]. `peer_table`: merges what was
+//! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`], with its `endpoints`. `peer_table`: merges what was
 //!   received. `roster`: the managers' word, which outranks it. `epochs`: who belongs to a swarm from before a restore.
 //! * `notice`: changes sent directly to each member, and acknowledged (`outbox`, `inbox`). [`liveness`]: detects dead nodes.
 //!   `unknown_peers`: finds new ones. `reachability`: finds NAT. `actor`: the task that runs everything.
-//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket.
+//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `counts`: what was sent.
 //! * `background`, `instance`, `codec`: chitchat, which relays facts and records in small clusters and networks.
 
 // Tests write and damage files directly.
@@ -13,6 +13,8 @@
 mod actor;
 mod background;
 mod codec;
+mod counts;
+mod endpoints;
 mod epochs;
 #[cfg(test)]
 mod frozen;
@@ -48,12 +50,14 @@ use std::{
 use proto::model::{AddressClaims, ClusterId, NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use counts::{DatagramKind, GossipCounts};
+pub use endpoints::{Endpoints, NetworkEndpoints};
 pub use keyring::KeyRing;
 pub use outbox::{AckReport, ChangeHandle};
 pub use reachability::Mapping;
 pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
-pub use view::PeerView;
+pub use view::{Nodes, PeerView};
 
 use actor::{Actor, Command};
 use transport::LastAnnouncement;
@@ -161,6 +165,7 @@ pub struct Gossip {
     local: SocketAddr,
     announcement: LastAnnouncement,
     outranked_by: watch::Receiver<Option<Generation>>,
+    counts: Arc<GossipCounts>,
 }
 
 impl Gossip {
@@ -201,7 +206,8 @@ impl Gossip {
         let actor = Actor::new(config, wire, keys, inbox);
         let (local, announcement) = (actor.mux.local_addr(), actor.mux.announcement.clone());
         let (view, outranked_by) = (actor.view.subscribe(), actor.outranked_by.subscribe());
-        (Self { commands, view, local, announcement, outranked_by }, actor)
+        let counts = Arc::clone(&actor.mux.counts);
+        (Self { commands, view, local, announcement, outranked_by, counts }, actor)
     }
 
     /// Gossip without other nodes, for containers outside a swarm.
@@ -209,7 +215,14 @@ impl Gossip {
         let (commands, _) = mpsc::unbounded_channel();
         let (_, view) = watch::channel(Arc::default());
         let local = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { commands, view, local, announcement: Default::default(), outranked_by: watch::channel(None).1 }
+        Self {
+            commands,
+            view,
+            local,
+            announcement: Default::default(),
+            outranked_by: watch::channel(None).1,
+            counts: Arc::default(),
+        }
     }
 
     fn send(&self, command: Command) {
@@ -220,6 +233,10 @@ impl Gossip {
     /// The local address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
+    }
+
+    pub fn counts(&self) -> &GossipCounts {
+        &self.counts
     }
 
     /// The current view, and its changes.

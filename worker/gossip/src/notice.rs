@@ -6,7 +6,10 @@ use std::net::IpAddr;
 use proto::model::{NetworkId, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 
-use super::record::{EndpointRecord, Generation, NodeFact, Seq};
+use super::{
+    counts::DatagramKind,
+    record::{EndpointRecord, Generation, NodeFact, Seq},
+};
 
 /// Id of a notice, unique for one start of its sender.
 pub(super) type NoticeId = u64;
@@ -117,6 +120,16 @@ pub(super) enum Message {
 }
 
 impl Message {
+    pub(super) fn kind(&self) -> DatagramKind {
+        match self {
+            Self::Notice(notice) if notice.id >= PROBES => DatagramKind::Liveness,
+            Self::Ack { id: PROBES.. } | Self::Ping { .. } | Self::Suspects { .. } => DatagramKind::Liveness,
+            Self::Notice(_) => DatagramKind::Notice,
+            Self::Ack { .. } | Self::Seen { .. } | Self::Outranked { .. } => DatagramKind::Answer,
+            Self::Binding { .. } | Self::Mapped { .. } | Self::Probe { .. } => DatagramKind::Other,
+        }
+    }
+
     pub(super) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
         // To find a tag, serde would first copy the whole message into a tree.
         if bytes.starts_with(br#"{"k":"notice","#) {

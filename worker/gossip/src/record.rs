@@ -46,8 +46,8 @@ pub enum EndpointState {
     Draining,
 }
 
-/// A task's endpoint on one network. On `ingress`, with its addresses for the routing mesh.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A task's endpoint on one network. On `ingress`, with its addresses for the routing mesh. Ordered by network and task.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EndpointRecord {
     /// The network.
     #[serde(rename = "net")]

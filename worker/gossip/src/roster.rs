@@ -8,10 +8,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
-use proto::model::{EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
+use persistent::{Change, OrdMap};
+use proto::model::{EndpointDigest, NetworkId, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 
 use super::record::EndpointRecord;
@@ -59,7 +60,7 @@ pub struct Holder {
 }
 
 /// The tasks on one network.
-pub type Holders = BTreeMap<TaskId, Arc<Holder>>;
+pub type Holders = OrdMap<TaskId, Arc<Holder>>;
 
 /// What the managers know of a node's networks and of other nodes. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +68,7 @@ pub struct Roster {
     /// Its age.
     pub as_of: Fence,
     /// The tasks on each network.
-    pub networks: BTreeMap<NetworkId, Arc<Holders>>,
+    pub networks: BTreeMap<NetworkId, Holders>,
     /// All nodes, with the addresses of their gossip; none from managers of earlier releases.
     pub members: Arc<BTreeMap<NodeId, SocketAddr>>,
     /// Nodes that are down. Their containers may still run.
@@ -77,9 +78,14 @@ pub struct Roster {
 }
 
 impl Roster {
+    pub fn holders(&self, network: &NetworkId) -> &Holders {
+        static NONE: LazyLock<Holders> = LazyLock::new(Holders::new);
+        self.networks.get(network).unwrap_or(&NONE)
+    }
+
     /// Whether the record's task has these addresses on this node.
     pub(super) fn has(&self, record: &EndpointRecord) -> bool {
-        let holder = self.networks.get(&record.network).and_then(|holders| holders.get(&record.task));
+        let holder = self.holders(&record.network).get(&record.task);
         holder.is_some_and(|holder| {
             let is_its_own = |addr| holder.addrs.contains(addr);
             holder.node == record.node && (holder.addrs.is_empty() || record.addrs.iter().all(is_its_own))
@@ -93,8 +99,27 @@ impl Roster {
 
     /// The digest that a complete view of a network has: of the running tasks on nodes that are not down.
     pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
-        let holders = self.networks.get(network).into_iter().flat_map(|holders| holders.iter());
-        let counted = holders.filter(|(_, holder)| holder.running && !self.down.contains(&holder.node));
-        endpoint_digest(counted.map(|(task, _)| task))
+        self.digest_following(&Self::default(), EndpointDigest::default(), network)
+    }
+
+    /// The same, from the `digest` of an earlier roster in which the same nodes are down.
+    pub fn digest_following(
+        &self,
+        before: &Self,
+        mut digest: EndpointDigest,
+        network: &NetworkId,
+    ) -> EndpointDigest {
+        let is_counted = |holder: &Arc<Holder>| holder.running && !self.down.contains(&holder.node);
+        for Change { key: task, old, new } in
+            persistent::changes(before.holders(network), self.holders(network))
+        {
+            if old.is_some_and(is_counted) {
+                digest.remove(task);
+            }
+            if new.is_some_and(is_counted) {
+                digest.add(task);
+            }
+        }
+        digest
     }
 }

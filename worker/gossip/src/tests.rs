@@ -147,7 +147,7 @@ fn record(task: &str, state: EndpointState) -> EndpointRecord {
 }
 
 fn state_of(view: &PeerView, task: &str) -> Option<EndpointState> {
-    view.endpoints.get(&(net(), task.parse().unwrap())).map(|r| r.state)
+    view.endpoints.on(&net()).get(&task.parse().unwrap()).map(|r| r.state)
 }
 
 async fn cluster(names: &[&str]) -> Vec<TestNode> {
@@ -189,7 +189,10 @@ async fn four_nodes_meet_and_a_change_is_in_every_kernel_before_it_counts() {
         for node in &nodes[1..3] {
             let view = node.gossip.view();
             assert_eq!(state_of(&view.borrow(), "t1"), Some(state));
-            assert_eq!(view.borrow().endpoints[&(net(), "t1".parse().unwrap())].node.as_str(), "a");
+            assert_eq!(
+                view.borrow().endpoints.on(&net()).get(&"t1".parse().unwrap()).unwrap().node.as_str(),
+                "a"
+            );
         }
     }
     times.sort();
@@ -402,7 +405,7 @@ async fn a_large_cluster_meets_by_the_roster_and_repairs_what_a_node_has_missed(
     // It has every task, so only gossip can remove one.
     let holder = Arc::new(Holder { node: members[0].0.clone(), addrs: Vec::new(), running: true });
     let holders: Holders = (0..70).map(|n| (format!("t{n}").parse().unwrap(), holder.clone())).collect();
-    let networks = [(net(), Arc::new(holders))].into();
+    let networks = [(net(), holders)].into();
     let roster =
         Roster { members: Arc::new(members.iter().cloned().collect()), networks, ..Roster::default() };
     let (mut nodes, mut wires) = (Vec::new(), Vec::new());
@@ -424,7 +427,7 @@ async fn a_large_cluster_meets_by_the_roster_and_repairs_what_a_node_has_missed(
     for node in &nodes {
         reconciler(node, Duration::ZERO);
         let knows_all = |v: &PeerView| v.nodes.values().filter(|f| f.alive && f.settled).count() == NODES;
-        until(node, "all nodes and endpoints", |v| knows_all(v) && v.endpoints.len() == 40).await;
+        until(node, "all nodes and endpoints", |v| knows_all(v) && v.endpoints.iter().count() == 40).await;
     }
 
     wires[7].is_deaf.store(true, Ordering::Relaxed);
@@ -441,7 +444,7 @@ async fn a_large_cluster_meets_by_the_roster_and_repairs_what_a_node_has_missed(
     tokio::time::sleep(Timing::default().give_up).await;
     wires[7].is_deaf.store(false, Ordering::Relaxed);
     let truth = nodes[0].gossip.view().borrow().clone();
-    assert_eq!(truth.endpoints.len(), 39);
+    assert_eq!(truth.endpoints.iter().count(), 39);
     let is_repaired =
         |v: &PeerView| v.endpoints == truth.endpoints && v.nodes[&nodes[0].id] == truth.nodes[&nodes[0].id];
     until(&nodes[7], "the repair", |v| is_repaired(v) && v.nodes.values().all(|f| f.alive)).await;

@@ -24,6 +24,7 @@ use tokio::{
 
 use super::{
     RESTART,
+    counts::{DatagramKind, GossipCounts},
     keyring::KeyRing,
     record::Generation,
     sealed::{Channel, DatagramOpener, DropReason, Sealer},
@@ -61,6 +62,7 @@ pub(super) struct Mux {
     channels: Arc<Channels>,
     dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     pub(super) announcement: LastAnnouncement,
+    pub(super) counts: Arc<GossipCounts>,
     /// Addresses on the other side of the swarm's WireGuard get nothing. chitchat would keep calling the seeds that it began with.
     pub(super) only_side_of: Mutex<Option<std::net::IpAddr>>,
     // Dropped last: the reading task is then the only one that still has the socket.
@@ -105,6 +107,7 @@ impl Mux {
             channels,
             dropped,
             announcement,
+            counts: Arc::default(),
             only_side_of: Mutex::default(),
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
@@ -127,8 +130,13 @@ impl Mux {
         self.sealer.lock().seal(&keys, channel, message)
     }
 
-    /// Sends a message to another node. Errors are ignored: gossip tolerates loss, and notices are repeated.
-    pub(super) async fn send(&self, to: SocketAddr, channel: &Channel, message: &[u8]) -> usize {
+    /// Sends a message to another node itself.
+    pub(super) async fn send_direct(&self, to: SocketAddr, kind: DatagramKind, message: &[u8]) {
+        self.send(to, &Channel::DirectMessage, kind, message).await;
+    }
+
+    /// Errors are ignored: gossip tolerates loss, and notices are repeated.
+    async fn send(&self, to: SocketAddr, channel: &Channel, kind: DatagramKind, message: &[u8]) -> usize {
         if self.only_side_of.lock().is_some_and(|own| !proto::model::VpnNumber::are_on_one_side(own, to.ip()))
         {
             return 0;
@@ -136,6 +144,7 @@ impl Mux {
         let datagrams = self.seal(channel, message);
         let mut sent = 0;
         for datagram in datagrams {
+            self.counts.add_datagram(kind);
             match self.socket.send_to(&datagram, to).await {
                 Ok(n) => sent += n,
                 Err(error) => tracing::debug!(%error, %to, "cannot send a gossip datagram"),
@@ -254,7 +263,7 @@ impl Socket for ChannelSocket {
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> Result<SendOutcome, AnyError> {
         let bytes = self.mux.encoder.lock().await.encode(envelope).await;
         let num_bytes_sent = match bytes {
-            Some(bytes) => self.mux.send(to, &self.channel, &bytes).await,
+            Some(bytes) => self.mux.send(to, &self.channel, DatagramKind::Background, &bytes).await,
             None => 0,
         };
         // Never an error, because that would end chitchat's task for good.

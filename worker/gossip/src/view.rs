@@ -1,16 +1,20 @@
 //! The gossip view: what this node knows about all nodes and endpoints. The data plane is computed from it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use persistent::OrdMap;
+use proto::model::{AddressClaim, EndpointDigest, NetworkId, NodeId};
+
+use super::{
+    endpoints::Endpoints,
+    record::{EndpointRecord, NodeFact},
 };
 
-use proto::model::{AddressClaim, EndpointDigest, NetworkId, NodeId, TaskId, endpoint_digest};
-
-use super::record::{EndpointRecord, EndpointState, NodeFact};
+/// The facts of nodes. Cheap to clone, and to compare with an earlier version.
+pub type Nodes = OrdMap<NodeId, Arc<NodeFact>>;
 
 /// A snapshot of the gossip state. Includes this node's own records, so that local and remote endpoints are handled alike.
+/// It shares with the one before all that has not changed.
 ///
 /// `revision` increases with every change. Whoever programs the kernel from a view reports its revision to
 /// `Gossip::applied`, on which this node's acknowledgements to others are based.
@@ -19,13 +23,13 @@ pub struct PeerView {
     /// Number of changes on this node; meaningless to others.
     pub revision: u64,
     /// All known nodes, including this one and dead ones (`alive == false`) until they are forgotten or removed.
-    pub nodes: BTreeMap<NodeId, Arc<NodeFact>>,
+    pub nodes: Nodes,
     /// Endpoints on all joined networks, including those of dead nodes. The reader decides how to treat them.
-    pub endpoints: BTreeMap<(NetworkId, TaskId), Arc<EndpointRecord>>,
+    pub endpoints: Endpoints,
     /// Nodes that are down according to the managers.
     pub down: Arc<BTreeSet<NodeId>>,
     /// Nodes that belong to this swarm as it was before a restore, or after one. Neither they nor their endpoints are above.
-    pub foreign: BTreeMap<NodeId, Arc<NodeFact>>,
+    pub foreign: Nodes,
 }
 
 impl PeerView {
@@ -54,19 +58,23 @@ impl PeerView {
         self.claims(addr).map(|(node, _)| node).filter(|node| !node.alive).collect()
     }
 
-    /// Endpoints on one network, ordered by task id.
-    pub fn endpoints_of<'a>(
+    /// The records of a network that differ from those in `before`, in both versions, and those of nodes whose facts differ. What a
+    /// reader has derived from any other record and its node still holds.
+    pub fn touched_since<'a>(
         &'a self,
-        network: &'a NetworkId,
-    ) -> impl Iterator<Item = &'a Arc<EndpointRecord>> {
-        self.endpoints.iter().filter(move |((n, _), _)| n == network).map(|(_, record)| record)
+        before: &'a Self,
+        network: &NetworkId,
+    ) -> impl Iterator<Item = &'a Arc<EndpointRecord>> + use<'a> {
+        let endpoints = self.endpoints.on(network);
+        let changed =
+            endpoints.changes_since(before.endpoints.on(network)).flat_map(|change| change.values());
+        let nodes = persistent::changes(&before.nodes, &self.nodes);
+        changed.chain(nodes.flat_map(|node| endpoints.of_node(node.key)))
     }
 
     /// The digest of a network's endpoints that the managers count too: those that are ready or draining, on nodes that are
     /// not down.
     pub fn digest_of(&self, network: &NetworkId) -> EndpointDigest {
-        let counted = self.endpoints_of(network).filter(|record| record.state != EndpointState::Starting);
-        let counted = counted.filter(|record| !self.down.contains(&record.node));
-        endpoint_digest(counted.map(|record| &record.task))
+        self.endpoints.on(network).digest_without(&self.down)
     }
 }

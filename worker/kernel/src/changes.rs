@@ -1,16 +1,18 @@
 //! Finds out where something has changed, so that the reconciler need not read all namespaces to notice damage.
 //!
 //! The kernel counts the nftables transactions of each namespace, and we count our own. Of links, addresses, routes and the like
-//! it sends notifications, which wait in a socket until somebody asks. Those include our own changes, at the price of one
+//! it sends notifications, which raise the [`Alarm`] and wait in a socket until somebody asks. Those include our own changes, at the price of one
 //! needless look; except for neighbours and forwarding entries, which change with every task in the cluster.
 
-use std::{collections::HashSet, io, path::PathBuf};
+use std::{collections::HashSet, io, os::fd::AsRawFd, path::PathBuf};
 
 use libc::{RTM_DELLINK, RTM_DELNEIGH, RTM_DELTFILTER, RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWQDISC};
 use netlink_sys::Socket;
 use rtnetlink::MulticastGroup::{self, *};
 
 use super::{
+    alarm::{Alarm, Token},
+    events::NFTABLES_GROUP,
     forwarding, link,
     linux::Namespace,
     netlink::wire::{Received, messages},
@@ -98,6 +100,8 @@ impl Changes {
 #[derive(Debug)]
 pub(super) struct Watch {
     notifications: Socket,
+    /// Only raises the alarm after a transaction. None if the kernel has no nftables.
+    firewall: Option<Socket>,
     /// The number of other programs' nftables transactions, when it was read last.
     transactions: Option<u32>,
     /// Our own changes since then.
@@ -106,22 +110,41 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Starts to watch.
-    pub(super) fn open(open: &Namespace) -> io::Result<Self> {
-        let subscribe = || {
-            let mut socket = Socket::new(libc::NETLINK_ROUTE as isize)?;
+    pub(super) fn open(open: &Namespace, alarm: Option<&Alarm>) -> io::Result<Self> {
+        let subscribe = |protocol: i32, groups: &[u32]| {
+            let mut socket = Socket::new(protocol as isize)?;
             socket.bind_auto()?;
-            GROUPS.into_iter().try_for_each(|group| socket.add_membership(group as u32))?;
+            groups.iter().try_for_each(|group| socket.add_membership(*group))?;
             io::Result::Ok(socket)
         };
-        let notifications = match &open.file {
-            Some(file) => super::netns::in_file(file, subscribe)?,
-            None => subscribe(),
-        }?;
-        Ok(Self {
-            notifications,
+        let both = || {
+            let routing = subscribe(libc::NETLINK_ROUTE, &GROUPS.map(|group| group as u32));
+            (routing, subscribe(libc::NETLINK_NETFILTER, &[NFTABLES_GROUP]).ok())
+        };
+        let (notifications, firewall) = match &open.file {
+            Some(file) => super::netns::in_file(file, both)?,
+            None => both(),
+        };
+        let watch = Self {
+            notifications: notifications?,
+            firewall,
             transactions: nft::foreign_transactions(open).ok(),
             expected: HashSet::new(),
-        })
+        };
+        if let Some(firewall) = &watch.firewall {
+            // Nobody reads what the notifications say, so the kernel need not keep more than the first.
+            firewall.set_rx_buf_sz(0)?;
+        }
+        if let Some(alarm) = alarm {
+            for socket in watch.firewall.iter().chain([&watch.notifications]) {
+                alarm.add(socket, watch.token())?;
+            }
+        }
+        Ok(watch)
+    }
+
+    pub(super) fn token(&self) -> Token {
+        self.notifications.as_raw_fd()
     }
 
     pub(super) fn expect(&mut self, change: FdbChange) {
@@ -132,9 +155,18 @@ impl Watch {
 
     /// The changes since the last call. Takes some microseconds if there are none.
     pub(super) fn changes(&mut self, open: &Namespace) -> Changes {
+        let (mut room, own) = (Vec::with_capacity(ROOM), open.route().port);
+        // First, so that a transaction that is not counted below raises the alarm again.
+        if let Some(firewall) = &self.firewall {
+            let mut receive = || firewall.recv(&mut room, libc::MSG_DONTWAIT).map(|_| room.clear());
+            for _ in 0..MOST {
+                if receive().is_err_and(|error| error.raw_os_error() != Some(libc::ENOBUFS)) {
+                    break;
+                }
+            }
+        }
         let before = std::mem::replace(&mut self.transactions, nft::foreign_transactions(open).ok());
         let mut changes = Changes { tables: self.transactions != before, ..Changes::NONE };
-        let (mut room, own) = (Vec::with_capacity(ROOM), open.route().port);
         let mut expected = std::mem::take(&mut self.expected);
         for _ in 0..MOST {
             room.clear();
@@ -173,6 +205,34 @@ mod tests {
         };
         assert!(counts(8, NUD_FAILED) && counts(8, NUD_PERMANENT) && counts(0, NUD_PERMANENT));
         assert!(!counts(7, NUD_PERMANENT) && !counts(0, NUD_FAILED));
+    }
+
+    #[test]
+    fn alarm_is_raised_by_changes_until_they_are_taken() {
+        if skip::unless(&[
+            skip::Need::Root,
+            skip::Need::Namespaces,
+            skip::Need::Tool { program: "nft", package: "nftables" },
+        ]) {
+            return;
+        }
+        let scratch = Scratch::new().unwrap();
+        let (ours, other) = (LinuxKernel::new(), LinuxKernel::new());
+        let alarm = ours.alarm().unwrap();
+        ours.observe(&crate::Scope::of([scratch.ns()])).unwrap();
+        let steps = [
+            (Step::RunNft { ns: scratch.ns(), script: "add table inet other".into() }, true),
+            (Step::SetUp { ns: scratch.ns(), link: "lo".into(), up: true }, false),
+        ];
+        for (step, is_of_tables) in steps {
+            // Other tests change the table of mounts.
+            while alarm.is_raised() {
+                ours.changes();
+            }
+            other.execute(&step).unwrap();
+            assert!(alarm.is_raised());
+            assert_eq!(ours.changes()[&scratch.ns()].tables, is_of_tables);
+        }
     }
 
     #[test]

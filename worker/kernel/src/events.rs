@@ -16,7 +16,7 @@ use super::{
 };
 
 /// `NFNLGRP_NFTABLES`.
-const NFTABLES_GROUP: u32 = 7;
+pub(super) const NFTABLES_GROUP: u32 = 7;
 /// Size of the receive buffer.
 const ROOM: usize = 64 * 1024;
 

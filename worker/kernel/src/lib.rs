@@ -15,6 +15,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod accounting;
+mod alarm;
 pub mod capacity;
 pub mod cgroup_socket;
 mod changes;
@@ -73,6 +74,7 @@ use std::{
     net::IpAddr,
 };
 
+pub use alarm::Alarm;
 pub use changes::Changes;
 pub use error::{Cause, KernelError};
 pub use esp::{EspId, EspKey, EspObserved, EspPolicy, EspState};
@@ -96,6 +98,11 @@ pub trait Kernel: Send + Sync + 'static {
     /// Where something may have changed since the last call, among the namespaces that were observed or changed before.
     fn changes(&self) -> BTreeMap<Ns, Changes> {
         BTreeMap::new()
+    }
+
+    /// Tells when [`Self::changes`] is worth a call; none if that has to be polled.
+    fn alarm(&self) -> Option<std::sync::Arc<Alarm>> {
+        None
     }
 
     /// The addresses to which a namespace has translated the UDP flows that it tracks.

@@ -7,7 +7,10 @@ use std::{
     net::IpAddr,
     os::fd::AsRawFd,
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,6 +18,7 @@ use rtnetlink::packet_route::RouteNetlinkMessage;
 
 use super::{
     Kernel, KernelError, Observed, Scope, Step,
+    alarm::{Alarm, Reports},
     changes::{Changes, FdbChange, Watch},
     conntrack, delete,
     error::Cause,
@@ -41,6 +45,8 @@ pub struct LinuxKernel {
     open: Mutex<HashMap<Ns, Arc<Namespace>>>,
     /// Tables that were created once, ready to be created again: every sandbox gets the same one.
     templates: Mutex<HashMap<(Family, String, String), Arc<Template>>>,
+    /// Made on first use; none if that has failed.
+    alarm: OnceLock<Option<Arc<Alarm>>>,
 }
 
 /// An open namespace with its netlink sockets.
@@ -56,6 +62,8 @@ pub(super) struct Namespace {
     generic: Mutex<Option<Socket>>,
     /// Only in the namespaces of a [`LinuxKernel`].
     watch: Mutex<Option<Watch>>,
+    /// Its file did not lead to it when that was last looked at.
+    is_unmounted: AtomicBool,
     firewalld: Mutex<Option<firewalld::Asked>>,
 }
 
@@ -80,20 +88,27 @@ impl Namespace {
         }
         .map_err(Cause::system("open netlink sockets"))?;
         let (route, netfilter) = (Mutex::new(route), Mutex::new(netfilter));
-        let (xfrm, generic, watch, firewalld) = Default::default();
-        Ok(Self { identity, file, route, netfilter, xfrm, generic, watch, firewalld })
+        let (xfrm, generic, watch, is_unmounted, firewalld) = Default::default();
+        Ok(Self { identity, file, route, netfilter, xfrm, generic, watch, is_unmounted, firewalld })
     }
 
     /// Opens a namespace, and begins to watch it for changes.
-    fn watched(ns: &Ns) -> Result<Self, Cause> {
+    fn watched(ns: &Ns, alarm: Option<&Alarm>) -> Result<Self, Cause> {
         let open = Self::open(ns)?;
-        let watch = Watch::open(&open).map_err(Cause::system("watch the namespace"))?;
+        let watch = Watch::open(&open, alarm).map_err(Cause::system("watch the namespace"))?;
         Ok(Self { watch: Mutex::new(Some(watch)), ..open })
     }
 
-    fn changes(&self, ns: &Ns) -> Changes {
-        let changes = self.watch.lock().as_mut().map_or(Changes::NONE, |watch| watch.changes(self));
-        let file = self.file.as_ref().filter(|_| ns.path().is_some_and(|path| !netns::exists(path)));
+    /// Asks the kernel only about what it has reported; without `reports`, about all.
+    fn changes(&self, ns: &Ns, reports: Option<&Reports>) -> Changes {
+        let is_reported =
+            |watch: &&mut Watch| reports.is_none_or(|all| all.namespaces.contains(&watch.token()));
+        let changes =
+            self.watch.lock().as_mut().filter(is_reported).map_or(Changes::NONE, |watch| watch.changes(self));
+        let is_doubtful = reports.is_none_or(|all| all.mounts) || self.is_unmounted.load(Ordering::Relaxed);
+        let file =
+            self.file.as_ref().filter(|_| is_doubtful && ns.path().is_some_and(|path| !netns::exists(path)));
+        self.is_unmounted.store(file.is_some(), Ordering::Relaxed);
         Changes {
             unmounted: file.map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into()),
             ..changes
@@ -192,7 +207,8 @@ impl LinuxKernel {
         }
         // The namespace is new, or the file now leads to another one, or is gone. Then drop the old sockets, which would
         // keep the old namespace alive.
-        let opened = Namespace::watched(ns).map(Arc::new).inspect_err(|_| self.forget(ns))?;
+        let opened =
+            Namespace::watched(ns, self.alarm().as_deref()).map(Arc::new).inspect_err(|_| self.forget(ns))?;
         self.open.lock().insert(ns.clone(), Arc::clone(&opened));
         Ok(opened)
     }
@@ -359,8 +375,13 @@ impl Kernel for LinuxKernel {
 
     fn changes(&self) -> BTreeMap<Ns, Changes> {
         let open = self.open.lock().clone();
-        let all = open.into_iter().map(|(ns, open)| (open.changes(&ns), ns));
+        let reports = self.alarm().and_then(|alarm| alarm.reports(2 * open.len()).ok());
+        let all = open.into_iter().map(|(ns, open)| (open.changes(&ns, reports.as_ref()), ns));
         all.filter(|(changes, _)| *changes != Changes::NONE).map(|(changes, ns)| (ns, changes)).collect()
+    }
+
+    fn alarm(&self) -> Option<Arc<Alarm>> {
+        self.alarm.get_or_init(|| Alarm::new().ok().map(Arc::new)).clone()
     }
 
     fn udp_backends(&self, ns: &Ns) -> Result<BTreeSet<IpAddr>, KernelError> {

@@ -197,7 +197,7 @@ async fn measure(translator: Translator, size: Size, node: usize, together: &Bar
     world.task("s7", 9, "d", 105, EndpointState::Ready);
     let mut unpublished = without.clone();
     let task = unpublished.task(&format!("s{}", size.services - 1), 9, "d", 106, EndpointState::Ready);
-    unpublished.view.endpoints.remove(&(fixture::id("ingress"), task));
+    unpublished.view.endpoints.remove(&fixture::id("ingress"), &task);
     let netns = dir.path().join("netns").read_dir().unwrap().flatten().map(|e| e.path());
     let sandbox = netns.into_iter().find(|p| p.to_string_lossy().contains(tasks[0].as_str())).unwrap();
     let mut ours = [Vec::new(), Vec::new()];

@@ -6,36 +6,28 @@ use std::{
 };
 
 /// Looks up keys in ascending order.
-pub(crate) struct Cursor<'a, K, V>(Peekable<btree_map::Iter<'a, K, V>>);
+struct Cursor<'a, K, V>(Peekable<btree_map::Iter<'a, K, V>>);
 
 impl<'a, K: Ord, V> Cursor<'a, K, V> {
-    pub(crate) fn new(map: &'a BTreeMap<K, V>) -> Self {
+    fn new(map: &'a BTreeMap<K, V>) -> Self {
         Self(map.iter().peekable())
     }
 
     /// The value of a key, which has to be greater than those before it.
-    pub(crate) fn get(&mut self, key: &K) -> Option<&'a V> {
+    fn get(&mut self, key: &K) -> Option<&'a V> {
         while self.0.next_if(|(other, _)| *other < key).is_some() {}
         self.0.next_if(|(other, _)| *other == key).map(|(_, value)| value)
     }
 }
 
-/// The entries of `map` whose keys `other` lacks.
-pub(crate) fn only_in<'a, K: Ord, V>(
-    map: &'a BTreeMap<K, V>,
-    other: &'a BTreeMap<K, V>,
-) -> impl Iterator<Item = (&'a K, &'a V)> {
-    let mut other = Cursor::new(other);
-    map.iter().filter(move |(key, _)| other.get(key).is_none())
-}
-
-/// The entries of `map` that `other` lacks, or has with another value.
-pub(crate) fn differing<'a, K: Ord, V: PartialEq>(
-    map: &'a BTreeMap<K, V>,
-    other: &'a BTreeMap<K, V>,
-) -> impl Iterator<Item = (&'a K, &'a V)> {
-    let mut other = Cursor::new(other);
-    map.iter().filter(move |(key, value)| other.get(key) != Some(value))
+/// The keys that only one of the maps has, or whose values differ.
+pub(crate) fn changed_keys<'a, K: Ord, V: PartialEq>(
+    before: &'a BTreeMap<K, V>,
+    now: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = &'a K> {
+    let (mut earlier, mut later) = (Cursor::new(before), Cursor::new(now));
+    let gone = before.keys().filter(move |key| later.get(key).is_none());
+    gone.chain(now.iter().filter(move |(key, value)| earlier.get(key) != Some(value)).map(|(key, _)| key))
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl World {
                 bridge_settings: Default::default(),
                 vxlan_members_only: true,
                 fast_path: true,
-                recent_members: Default::default(),
+                former_members: Default::default(),
             },
         };
         world.network("ingress", 4096, &["10.0.0.0/24", "fd00:1::/64"], true);
@@ -266,6 +266,15 @@ impl World {
         Arc::make_mut(self.view.nodes.get_mut(&id::<NodeId>(node)).unwrap()).alive = alive;
     }
 
+    /// Changes all records.
+    pub fn edit_endpoints(&mut self, edit: impl Fn(&mut EndpointRecord)) {
+        for before in self.view.endpoints.clone().iter() {
+            let mut record = EndpointRecord::clone(before);
+            edit(&mut record);
+            self.view.endpoints.insert(Arc::new(record));
+        }
+    }
+
     /// Adds a service on `app`, with a mesh port unless `published` is 0.
     pub fn service(&mut self, name: &str, vips: &[&str], published: Port, aliases: &[&str]) {
         let mode = if vips.is_empty() { EndpointMode::DnsRr } else { EndpointMode::Vip };
@@ -325,7 +334,7 @@ impl World {
                 ipv4_only: false,
                 is_silent: false,
             };
-            self.view.endpoints.insert((id(network), task.clone()), Arc::new(record));
+            self.view.endpoints.insert(Arc::new(record));
         }
         if self.member.me == id(node) {
             let prefixed = |addr: IpAddr| SubnetAddr { addr, prefix: if addr.is_ipv4() { 24 } else { 64 } };

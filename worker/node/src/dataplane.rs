@@ -35,6 +35,7 @@ use crate::{
     containers::guest,
     defaults::CurrentDefaults,
     host_gateway,
+    listener_watch::{ListenerWatch, Subscription},
     networks::LocalNetworks,
     plugins::PluginNetworks,
     tasks::{self, NetworkError, Sockets, TaskNetwork},
@@ -54,6 +55,7 @@ pub struct DataPlane {
     networks: LocalNetworks,
     plugins: PluginNetworks,
     defaults: CurrentDefaults,
+    listeners: Option<Arc<ListenerWatch>>,
     /// Sandboxes that existed before this start of the daemon, until their supervisors ask for them.
     adopted: Mutex<HashMap<WorkloadId, Result<SandboxInfo, NetworkError>>>,
     /// Resolver sockets of new sandboxes, until their container exists.
@@ -89,11 +91,17 @@ impl DataPlane {
             networks,
             plugins,
             defaults,
+            listeners: None,
             adopted,
             unparked,
             leaving,
             added,
         }
+    }
+
+    /// Uses the kernel's reports about listening sockets, if there are any.
+    pub fn with_listener_watch(self, listeners: Option<Arc<ListenerWatch>>) -> Self {
+        Self { listeners, ..self }
     }
 
     /// Gives a task further endpoints, from its sandbox's next change on.
@@ -404,6 +412,10 @@ impl tasks::Network for DataPlane {
 
     fn set_ipv4_only(&self, workload: &WorkloadId, ipv4_only: bool) {
         self.reconciler.set_ipv4_only(workload.clone(), ipv4_only);
+    }
+
+    fn watch_listeners(&self, netns: &Path) -> Option<Subscription> {
+        concurrency::blocking(|| self.listeners.as_ref()?.subscribe(netns))
     }
 
     fn with_addresses(&self, workload: &Arc<Workload>) -> Arc<Workload> {

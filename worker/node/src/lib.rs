@@ -4,6 +4,7 @@
 //! * [`tasks`]: a supervisor for each task. [`containers`]: containers started by hand.
 //! * [`execs`], [`stdio`], [`files`], [`top`]: what users do with both. [`images`], [`builds`], [`volumes`].
 //! * [`dataplane`]: sandboxes and resolvers for both. [`networks`]: local networks. [`plugins`]: network and IPAM plugins.
+//! * [`listener_watch`]: tells when tasks begin or end to listen.
 //! * [`defaults`]: defaults from the daemon's settings. `host_gateway`: how containers reach their host by name.
 //! * [`managers`]: the interface to the managers of a swarm.
 
@@ -22,6 +23,7 @@ pub mod execs;
 pub mod files;
 mod host_gateway;
 pub mod images;
+pub mod listener_watch;
 pub mod managed_plugins;
 pub mod managers;
 pub mod networks;

@@ -325,9 +325,14 @@ pub fn unified_cgroups() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
-/// The last step of creating a container: from now on it exists.
-pub fn save_record(dir: &Path, record: &ContainerRecord) -> Result<()> {
-    save_json(&dir.join(RECORD_FILE), record)
+/// The last step of creating a container: from now on it exists. `is_volatile`: it is removed when it ends, so also after a power failure.
+pub fn save_record(dir: &Path, record: &ContainerRecord, is_volatile: bool) -> Result<()> {
+    let path = dir.join(RECORD_FILE);
+    if !is_volatile {
+        return save_json(&path, record);
+    }
+    let save = || durable::save_volatile(&path, &serde_json::to_vec(record)?, durable::PRIVATE);
+    blocking(save).map_err(RuntimeError::io("write", &path))
 }
 
 /// Replaces a file atomically and durably: after a power failure it has either the old or the new content.

@@ -98,6 +98,8 @@ impl Source {
 pub struct Monitor {
     dir: PathBuf,
     cgroup: String,
+    /// The container does not outlive a power failure, so its exit status need not either.
+    is_volatile: bool,
     notify: PathBuf,
     listener: UnixListener,
     pid: Pid,
@@ -146,6 +148,7 @@ impl Monitor {
         Ok(Self {
             dir: dir.to_owned(),
             cgroup: spec.cgroup.clone(),
+            is_volatile: spec.rootfs.volatile,
             notify: spec.run_dir.join(STATE_DIR).join(&spec.id).join(NOTIFY_FILE),
             listener,
             pid,
@@ -408,7 +411,7 @@ impl Monitor {
         }
         self.log.flush();
         self.clients.iter_mut().for_each(|client| client.send(FrameKind::End, &[]));
-        let saved = save(&self.dir, &status);
+        let saved = save(&self.dir, &status, self.is_volatile);
         self.status = Status::Exited(status);
         self.tell();
         saved.map(|()| self.clients)
@@ -435,9 +438,10 @@ struct Events {
     clients: Vec<PollFlags>,
 }
 
-/// Writes the exit status atomically and durably.
-pub fn save(dir: &Path, status: &ExitStatus) -> Result<()> {
+/// Writes the exit status atomically, and durably unless the container's files are volatile too.
+pub fn save(dir: &Path, status: &ExitStatus, is_volatile: bool) -> Result<()> {
     let path = dir.join(EXIT_FILE);
-    durable::save_reserved(&path, &serde_json::to_vec(status)?, durable::PUBLIC)
+    let save = if is_volatile { durable::save_volatile } else { durable::save_reserved };
+    save(&path, &serde_json::to_vec(status)?, durable::PUBLIC)
         .with_context(|| format!("write {}", path.display()))
 }

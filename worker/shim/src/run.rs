@@ -70,7 +70,7 @@ pub fn reap(dir: &Path) -> Result<()> {
         finished_at: now_nanos() / 1_000_000,
         ..ExitStatus::default()
     };
-    monitor::save(dir, &status)
+    monitor::save(dir, &status, false)
 }
 
 fn load(dir: &Path) -> Result<ShimSpec> {

@@ -160,11 +160,20 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
 fn follow_roster(assigned: &mut Assigned, changes: Option<&pb::Roster>) -> Result<(), FoldError> {
     let as_of = assigned.fence();
     if let Some(changes) = changes {
-        if roster::merge(assigned.roster.get_or_insert_default(), changes)? {
+        let roster = assigned.roster.get_or_insert_default();
+        let before = roster.clone();
+        if roster::merge(roster, changes)? {
             assigned.digests.clear();
         }
         for network in &changes.networks {
-            assigned.digests.remove(network.network_id.as_str());
+            let Some((network, digest)) = assigned.digests.remove_entry(network.network_id.as_str()) else {
+                continue;
+            };
+            // A complete set may come with digests that count its tasks already.
+            if before.networks.contains_key(&network) {
+                let digest = roster.digest_following(&before, digest, &network);
+                assigned.digests.insert(network, digest);
+            }
         }
     }
     if let Some(roster) = &mut assigned.roster {

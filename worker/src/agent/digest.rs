@@ -45,8 +45,12 @@ impl Mismatches {
         let mut ask = Vec::new();
         self.0.retain(|network, _| assigned.digests.contains_key(network));
         for (network, between) in compare(assigned, view) {
-            let missing = missing(assigned, view, network);
-            if between[0] == between[1] || missing.as_ref().is_some_and(BTreeSet::is_empty) {
+            let missing = if between[0] == between[1] {
+                Some(BTreeSet::new())
+            } else {
+                missing(assigned, view, network)
+            };
+            if missing.as_ref().is_some_and(BTreeSet::is_empty) {
                 self.0.remove(network);
                 continue;
             }
@@ -87,9 +91,9 @@ impl Mismatches {
 /// The tasks that run according to the roster, but not in the view.
 fn missing(assigned: &Assigned, view: &PeerView, network: &NetworkId) -> Option<BTreeSet<TaskId>> {
     let roster = assigned.roster.as_ref()?;
-    let holders = roster.networks.get(network).into_iter().flat_map(|holders| holders.iter());
+    let holders = roster.holders(network).iter();
     let running = holders.filter(|(_, holder)| holder.running && !roster.down.contains(&holder.node));
-    let record = |task: &TaskId| view.endpoints.get(&(network.clone(), task.clone()));
+    let record = |task: &TaskId| view.endpoints.on(network).get(task);
     let lacks = |task: &&TaskId| record(task).is_none_or(|record| record.state == EndpointState::Starting);
     Some(running.map(|(task, _)| task).filter(lacks).cloned().collect())
 }

@@ -12,6 +12,7 @@
 
 pub mod assignments;
 mod attach;
+mod counts;
 mod digest;
 #[cfg(test)]
 mod frozen;
@@ -47,6 +48,7 @@ use tokio::{
     task::JoinSet,
 };
 
+pub use counts::AgentCounts;
 pub use leave_notice::LeaveNotice;
 pub use persist::{PersistError, WorkerDir};
 pub use progress::Progress;
@@ -71,6 +73,7 @@ pub struct Links {
     /// The local volumes that the leader has last acknowledged.
     pub reported_volumes: watch::Receiver<LocalVolumes>,
     pub gossip: Gossip,
+    pub counts: Arc<AgentCounts>,
 }
 
 impl Links {
@@ -113,6 +116,7 @@ pub struct Agent {
     image_link: Arc<ImageLink>,
     reported_volumes: watch::Sender<LocalVolumes>,
     tenure: Tenure,
+    counts: Arc<AgentCounts>,
 }
 
 impl Agent {
@@ -144,6 +148,7 @@ impl Agent {
             image_link: Arc::default(),
             reported_volumes: watch::Sender::default(),
             tenure: Tenure::default(),
+            counts: Arc::default(),
         })
     }
 
@@ -176,6 +181,7 @@ impl Agent {
             outranked_by: gossip.outranked_by(),
             reported_volumes: self.reported_volumes.subscribe(),
             gossip: gossip.clone(),
+            counts: Arc::clone(&self.counts),
         }
     }
 
@@ -245,7 +251,8 @@ impl Agent {
     ) -> JoinSet<()> {
         self.config.managers.listen(gossip.view());
         let mut tasks = JoinSet::new();
-        tasks.spawn(persist::flush(self.config.dir.clone(), self.assigned.subscribe()));
+        let durable = watch::Sender::default();
+        tasks.spawn(persist::flush(self.config.dir.clone(), durable.subscribe()));
         tasks.spawn(persist::keep_session(self.config.dir.clone(), self.session.subscribe()));
         let sessions = Sessions {
             dir: self.config.dir,
@@ -254,6 +261,8 @@ impl Agent {
             managers: self.config.managers,
             reported_volumes: self.reported_volumes,
             assigned: self.assigned,
+            durable,
+            counts: self.counts,
             session: self.session,
             keys: self.keys,
             status: self.status,

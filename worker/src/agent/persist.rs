@@ -209,7 +209,42 @@ fn told<T>(kept: Loaded<T>, instead: &str) -> Option<T> {
     kept.or_tell(|aside| tracing::warn!("{aside}; {instead}"))
 }
 
-/// Syncs the assignments to disk shortly after each change, until the sender is dropped.
+/// For how long a change of the assignments may wait until it is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// This node's tasks. At the next start there must be no container whose task is not on disk.
+    AtOnce,
+    /// Services, networks and nodes.
+    Soon,
+    /// Other nodes' tasks. They are never synced for their own sake: an older roster only revokes less.
+    Eventually,
+}
+
+impl Urgency {
+    pub(super) fn between(stored: &Assigned, now: &Assigned) -> Self {
+        let nodes = |assigned: &Assigned| {
+            let roster = assigned.roster.as_ref()?;
+            Some((roster.members.clone(), roster.down.clone(), roster.removed.clone()))
+        };
+        if !now.has_tasks_of(stored) {
+            Self::AtOnce
+        } else if now.changes_only_roster_of(stored) && nodes(stored) == nodes(now) {
+            Self::Eventually
+        } else {
+            Self::Soon
+        }
+    }
+
+    pub(super) const fn delay(self) -> Duration {
+        match self {
+            Self::AtOnce => Duration::ZERO,
+            Self::Soon => Duration::from_secs(1),
+            Self::Eventually => Duration::from_secs(30),
+        }
+    }
+}
+
+/// Syncs the assignments to disk shortly after each version that has to outlast a power failure, until the sender is dropped.
 pub(super) async fn flush(dir: WorkerDir, mut assigned: watch::Receiver<Arc<Assigned>>) {
     let mut stored = Arc::default();
     while assigned.changed().await.is_ok() {

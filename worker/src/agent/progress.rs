@@ -64,6 +64,14 @@ impl fmt::Display for Lag {
 }
 
 impl Progress {
+    /// Whether it is worth a heartbeat of its own. That gossip is ahead of the roster is not: it is so after every change.
+    pub(super) fn is_news_after(&self, told: &Self) -> bool {
+        if matches!((&told.lag, &self.lag), (None, Some(Lag::Endpoints(_)))) {
+            return *told != Self { lag: None, ..self.clone() };
+        }
+        self != told
+    }
+
     /// The progress after a pass that has removed nothing, and so has applied no assignments completely.
     pub fn warming_up(self, failed: Option<UnitFailure>, faults: Vec<Fault>) -> Self {
         Self { lag: Some(failed.map_or(Lag::WarmUp, Lag::Unit)), faults, ..self }
@@ -84,7 +92,7 @@ impl Progress {
         };
         let outdated = || {
             let removed = &assigned.roster.as_ref()?.removed;
-            view.nodes.keys().any(|node| removed.contains(node)).then_some(Lag::Roster)
+            removed.iter().any(|node| view.nodes.contains_key(node)).then_some(Lag::Roster)
         };
         match failed.map(Lag::Unit).or_else(unknown).or_else(outdated) {
             None => Self { applied: assigned.fence(), lag: None, faults, ..self },

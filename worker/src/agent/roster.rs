@@ -22,7 +22,7 @@ fn nodes(ids: &[String]) -> Result<BTreeSet<NodeId>, InvalidId> {
 /// Applies the changes in a message. Returns whether the nodes that are down have changed.
 pub(super) fn merge(roster: &mut Roster, changes: &pb::Roster) -> Result<bool, FoldError> {
     for network in &changes.networks {
-        let holders = Arc::make_mut(roster.networks.entry(network.network_id.parse()?).or_default());
+        let holders = roster.networks.entry(network.network_id.parse()?).or_default();
         for task in &network.ended {
             holders.remove(task.as_str());
         }
@@ -44,8 +44,12 @@ pub(super) fn merge(roster: &mut Roster, changes: &pb::Roster) -> Result<bool, F
         Arc::make_mut(&mut roster.members).remove(&node);
         Arc::make_mut(&mut roster.removed).insert(node);
     }
-    let down = Arc::new(nodes(&changes.down)?);
-    Ok(std::mem::replace(&mut roster.down, down) != roster.down)
+    let down = nodes(&changes.down)?;
+    let is_new = down != *roster.down;
+    if is_new {
+        roster.down = Arc::new(down);
+    }
+    Ok(is_new)
 }
 
 /// The complete roster but for its members, which are many and seldom change.

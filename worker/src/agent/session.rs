@@ -43,10 +43,11 @@ use tonic::{Status, transport::Channel};
 use super::{
     assignments::{Fold, FoldError},
     attach,
+    counts::AgentCounts,
     digest::{self, Mismatches},
     images::{self, ImageLink},
     leave_notice, logs, moves,
-    persist::{self, WorkerDir},
+    persist::{self, Urgency, WorkerDir},
     progress::{Lag, Progress},
     round_robin::RoundRobin,
     tenure::Tenure,
@@ -57,8 +58,6 @@ use crate::managers::Managers;
 
 /// Interval at which endpoint digests are compared.
 const DIGEST_TICK: Duration = Duration::from_secs(1);
-/// How long changes of services wait until they are stored together.
-const SERVICES_WAIT: Duration = Duration::from_secs(1);
 /// Task statuses per call, and their bytes: well below the 4 MiB that managers read.
 const REPORT_BATCH: usize = 1000;
 const REPORT_BYTES: usize = 1 << 20;
@@ -114,6 +113,9 @@ pub(super) struct Sessions {
     pub(super) description: watch::Receiver<NodeDescription>,
     pub(super) managers: Managers,
     pub(super) assigned: watch::Sender<Arc<Assigned>>,
+    /// The stored assignments that are to be synced.
+    pub(super) durable: watch::Sender<Arc<Assigned>>,
+    pub(super) counts: Arc<AgentCounts>,
     pub(super) session: watch::Sender<Option<Arc<pb::SessionMessage>>>,
     pub(super) keys: watch::Sender<KeyRing>,
     pub(super) status: watch::Sender<AgentStatus>,
@@ -210,9 +212,9 @@ impl Sessions {
         if !assigned.tasks.is_empty() {
             tracing::warn!(tasks = assigned.tasks.len(), "{}: stopping the tasks here", refusal.message);
             let (tasks, secrets, configs) = Default::default();
-            let without = Assigned { tasks, secrets, configs, ..Assigned::clone(&assigned) };
-            self.store(&without);
-            self.assigned.send_replace(Arc::new(without));
+            let without = Arc::new(Assigned { tasks, secrets, configs, ..Assigned::clone(&assigned) });
+            self.store(&without, &mut None);
+            self.assigned.send_replace(without);
         }
         // Also those of an earlier run of the daemon.
         self.status.send_if_modified(|status| {
@@ -368,6 +370,7 @@ impl Sessions {
         let mut stored: Option<Arc<Assigned>> = None;
         // When to store changes that can wait.
         let mut due = None;
+        let mut is_first = true;
         loop {
             let next = stream.message();
             let message = match due {
@@ -376,18 +379,20 @@ impl Sessions {
                     Ok(message) => message?,
                     Err(_) => {
                         let assigned = self.assigned.borrow().clone();
-                        due = self.store(&assigned);
+                        due = self.store(&assigned, &mut stored);
                         continue;
                     }
                 },
             };
             let Some(message) = message else { break };
+            self.counts.messages.fetch_add(1, Ordering::Relaxed);
             if !fold.receive(message)? {
                 continue;
             }
             // With thousands of services, each step below takes milliseconds, so messages that are already here share it.
             while let Some(message) = stream.message().now_or_never() {
                 let Some(message) = message? else { break };
+                self.counts.messages.fetch_add(1, Ordering::Relaxed);
                 fold.receive(message)?;
             }
             let assigned = Arc::new(fold.assigned().clone());
@@ -397,18 +402,17 @@ impl Sessions {
             // Before any task starts, whose records refer to it.
             self.gossip.set_roster(assigned.roster.clone());
             is_assigned.store(true, Ordering::Relaxed);
-            if stored.is_none() {
+            if std::mem::take(&mut is_first) {
                 self.reports.repeat_lost(&self.assigned.borrow(), &assigned);
             }
             self.reports.retain(&assigned);
             let fence = assigned.fence();
-            // Tasks are stored before anyone acts on them: at the next start there must be no container whose task is not on
-            // disk. Services can wait.
-            if stored.as_ref().is_some_and(|stored| stored.has_tasks_of(&assigned)) {
-                due = due.or_else(|| Some(tokio::time::Instant::now() + SERVICES_WAIT));
+            let urgency =
+                stored.as_ref().map_or(Urgency::AtOnce, |stored| Urgency::between(stored, &assigned));
+            if urgency == Urgency::AtOnce {
+                due = self.store(&assigned, &mut stored);
             } else {
-                due = self.store(&assigned);
-                stored = Some(Arc::clone(&assigned));
+                due = due.into_iter().chain([tokio::time::Instant::now() + urgency.delay()]).min();
             }
             self.assigned.send_replace(assigned);
             self.status.send_if_modified(|status| {
@@ -422,11 +426,21 @@ impl Sessions {
         Err(SessionError::Ended("assignment"))
     }
 
-    /// Stores the assignments. If that fails, returns when to try again.
-    fn store(&self, assigned: &Assigned) -> Option<tokio::time::Instant> {
-        let error = self.dir.save_assigned(assigned).err()?;
-        tracing::error!(%error, "cannot store the assignments yet: after a reboot, this node needs a manager");
-        Some(tokio::time::Instant::now() + persist::RETRY)
+    /// Stores the assignments in place of those that are `stored`. If that fails, returns when to try again.
+    fn store(
+        &self,
+        assigned: &Arc<Assigned>,
+        stored: &mut Option<Arc<Assigned>>,
+    ) -> Option<tokio::time::Instant> {
+        if let Err(error) = self.dir.save_assigned(assigned) {
+            tracing::error!(%error, "cannot store the assignments yet: after a reboot, this node needs a manager");
+            return Some(tokio::time::Instant::now() + persist::RETRY);
+        }
+        let before = stored.replace(Arc::clone(assigned));
+        if before.is_none_or(|before| Urgency::between(&before, assigned) != Urgency::Eventually) {
+            self.durable.send_replace(Arc::clone(assigned));
+        }
+        None
     }
 
     async fn report(
@@ -461,8 +475,9 @@ impl Sessions {
         loop {
             let challenge = challenge_in(&messages.borrow());
             let root = self.identity.current().issuer().map(|d| d.to_string()).unwrap_or_default();
+            let reported = progress.borrow_and_update().clone();
             let Progress { applied, lag, faults, disk, diagnosed, silent_peers, is_probing, volumes } =
-                progress.borrow_and_update().clone();
+                reported.clone();
             let lag = lag.or(is_probing.then_some(Lag::Probes));
             let diagnosed = diagnosed.into_iter().map(|(code, message)| (code.into(), message));
             let faults = faults.into_iter().map(|f| (f.kind(), f.to_string()));
@@ -481,6 +496,7 @@ impl Sessions {
                 challenge,
             };
             told = volumes;
+            self.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
             let (limit, sent) = (self.pace.beat(), tokio::time::Instant::now());
             let repetitions = repeat_heartbeat(client.clone(), request.clone(), self.pace.period());
             let reply = tokio::select! {
@@ -500,7 +516,7 @@ impl Sessions {
             // Report progress early, since somebody may be waiting for this node.
             let news = async {
                 sleep(early_beat(nodes).min(period)).await;
-                if progress.changed().await.is_err() {
+                if progress.wait_for(|now| now.is_news_after(&reported)).await.is_err() {
                     pending().await
                 }
             };

@@ -492,9 +492,10 @@ async fn what_gossip_has_lost_comes_from_the_managers() {
     agent.gossip.join(network.clone());
     let mut view = agent.gossip.view();
     let key = (network, far);
-    reaches(&mut view, |v: &Arc<PeerView>| v.endpoints.contains_key(&key)).await;
+    reaches(&mut view, |v: &Arc<PeerView>| v.endpoints.on(&key.0).get(&key.1).is_some()).await;
     let view = view.borrow().clone();
-    assert_eq!((view.endpoints[&key].state, view.endpoints[&key].ipv4_only), (EndpointState::Ready, true));
+    let record = view.endpoints.on(&key.0).get(&key.1).unwrap();
+    assert_eq!((record.state, record.ipv4_only), (EndpointState::Ready, true));
     let node: NodeId = "z".parse().unwrap();
     assert_eq!(view.nodes[&node].vtep.to_string(), "10.77.0.26");
     assert!(view.is_alive(&node));

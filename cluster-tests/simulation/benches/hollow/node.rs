@@ -227,7 +227,7 @@ async fn observe(gossip: Gossip, tally: Arc<Tally>) {
         let known = awaited.len();
         awaited.extend_from_slice(&tally.ready.lock()[next..]);
         next += awaited.len() - known;
-        let arrived = awaited.extract_if(.., |(key, _)| view.endpoints.contains_key(key));
+        let arrived = awaited.extract_if(.., |(key, _)| view.endpoints.on(&key.0).get(&key.1).is_some());
         let delays: Vec<Duration> = arrived.map(|(_, since)| since.elapsed()).collect();
         tally.delays.lock().extend(delays);
         let before = std::mem::replace(&mut dead, view.nodes.values().filter(|fact| !fact.alive).count());

@@ -337,7 +337,7 @@ fn members_are_left_out_for_a_node_that_knows_them() {
 }
 
 #[test]
-fn a_change_concerns_its_node_at_once_its_network_soon_and_nobody_else() {
+fn a_change_concerns_its_node_at_once_its_network_eventually_and_nobody_else() {
     let mut world = World::new();
     let (web, app, db, other) = (world.web.clone(), world.app.clone(), world.db.clone(), world.other.clone());
     world.task(&web, &app, 0, TaskState::Running);
@@ -352,17 +352,18 @@ fn a_change_concerns_its_node_at_once_its_network_soon_and_nobody_else() {
         assert_eq!(set, expected);
         let numbers =
             |nodes: BTreeSet<NodeId>| (0..2).filter(|n| nodes.contains(&world.nodes[*n])).collect::<Vec<_>>();
-        [concerned.urgently, concerned.soon].map(|audience| audience.resolve(&view).map(numbers).unwrap())
+        [concerned.urgently, concerned.eventually]
+            .map(|audience| audience.resolve(&view).map(numbers).unwrap())
     };
     world.task(&db, &other, 1, TaskState::Running);
     assert_eq!(woken(&world), [vec![1], vec![1]]);
     let mut task = world.task(&web, &app, 1, TaskState::Assigned);
     assert_eq!(woken(&world), [vec![1], vec![0, 1]]);
-    for (state, soon) in
+    for (state, eventually) in
         [(TaskState::Starting, vec![]), (TaskState::Running, vec![0, 1]), (TaskState::Failed, vec![0])]
     {
         task.status.state = state;
         world.state.put(task.clone());
-        assert_eq!(woken(&world), [vec![1], soon], "{state}");
+        assert_eq!(woken(&world), [vec![1], eventually], "{state}");
     }
 }

@@ -91,7 +91,7 @@ impl Snapshot {
                 .iter()
                 .any(|n| n.id.as_ref() == Some(&network.id) && n.addrs.iter().any(|a| a.addr == addr))
         };
-        let records = self.view.endpoints_of(&network.id).filter(|record| record.addrs.contains(&addr));
+        let records = self.view.endpoints.on(&network.id).at(addr).iter();
         if let Some((service, _)) = table.services.all.iter().find(|(_, s)| s.vips.contains(&addr)) {
             route.is_virtual = true;
             self.add_service(source, service, route);
@@ -153,7 +153,7 @@ impl Snapshot {
             });
             for share in &published.shares {
                 route.services.push(share.service_name.clone());
-                let ready = self.table.mesh_backends.get(&share.service).map_or(&[][..], Vec::as_slice);
+                let ready = self.table.mesh_backends_of(&share.service);
                 let target = share.target.checked_add(port - range.first);
                 let tasks = self.or_starting(ready, &ingress.id, &share.service);
                 route.backends.extend(tasks.iter().map(|task| backend(task, None, target)));
@@ -182,7 +182,7 @@ impl Snapshot {
         if !ready.is_empty() {
             return ready.to_vec();
         }
-        let all = self.view.endpoints_of(network);
+        let all = self.view.endpoints.on(network).iter();
         all.filter(|record| record.service == *service && record.state == EndpointState::Starting)
             .cloned()
             .collect()

@@ -34,7 +34,6 @@ use super::{
     outbox::{ChangeHandle, Outbox, Retry},
     peer_table::PeerTable,
     record::{self, EndpointRecord, Generation, NodeFact, Seq, first_seq},
-    sealed::Channel,
     transport::{DirectMessage, Mux},
     unknown_peers::UnknownPeers,
     view::PeerView,
@@ -218,6 +217,7 @@ impl Actor {
         let began = Instant::now();
         if self.is_view_outdated() && began >= self.next_view {
             self.view.send_replace(Arc::new(self.peers.view()));
+            self.mux.counts.add_view();
             let least = VIEW_PAUSE.among(self.peers.members_listed());
             self.next_view = began + VIEW_PACER.pause_after(began.elapsed()).unwrap_or_default().max(least);
         }
@@ -228,7 +228,7 @@ impl Actor {
     }
 
     async fn send(&self, to: SocketAddr, message: &Message) {
-        self.mux.send(to, &Channel::DirectMessage, record::encode(message).as_bytes()).await;
+        self.mux.send_direct(to, message.kind(), record::encode(message).as_bytes()).await;
     }
 
     /// Sends a message to the address that a node advertises.

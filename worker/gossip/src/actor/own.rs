@@ -7,11 +7,11 @@ use tokio::time::sleep_until;
 
 use super::Actor;
 use crate::{
+    DatagramKind,
     inbox::Receipt,
     notice::{Change, Coverage, Message, Notice},
     outbox::ChangeHandle,
     record::{self, EndpointRecord, NodeFact},
-    sealed::Channel,
 };
 
 /// Timeout for saying goodbye.
@@ -170,7 +170,7 @@ impl Actor {
         self.liveness.doubt_some(&due.silent, now);
         for (node, message) in due.messages {
             if let Some(to) = self.peers.fact_of(&node).map(|f| f.gossip_addr) {
-                self.mux.send(to, &Channel::DirectMessage, &message).await;
+                self.mux.send_direct(to, DatagramKind::Notice, &message).await;
             }
         }
     }

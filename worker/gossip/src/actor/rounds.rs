@@ -6,9 +6,9 @@ use proto::model::NodeId;
 
 use super::Actor;
 use crate::{
+    DatagramKind,
     notice::{Message, Notice, PROBES},
     record,
-    sealed::Channel,
 };
 
 /// For so many rounds after a change, background gossip has an exchange in each.
@@ -52,7 +52,7 @@ impl Actor {
         if !verdicts.suspects.is_empty() {
             let message = record::encode(&Message::Suspects { nodes: verdicts.suspects });
             for fact in self.peers.others().filter(|fact| fact.alive) {
-                self.mux.send(fact.gossip_addr, &Channel::DirectMessage, message.as_bytes()).await;
+                self.mux.send_direct(fact.gossip_addr, DatagramKind::Liveness, message.as_bytes()).await;
             }
         }
         verdicts.expired.iter().for_each(|node| self.expire(node));

@@ -5,23 +5,25 @@
 //! when the digests differ, is only used for an endpoint until its owner reports about it, or the owner's complete state
 //! arrives without it.
 //!
-//! What is stored only ever moves forward. Whether it is believed is decided for each view anew: by the owner's latest fact and by
+//! What is stored only ever moves forward. Whether it is believed is decided anew after each change (`selection`): by the owner's latest fact and by
 //! the roster, in whatever order the three have arrived.
+
+mod selection;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr},
+    net::IpAddr,
     sync::Arc,
 };
 
 use proto::model::{NetworkId, NodeId, TaskId};
 
+use self::selection::Selection;
 use super::{
-    GOSSIP_PORT, ListedEndpoint, epochs,
+    ListedEndpoint, epochs,
     notice::Coverage,
     record::{EndpointRecord, Generation, NodeFact, Seq, first_seq},
     roster::{Fence, Roster},
-    view::PeerView,
 };
 
 /// The latest version of an endpoint; none = withdrawn.
@@ -66,12 +68,13 @@ pub(super) struct PeerTable {
     peers: BTreeMap<NodeId, Peer>,
     joined: BTreeSet<NetworkId>,
     /// Endpoints from the managers' lists.
-    listed: BTreeMap<NetworkId, BTreeMap<TaskId, ManagerListed>>,
+    listed: BTreeMap<NetworkId, BTreeMap<NodeId, BTreeMap<TaskId, ManagerListed>>>,
     roster: Option<Roster>,
     revision: u64,
     changed_at: BTreeMap<NetworkId, u64>,
     /// Withdrawals since the last sweep, and those of the time before.
     tombstones: [Vec<(NodeId, NetworkId, TaskId, Seq)>; 2],
+    selection: Selection,
 }
 
 /// An endpoint in the managers' list, with its node's data-path address.
@@ -99,6 +102,7 @@ impl PeerTable {
             revision: 0,
             changed_at: BTreeMap::new(),
             tombstones: Default::default(),
+            selection: Selection::default(),
         }
     }
 
@@ -115,6 +119,11 @@ impl PeerTable {
     fn touch(&mut self, network: &NetworkId) {
         self.revision += 1;
         self.changed_at.insert(network.clone(), self.revision);
+    }
+
+    /// Has the next view look at a node again.
+    fn reconsider(&mut self, node: &NodeId) {
+        self.selection.stale.insert(node.clone());
     }
 
     /// Processes a node's facts about itself.
@@ -144,6 +153,7 @@ impl PeerTable {
             peer.networks.clear();
         }
         self.revision += 1;
+        self.reconsider(&node);
         if settled {
             self.raise_min_seq(&node, generation);
         }
@@ -166,6 +176,7 @@ impl PeerTable {
             is_changed |= std::mem::replace(&mut peer.is_foreign, is_foreign) != is_foreign;
         }
         if is_changed {
+            self.reconsider_all();
             self.revision += 1;
             self.joined.clone().iter().for_each(|network| self.touch(network));
         }
@@ -187,6 +198,7 @@ impl PeerTable {
                 changed.push(network.clone());
             }
         }
+        self.reconsider(node);
         for network in &changed {
             self.touch(network);
         }
@@ -204,6 +216,7 @@ impl PeerTable {
         if !self.joined.contains(network) || self.is_removed(owner) {
             return false;
         }
+        self.reconsider(owner);
         let peer = self.peers.entry(owner.clone()).or_default();
         // A record only counts for its sender, and for the network and task under which it was sent.
         let sane =
@@ -228,9 +241,12 @@ impl PeerTable {
 
     /// Deletes entries of this owner from the managers' list. Returns whether there were any.
     fn unlist(&mut self, owner: &NodeId, network: &NetworkId, what: impl Fn(&TaskId) -> bool) -> bool {
-        let Some(listed) = self.listed.get_mut(network) else { return false };
+        let Some(listed) = self.listed.get_mut(network).and_then(|nodes| nodes.get_mut(owner)) else {
+            return false;
+        };
         let before = listed.len();
-        listed.retain(|task, (record, _)| record.node != *owner || !what(task));
+        listed.retain(|task, _| !what(task));
+        self.selection.stale.insert(owner.clone());
         listed.len() != before
     }
 
@@ -251,6 +267,7 @@ impl PeerTable {
         if !self.joined.contains(network) || self.is_removed(owner) {
             return;
         }
+        self.reconsider(owner);
         let peer = self.peers.entry(owner.clone()).or_default();
         let records = peer.networks.entry(network.clone()).or_default();
         // An endpoint that is missing from a state that covers its last change was withdrawn. Tombstones that gossip has
@@ -308,6 +325,7 @@ impl PeerTable {
             if let Some(records) = records.filter(|r| r.slots.get(&task).is_some_and(|slot| slot.seq == seq))
             {
                 records.slots.remove(&task);
+                self.selection.stale.insert(owner);
             }
         }
     }
@@ -318,10 +336,16 @@ impl PeerTable {
             return;
         }
         // This node knows its own endpoints best.
-        let endpoints = endpoints.into_iter().filter(|e| e.record.node != self.me);
-        let listed =
-            endpoints.into_iter().map(|e| (e.record.task.clone(), (Arc::new(e.record), e.vtep))).collect();
+        let mut listed = BTreeMap::<NodeId, BTreeMap<_, _>>::new();
+        for ListedEndpoint { record, vtep } in endpoints.into_iter().filter(|e| e.record.node != self.me) {
+            listed
+                .entry(record.node.clone())
+                .or_default()
+                .insert(record.task.clone(), (Arc::new(record), vtep));
+        }
         if self.listed.get(network) != Some(&listed) {
+            self.reconsider_all();
+            self.selection.stale.extend(listed.keys().cloned());
             self.listed.insert(network.clone(), listed);
             self.touch(network);
         }
@@ -329,6 +353,7 @@ impl PeerTable {
 
     /// Replaces the roster. Returns the nodes that it has removed.
     pub(super) fn set_roster(&mut self, roster: Option<Roster>) -> Vec<NodeId> {
+        let earlier = self.view();
         let before = std::mem::replace(&mut self.roster, roster);
         let lists = [&before, &self.roster].map(|roster| roster.as_ref().map(|r| Arc::as_ptr(&r.removed)));
         let peers = self.peers.keys().take_while(|_| lists[0] != lists[1]);
@@ -338,29 +363,24 @@ impl PeerTable {
         if members[0] != members[1] {
             self.find_foreign(None);
         }
-        // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
-        let changed = self.joined.iter().filter(|network| match (&before, &self.roster) {
-            (None, None) => false,
-            (Some(old), Some(new)) if old.down == new.down => {
-                let [was, is] = [old, new].map(|roster| roster.networks.get(*network).map(Arc::as_ptr));
-                let mut doubtful =
-                    self.records(network).filter(|record| was != is || record.as_of > old.as_of);
-                doubtful.any(|record| old.admits(record) != new.admits(record))
+        match (&before, &self.roster) {
+            (None, None) => {}
+            (Some(old), Some(new)) if old.down == new.down && old.as_of <= new.as_of => {
+                let changes =
+                    self.joined.iter().flat_map(|id| persistent::changes(old.holders(id), new.holders(id)));
+                let holders = changes.flat_map(|change| change.values()).map(|holder| &holder.node);
+                self.selection.stale.extend(holders.chain(self.selection.ahead.keys()).cloned());
             }
-            _ => true,
-        });
-        for network in changed.cloned().collect::<Vec<_>>() {
+            _ => self.reconsider_all(),
+        }
+        // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
+        let view = self.view();
+        let differs =
+            |id: &&NetworkId| view.down != earlier.down || view.endpoints.on(id) != earlier.endpoints.on(id);
+        for network in self.joined.iter().filter(differs).cloned().collect::<Vec<_>>() {
             self.touch(&network);
         }
         removed
-    }
-
-    /// All records of a network, whether they are believed or not.
-    fn records<'a>(&'a self, network: &'a NetworkId) -> impl Iterator<Item = &'a Arc<EndpointRecord>> {
-        let slots =
-            self.peers.values().filter_map(|peer| peer.networks.get(network)).flat_map(|r| r.slots.values());
-        let listed = self.listed.get(network).into_iter().flatten().map(|(_, (record, _))| record);
-        slots.filter_map(|slot| slot.record.as_ref()).chain(listed)
     }
 
     pub(super) fn roster(&self) -> Option<&Roster> {
@@ -391,6 +411,7 @@ impl PeerTable {
         let Some(peer) = self.peers.get_mut(node).filter(|peer| !peer.met) else { return };
         peer.met = true;
         if self.roster.as_ref().is_some_and(|roster| roster.down.contains(node)) {
+            self.reconsider(node);
             self.revision += 1;
         }
     }
@@ -404,6 +425,7 @@ impl PeerTable {
                 Arc::make_mut(fact).alive = alive;
             }
             let networks: Vec<_> = peer.networks.keys().cloned().collect();
+            self.reconsider(node);
             self.revision += 1;
             for network in &networks {
                 self.touch(network);
@@ -414,6 +436,7 @@ impl PeerTable {
     /// Forgets a node that has been dead for long.
     pub(super) fn forget(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.remove(node) {
+            self.reconsider(node);
             self.revision += 1;
             for network in peer.networks.keys() {
                 self.touch(network);
@@ -429,6 +452,7 @@ impl PeerTable {
     /// This node has left the network.
     pub(super) fn leave(&mut self, network: &NetworkId) {
         if self.joined.remove(network) {
+            self.reconsider_all();
             for peer in self.peers.values_mut() {
                 peer.networks.remove(network);
             }
@@ -468,104 +492,6 @@ impl PeerTable {
         let records = self.peers.get(&self.me).and_then(|p| p.networks.get(network));
         records.into_iter().flat_map(|s| s.slots.values().filter_map(|slot| slot.record.clone())).collect()
     }
-
-    /// The current state as one value.
-    pub(super) fn view(&self) -> PeerView {
-        let down = self.roster.as_ref().map(|roster| roster.down.clone()).unwrap_or_default();
-        let admits =
-            |record: &EndpointRecord| self.roster.as_ref().is_none_or(|roster| roster.admits(record));
-        let fact = |(node, peer): (&NodeId, &Peer)| {
-            let mut fact = peer.fact.clone().filter(|f| !f.left)?;
-            // Others keep speaking of a dead node, which makes it look alive to a newcomer.
-            if fact.alive && !peer.met && *node != self.me && down.contains(node) {
-                Arc::make_mut(&mut fact).alive = false;
-            }
-            Some((node.clone(), fact))
-        };
-        let peers = |foreign: bool| self.peers.iter().filter(move |(_, peer)| peer.is_foreign == foreign);
-        let slots =
-            peers(false).flat_map(|(_, peer)| peer.current()).flat_map(|(_, records)| records.slots.values());
-        let records: Vec<_> =
-            slots.filter_map(|slot| slot.record.as_ref()).filter(|record| admits(record)).collect();
-        let entry =
-            |record: &Arc<EndpointRecord>| ((record.network.clone(), record.task.clone()), record.clone());
-        // Collecting is several times as fast as inserting one by one.
-        let (nodes, endpoints) =
-            (peers(false).filter_map(fact).collect(), records.iter().copied().map(entry).collect());
-        let foreign = peers(true).filter_map(fact).collect();
-        let mut view = PeerView { revision: self.revision, nodes, endpoints, down, foreign };
-        for (network, tasks) in &self.listed {
-            for (task, (record, vtep)) in tasks {
-                let owner = self.peers.get(&record.node);
-                let slot =
-                    owner.and_then(|peer| peer.current().find(|(id, _)| *id == network)?.1.slots.get(task));
-                if !admits(record)
-                    || view.down.contains(&record.node)
-                    || view.foreign.contains_key(&record.node)
-                    || slot.is_some_and(|slot| slot.record.is_none())
-                {
-                    continue;
-                }
-                view.endpoints.entry((network.clone(), task.clone())).or_insert_with(|| record.clone());
-                // Gossip has never met this node, but its endpoints have to be reachable nevertheless.
-                if let Some(vtep) = vtep.filter(|_| owner.is_none()) {
-                    let fact = view
-                        .nodes
-                        .entry(record.node.clone())
-                        .or_insert_with(|| fact_from_managers(&record.node, vtep));
-                    Arc::make_mut(fact).networks.insert(network.clone());
-                }
-            }
-        }
-        let mut ahead = records;
-        ahead.retain(|record| self.roster.as_ref().is_some_and(|roster| record.as_of > roster.as_of));
-        supersede(&mut view, &ahead);
-        view
-    }
-}
-
-/// Removes endpoints whose address a later roster has given to another task. `ahead`: the records that are newer than this node's
-/// roster. A node that is cut off from the managers learns it this way.
-fn supersede(view: &mut PeerView, ahead: &[&Arc<EndpointRecord>]) {
-    let mut taken: BTreeMap<(&NetworkId, IpAddr), Fence> = BTreeMap::new();
-    for record in ahead {
-        for addr in &record.addrs {
-            let since = taken.entry((&record.network, *addr)).or_default();
-            *since = record.as_of.max(*since);
-        }
-    }
-    if !taken.is_empty() {
-        view.endpoints.retain(|_, record| {
-            let is_taken =
-                |addr: &IpAddr| taken.get(&(&record.network, *addr)).is_some_and(|s| *s > record.as_of);
-            !record.addrs.iter().any(is_taken)
-        });
-    }
-}
-
-/// Facts about a node that is only known from the managers' list.
-fn fact_from_managers(node: &NodeId, vtep: IpAddr) -> Arc<NodeFact> {
-    Arc::new(NodeFact {
-        node: node.clone(),
-        hostname: String::new(),
-        vtep,
-        gossip_addr: SocketAddr::new(vtep, GOSSIP_PORT),
-        ingress_addrs: Vec::new(),
-        host_addrs: vec![vtep],
-        wireguard: None,
-        networks: BTreeSet::new(),
-        generation: 0,
-        version: 0,
-        settled: true,
-        probes: false,
-        pings: false,
-        epoch: None,
-        superseded: false,
-        zone: String::new(),
-        claims: Default::default(),
-        left: false,
-        alive: true,
-    })
 }
 
 #[cfg(test)]

@@ -62,8 +62,8 @@ fn put(book: &mut PeerTable, node: &str, task: &str, seq: Seq) -> bool {
     book.change(&node.parse().unwrap(), &net(), &task.parse().unwrap(), seq, Some(record(node, task, seq)))
 }
 
-fn tasks(book: &PeerTable) -> Vec<String> {
-    book.view().endpoints.keys().map(|(_, t)| t.to_string()).collect()
+fn tasks(book: &mut PeerTable) -> Vec<String> {
+    book.view().endpoints.iter().map(|record| record.task.to_string()).collect()
 }
 
 #[test]
@@ -76,14 +76,14 @@ fn a_restart_does_not_flap_and_then_forgets_what_is_gone() {
     let mut fresh = fact("a", 2, 1, false);
     fresh.networks.clear();
     assert!(book.fact(fresh).new_start);
-    assert_eq!(tasks(&book), ["t1", "t2"]);
+    assert_eq!(tasks(&mut book), ["t1", "t2"]);
     // An empty state after the restart does not remove the earlier records.
     book.synced(&"a".parse().unwrap(), 2, &net(), first_seq(2), Vec::new());
-    assert_eq!(tasks(&book), ["t1", "t2"]);
+    assert_eq!(tasks(&mut book), ["t1", "t2"]);
     // The daemon has adopted one container. The other one no longer exists.
     put(&mut book, "a", "t1", first_seq(2) + 1);
     assert_eq!(book.fact(fact("a", 2, 2, true)).joined, [net()]);
-    assert_eq!(tasks(&book), ["t1"]);
+    assert_eq!(tasks(&mut book), ["t1"]);
     assert!(!put(&mut book, "a", "t2", first_seq(1) + 3), "a late notice of the earlier start");
 }
 
@@ -94,7 +94,7 @@ fn a_withdrawal_missed_as_notice_arrives_by_gossip() {
     put(&mut book, "a", "t3", first_seq(1) + 9);
     let t2 = record("a", "t2", first_seq(1) + 2);
     book.synced(&"a".parse().unwrap(), 1, &net(), first_seq(1) + 3, vec![t2]);
-    assert_eq!(tasks(&book), ["t2", "t3"], "t3 is newer than the state that lacks it");
+    assert_eq!(tasks(&mut book), ["t2", "t3"], "t3 is newer than the state that lacks it");
 }
 
 #[test]
@@ -105,9 +105,9 @@ fn the_managers_list_stands_in_where_the_owner_is_silent() {
     let listed =
         ["t1", "t2", "t3"].map(|t| ListedEndpoint { record: record("a", t, 0), vtep: None }).to_vec();
     book.listed(&net(), listed);
-    assert_eq!(tasks(&book), ["t1", "t3"]);
+    assert_eq!(tasks(&mut book), ["t1", "t3"]);
     book.listed(&net(), Vec::new());
-    assert_eq!(tasks(&book), ["t1"]);
+    assert_eq!(tasks(&mut book), ["t1"]);
 }
 
 #[test]
@@ -124,15 +124,15 @@ fn what_the_managers_list_does_not_outlive_the_owners_word() {
     // The endpoint was withdrawn, and gossip no longer contains it.
     put(&mut book, "a", "t1", first + 1);
     book.change(&owner, &net(), &"t1".parse().unwrap(), first + 2, None);
-    assert_eq!(tasks(&book), ["t2"]);
+    assert_eq!(tasks(&mut book), ["t2"]);
     book.synced(&owner, 1, &net(), first + 2, Vec::new());
-    assert_eq!(tasks(&book), [""; 0], "nor what the owner's whole state lacks");
+    assert_eq!(tasks(&mut book), [""; 0], "nor what the owner's whole state lacks");
 
     // Until the daemon has settled after a restart, its own state may be incomplete.
     book.fact(fact("a", 2, 1, false));
     listed(&mut book);
     book.synced(&owner, 2, &net(), first_seq(2) + 1, vec![record("a", "t1", first_seq(2) + 1)]);
-    assert_eq!(tasks(&book), ["t1", "t2"]);
+    assert_eq!(tasks(&mut book), ["t1", "t2"]);
 }
 
 #[test]
@@ -188,7 +188,7 @@ proptest! {
         for index in late {
             arrive(&mut book, index);
         }
-        let seen: BTreeMap<_, _> = book.view().endpoints.iter().map(|((_, t), r)| (t.clone(), r.seq)).collect();
+        let seen: BTreeMap<_, _> = book.view().endpoints.iter().map(|r| (r.task.clone(), r.seq)).collect();
         prop_assert_eq!(seen, truth);
     }
 }
@@ -197,7 +197,7 @@ proptest! {
 fn roster(generation: u64, tasks: &[&str]) -> Roster {
     let holder = Holder { node: "a".parse().unwrap(), addrs: vec![[10, 0, 1, 5].into()], running: true };
     let holders = tasks.iter().map(|task| (task.parse().unwrap(), Arc::new(holder.clone()))).collect();
-    let networks = BTreeMap::from([(net(), Arc::new(holders))]);
+    let networks = BTreeMap::from([(net(), holders)]);
     Roster { as_of: Fence { epoch: 0, generation }, networks, ..Roster::default() }
 }
 
@@ -212,7 +212,7 @@ fn a_state_from_before_its_owner_left_the_network_stays_out() {
     book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
     let seq = first_seq(1) + 1;
     book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
-    assert_eq!(tasks(&book), [""; 0]);
+    assert_eq!(tasks(&mut book), [""; 0]);
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_record_that_overtakes_its_owners_facts_is_not_lost() {
     book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
     book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
     book.fact(fact("a", 1, 3, true));
-    assert_eq!(tasks(&book), ["t1"]);
+    assert_eq!(tasks(&mut book), ["t1"]);
 }
 
 #[test]
@@ -232,12 +232,16 @@ fn an_ended_task_returns_by_no_record_and_no_list() {
     put_as_of(&mut book, record("a", "t1", 1), 10);
     let revision = book.revision();
     book.set_roster(Some(roster(11, &["t1", "t2"])));
-    assert_eq!((tasks(&book), book.revision()), (vec!["t1".into()], revision), "a confirmation is no change");
+    assert_eq!(
+        (tasks(&mut book), book.revision()),
+        (vec!["t1".into()], revision),
+        "a confirmation is no change"
+    );
     book.set_roster(Some(roster(12, &["t2"])));
     assert!(book.revision() > revision);
     put_as_of(&mut book, record("a", "t1", 2), 11);
     book.listed(&net(), vec![ListedEndpoint { record: record("a", "t1", 0), vtep: None }]);
-    assert_eq!(tasks(&book), [""; 0]);
+    assert_eq!(tasks(&mut book), [""; 0]);
 }
 
 #[test]
@@ -246,7 +250,7 @@ fn no_record_outranks_the_roster_on_node_or_address() {
     book.set_roster(Some(roster(10, &["t1", "t2"])));
     put_as_of(&mut book, record("b", "t1", 1), 10);
     put_as_of(&mut book, EndpointRecord { addrs: vec![[10, 0, 1, 6].into()], ..record("a", "t2", 2) }, 10);
-    assert_eq!(tasks(&book), [""; 0]);
+    assert_eq!(tasks(&mut book), [""; 0]);
 }
 
 #[test]
@@ -255,10 +259,10 @@ fn a_task_newer_than_the_roster_is_believed_and_takes_over_its_address() {
     book.set_roster(Some(roster(10, &["t1"])));
     put_as_of(&mut book, record("a", "t1", 1), 9);
     put_as_of(&mut book, record("b", "t2", 1), 20);
-    assert_eq!(tasks(&book), ["t2"]);
+    assert_eq!(tasks(&mut book), ["t2"]);
     let revision = book.revision();
     book.set_roster(Some(Roster { as_of: Fence { epoch: 0, generation: 30 }, ..roster(10, &[]) }));
-    assert!(tasks(&book).is_empty() && book.revision() > revision);
+    assert!(tasks(&mut book).is_empty() && book.revision() > revision);
 }
 
 #[test]
@@ -294,23 +298,86 @@ fn nodes_of_another_epoch_are_left_out_once_they_are_another_swarm() {
         superseded,
         ..fact(node, 1, version, true)
     };
-    let foreign = |book: &PeerTable| book.view().foreign.keys().map(ToString::to_string).collect::<Vec<_>>();
+    let foreign =
+        |book: &mut PeerTable| book.view().foreign.keys().map(ToString::to_string).collect::<Vec<_>>();
     let mut book = book();
     book.fact(at("me", 1, 7, false));
     for (node, epoch) in [("orphan", 0), ("late", 0), ("later", 9)] {
         book.fact(at(node, 1, epoch, false));
         put(&mut book, node, node, first_seq(1) + 1);
     }
-    assert_eq!(tasks(&book), ["late", "later", "orphan"]);
+    assert_eq!(tasks(&mut book), ["late", "later", "orphan"]);
     book.fact(at("orphan", 2, 0, true));
-    assert_eq!(tasks(&book), ["late", "later"], "its old managers are back");
+    assert_eq!(tasks(&mut book), ["late", "later"], "its old managers are back");
     book.fact(at("orphan", 3, 7, false));
     book.fact(at("me", 2, 7, true));
-    assert_eq!(tasks(&book), ["late", "orphan"], "this node's are");
+    assert_eq!(tasks(&mut book), ["late", "orphan"], "this node's are");
 
     let members =
         ["me", "orphan", "later"].map(|node| (node.parse().unwrap(), fact(node, 1, 1, true).gossip_addr));
     book.set_roster(Some(Roster { members: Arc::new(members.into()), ..Roster::default() }));
-    assert_eq!(foreign(&book), ["late", "later"]);
+    assert_eq!(foreign(&mut book), ["late", "later"]);
     assert_eq!(book.view().nodes.len(), 2);
+}
+
+/// Something that a table can hear, of three nodes that contend for four tasks and two addresses.
+fn hear(book: &mut PeerTable, step: u64, (kind, n): (u8, u8)) {
+    let (node, task) = (["a", "b", "c"][usize::from(n % 3)], format!("t{}", n / 3 % 4));
+    let (id, seq): (NodeId, _) = (node.parse().unwrap(), first_seq(1) + step);
+    let addrs = vec![[10, 0, 1, n / 12 % 2].into()];
+    let as_of = Fence { epoch: 0, generation: u64::from(n / 24) };
+    let record = EndpointRecord { addrs: addrs.clone(), as_of, ..record(node, &task, seq) };
+    match kind {
+        0..3 => _ = book.change(&id, &net(), &record.task.clone(), seq, Some(record)),
+        3 => _ = book.change(&id, &net(), &record.task, seq, None),
+        4 => {
+            let networks = (n < 200).then(net).into_iter().collect();
+            book.fact(NodeFact {
+                networks,
+                left: n > 250,
+                ..fact(node, 1 + u64::from(n > 240), step, n % 2 == 0)
+            });
+        }
+        5 => book.set_alive(&id, n % 2 == 0),
+        6 => book.listed(&net(), vec![ListedEndpoint { record, vtep: Some([10, 0, 0, 9].into()) }]),
+        7 | 8 => {
+            let mut roster = Roster { as_of, ..book.roster().cloned().unwrap_or_default() };
+            let holder = (kind == 7).then(|| Arc::new(Holder { node: id, addrs, running: true }));
+            persistent::assign(roster.networks.entry(net()).or_default(), &record.task, holder);
+            book.set_roster(Some(roster));
+        }
+        9 => {
+            let down = Arc::new((n % 2 == 0).then_some(id).into_iter().collect());
+            book.set_roster(
+                book.roster().cloned().map(|roster| Roster { down, ..roster }).filter(|_| n < 200),
+            );
+        }
+        10 => book.synced(&id, 1, &net(), seq, Vec::new()),
+        11 => book.met(&id),
+        12 => book.sweep_tombstones(|_| false),
+        13 if n < 50 => {
+            book.leave(&net());
+            book.join(&net());
+        }
+        _ => book.forget(&id),
+    }
+}
+
+proptest! {
+    #[test]
+    fn view_that_follows_changes_equals_one_selected_from_all(
+        steps in proptest::collection::vec(((0u8..14, any::<u8>()), any::<bool>()), 1..60),
+    ) {
+        let (mut followed, mut fresh) = (book(), book());
+        for (step, (news, is_viewed)) in (1..).zip(steps) {
+            hear(&mut followed, step, news);
+            hear(&mut fresh, step, news);
+            fresh.selection = Selection::default();
+            fresh.reconsider_all();
+            let expected = fresh.view();
+            if is_viewed {
+                prop_assert_eq!(followed.view(), expected);
+            }
+        }
+    }
 }

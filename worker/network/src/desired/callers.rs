@@ -6,13 +6,14 @@ use std::{
     sync::Arc,
 };
 
+use persistent::OrdMap;
 use proto::model::{NetworkId, ServiceId, ServiceOutline};
 
-use super::{LocalSandbox, Swarm};
+use super::{LocalSandbox, NodeDesired, Swarm, sources::Sources};
 use crate::assigned::Assigned;
 
 /// Known endpoints on a task's overlays, and whether each may open connections to it. Others are not known yet.
-pub type KnownCallers = BTreeMap<IpAddr, bool>;
+pub type KnownCallers = OrdMap<IpAddr, bool>;
 
 /// Who may open connections to a workload over its overlays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub enum Callers {
     /// Everybody.
     All,
     /// Only those that the service allows.
-    Known(Arc<KnownCallers>),
+    Known(KnownCallers),
 }
 
 /// Whether the tasks of `other` may open connections to those of `service`.
@@ -34,15 +35,29 @@ pub fn admits(service: &ServiceOutline, other: &ServiceId, assigned: &Assigned) 
     *other == service.id || known.is_some_and(|s| callers.iter().any(|caller| caller.is(&s.name, &s.labels)))
 }
 
+/// The callers of each service on some networks.
+pub(super) type Lists = BTreeMap<(ServiceId, Vec<NetworkId>), KnownCallers>;
+
 /// Computes the callers, once for all tasks of a service.
 pub(super) struct CallerLists<'a> {
+    earlier: Option<&'a NodeDesired>,
     swarm: Option<Swarm<'a>>,
-    known: BTreeMap<(ServiceId, Vec<NetworkId>), Arc<KnownCallers>>,
+    sources: &'a Sources,
+    known: Lists,
 }
 
 impl<'a> CallerLists<'a> {
-    pub(super) fn new(swarm: Option<Swarm<'a>>) -> Self {
-        Self { swarm, known: BTreeMap::new() }
+    pub(super) fn new(
+        earlier: Option<&'a NodeDesired>,
+        swarm: Option<Swarm<'a>>,
+        sources: &'a Sources,
+    ) -> Self {
+        let earlier = earlier.filter(|earlier| Arc::ptr_eq(&earlier.sources.services, &sources.services));
+        Self { earlier, swarm, sources, known: Lists::new() }
+    }
+
+    pub(super) fn into_lists(self) -> Lists {
+        self.known
     }
 
     pub(super) fn of(&mut self, sandbox: &LocalSandbox) -> Callers {
@@ -54,33 +69,39 @@ impl<'a> CallerLists<'a> {
         }
         let lets_in = |other: &ServiceId| admits(service, other, swarm.assigned);
         let networks: Vec<NetworkId> = sandbox.networks.iter().map(|network| network.id.clone()).collect();
-        let known = self.known.entry((service.id.clone(), networks.clone()));
-        Callers::Known(Arc::clone(
-            known.or_insert_with(|| Arc::new(known_callers(swarm, &networks, lets_in))),
-        ))
+        let sources = self.sources;
+        let earlier =
+            self.earlier.filter(|earlier| networks.iter().all(|id| earlier.sources.has_same(sources, id)));
+        let known = self.known.entry((service.id.clone(), networks)).or_insert_with_key(|key| {
+            let earlier = earlier.and_then(|earlier| Some((earlier.callers.get(key)?, &earlier.sources)));
+            following(earlier, &key.1, sources, lets_in)
+        });
+        Callers::Known(known.clone())
     }
 }
 
-fn known_callers(
-    swarm: Swarm<'_>,
+fn following(
+    earlier: Option<(&KnownCallers, &Sources)>,
     networks: &[NetworkId],
+    sources: &Sources,
     lets_in: impl Fn(&ServiceId) -> bool,
 ) -> KnownCallers {
-    let (mut known, mut doubtful) = (KnownCallers::new(), BTreeSet::new());
-    let mut services: BTreeMap<&ServiceId, bool> = BTreeMap::new();
-    for record in networks.iter().flat_map(|network| swarm.view.endpoints_of(network)) {
-        let is_in = *services.entry(&record.service).or_insert_with(|| lets_in(&record.service));
-        for addr in &record.addrs {
-            if known.insert(*addr, is_in).is_some_and(|other| other != is_in) {
-                doubtful.insert(*addr);
-            }
-        }
+    let (known, before) = earlier.unzip();
+    let mut known = known.cloned().unwrap_or_default();
+    let touched: BTreeSet<IpAddr> =
+        networks.iter().flat_map(|id| sources.touched_addrs(before, id)).collect();
+    for addr in &touched {
+        let records = networks.iter().flat_map(|id| sources.view.endpoints.on(id).at(*addr));
+        let mut verdicts = records.map(|record| lets_in(&record.service));
+        // If they differ, the address has a new owner, which not every record shows yet.
+        let verdict = verdicts.next().filter(|first| verdicts.all(|other| other == *first));
+        persistent::assign(&mut known, addr, verdict);
     }
-    // The address has a new owner, which not every record shows yet.
-    known.retain(|addr, _| !doubtful.contains(addr));
     // A task that the load balancer leads to itself sees the gateway's address.
-    let overlays = networks.iter().filter_map(|id| swarm.assigned.networks.get(id)?.allocation.as_ref());
-    known.extend(overlays.flat_map(|allocation| &allocation.subnets).map(|subnet| (subnet.gateway, true)));
+    let overlays = networks.iter().filter_map(|id| sources.networks.get(id)?.allocation.as_ref());
+    for subnet in overlays.flat_map(|allocation| &allocation.subnets) {
+        persistent::assign(&mut known, &subnet.gateway, Some(true));
+    }
     known
 }
 
@@ -106,17 +127,20 @@ mod tests {
         (w, WorkloadId::from(&db))
     }
 
+    fn callers(w: &World, task: &WorkloadId) -> Callers {
+        CallerLists::new(None, Some(w.swarm()), &Sources::of(Some(w.swarm()), &w.local))
+            .of(&w.local.sandboxes[task])
+    }
+
     /// The callers that the first task accepts or refuses, by the last byte of their IPv4 addresses.
     fn let_in(w: &World, task: &WorkloadId) -> Vec<(u8, bool)> {
-        let Callers::Known(known) = CallerLists::new(Some(w.swarm())).of(&w.local.sandboxes[task]) else {
-            panic!("everybody, or nobody has said")
-        };
+        let Callers::Known(known) = callers(w, task) else { panic!("everybody, or nobody has said") };
         let v4 = known.iter().filter_map(|(addr, is_in)| match addr {
             IpAddr::V4(addr) => Some((addr.octets()[3], *is_in)),
             IpAddr::V6(_) => None,
         });
-        assert_eq!(known.len(), 2 * v4.clone().count(), "both families alike");
         let (gateway, tasks): (Vec<_>, _) = v4.partition(|(host, _)| *host == 1);
+        assert_eq!(known.len(), 2 * (gateway.len() + tasks.len()), "both families alike");
         assert_eq!(gateway, [(1, true)]);
         tasks
     }
@@ -124,7 +148,7 @@ mod tests {
     #[test]
     fn names_and_labels_become_addresses() {
         let (mut w, task) = world();
-        let of = |w: &World| CallerLists::new(Some(w.swarm())).of(&w.local.sandboxes[&task]);
+        let of = |w: &World| callers(w, &task);
         assert_eq!(of(&w), Callers::All);
         let list = |w: &mut World, callers: &[&str]| {
             let callers = callers.iter().map(|caller| caller.parse().unwrap()).collect();

@@ -1,5 +1,6 @@
 //! The desired state of this node's network: [`NodeDesired::compute`], a pure function of local facts and, in a swarm, of
-//! the assignments and the gossip view.
+//! the assignments and the gossip view. What grows with the swarm is in persistent maps, which
+//! [follow](NodeDesired::following) those of an earlier state, so a change costs what it touches.
 //!
 //! Workloads come from [`LocalFacts::sandboxes`], not from the assignments. Their supervisors decide when a sandbox is
 //! created and removed; a task that is being stopped keeps its network even if it is no longer assigned.
@@ -11,7 +12,11 @@ mod gateway_settings;
 mod interfaces;
 mod links;
 mod mesh;
+mod mesh_ports;
+mod peers;
 mod ports;
+mod senders;
+mod sources;
 mod underlay;
 
 use std::{
@@ -48,8 +53,12 @@ pub use callers::{Callers, KnownCallers, admits};
 pub use encryption::{Encryption, Pair, PairKey, TUNNEL_NETNS, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
-pub use mesh::{Mesh, MeshBackend, MeshPeer, MeshPeers, MeshPorts, MeshTargets};
+pub use mesh::{Mesh, MeshPeer, MeshPeers};
+pub use mesh_ports::{MeshBackend, MeshPort, MeshPorts, MeshTargets};
+pub use peers::{Peer, Peers};
 pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
+pub use senders::Senders;
+use sources::Sources;
 pub use underlay::{Underlay, UnderlayVpn, is_behind_nat, vxlan_sources};
 
 /// This machine as a member of a swarm.
@@ -156,17 +165,8 @@ pub struct LocalFacts {
     pub vxlan_members_only: bool,
     /// The mesh has its fast path.
     pub fast_path: bool,
-    /// Data-path addresses of current and recent members.
-    pub recent_members: BTreeSet<IpAddr>,
-}
-
-/// The location of a remote endpoint on an overlay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Peer {
-    /// Its MAC.
-    pub mac: Mac,
-    /// Address of its node.
-    pub vtep: IpAddr,
+    /// Addresses that members had until recently.
+    pub former_members: BTreeSet<IpAddr>,
 }
 
 /// A network in use on this node.
@@ -206,7 +206,7 @@ pub enum DriverState {
         /// VNI.
         vni: Vni,
         /// Endpoints on other nodes, by address.
-        peers: BTreeMap<IpAddr, Peer>,
+        peers: Peers,
         /// Virtual IPs that are addresses of the bridge. It answers pings, and its load balancer gets the other packets.
         answered: Arc<BTreeSet<IpAddr>>,
         /// Encryption, if any. Frames never leave the node in the clear then.
@@ -364,7 +364,7 @@ pub struct NodeDesired {
     /// Settings for all bridges on this machine.
     pub bridge_settings: BridgeSettings,
     /// The only addresses from which VXLAN is accepted; none = from anywhere, or this node uses none.
-    pub senders: Option<BTreeSet<IpAddr>>,
+    pub senders: Option<Senders>,
     /// State for ESP-encrypted overlays; none if there are none here.
     pub encryption: Option<Encryption>,
     /// State for WireGuard-encrypted overlays; none if there are none here.
@@ -395,6 +395,8 @@ pub struct NodeDesired {
     pub shares_ports: bool,
     /// The service table.
     pub table: Arc<ServiceTable>,
+    callers: callers::Lists,
+    sources: Sources,
 }
 
 impl NodeDesired {
@@ -404,20 +406,28 @@ impl NodeDesired {
         Self::following(None, swarm, local, table)
     }
 
-    /// The same. Shares the published ports of an earlier state if they have not changed.
+    /// The same, by the changes since an earlier state.
     pub fn following(
         earlier: Option<&Self>,
         swarm: Option<Swarm<'_>>,
         local: &LocalFacts,
         table: Arc<ServiceTable>,
     ) -> Self {
+        let sources = Sources::of(swarm, local);
+        let earlier = earlier.filter(|earlier| earlier.sources.host == sources.host);
+        let make = |network: &Network| {
+            let mut made = (driver::of(&network.spec.driver).network)(network, swarm, local, &table)?;
+            if let (DriverState::Overlay { peers, .. }, Some(swarm)) = (&mut made.state, swarm) {
+                *peers = peers::following(earlier, network, &swarm.member.me, &sources);
+            }
+            Some(made)
+        };
         let mut networks = BTreeMap::new();
         let mut sandboxes = BTreeMap::new();
         for (id, network) in &local.networks {
-            let made = (driver::of(&network.spec.driver).network)(network, swarm, local, &table);
-            networks.extend(made.map(|made| (id.clone(), made)));
+            networks.extend(make(network).map(|made| (id.clone(), made)));
         }
-        let mut callers = callers::CallerLists::new(swarm);
+        let mut callers = callers::CallerLists::new(earlier, swarm, &sources);
         let underlay = swarm.map_or(Underlay::NONE, |swarm| swarm.member.underlay.clone());
         for (id, s) in &local.sandboxes {
             let s = &*interfaces::with_all_subnets(s, swarm);
@@ -427,9 +437,7 @@ impl NodeDesired {
                 }
                 // The latest version of the network, if the managers know it.
                 let newest = swarm.and_then(|swarm| swarm.assigned.networks.get(&network.id));
-                let network = newest.unwrap_or(network);
-                if let Some(made) = (driver::of(&network.spec.driver).network)(network, swarm, local, &table)
-                {
+                if let Some(made) = make(newest.unwrap_or(network)) {
                     networks.insert(network.id.clone(), made);
                 }
             }
@@ -441,14 +449,13 @@ impl NodeDesired {
             let interfaces = sandboxes.get_mut(workload).into_iter().flat_map(|s| &mut s.interfaces);
             interfaces.filter(|i| i.addrs.iter().any(|a| a.addr == own)).for_each(|i| i.routed.push(route));
         }
-        let mesh = earlier.and_then(|earlier| earlier.mesh.as_ref());
-        let mesh = swarm.and_then(|swarm| mesh::mesh(mesh, swarm, local, &table));
+        let mesh = swarm.and_then(|swarm| mesh::following(earlier, swarm, local, &table, &sources));
         let tunnels =
             mesh.is_some() || networks.values().any(|n| matches!(n.state, DriverState::Overlay { .. }));
         let from_members = swarm.filter(|_| local.vxlan_members_only && tunnels);
         Self {
             names: local.names.clone(),
-            senders: from_members.map(|swarm| senders(swarm, local)),
+            senders: from_members.map(|swarm| senders::following(earlier, &swarm.member.underlay, &sources)),
             encryption: swarm.and_then(|swarm| encryption::encryption(swarm, &local.names, &networks)),
             tunnel: swarm.and_then(|swarm| encryption::tunnel(swarm, local, &networks)),
             netns_dir: local.netns_dir.clone(),
@@ -469,7 +476,14 @@ impl NodeDesired {
             ports: PublishedPorts::of(local, &links),
             shares_ports: !local.handover.is_empty(),
             table,
+            callers: callers.into_lists(),
+            sources,
         }
+    }
+
+    /// The number of addresses that tasks have on this node's networks, wherever they run.
+    pub fn endpoint_addr_count(&self) -> usize {
+        self.sources.view.endpoints.addr_count()
     }
 
     /// Whether the gateway bridge is needed here, or has been since this start.
@@ -539,19 +553,6 @@ pub const OVERLAY_NETNS: &str = "ov-";
 pub const BORROWED_NETNS: &str = "cni-";
 /// Name of the interface on the gateway bridge in such a namespace, chosen to avoid conflicts.
 pub const BORROWED_GATEWAY: &str = "rn-gateway";
-
-/// The addresses from which other members' VXLAN may arrive.
-fn senders(swarm: Swarm<'_>, local: &LocalFacts) -> BTreeSet<IpAddr> {
-    if let Some(vpn) = swarm.member.underlay.vpn.as_ref().filter(|vpn| vpn.is_complete) {
-        return vpn.senders.clone();
-    }
-    let Underlay { addr, local: own, .. } = swarm.member.underlay;
-    let of_vpn = swarm.member.underlay.vpn.iter().flat_map(|vpn| &vpn.senders);
-    let now = swarm.view.nodes.values().flat_map(|node| vxlan_sources(node));
-    now.chain(local.recent_members.iter().chain(of_vpn).copied())
-        .filter(|other| ![addr, own].contains(other))
-        .collect()
-}
 
 #[cfg(test)]
 mod tests;

@@ -58,7 +58,7 @@ fn mesh_backends_here_are_reached_by_their_gateway_address() {
         to(&mesh, Protocol::Udp, 8080),
         [(ip("10.0.0.12"), 80), (ip("172.18.0.11"), 80), (ip("fd00:1::c"), 80), (ip("fd18::b"), 80)]
     );
-    assert_eq!(mesh.remote_tasks[&ip("10.0.0.12")].to_string(), "02:42:0a:00:00:02");
+    assert_eq!(mesh.remote_tasks[&ip("10.0.0.12")].mac.to_string(), "02:42:0a:00:00:02");
     assert_eq!(mesh.peers.len(), 2);
 }
 
@@ -87,7 +87,7 @@ fn published_ports_are_shared_while_nothing_changes_them() {
         };
         let next = NodeDesired::following(Some(&earlier), Some(w.swarm()), &w.local, Arc::clone(&table));
         assert_eq!(next, NodeDesired::compute(Some(w.swarm()), &w.local, table));
-        Arc::ptr_eq(&next.mesh.unwrap().ports, &earlier.mesh.as_ref().unwrap().ports)
+        next.mesh.unwrap().ports.ptr_eq(&earlier.mesh.as_ref().unwrap().ports)
     };
     assert!(is_shared(&|_| ()));
     assert!(is_shared(&|w| w.local.settled = !w.local.settled));
@@ -185,7 +185,7 @@ fn thousands_of_single_ports_share_the_tasks_of_a_large_service() {
         w.task("web", slot.into(), "b", 10 + slot, EndpointState::Ready);
     }
     let mesh = desired(&w).mesh.unwrap();
-    let tasks = |to: &MeshTargets| to.shares[0].1.iter().map(|b| b.replica_key).collect::<BTreeSet<_>>();
+    let tasks = |to: &Arc<MeshTargets>| to.shares[0].1.iter().map(|b| b.replica_key).collect::<BTreeSet<_>>();
     assert!(mesh.ports.values().all(|to| tasks(to).len() == 16));
     assert_eq!(mesh.ports.values().flat_map(tasks).collect::<BTreeSet<_>>().len(), 40);
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
+    sync::Arc,
 };
 
 use gossip::NodeFact;
@@ -39,7 +40,7 @@ pub struct UnderlayVpn {
     /// All nodes are inside, so nobody else may send.
     pub is_complete: bool,
     /// The addresses from which members send.
-    pub senders: BTreeSet<IpAddr>,
+    pub senders: Arc<BTreeSet<IpAddr>>,
 }
 
 impl Underlay {

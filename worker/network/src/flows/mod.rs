@@ -1,7 +1,7 @@
 //! Who talks to whom, and what our rules drop.
 //!
-//! The kernel counts connections by namespace and address. Addresses change hands, so after each pass the reconciler takes
-//! these counts (`collector`), gives their ends names (`directory`), and adds them to [`Flows`]. A connection counts where it
+//! The kernel counts connections by namespace and address. Addresses change hands, so the reconciler takes these counts
+//! after each pass, every few seconds, and when somebody asks (`collector`), gives their ends names (`directory`), and adds them to [`Flows`]. A connection counts where it
 //! is opened; one from outside, where it is accepted. The counters of rules are read when somebody asks (`drops`).
 
 mod collector;
@@ -20,8 +20,11 @@ use std::{
 use parking_lot::Mutex;
 
 pub(crate) use collector::Collector;
-pub use ebpf::connections::{ConnectionCounter, UNCOUNTED_PRIORITY};
 use ebpf::mesh::MeshPrograms;
+pub use ebpf::{
+    connections::{ConnectionCounter, ListenerReports, UNCOUNTED_PRIORITY},
+    sockets::Cookie,
+};
 use lru::LruCache;
 use proto::model::{Port, Timestamp, Workload};
 pub use reason::DropReason;
@@ -69,7 +72,7 @@ pub struct Flow {
     pub to: End,
     /// How many.
     pub outcomes: Outcomes,
-    /// The server's. They are sampled once a second, so one that is seldom used may be missing.
+    /// The server's. They are sampled every few seconds, so one that is seldom used may be missing.
     pub ports: BTreeSet<Port>,
     last_failed: Option<SocketAddr>,
 }
@@ -112,7 +115,7 @@ impl Flows {
         }
     }
 
-    /// The connections up to about a second ago, from `since` on or from the daemon's start.
+    /// The connections that were collected, from `since` on or from the daemon's start.
     pub fn connections(&self, since: Option<Timestamp>) -> Vec<Flow> {
         let flow = |((from, to), history): (&(End, End), &History)| {
             let (outcomes, ports) = history.since(since);

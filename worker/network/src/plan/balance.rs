@@ -2,13 +2,15 @@
 //!
 //! For each new flow the kernel picks a slot, at random or by the client's address, and looks up the slot's backend.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
-use super::rulesets::{CLIENT_SLOTS, slots_for};
+use super::rulesets::{CLIENT_SLOTS, MOST_SLOTS};
 use crate::desired::{MeshBackend, MeshTargets};
 
-/// Number of slots if services share a port. No share deviates by more than a thousandth.
+/// The least number of slots if services share a port. No share deviates by more than a thousandth.
 const SHARED_SLOTS: u32 = 1024;
+/// Where a backend has several slots, it has so many at least, so that none gets more than an eighth more than another.
+const SLOTS_PER_BACKEND: usize = 8;
 
 /// The backend of each slot, for one family; empty without backends.
 pub(super) fn slots(to: &MeshTargets, v4: bool) -> Vec<&MeshBackend> {
@@ -20,12 +22,12 @@ pub(super) fn slots(to: &MeshTargets, v4: bool) -> Vec<&MeshBackend> {
         }
     }
     let count: usize = shares.iter().map(|(_, backends)| backends.len()).sum();
-    let Some(least) = slots_for(count) else { return Vec::new() };
-    let slots = match (to.client_affinity, shares.len()) {
-        // At least eight per backend.
-        (true, _) => CLIENT_SLOTS.into_iter().find(|n| *n as usize >= 8 * count).unwrap_or(least),
-        (false, 1) => return evenly(&shares[0].1, least, |backend| backend.addr),
-        (false, _) => least.max(SHARED_SLOTS),
+    let least = u32::try_from(SLOTS_PER_BACKEND * count).unwrap_or(u32::MAX).min(MOST_SLOTS);
+    let slots = match (to.client_affinity, shares.as_mut_slice()) {
+        (_, []) => return Vec::new(),
+        (true, _) => CLIENT_SLOTS.into_iter().find(|slots| *slots >= least).unwrap_or(MOST_SLOTS),
+        (false, [(_, backends)]) => return std::mem::take(backends),
+        (false, _) => least.next_power_of_two().max(SHARED_SLOTS),
     };
     let owners = deal(&shares.iter().map(|(weight, _)| *weight).collect::<Vec<_>>(), slots);
     let mut drawn = vec![0usize; shares.len()];
@@ -43,32 +45,24 @@ pub(super) fn slots(to: &MeshTargets, v4: bool) -> Vec<&MeshBackend> {
     table
 }
 
-/// Gives each backend as many slots, give or take one.
-///
-/// Where each has several, they take turns to choose a free one, each in an order of its own (as in Google's Maglev). So most slots
-/// stay as they are when a backend comes or goes, and the kernel need not be told of them.
-pub(super) fn evenly<T: Copy>(backends: &[T], slots: u32, addr: impl Fn(&T) -> IpAddr) -> Vec<T> {
-    let count = slots as usize;
-    if backends.len() >= count || !slots.is_power_of_two() {
-        return backends.iter().copied().cycle().take(count).collect();
+/// Orders backends so that each has the slot that it `had`, as far as there are as many slots. The others fill the holes. So the kernel
+/// is told of one slot for a backend that comes, and of two for one that goes.
+pub(super) fn keeping_slots<'a, T: Ord + Clone + 'a>(
+    backends: Vec<T>,
+    had: impl Iterator<Item = Option<&'a T>>,
+) -> Vec<T> {
+    let mut unplaced = BTreeMap::<T, usize>::new();
+    for backend in backends {
+        *unplaced.entry(backend).or_default() += 1;
     }
-    let order = |backend: &T| {
-        let bits = match addr(backend) {
-            IpAddr::V4(addr) => u64::from(addr.to_bits()),
-            IpAddr::V6(addr) => (addr.to_bits() ^ (addr.to_bits() >> 64)) as u64,
-        };
-        // An odd step visits every slot.
-        let (first, step) = (score(bits, 0) as usize, score(bits, 1) as usize | 1);
-        (0..count).map(move |n| first.wrapping_add(n.wrapping_mul(step)) % count)
+    let stays = |had: Option<&'a T>| {
+        let count = unplaced.get_mut(had?)?;
+        *count = count.checked_sub(1)?;
+        had.cloned()
     };
-    let mut orders: Vec<_> = backends.iter().map(order).collect();
-    let mut table = vec![None; count];
-    for turn in (0..backends.len()).cycle().take(count) {
-        if let Some(free) = orders[turn].find(|slot| table[*slot].is_none()) {
-            table[free] = Some(backends[turn]);
-        }
-    }
-    table.into_iter().flatten().collect()
+    let slots: Vec<Option<T>> = had.map(stays).collect();
+    let mut others = unplaced.into_iter().flat_map(|(backend, count)| std::iter::repeat_n(backend, count));
+    slots.into_iter().filter_map(|slot| slot.or_else(|| others.next())).collect()
 }
 
 /// Distributes slots by weight, evenly mixed (nginx' smooth weighted round robin): the next slot goes to the share that is
@@ -99,8 +93,6 @@ fn score(replica_key: u64, slot: u32) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     fn backends(places: std::ops::Range<u8>) -> Vec<MeshBackend> {
@@ -128,13 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn many_tasks_share_evenly_and_one_more_moves_few_slots() {
-        let to = |places| MeshTargets { shares: vec![(0, backends(places))], client_affinity: false };
-        let (before, after) = (to(1..151), to(0..151));
-        let shares = counts(&after);
-        assert!(shares.len() == 151 && shares.values().all(|n| (13..=14).contains(n)), "{shares:?}");
-        let moved = slots(&before, true).into_iter().zip(slots(&after, true)).filter(|(a, b)| a != b).count();
-        assert!(moved < 2048 / 10, "{moved} of 2048");
+    fn backends_keep_their_slots_and_the_last_fills_a_hole() {
+        let after = |backends: &[u8]| {
+            keeping_slots(backends.to_vec(), [4, 2, 3, 1].iter().map(Some).chain([None]).take(backends.len()))
+        };
+        assert_eq!(after(&[1, 2, 3, 4]), [4, 2, 3, 1]);
+        assert_eq!(after(&[0, 1, 2, 3, 4]), [4, 2, 3, 1, 0]);
+        assert_eq!(after(&[1, 3, 4]), [4, 1, 3]);
+        assert_eq!(after(&[2, 2, 3, 4]), [4, 2, 3, 2], "two tasks at one address");
     }
 
     #[test]

@@ -11,28 +11,20 @@
 //!
 //! The detour rewrites MACs. Where the kernel refuses that there is no load balancer, and sandboxes' tables translate everything.
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, LazyLock},
-};
+use std::{net::IpAddr, sync::LazyLock};
 
 use kernel::{Element, Family, Part, Ruleset, features::HeaderWrites};
 use proto::model::Mac;
 
 use super::{
-    LayerKey, Layers, Planner, TableKey, Unit, UnitKey,
+    Layers, Planner, TableKey, Unit, UnitKey,
     diff::Diff,
-    elements::{self, Elements},
+    elements::Elements,
     gateway::FORWARDING6,
-    known,
     overlay::{BRIDGE, DEVICE},
     rulesets::{self, BALANCER_TABLE},
 };
-use crate::{
-    cursor::Cursor,
-    desired::{DesiredNetwork, DriverState},
-    services::NetworkTable,
-};
+use crate::desired::{DesiredNetwork, DriverState};
 
 static RULESET: LazyLock<Ruleset> = LazyLock::new(rulesets::balancer);
 static REPLIES: LazyLock<Ruleset> = LazyLock::new(|| rulesets::replies(DEVICE));
@@ -65,7 +57,7 @@ pub(crate) fn exists(network: &DesiredNetwork) -> bool {
     matches!(network.state, DriverState::Overlay { .. })
 }
 
-fn table_key(network: &DesiredNetwork) -> TableKey {
+pub(super) fn table_key(network: &DesiredNetwork) -> TableKey {
     (network.ns.clone(), Family::Inet, BALANCER_TABLE.to_owned())
 }
 
@@ -81,64 +73,40 @@ fn itself(p: &Planner<'_>, network: &DesiredNetwork) -> Elements {
     Elements::from([("itself4", true), ("itself6", false)].map(of_family))
 }
 
-/// The elements, with a layer for each service. Those of services that have not changed are the same objects as before.
-fn layers(p: &Planner<'_>, network: &DesiredNetwork, table: &NetworkTable, itself: Elements) -> Layers {
-    let before = p.known.balanced.get(&network.ns).zip(p.known.tables.get(&table_key(network)));
-    let mut before =
-        before.map(|(old, layers)| (Cursor::new(&old.services.all), Cursor::new(&old.backends), layers));
-    let mut backends = Cursor::new(&table.backends);
-    let services = table.services.all.iter().filter_map(|(id, service)| {
-        let (key, tasks) = (LayerKey::Service(*service.vips.first()?), backends.get(id));
-        let same = before.as_mut().and_then(|(services, backends, layers)| {
-            let is_same = services.get(id)?.vips == service.vips && backends.get(id) == tasks;
-            layers.get(&key).filter(|_| is_same).cloned()
-        });
-        Some((key, same.unwrap_or_else(|| Arc::new(elements::service(table, id, service)))))
-    });
-    known::layers([Arc::new(itself)]).into_iter().chain(services).collect()
+fn layers(p: &Planner<'_>, network: &DesiredNetwork) -> Layers {
+    vec![itself(p, network).into(), p.services(&network.id)]
 }
 
-fn services(p: &Planner<'_>, network: &DesiredNetwork) -> Arc<NetworkTable> {
-    p.desired.table.networks.get(&network.id).cloned().unwrap_or_default()
-}
-
-pub(super) fn plan(p: &mut Planner<'_>, network: &DesiredNetwork) -> Unit {
+pub(super) fn plan(p: &Planner<'_>, network: &DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Balancer(network.id.clone()));
     if p.desired.header_writes == HeaderWrites::Refused {
         return unit;
     }
     unit.after = Some(UnitKey::Network(network.id.clone()));
-    let table = services(p, network);
-    let layers = layers(p, network, &table, itself(p, network));
     let mac = Mac::of_any(network.gateways.iter().map(|gateway| gateway.addr));
     let mac = mac.map(|mac| Element::map([Part::U32(0)], [Part::Mac(mac)]));
     let mac = Elements::from([("bridge_mac".to_owned(), mac.into_iter().collect())]);
 
     let mut d = Diff { ns: &network.ns, seen: p.observed.ns(&network.ns), steps: &mut unit.steps };
     // The way back first.
-    let replies = d.table(&REPLIES, known::layers([Arc::new(mac)]), p.known, |_| true, &mut p.cache);
-    let requests = d.table(&RULESET, layers, p.known, |_| true, &mut p.cache);
+    let replies = d.table(&REPLIES, vec![mac.into()], p.known, |_| true);
+    let requests = d.table(&RULESET, layers(p, network), p.known, |_| true);
     // After the tables, which load conntrack's module.
     for (key, value) in wanted_sysctls(network) {
         d.sysctl(key, value);
     }
     unit.known.tables.extend([replies, requests]);
-    unit.known.balanced.insert(network.ns.clone(), table);
     unit
 }
 
 /// Updates only the elements; none if they are unknown, or have not changed.
-pub(super) fn update(p: &mut Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
+pub(super) fn update(p: &Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
     let key = table_key(network);
-    let known = p.known.first_layer(&key)?;
-    let (table, itself) = (services(p, network), itself(p, network));
-    let is_same = p.known.balanced.get(&network.ns).is_some_and(|old| Arc::ptr_eq(old, &table));
-    if **known == itself && is_same {
+    let layers = layers(p, network);
+    if *p.known.tables.get(&key)? == layers {
         return None;
     }
     let mut unit = Unit::new(UnitKey::Balancer(network.id.clone()));
-    let layers = layers(p, network, &table, itself);
     p.known_update(&mut unit, key, layers);
-    unit.known.balanced.insert(network.ns.clone(), table);
     Some(unit)
 }

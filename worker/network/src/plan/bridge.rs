@@ -3,8 +3,6 @@
 //! Containers on the same bridge reach each other directly. All other traffic is routed by the host and filtered by the
 //! table. A bridge exists as long as its network, with or without containers.
 
-use std::sync::Arc;
-
 use kernel::{
     Family, LinkKind, Links, Ns, Step, alias,
     facts::{BridgeNetfilter, Ipv6},
@@ -18,7 +16,7 @@ use super::{
     Layers, Obstacle, Planner, Unit, UnitKey,
     diff::Diff,
     driver::{Driver, nothing},
-    elements, gateway, known, rulesets,
+    elements, gateway, rulesets,
 };
 use crate::desired::{
     Bridge, BridgePort, BridgeSettings, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired,
@@ -117,7 +115,7 @@ fn scope(network: &DesiredNetwork) -> (Links, Vec<String>) {
     }
 }
 
-fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
+fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Network(network.id.clone()));
     let DriverState::Bridge(Bridge { device, existing, .. }) = &network.state else { return unit };
     let settings = &p.desired.bridge_settings;
@@ -172,7 +170,7 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
 
 fn layers(desired: &NodeDesired) -> Layers {
     let ports = elements::host_ports(&desired.ports.bridges);
-    known::layers([Arc::new(elements::bridges(desired)), Arc::new(ports)])
+    vec![elements::bridges(desired).into(), ports.into()]
 }
 
 /// Whether there are bridges, and rules for them are ours to make.
@@ -188,14 +186,14 @@ pub(super) fn has_exceptions(desired: &NodeDesired) -> bool {
 }
 
 /// The table for all bridges; removed if there are none.
-pub(super) fn plan_table(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan_table(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Bridges);
     let (desired, ns) = (p.desired, Ns::Host);
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
     if has_table(desired) {
         let ruleset = rulesets::bridges(&desired.names, &desired.bridge_settings, has_exceptions(desired));
         let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
-        unit.known.tables.extend([d.table(&ruleset, layers(desired), p.known, |_| true, &mut p.cache)]);
+        unit.known.tables.extend([d.table(&ruleset, layers(desired), p.known, |_| true)]);
     } else if desired.settled {
         d.no_table(Family::Inet, &desired.names.bridge_table);
     }
@@ -203,7 +201,7 @@ pub(super) fn plan_table(p: &mut Planner<'_>) -> Unit {
 }
 
 /// Updates only the table's elements.
-pub(super) fn update_table(p: &mut Planner<'_>) -> Unit {
+pub(super) fn update_table(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Bridges);
     if has_table(p.desired) {
         let key = (Ns::Host, Family::Inet, p.desired.names.bridge_table.clone());

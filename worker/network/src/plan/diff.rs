@@ -1,25 +1,20 @@
 //! Steps for a single link, routing table or nftables table, given what exists.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, net::IpAddr, path::PathBuf};
 
 use kernel::{
-    ElementChange, Family, FdbEntry, Link, LinkKind, Neigh, Ns, NsObserved, Route, Rule, Ruleset, Step,
-    Vxlan, observed::Table,
+    Family, FdbEntry, Link, LinkKind, Neigh, Ns, NsObserved, Route, Rule, Ruleset, Step, Vxlan,
+    observed::Table,
 };
-use proto::model::{Mac, SubnetAddr};
+use proto::model::SubnetAddr;
 
 use super::{
     Forwarding, Known, Layers, TableKey,
     elements::{Elements, changes, split_off_late},
     gateway::FORWARDING6,
-    known::whole,
+    known::Neighbour,
+    layer::{self, whole},
 };
-use crate::cursor::{Cursor, differing, only_in};
 
 /// The sysctl that has to be 0 before a link gets an IPv6 address. New links inherit the machine's setting.
 pub(super) fn disable_ipv6(link: &str) -> String {
@@ -103,24 +98,23 @@ impl<'a> Diff<'a> {
     /// Changes the forwarding entries of a device from those that were observed or written before.
     pub fn forwarding(&mut self, name: &str, have: &Forwarding, want: &Forwarding) {
         let at = || (self.ns.clone(), name.to_owned());
-        let entry = |mac: &Mac, dst: &IpAddr| FdbEntry { mac: *mac, dst: *dst };
-        let gone = only_in(&have.fdb, &want.fdb).map(|(mac, dst)| {
-            let ((ns, link), entry) = (at(), entry(mac, dst));
-            Step::DelFdb { ns, link, entry }
-        });
-        let new = differing(&want.fdb, &have.fdb).map(|(mac, dst)| {
-            let ((ns, link), entry) = (at(), entry(mac, dst));
-            Step::ReplaceFdb { ns, link, entry }
-        });
-        let unknown = only_in(&have.neighbours, &want.neighbours).map(|(addr, _)| {
+        let mut steps = Vec::new();
+        for change in want.fdb.changes_since(&have.fdb) {
             let (ns, link) = at();
-            Step::DelNeigh { ns, link, addr: *addr }
-        });
-        let known = differing(&want.neighbours, &have.neighbours).map(|(addr, mac)| {
-            let ((ns, link), neigh) = (at(), Neigh { addr: *addr, mac: *mac });
-            Step::ReplaceNeigh { ns, link, neigh }
-        });
-        let steps: Vec<Step> = gone.chain(new).chain(unknown).chain(known).collect();
+            let entry = |dst: &IpAddr| FdbEntry { mac: *change.key, dst: *dst };
+            steps.extend(match change.new.map(entry) {
+                Some(entry) => Some(Step::ReplaceFdb { ns, link, entry }),
+                None => change.old.map(entry).map(|entry| Step::DelFdb { ns, link, entry }),
+            });
+        }
+        for change in want.neighbours.changes_since(&have.neighbours) {
+            let ((ns, link), addr) = (at(), *change.key);
+            match change.new.map(|new| new.mac) {
+                Some(mac) if change.old.is_some_and(|old| old.mac == mac) => {}
+                Some(mac) => steps.push(Step::ReplaceNeigh { ns, link, neigh: Neigh { addr, mac } }),
+                None => steps.push(Step::DelNeigh { ns, link, addr }),
+            }
+        }
         self.steps.extend(steps);
     }
 
@@ -174,15 +168,9 @@ impl<'a> Diff<'a> {
 
     /// Like [`Self::table`], for one that drops whatever its elements do not allow. Traffic may be flowing already, or still
     /// after a flush of the firewall, so it never exists without them.
-    pub fn allow_list(
-        &mut self,
-        ruleset: &Ruleset,
-        layers: Layers,
-        known: &Known,
-        cache: &mut ChangeCache,
-    ) -> (TableKey, Layers) {
+    pub fn allow_list(&mut self, ruleset: &Ruleset, layers: Layers, known: &Known) -> (TableKey, Layers) {
         if self.seen.is_some_and(|s| s.tables.contains_key(&(ruleset.family, ruleset.table.clone()))) {
-            return self.table(ruleset, layers, known, |_| true, cache);
+            return self.table(ruleset, layers, known, |_| true);
         }
         self.at_once(ruleset, &layers);
         ((self.ns.clone(), ruleset.family, ruleset.table.clone()), layers)
@@ -195,7 +183,6 @@ impl<'a> Diff<'a> {
         layers: Layers,
         known: &Known,
         sound: impl Fn(&Table) -> bool,
-        cache: &mut ChangeCache,
     ) -> (TableKey, Layers) {
         let key: TableKey = (self.ns.clone(), ruleset.family, ruleset.table.clone());
         let seen = self.seen.and_then(|s| s.tables.get(&(ruleset.family, ruleset.table.clone())));
@@ -205,14 +192,14 @@ impl<'a> Diff<'a> {
         });
         let ns = self.ns.clone();
         if in_place {
-            let observed = seen.and_then(|t| t.elements.as_ref()).map(|e| Arc::new(e.clone()));
-            self.steps.extend(update(&key, &layers, observed, known, cache));
+            let observed = seen.and_then(|t| t.elements.as_ref());
+            self.steps.extend(update(&key, &layers, observed, known));
         } else if seen.is_some() {
             self.at_once(ruleset, &layers);
         } else {
             // Empty, it is no worse than missing. So add the elements separately: netlink is much faster than text.
             self.steps.push(Step::ApplyRuleset { ns, ruleset: ruleset.clone() });
-            self.steps.extend(update(&key, &layers, Some(Arc::default()), known, cache));
+            self.steps.extend(update(&key, &layers, Some(&Elements::new()), known));
         }
         (key, layers)
     }
@@ -223,26 +210,8 @@ impl Forwarding {
     pub(super) fn of(seen: Option<&Link>) -> Self {
         let Some(link) = seen else { return Self::default() };
         let fdb = link.fdb.iter().map(|entry| (entry.mac, entry.dst)).collect();
-        Self { fdb, neighbours: link.neigh.clone(), ..Self::default() }
-    }
-}
-
-/// Caches differences between element sets during a pass, by identity. Sandboxes on the same networks share their elements,
-/// which are then compared only once.
-#[derive(Default)]
-pub(super) struct ChangeCache(Vec<(Arc<Elements>, Arc<Elements>, Vec<ElementChange>)>);
-
-impl ChangeCache {
-    fn changes(&mut self, old: &Arc<Elements>, new: &Arc<Elements>) -> Vec<ElementChange> {
-        if Arc::ptr_eq(old, new) {
-            return Vec::new();
-        }
-        if let Some((.., hit)) = self.0.iter().find(|(o, n, _)| Arc::ptr_eq(o, old) && Arc::ptr_eq(n, new)) {
-            return hit.clone();
-        }
-        let found = changes(old, new);
-        self.0.push((Arc::clone(old), Arc::clone(new), found.clone()));
-        found
+        let neighbours = link.neigh.iter().map(|(addr, mac)| (*addr, Neighbour::of_node(*mac))).collect();
+        Self { fdb, neighbours, ..Self::default() }
     }
 }
 
@@ -250,23 +219,14 @@ impl ChangeCache {
 pub(super) fn update(
     key: &TableKey,
     layers: &Layers,
-    observed: Option<Arc<Elements>>,
+    observed: Option<&Elements>,
     known: &Known,
-    cache: &mut ChangeCache,
-) -> impl Iterator<Item = Step> {
+) -> impl Iterator<Item = Step> + use<> {
     let mut all = match observed {
         // Empty sets do not matter.
-        Some(observed) => changes(&observed, &whole(layers)),
-        None => {
-            let (nothing, unknown) = (Arc::default(), Layers::new());
-            // If the table's content is unknown, everything is added, which does not affect existing elements.
-            let before = known.tables.get(key).unwrap_or(&unknown);
-            let (mut earlier, mut later) = (Cursor::new(before), Cursor::new(layers));
-            let gone = before.iter().filter(|(layer, _)| later.get(layer).is_none());
-            let gone = gone.flat_map(|(_, old)| cache.changes(old, &nothing)).collect::<Vec<_>>();
-            let now = layers.iter().map(|(layer, new)| (earlier.get(layer).unwrap_or(&nothing), new));
-            by_set(gone.into_iter().chain(now.flat_map(|(old, new)| cache.changes(old, new))))
-        }
+        Some(observed) => changes(observed, &whole(layers)),
+        // If the table's content is unknown, everything is added, which does not affect existing elements.
+        None => layer::changes(known.tables.get(key).map_or(&[], Vec::as_slice), layers),
     };
     let late = split_off_late(&mut all);
     let (ns, family, table) = key.clone();
@@ -276,19 +236,4 @@ pub(super) fn update(
         table: table.clone(),
         changes,
     })
-}
-
-/// Merges the changes of several layers.
-fn by_set(changes: impl Iterator<Item = ElementChange>) -> Vec<ElementChange> {
-    let mut merged: BTreeMap<String, ElementChange> = BTreeMap::new();
-    for change in changes {
-        match merged.get_mut(&change.set) {
-            Some(all) => {
-                all.del.extend(change.del);
-                all.add.extend(change.add);
-            }
-            None => _ = merged.insert(change.set.clone(), change),
-        }
-    }
-    merged.into_values().collect()
 }

@@ -18,13 +18,13 @@ pub(crate) struct Driver {
     /// Links and settings to observe in the network's namespace.
     pub scope: fn(&DesiredNetwork) -> (Links, Vec<String>),
     /// Plans the steps for the network's devices.
-    pub plan: for<'a> fn(&mut Planner<'a>, &'a DesiredNetwork) -> Unit,
+    pub plan: for<'a> fn(&Planner<'a>, &'a DesiredNetwork) -> Unit,
     /// Updates forwarding entries without looking at the kernel, if there is anything to update.
-    pub update: fn(&mut Planner<'_>, &DesiredNetwork) -> Option<Unit>,
+    pub update: fn(&Planner<'_>, &DesiredNetwork) -> Option<Unit>,
 }
 
 /// For drivers without forwarding entries.
-pub(super) fn nothing(_: &mut Planner<'_>, _: &DesiredNetwork) -> Option<Unit> {
+pub(super) fn nothing(_: &Planner<'_>, _: &DesiredNetwork) -> Option<Unit> {
     None
 }
 

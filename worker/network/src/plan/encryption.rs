@@ -16,12 +16,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
 };
 
 use kernel::{EspId, EspPolicy, Family, Ns, Step, esp::EspCounts};
 
-use super::{Focus, Planner, TableKey, Unit, UnitKey, diff::Diff, elements, known::layers, rulesets};
+use super::{Focus, Planner, TableKey, Unit, UnitKey, diff::Diff, elements, rulesets};
 use crate::desired::{NodeDesired, Pair};
 
 fn key(desired: &NodeDesired) -> TableKey {
@@ -49,7 +48,7 @@ pub(super) fn is_looked_at(desired: &NodeDesired, focus: &Focus) -> bool {
 }
 
 /// The `rn-clear` table.
-pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::ClearText);
     let desired = p.desired;
     let (ns, family, table) = key(desired);
@@ -57,8 +56,8 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     match &desired.encryption {
         Some(encryption) => {
             let ruleset = rulesets::clear_text(&desired.names, desired.underlay.port);
-            let layers = layers([Arc::new(elements::segments(&encryption.segments))]);
-            unit.known.tables.extend([d.table(&ruleset, layers, p.known, |_| true, &mut p.cache)]);
+            let layers = vec![elements::segments(&encryption.segments).into()];
+            unit.known.tables.extend([d.table(&ruleset, layers, p.known, |_| true)]);
         }
         None if desired.settled => d.no_table(family, &table),
         None => {}
@@ -67,10 +66,10 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
 }
 
 /// Updates only the table's elements.
-pub(super) fn update(p: &mut Planner<'_>) -> Unit {
+pub(super) fn update(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::ClearText);
     if let Some(encryption) = &p.desired.encryption {
-        let layers = layers([Arc::new(elements::segments(&encryption.segments))]);
+        let layers = vec![elements::segments(&encryption.segments).into()];
         p.known_update(&mut unit, key(p.desired), layers);
     }
     unit

@@ -207,7 +207,7 @@ pub(super) fn add_scope(desired: &NodeDesired, host: &mut NamespaceScope) {
     host.links.add(Links::Named(links(desired, Family::Inet).into_iter().collect()));
 }
 
-pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Firewall);
     let Some(seen) = p.observed.ns(&Ns::Host) else { return unit };
     for found in chains(seen).iter().filter(|found| !found.table.is_owned) {

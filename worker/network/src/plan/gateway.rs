@@ -3,8 +3,6 @@
 //! Its ports are isolated from each other, and new flows to a task have to be translated (DNAT). So tasks cannot reach each
 //! other through it, unless a user has configured that, and nobody on the LAN can reach a task directly.
 
-use std::sync::Arc;
-
 use kernel::{
     Family, LinkKind, Ns, NsObserved, Step, alias,
     facts::{BridgeNetfilter, Ipv6},
@@ -15,7 +13,6 @@ use super::{
     Layers, Obstacle, Planner, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
     elements,
-    known::layers,
     names::Names,
     neighbours, rulesets,
 };
@@ -69,7 +66,7 @@ pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Gateway);
     let desired = p.desired;
     if !desired.has_gateway_bridge() {
@@ -109,7 +106,7 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     d.up(bridge, seen);
     let ruleset = rulesets::gateway(names, &desired.gateway, desired.gateway_settings);
     let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
-    let known = d.table(&ruleset, table_layers(desired), p.known, |_| true, &mut p.cache);
+    let known = d.table(&ruleset, table_layers(desired), p.known, |_| true);
     neighbours::plan(&mut d);
     unit.known.tables.extend([known]);
     unit
@@ -127,11 +124,11 @@ pub(crate) fn removal(names: &Names, host: &NsObserved) -> Vec<Step> {
 }
 
 fn table_layers(desired: &NodeDesired) -> Layers {
-    layers([Arc::new(elements::host_ports(&desired.ports.gateway)), Arc::new(elements::shadowed(desired))])
+    vec![elements::host_ports(&desired.ports.gateway).into(), elements::shadowed(desired).into()]
 }
 
 /// Updates only the elements.
-pub(super) fn update(p: &mut Planner<'_>) -> Unit {
+pub(super) fn update(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Gateway);
     let key = (Ns::Host, Family::Inet, p.desired.names.gateway_table.clone());
     p.known_update(&mut unit, key, table_layers(p.desired));

@@ -58,7 +58,7 @@ fn link(network: &Network, _: &WorkloadId, local: &LocalFacts) -> InterfaceLink 
     InterfaceLink::SubInterface(parent(network, local), kind)
 }
 
-fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
+fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Network(network.id.clone()));
     match &network.state {
         DriverState::Lan(parent) if parent.ns == Ns::Host => device(p, &parent.link, &mut unit),

@@ -22,22 +22,20 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::Arc,
 };
 
 use ipnet::IpNet;
-use kernel::{Family, IpFamily, Link, Ns, NsObserved, Observed, Route, Step, Table, alias};
+use kernel::{Family, IpFamily, Link, Ns, NsObserved, Route, Step, Table, alias};
 use proto::model::{Mac, SubnetAddr};
 
 use super::{
-    DeviceKey, Forwarding, LayerKey, Layers, Obstacle, Plan, Planner, Unit, UnitKey,
+    DeviceKey, Forwarding, Layers, Obstacle, Planner, TableKey, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
-    elements, known, mesh_replies, mesh_rules, rulesets,
+    elements,
+    known::Neighbour,
+    mesh_replies, mesh_rules, rulesets,
 };
-use crate::{
-    cursor::Cursor,
-    desired::{Mesh, NodeDesired},
-};
+use crate::desired::{Mesh, NodeDesired};
 
 /// Next hops of the mesh's default routes. They exist only as neighbour entries, and the egress hook replaces their MAC.
 const NEXT_HOPS: [IpAddr; 2] =
@@ -90,59 +88,34 @@ pub(super) fn same_shape(old: &NodeDesired, new: &NodeDesired) -> bool {
     (&old.id, old.vni, old.mtu, old.mac, &old.addrs, &old.subnets)
         == (&new.id, new.vni, new.mtu, new.mac, &new.addrs, &new.subnets)
         && same_bridges
-        && (Arc::ptr_eq(&old.ports, &new.ports) || old.needs_ranges() == new.needs_ranges())
+        && old.needs_ranges() == new.needs_ranges()
 }
 
 fn device_key(desired: &NodeDesired) -> DeviceKey {
     (Ns::Host, desired.names.mesh_device.clone())
 }
 
-/// Where the other nodes and their tasks are.
-fn forwarding(desired: &NodeDesired, mesh: &Mesh) -> Forwarding {
-    let peers = || mesh.peers.values().filter(|peer| desired.underlay.reaches(peer.vtep));
-    let nodes = peers().flat_map(|peer| peer.addrs.iter().map(|addr| (*addr, peer.mac)));
-    let tasks = mesh.remote_tasks.iter().map(|(addr, mac)| (*addr, *mac));
-    let next_hops = next_hops(mesh).map(|hop| (hop, NEXT_HOP_MAC));
-    Forwarding {
-        fdb: peers().map(|peer| (peer.mac, peer.vtep)).collect(),
-        neighbours: nodes.chain(tasks).chain(next_hops).collect(),
-        ..Forwarding::default()
+pub(super) fn table_key(desired: &NodeDesired, family: Family) -> TableKey {
+    (Ns::Host, family, desired.names.mesh_table.clone())
+}
+
+fn forwarding(p: &Planner<'_>, mesh: &Mesh) -> Forwarding {
+    let mut forwarding = p.content.mesh.forwarding.clone();
+    for hop in next_hops(mesh) {
+        forwarding.neighbours.insert(hop, Neighbour::of_node(NEXT_HOP_MAC));
     }
+    forwarding
 }
 
-fn has_known_peers(p: &Planner<'_>, mesh: &Mesh) -> bool {
-    p.known.mesh_peers.as_ref() == Some(&mesh.peers)
+fn egress_layers(p: &Planner<'_>) -> Layers {
+    vec![p.content.mesh.egress.clone()]
 }
 
-fn egress_layers(desired: &NodeDesired, mesh: &Mesh) -> Layers {
-    known::layers([Arc::new(mesh_replies::elements(desired, mesh))])
-}
-
-/// The elements of the `inet` table. Those of ports whose backends have not changed are the same objects as before.
+/// The elements of the `inet` table.
 fn layers(p: &Planner<'_>, mesh: &Mesh) -> Layers {
-    let table = (Ns::Host, Family::Inet, p.desired.names.mesh_table.clone());
-    let before = p.known.mesh_ports.as_ref().zip(p.known.tables.get(&table));
-    let fixed = Arc::new(elements::mesh(p.desired, mesh));
-    let peers = match before.and_then(|(_, layers)| layers.get(&LayerKey::Peers)) {
-        Some(known) if has_known_peers(p, mesh) => Arc::clone(known),
-        _ => Arc::new(elements::mesh_peers(mesh)),
-    };
-    let common = [(LayerKey::Fixed(0), fixed), (LayerKey::Peers, peers)];
-    // Free if they are the same object.
-    if let Some((_, layers)) = before.filter(|(ports, _)| **ports == mesh.ports) {
-        let mut inet = layers.clone();
-        inet.extend(common);
-        return inet;
-    }
-    let mut before = before.map(|(ports, layers)| (Cursor::new(ports), Cursor::new(layers)));
-    let ports = mesh.ports.iter().map(|(port, to)| {
-        let key = LayerKey::Port(port.0, port.1);
-        let same = before
-            .as_mut()
-            .and_then(|(ports, layers)| layers.get(&key).filter(|_| ports.get(port) == Some(to)).cloned());
-        (key, same.unwrap_or_else(|| Arc::new(elements::mesh_port(port, to))))
-    });
-    common.into_iter().chain(ports).collect()
+    let content = &p.content.mesh;
+    let own = elements::mesh(p.desired, mesh).into();
+    vec![own, content.peer_elements.clone(), content.hairpins.clone(), content.port_elements.clone()]
 }
 
 fn routes(desired: &NodeDesired, mesh: &Mesh) -> BTreeSet<Route> {
@@ -178,7 +151,7 @@ fn addresses(d: &mut Diff<'_>, dev: &str, seen: Option<&Link>, mesh: &Mesh) {
     d.steps[first..].sort_by_key(Step::removes);
 }
 
-pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Mesh);
     let desired = p.desired;
     let names = &desired.names;
@@ -232,9 +205,9 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     addresses(&mut d, dev, seen, mesh);
     d.up(dev, seen);
 
-    let wanted = forwarding(desired, mesh);
+    let wanted = forwarding(p, mesh);
     d.forwarding(dev, &Forwarding::of(seen), &wanted);
-    unit.known.devices.insert(device_key(desired), Arc::new(wanted));
+    unit.known.devices.insert(device_key(desired), wanted);
 
     let want = routes(desired, mesh);
     if fresh {
@@ -245,42 +218,19 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
     }
     d.rules(&mesh_rules::wanted(desired, mesh, d.seen), |r| names.is_mesh_table(r.table));
 
-    let (inet, netdev) = (layers(p, mesh), egress_layers(desired, mesh));
+    let (inet, netdev) = (layers(p, mesh), egress_layers(p));
     // Deleting the device removes its hook, but not the rest of the table.
     let ruleset = mesh_replies::ruleset(desired);
     let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
-    let egress = d.table(&ruleset, netdev, p.known, is_whole, &mut p.cache);
+    let egress = d.table(&ruleset, netdev, p.known, is_whole);
     let ruleset =
         rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay, checks_reverse_paths);
     let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
-    let table = d.table(&ruleset, inet, p.known, |_| true, &mut p.cache);
+    let table = d.table(&ruleset, inet, p.known, |_| true);
     // Last, because they lead over the machine's own devices, which may go down at any moment.
     d.routes(&client_routes(desired, d.seen), |r| r.table == names.client_routes);
     unit.known.tables.extend([egress, table]);
-    unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
-    unit.known.mesh_peers = Some(Arc::clone(&mesh.peers));
     unit
-}
-
-impl Plan {
-    /// The plan without replacements of the mesh's tables, for a daemon that has just started and finds an earlier version's
-    /// rules. It does not know all backends yet, so its own tables would refuse connections that those still serve.
-    pub fn keeping_mesh_tables(mut self, observed: &Observed) -> Self {
-        let replaces = |step: &Step| {
-            let Step::ApplyRuleset { ns, ruleset } = step else { return false };
-            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&(ruleset.family, ruleset.table.clone())));
-            // Rules also change with the first and the last port that needs ranges, which a user is waiting for.
-            let ranges = rulesets::range_chain(true, 1);
-            let seen = seen.filter(|table| table.chains.contains(&ranges) == ruleset.body.contains(&ranges));
-            seen.and_then(|table| table.digest.as_ref()).is_some_and(|digest| *digest != ruleset.digest())
-        };
-        // The old tables are of no use to a new device.
-        let mesh = self.units.iter_mut().find(|unit| unit.key == UnitKey::Mesh);
-        if let Some(mesh) = mesh.filter(|mesh| !mesh.steps.iter().any(Step::makes_link)) {
-            mesh.steps.retain(|step| !replaces(step));
-        }
-        self
-    }
 }
 
 fn remove(d: &mut Diff<'_>, desired: &NodeDesired) {
@@ -299,25 +249,19 @@ fn remove(d: &mut Diff<'_>, desired: &NodeDesired) {
 }
 
 /// Updates only published ports, and where nodes and tasks are.
-pub(super) fn update(p: &mut Planner<'_>) -> Unit {
+pub(super) fn update(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Mesh);
     if let Some(mesh) = &p.desired.mesh {
         let key = device_key(p.desired);
         if let Some(known) = p.known.devices.get(&key) {
-            let wanted = forwarding(p.desired, mesh);
+            let wanted = forwarding(p, mesh);
             let mut d = Diff { ns: &Ns::Host, seen: None, steps: &mut unit.steps };
             d.forwarding(&key.1, known, &wanted);
-            unit.known.devices.insert(key, Arc::new(wanted));
+            unit.known.devices.insert(key, wanted);
         }
-        let table = |family| (Ns::Host, family, p.desired.names.mesh_table.clone());
-        let (netdev, inet) = (table(Family::Netdev), table(Family::Inet));
         // The way back to a new node comes first.
-        if !has_known_peers(p, mesh) {
-            p.known_update(&mut unit, netdev, egress_layers(p.desired, mesh));
-        }
-        p.known_update(&mut unit, inet, layers(p, mesh));
-        unit.known.mesh_ports = Some(Arc::clone(&mesh.ports));
-        unit.known.mesh_peers = Some(Arc::clone(&mesh.peers));
+        p.known_update(&mut unit, table_key(p.desired, Family::Netdev), egress_layers(p));
+        p.known_update(&mut unit, table_key(p.desired, Family::Inet), layers(p, mesh));
     }
     unit
 }

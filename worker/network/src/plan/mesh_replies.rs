@@ -12,7 +12,7 @@ use super::{
     names::{Marks, Names},
     rulesets,
 };
-use crate::desired::{Mesh, NodeDesired};
+use crate::desired::{MeshPeer, NodeDesired};
 
 pub(super) fn ruleset(desired: &NodeDesired) -> Ruleset {
     match desired.header_writes {
@@ -21,10 +21,10 @@ pub(super) fn ruleset(desired: &NodeDesired) -> Ruleset {
     }
 }
 
-pub(super) fn elements(desired: &NodeDesired, mesh: &Mesh) -> Elements {
+pub(super) fn elements(desired: &NodeDesired, peer: &MeshPeer) -> Elements {
     match desired.header_writes {
-        HeaderWrites::Allowed => elements::mesh_egress(mesh),
-        HeaderWrites::Refused => next_hops(mesh, desired.marks),
+        HeaderWrites::Allowed => elements::mesh_egress(peer),
+        HeaderWrites::Refused => next_hops(peer, desired.marks),
     }
 }
 
@@ -52,13 +52,11 @@ fn by_next_hop(names: &Names, marks: Marks) -> Ruleset {
     Ruleset { family: Family::Netdev, table: names.mesh_table.clone(), body, elements: Vec::new() }
 }
 
-fn next_hops(mesh: &Mesh, marks: Marks) -> Elements {
+fn next_hops(peer: &MeshPeer, marks: Marks) -> Elements {
     let of_family = |(map, v4): (&str, bool)| {
-        let hops = mesh.peers.values().filter_map(|peer| {
-            let addr = peer.addrs.iter().find(|addr| addr.is_ipv4() == v4)?;
-            Some(Element::map([Part::U32(peer.mark & !marks.mask())], [Part::from(*addr)]))
-        });
-        (map.to_owned(), hops.collect())
+        let addr = peer.addrs.iter().find(|addr| addr.is_ipv4() == v4);
+        let hop = addr.map(|addr| Element::map([Part::U32(peer.mark & !marks.mask())], [Part::from(*addr)]));
+        (map.to_owned(), hop.into_iter().collect())
     };
     Elements::from([("node4", true), ("node6", false)].map(of_family))
 }

@@ -4,23 +4,19 @@
 //! succeed or fail independently. After a plan was carried out, the next one is empty.
 //!
 //! * [`names`]: names of our kernel objects, and the packet marks of the mesh.
-//! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements. `balance`: distributes slots over backends.
+//! * [`rulesets`]: the nftables tables. [`elements`]: their changing elements, in `layer`s. `content`: those that follow the
+//!   swarm's changes. `balance`: distributes slots over backends.
 //! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, [`vpn`], [`wireguard`], `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
 //!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh.
 //! * `mesh_rules`: the mesh's routing rules among those of others. `neighbours`: the size of the kernel's neighbour tables.
+//! * `removals`: what a node leaves in the kernel while it does not know the swarm yet.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
 //!
 //! The elements of tables and the forwarding entries of devices are compared with what was last written ([`Known`]). They
 //! are read back from the kernel only if that is unknown, or for the periodic check.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    net::IpAddr,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, fmt, net::IpAddr, path::Path, sync::Arc};
 
 use kernel::{Family, Links, NamespaceScope, Ns, Observed, Scope, Step, facts::Ipv6};
 use proto::model::{NetworkId, WorkloadId};
@@ -31,6 +27,7 @@ mod balance;
 pub(crate) mod balancer;
 mod bridge;
 mod callers;
+mod content;
 mod diff;
 pub(crate) mod driver;
 pub mod elements;
@@ -40,6 +37,7 @@ pub mod firewall;
 pub(crate) mod gateway;
 mod known;
 mod lan;
+mod layer;
 mod mesh;
 mod mesh_replies;
 pub(crate) mod mesh_rules;
@@ -48,6 +46,7 @@ mod neighbours;
 mod obstacle;
 pub(crate) mod overlay;
 mod plugin;
+mod removals;
 mod resolver;
 pub mod rulesets;
 mod sandbox;
@@ -58,9 +57,11 @@ pub mod underlay;
 pub mod vpn;
 pub mod wireguard;
 
-use diff::ChangeCache;
-pub use known::{DeviceKey, Forwarding, Known, LayerKey, Layers, TableKey};
+use content::Content;
+pub use known::{DeviceKey, Forwarding, Known, TableKey};
+pub use layer::{Layer, Layers};
 pub use obstacle::Obstacle;
+pub use removals::Surplus;
 
 /// Identifies a unit: objects that are planned, changed and reported together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -163,53 +164,6 @@ impl Plan {
         self.units.iter().all(|u| u.steps.is_empty())
     }
 
-    /// The plan without removals of forwarding entries, neighbours, virtual IPs, elements and encryption. For a node that
-    /// has just started and does not yet know everything that others have. Replacements remain.
-    pub fn without_removals(mut self) -> Self {
-        for unit in &mut self.units {
-            unit.steps.retain(|step| match step {
-                Step::DelFdb { .. }
-                | Step::DelNeigh { .. }
-                | Step::DelEspState { .. }
-                | Step::DelEspPolicy { .. }
-                | Step::DelWireguardPeer { .. } => false,
-                Step::DelAddr { addr, .. } => !overlay::is_virtual(addr),
-                _ => true,
-            });
-            for step in &mut unit.steps {
-                if let Step::UpdateElements { changes, .. } = step {
-                    for change in changes.iter_mut() {
-                        let replaced = elements::replaced(change);
-                        change.del.retain(|e| replaced.contains(&e.key));
-                    }
-                    changes.retain(|c| !c.add.is_empty() || !c.del.is_empty());
-                }
-            }
-            unit.steps.retain(|s| !matches!(s, Step::UpdateElements { changes, .. } if changes.is_empty()));
-        }
-        self
-    }
-
-    /// The plan with the elements that a replaced table has, as far as none take their place. For the same node as
-    /// [`Plan::without_removals`], if it finds a table that was altered, or that an earlier version has not sealed or given counters.
-    pub fn keeping_elements(mut self, observed: &Observed) -> Self {
-        for step in self.units.iter_mut().flat_map(|unit| &mut unit.steps) {
-            let Step::ApplyRuleset { ns, ruleset } = step else { continue };
-            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&(ruleset.family, ruleset.table.clone())));
-            // Other rules may have other sets.
-            let seen = seen.filter(|table| table.digest == Some(ruleset.digest()));
-            let Some(had) = seen.and_then(|table| table.elements.as_ref()) else { continue };
-            let wanted =
-                ruleset.elements.iter().map(|(set, all)| (set.clone(), all.iter().cloned().collect()));
-            for change in elements::changes(had, &wanted.collect()) {
-                let replaced = elements::replaced(&change);
-                let kept = change.del.into_iter().filter(|element| !replaced.contains(&element.key));
-                ruleset.elements.push((change.set, kept.collect()));
-            }
-        }
-        self
-    }
-
     /// All steps, in order.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.units.iter().flat_map(|u| &u.steps)
@@ -219,8 +173,8 @@ impl Plan {
 /// How much of the kernel's state a pass observes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Focus {
-    /// Everything; with `true`, also the elements of all tables.
-    All(bool),
+    /// Everything, with the elements of all tables.
+    All,
     /// Only these units. For the others, table elements and forwarding entries are updated without looking at the kernel.
     Units(BTreeSet<UnitKey>),
 }
@@ -229,7 +183,7 @@ impl Focus {
     /// Whether this unit is looked at.
     pub fn includes(&self, key: &UnitKey) -> bool {
         match self {
-            Focus::All(_) => true,
+            Focus::All => true,
             Focus::Units(keys) => keys.contains(key),
         }
     }
@@ -241,7 +195,7 @@ impl Focus {
     /// The units that differ between two desired states in more than their elements.
     pub fn between(old: &NodeDesired, new: &NodeDesired) -> Self {
         if old.underlay != new.underlay || old.ipv6 != new.ipv6 || old.shares_ports != new.shares_ports {
-            return Focus::All(true);
+            return Focus::All;
         }
         let mut keys = BTreeSet::new();
         if (old.gateway, old.gateway_settings) != (new.gateway, new.gateway_settings)
@@ -292,7 +246,7 @@ impl Focus {
 /// What has to be observed for a plan.
 pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
     let mut scope = Scope::default();
-    let deep = *focus == Focus::All(true);
+    let deep = *focus == Focus::All;
     let mut look = |ns: &Ns, links: Links, sysctls: Vec<String>, tables: &[(Family, &str)]| {
         let wanted = scope.namespaces.entry(ns.clone());
         let wanted =
@@ -380,77 +334,64 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
 
 /// Computes the steps from `observed`, which contains what [`scope`] asked for, to `desired`.
 pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &Focus) -> Plan {
-    let mut planner =
-        Planner { desired, observed, known, cache: ChangeCache::default(), callers: Vec::new() };
+    let content = Arc::new(known.content.clone().unwrap_or_default().following(desired, observed));
+    let planner = Planner { desired, observed, known, content: &content };
     let mut units = Vec::new();
     // Published ports go before their sandboxes. In between, a client would get no answer at all, and wait for seconds.
-    units.extend((!focus.includes(&UnitKey::Gateway)).then(|| gateway::update(&mut planner)));
-    units.extend((!focus.includes(&UnitKey::Bridges)).then(|| bridge::update_table(&mut planner)));
+    units.extend((!focus.includes(&UnitKey::Gateway)).then(|| gateway::update(&planner)));
+    units.extend((!focus.includes(&UnitKey::Bridges)).then(|| bridge::update_table(&planner)));
     if focus.includes(&UnitKey::Leftovers) {
         units.push(planner.leftovers());
     }
     // Before the devices, so that only members' frames are accepted from the beginning, and those of every member that the
     // devices know.
     units.push(if focus.includes(&UnitKey::Underlay) {
-        underlay::plan(&mut planner)
+        underlay::plan(&planner)
     } else {
-        underlay::update(&mut planner)
+        underlay::update(&planner)
     });
     // Likewise before the devices, and before the keys: until there are keys, frames wait.
     units.push(if focus.includes(&UnitKey::ClearText) {
-        encryption::plan(&mut planner)
+        encryption::plan(&planner)
     } else {
-        encryption::update(&mut planner)
+        encryption::update(&planner)
     });
     units.extend(encryption::pairs(&planner, focus));
     units.extend(tunnel::plan(&planner, focus));
-    units.extend(focus.includes(&UnitKey::Gateway).then(|| gateway::plan(&mut planner)));
-    units.push(if focus.includes(&UnitKey::Mesh) {
-        mesh::plan(&mut planner)
-    } else {
-        mesh::update(&mut planner)
-    });
+    units.extend(focus.includes(&UnitKey::Gateway).then(|| gateway::plan(&planner)));
+    units.push(if focus.includes(&UnitKey::Mesh) { mesh::plan(&planner) } else { mesh::update(&planner) });
     // Also before the devices, so that nothing passes a bridge unfiltered.
-    units.extend(focus.includes(&UnitKey::Bridges).then(|| bridge::plan_table(&mut planner)));
+    units.extend(focus.includes(&UnitKey::Bridges).then(|| bridge::plan_table(&planner)));
     for (id, network) in &desired.networks {
         let driver = driver::of_state(&network.state);
         let balanced = balancer::exists(network).then_some(network);
         if focus.includes(&UnitKey::Network(id.clone())) {
-            units.push((driver.plan)(&mut planner, network));
-            units.extend(balanced.map(|network| balancer::plan(&mut planner, network)));
+            units.push((driver.plan)(&planner, network));
+            units.extend(balanced.map(|network| balancer::plan(&planner, network)));
         } else {
-            units.extend((driver.update)(&mut planner, network));
-            units.extend(balanced.and_then(|network| balancer::update(&mut planner, network)));
+            units.extend((driver.update)(&planner, network));
+            units.extend(balanced.and_then(|network| balancer::update(&planner, network)));
         }
     }
-    let mut shared = BTreeMap::new();
     for (id, sandbox) in &desired.sandboxes {
-        // All sandboxes on the same networks have the same virtual IPs. Those that translate at sockets need none in tables.
-        let by_table = sandbox.translation == Translation::Table;
-        let networks: Vec<&NetworkId> = sandbox.networks().filter(|_| by_table).collect();
-        let vips = shared.entry(networks.clone()).or_insert_with(|| {
-            let tables = networks.iter().filter_map(|id| desired.table.networks.get(*id));
-            let elements = Arc::new(elements::virtual_addresses(tables.map(|t| &**t)));
-            // Reuse the same `Arc` if nothing has changed, which makes the comparison free.
-            let before = known.first_layer(&sandbox::table_key(sandbox));
-            before.filter(|b| ***b == *elements).cloned().unwrap_or(elements)
-        });
-        let vips = Arc::clone(vips);
         units.push(if focus.includes(&UnitKey::Sandbox(id.clone())) {
-            sandbox::plan(&mut planner, sandbox, vips)
+            sandbox::plan(&planner, sandbox)
         } else {
-            sandbox::update(&mut planner, sandbox, vips)
+            sandbox::update(&planner, sandbox)
         });
     }
     if focus.includes(&UnitKey::User) {
         units.push(planner.user_table());
     }
     if focus.includes(&UnitKey::Firewall) {
-        units.push(firewall::plan(&mut planner));
+        units.push(firewall::plan(&planner));
     }
     // Overlays have IPv6 on all nodes or on none, so a node that cannot have it leaves it out.
     if desired.ipv6 == Ipv6::Absent {
         units.iter_mut().for_each(|unit| unit.steps.retain(|step| !step.needs_ipv6()));
+    }
+    if let Some(first) = units.first_mut() {
+        first.known.content = Some(content);
     }
     Plan { units }
 }
@@ -466,8 +407,7 @@ pub(crate) struct Planner<'a> {
     desired: &'a NodeDesired,
     observed: &'a Observed,
     known: &'a Known,
-    cache: ChangeCache,
-    callers: callers::Made,
+    content: &'a Content,
 }
 
 impl Planner<'_> {
@@ -528,10 +468,15 @@ impl Planner<'_> {
         unit
     }
 
+    /// The virtual IPs of a network.
+    fn services(&self, network: &NetworkId) -> Layer {
+        self.content.services.get(network).map(|made| made.value.clone()).unwrap_or_default()
+    }
+
     /// Updates a table whose state was not observed.
-    fn known_update(&mut self, unit: &mut Unit, key: TableKey, layers: Layers) {
+    fn known_update(&self, unit: &mut Unit, key: TableKey, layers: Layers) {
         if self.known.tables.contains_key(&key) {
-            unit.steps.extend(diff::update(&key, &layers, None, self.known, &mut self.cache));
+            unit.steps.extend(diff::update(&key, &layers, None, self.known));
             unit.known.tables.insert(key, layers);
         }
     }

@@ -7,13 +7,8 @@
 //! host's namespace encrypts them (`plan/encryption.rs`), even while somebody flushes the host's firewall. For WireGuard,
 //! the device's UDP socket is in the tunnel's namespace (`plan/tunnel.rs`).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use gossip::EndpointState;
 use kernel::{LinkKind, Links, Ns, Step, Table, Vxlan, alias};
 use proto::model::{Mac, Network, NetworkDriver, OverlayEncryption, Subnet, SubnetAddr, WorkloadId};
 
@@ -24,9 +19,7 @@ use super::{
     rulesets,
 };
 use crate::{
-    desired::{
-        BridgePort, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, NodeDesired, Peer, Sandbox, Swarm,
-    },
+    desired::{BridgePort, DesiredNetwork, DriverState, InterfaceLink, LocalFacts, Peers, Sandbox, Swarm},
     services::ServiceTable,
 };
 
@@ -52,35 +45,14 @@ fn scope(_: &DesiredNetwork) -> (Links, Vec<String>) {
     (Links::All, unfiltered().chain([DETECTION.to_owned(), disable_ipv6(BRIDGE)]).collect())
 }
 
-/// Outside a swarm there are no peers, so the network waits.
+/// Outside a swarm there are no peers, so the network waits. In one, the caller adds them.
 fn network(
     network: &Network,
     swarm: Option<Swarm<'_>>,
     local: &LocalFacts,
     table: &ServiceTable,
 ) -> Option<DesiredNetwork> {
-    let (Swarm { member, view, .. }, allocation) = (swarm?, network.allocation.as_ref()?);
-    // A replacement task may have the address of its predecessor. While both are known, the last in this order wins: ready,
-    // and on a live node.
-    let mut records: Vec<_> = view.endpoints_of(&network.id).filter(|r| r.node != member.me).collect();
-    records.sort_by_cached_key(|r| (view.is_alive(&r.node), r.state != EndpointState::Draining));
-    let mut peers = Vec::new();
-    for record in records {
-        let (Some(node), Some(mac)) =
-            (view.nodes.get(&record.node), Mac::of_any(record.addrs.iter().copied()))
-        else {
-            continue;
-        };
-        let addrs = record.addrs.iter().filter(|addr| network.carries(**addr));
-        peers.extend(addrs.map(|addr| (*addr, Peer { mac, vtep: node.vtep })));
-    }
-    let mut peers = BTreeMap::from_iter(peers);
-    // An address that was just assigned here may still be in a record of its previous node.
-    for s in local.sandboxes.values() {
-        for addr in s.workload.endpoints.iter().filter(|e| e.network == network.id).flat_map(|e| &e.addrs) {
-            peers.remove(&addr.addr);
-        }
-    }
+    let allocation = swarm.and(network.allocation.as_ref())?;
     let gateway = |s: &Subnet| SubnetAddr { addr: s.gateway, prefix: s.subnet.prefix_len() };
     let answered = table.networks.get(&network.id).map(|table| Arc::clone(&table.services.answered));
     let answered = answered.unwrap_or_default();
@@ -89,7 +61,12 @@ fn network(
         mtu: allocation.mtu,
         ns: Ns::Path(local.network_netns(&network.id)),
         gateways: allocation.subnets.iter().map(gateway).filter(|own| network.carries(own.addr)).collect(),
-        state: DriverState::Overlay { vni: allocation.vni, peers, answered, encryption: encryption(network) },
+        state: DriverState::Overlay {
+            vni: allocation.vni,
+            peers: Peers::new(),
+            answered,
+            encryption: encryption(network),
+        },
     })
 }
 
@@ -105,26 +82,15 @@ fn device_key(network: &DesiredNetwork) -> DeviceKey {
     (network.ns.clone(), DEVICE.to_owned())
 }
 
-fn forwarding(desired: &NodeDesired, network: &DesiredNetwork) -> Forwarding {
-    let DriverState::Overlay { peers, answered, encryption, .. } = &network.state else {
-        return Forwarding::default();
-    };
-    let dst = |vtep| {
-        if *encryption == Some(OverlayEncryption::Wireguard) { super::tunnel::addr_of(vtep) } else { vtep }
-    };
-    let near = || peers.iter().filter(|(_, peer)| desired.underlay.reaches(peer.vtep));
-    Forwarding {
-        fdb: near().map(|(_, peer)| (peer.mac, dst(peer.vtep))).collect(),
-        neighbours: near().map(|(addr, peer)| (*addr, peer.mac)).collect(),
-        answered: Arc::clone(answered),
-    }
+fn forwarding(p: &Planner<'_>, network: &DesiredNetwork) -> Forwarding {
+    p.content.overlays.get(&network.id).map(|made| made.value.clone()).unwrap_or_default()
 }
 
 /// Updates where endpoints are, and which virtual IPs the bridge answers.
-fn update(p: &mut Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
+fn update(p: &Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
     let key = device_key(network);
-    let (known, wanted) = (p.known.devices.get(&key)?, forwarding(p.desired, network));
-    if **known == wanted {
+    let (known, wanted) = (p.known.devices.get(&key)?, forwarding(p, network));
+    if *known == wanted {
         return None;
     }
     let mut unit = Unit::new(UnitKey::Network(network.id.clone()));
@@ -147,7 +113,7 @@ fn update(p: &mut Planner<'_>, network: &DesiredNetwork) -> Option<Unit> {
     }
     let mut d = Diff { ns: &network.ns, seen: None, steps: &mut unit.steps };
     d.forwarding(DEVICE, known, &wanted);
-    unit.known.devices.insert(key, Arc::new(wanted));
+    unit.known.devices.insert(key, wanted);
     Some(unit)
 }
 
@@ -166,7 +132,7 @@ fn link(network: &Network, workload: &WorkloadId, local: &LocalFacts) -> Interfa
     })
 }
 
-fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
+fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Network(network.id.clone()));
     let DriverState::Overlay { vni, answered, encryption, .. } = &network.state else { return unit };
     let desired = p.desired;
@@ -252,15 +218,15 @@ fn plan<'a>(p: &mut Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         let marking = rulesets::marking(DEVICE, desired.names.esp);
         // Deleting the device removes its hook, but not the rest of the table.
         let whole = |t: &Table| device.is_some() && t.chains.contains("egress");
-        d.table(&marking, Layers::new(), p.known, whole, &mut p.cache);
+        d.table(&marking, Layers::new(), p.known, whole);
     }
     d.mtu(DEVICE, device, network.mtu);
     d.master(DEVICE, device, BRIDGE);
     d.up(DEVICE, device);
 
-    let wanted = forwarding(desired, network);
+    let wanted = forwarding(p, network);
     d.forwarding(DEVICE, &Forwarding::of(device), &wanted);
-    unit.known.devices.insert(device_key(network), Arc::new(wanted));
+    unit.known.devices.insert(device_key(network), wanted);
 
     // Ports of workloads that no longer exist.
     if desired.settled {

@@ -1,13 +1,7 @@
 //! A workload's sandbox: its interfaces and, unless sockets do it (`sockets`), the table that translates virtual IPs and
 //! redirects DNS. The network's driver determines where an interface leads.
 
-use std::{
-    collections::BTreeSet,
-    mem::discriminant,
-    net::IpAddr,
-    path::Path,
-    sync::{Arc, LazyLock},
-};
+use std::{collections::BTreeSet, mem::discriminant, net::IpAddr, path::Path, sync::LazyLock};
 
 use kernel::{
     Family, IpFamily, Link, LinkKind, Ns, Observed, Parent, PortFlags, Route, Rule, Ruleset, Step,
@@ -16,10 +10,9 @@ use kernel::{
 use proto::model::SubnetAddr;
 
 use super::{
-    ETHERNET, Layers, Obstacle, Plan, Planner, TableKey, Unit, UnitKey, callers,
+    ETHERNET, Layers, Obstacle, Planner, TableKey, Unit, UnitKey, callers,
     diff::{Diff, disable_ipv6},
-    elements::{self, Elements},
-    fast_path, known, plugin, resolver, rulesets,
+    elements, fast_path, plugin, resolver, rulesets,
 };
 use crate::desired::{BORROWED_NETNS, BridgePort, Interface, InterfaceLink, Sandbox, Translation};
 
@@ -51,8 +44,9 @@ impl Sandbox {
     }
 }
 
-fn layers(sandbox: &Sandbox, vips: Arc<Elements>) -> Layers {
-    known::layers([vips, Arc::new(elements::resolver(sandbox.dns))])
+fn layers(p: &Planner<'_>, sandbox: &Sandbox) -> Layers {
+    let services = sandbox.networks().map(|network| p.services(network));
+    [elements::resolver(sandbox.dns).into()].into_iter().chain(services).collect()
 }
 
 /// In another runtime's container, our default routes yield to others, whose metric is 0, or 1024 for IPv6.
@@ -306,7 +300,7 @@ fn namespace(sandbox: &Sandbox, ns: &Ns, ipv6: Ipv6) -> Vec<Step> {
     std::iter::once(create).chain(cleared).collect()
 }
 
-pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>, sandbox: &Sandbox) -> Unit {
     let mut unit = Unit::new(UnitKey::Sandbox(sandbox.workload.clone()));
     let (desired, observed) = (p.desired, p.observed);
     let names = &desired.names;
@@ -394,13 +388,7 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
         // It leads DNS queries to the sockets that the shim has kept; ours would refuse them.
         Translation::Table if sandbox.is_inherited && has_table == Some(true) => {}
         Translation::Table => {
-            let table = d.table(
-                ruleset(desired.header_writes),
-                layers(sandbox, vips),
-                p.known,
-                |_| true,
-                &mut p.cache,
-            );
+            let table = d.table(ruleset(desired.header_writes), layers(p, sandbox), p.known, |_| true);
             unit.known.tables.extend([table]);
         }
         Translation::Sockets => {
@@ -414,27 +402,11 @@ pub(super) fn plan(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) 
     unit
 }
 
-impl Plan {
-    /// The plan without replacements of an earlier version's tables in sandboxes, for a daemon that has just started. It does not
-    /// know all backends yet, so its own tables would refuse what those still serve.
-    pub fn keeping_sandbox_tables(mut self, observed: &Observed) -> Self {
-        let replaces = |step: &Step| {
-            let Step::ApplyRuleset { ns, ruleset } = step else { return false };
-            let key = (ruleset.family, ruleset.table.clone());
-            let seen = observed.ns(ns).and_then(|ns| ns.tables.get(&key)?.digest.as_ref());
-            [&RULESET.body, &BY_NAT.body].contains(&&ruleset.body)
-                && seen.is_some_and(|digest| *digest != ruleset.digest())
-        };
-        self.units.iter_mut().for_each(|unit| unit.steps.retain(|step| !replaces(step)));
-        self
-    }
-}
-
 /// Updates only the elements of its tables.
-pub(super) fn update(p: &mut Planner<'_>, sandbox: &Sandbox, vips: Arc<Elements>) -> Unit {
+pub(super) fn update(p: &Planner<'_>, sandbox: &Sandbox) -> Unit {
     let mut unit = Unit::new(UnitKey::Sandbox(sandbox.workload.clone()));
     if sandbox.translation == Translation::Table {
-        p.known_update(&mut unit, table_key(sandbox), layers(sandbox, vips));
+        p.known_update(&mut unit, table_key(sandbox), layers(p, sandbox));
     }
     resolver::update(p, sandbox, &mut unit);
     if let Some(layers) = callers::layers(p, sandbox) {

@@ -105,9 +105,8 @@ pub fn changed_tasks<'a>(
         if !Arc::ptr_eq(&old.services, &new.services) {
             return None;
         }
-        let all = old.backends.keys().chain(new.backends.keys());
-        let differs = |id: &&ServiceId| old.backends.get(*id) != new.backends.get(*id);
-        changed.extend(all.filter(differs).map(|id| (network.clone(), id.clone())));
+        let services = persistent::changes(&old.backends, &new.backends);
+        changed.extend(services.map(|service| (network.clone(), service.key.clone())));
     }
     Some(changed)
 }
@@ -282,9 +281,8 @@ mod tests {
         assert_eq!(answered(&w), 2);
 
         let (kernel, desired) = (FakeKernel::new(), desired(&w));
-        let look =
-            || -> Observed { kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap() };
-        for step in plan(&desired, &look(), &Known::new(), &Focus::All(true)).steps() {
+        let look = || -> Observed { kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap() };
+        for step in plan(&desired, &look(), &Known::new(), &Focus::All).steps() {
             kernel.execute(step).unwrap();
         }
         let seen = look();

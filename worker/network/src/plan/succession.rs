@@ -79,7 +79,7 @@ fn orphan<'a>(
 ) -> Option<Heir> {
     networks.find_map(|network| {
         let mut services = before.networks.get(network)?.backends.iter();
-        let (service, _) = services.find(|(_, tasks)| tasks.iter().any(|task| task.addrs.contains(&lost)))?;
+        let (service, _) = services.find(|(_, tasks)| tasks.all().any(|task| task.addrs.contains(&lost)))?;
         Some(Heir { network: network.clone(), service: service.clone(), addr: None })
     })
 }
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(first.left(&second), ["10.0.1.13".parse().unwrap()].into());
 
         // At first no task is left, and then there is one again.
-        w.view.endpoints.clear();
+        w.view.endpoints = Default::default();
         let nobody = second.next(&all, &none, (&later, &table(&w)), networks.iter());
         assert!(led(&nobody).is_empty() && !nobody.is_empty());
         w.set_alive("c", true);

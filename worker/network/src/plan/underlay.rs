@@ -10,30 +10,38 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use gossip::PeerView;
+use gossip::{Nodes, PeerView};
 use kernel::{Family, Ns};
 
-use super::{Layers, Planner, TableKey, Unit, UnitKey, diff::Diff, elements, known, rulesets};
+use super::{Layers, Planner, TableKey, Unit, UnitKey, diff::Diff, elements, rulesets};
 use crate::desired::{NodeDesired, vxlan_sources};
 
 /// How long a former member's address is still accepted, for packets that it sent before it left or moved.
 pub const LINGER: Duration = Duration::from_secs(60);
 
-/// Addresses that members have had recently, and since when each is gone.
+/// Addresses that members have given up recently.
 #[derive(Debug, Default)]
-pub struct RecentMembers(BTreeMap<IpAddr, Option<Instant>>);
+pub struct FormerMembers {
+    nodes: Nodes,
+    left_at: BTreeMap<IpAddr, Instant>,
+}
 
-impl RecentMembers {
-    /// Processes a new view, and returns the addresses of members and of those that were members less than [`LINGER`] ago.
+impl FormerMembers {
+    /// Processes a new view, and returns the addresses that were given up less than [`LINGER`] ago.
     pub fn after(&mut self, view: &PeerView, now: Instant) -> BTreeSet<IpAddr> {
-        self.0.values_mut().for_each(|left| _ = left.get_or_insert(now));
-        self.0.extend(view.nodes.values().flat_map(|node| vxlan_sources(node)).map(|addr| (addr, None)));
-        self.0.retain(|_, left| left.is_none_or(|left| now.duration_since(left) < LINGER));
-        self.0.keys().copied().collect()
+        for change in persistent::changes(&self.nodes, &view.nodes) {
+            let stays =
+                |addr: IpAddr| change.new.is_some_and(|node| vxlan_sources(node).any(|own| own == addr));
+            let gone =
+                change.old.into_iter().flat_map(|node| vxlan_sources(node)).filter(|addr| !stays(*addr));
+            self.left_at.extend(gone.map(|addr| (addr, now)));
+        }
+        self.nodes = view.nodes.clone();
+        self.left_at.retain(|_, left| now.duration_since(*left) < LINGER);
+        self.left_at.keys().copied().collect()
     }
 }
 
@@ -41,20 +49,19 @@ fn key(desired: &NodeDesired) -> TableKey {
     (Ns::Host, Family::Inet, desired.names.vxlan_table.clone())
 }
 
-fn layers(desired: &NodeDesired, senders: &BTreeSet<IpAddr>) -> Layers {
-    known::layers([Arc::new(elements::members(senders)), Arc::new(elements::bridges_of_containers(desired))])
+fn layers(p: &Planner<'_>) -> Layers {
+    vec![p.content.members.value.clone(), elements::bridges_of_containers(p.desired).into()]
 }
 
-pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
+pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Underlay);
     let desired = p.desired;
     let (ns, family, table) = key(desired);
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
     match &desired.senders {
-        Some(senders) => {
+        Some(_) => {
             let ruleset = rulesets::underlay(&desired.names, desired.underlay.port);
-            let layers = layers(desired, senders);
-            unit.known.tables.extend([d.allow_list(&ruleset, layers, p.known, &mut p.cache)]);
+            unit.known.tables.extend([d.allow_list(&ruleset, layers(p), p.known)]);
         }
         None if desired.settled => d.no_table(family, &table),
         None => {}
@@ -63,10 +70,10 @@ pub(super) fn plan(p: &mut Planner<'_>) -> Unit {
 }
 
 /// Updates only the members and bridges.
-pub(super) fn update(p: &mut Planner<'_>) -> Unit {
+pub(super) fn update(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Underlay);
-    if let Some(senders) = &p.desired.senders {
-        p.known_update(&mut unit, key(p.desired), layers(p.desired, senders));
+    if p.desired.senders.is_some() {
+        p.known_update(&mut unit, key(p.desired), layers(p));
     }
     unit
 }
@@ -79,15 +86,15 @@ mod tests {
 
     #[test]
     fn an_address_that_goes_stays_for_a_while() {
-        let (mut world, mut recent, start) = (World::new(), RecentMembers::default(), Instant::now());
+        let (mut world, mut recent, start) = (World::new(), FormerMembers::default(), Instant::now());
         let addr = |text: &str| text.parse::<IpAddr>().unwrap();
-        assert_eq!(recent.after(&world.view, start).len(), 3);
+        assert_eq!(recent.after(&world.view, start).len(), 0);
         // One node changes its address, another is removed.
         world.node("b", "fd77::2", &["10.0.0.2"]);
         world.view.nodes.remove("c");
         let at = |secs| start + Duration::from_secs(secs);
-        let soon = recent.after(&world.view, at(59));
-        assert!(soon.contains(&addr("fd77::2")) && soon.contains(&addr("10.77.0.2")), "{soon:?}");
-        assert_eq!(recent.after(&world.view, at(119)), [addr("10.77.0.1"), addr("fd77::2")].into());
+        assert_eq!(recent.after(&world.view, at(1)), [addr("10.77.0.2"), addr("10.77.0.3")].into());
+        assert_eq!(recent.after(&world.view, at(60)).len(), 2);
+        assert_eq!(recent.after(&world.view, at(61)).len(), 0);
     }
 }

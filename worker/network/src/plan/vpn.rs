@@ -19,7 +19,7 @@ use proto::model::{Port, SubnetAddr, VPN_CONTAINER_SUBNET, VPN_DEVICE_SUBNET, VP
 
 use super::{
     Known, Layers,
-    diff::{ChangeCache, Diff},
+    diff::Diff,
     wireguard::{self, DEVICE},
 };
 use crate::flows::DropReason::{HostPortClosed, NotListenAddr, WireguardBoundary};
@@ -152,7 +152,7 @@ pub fn removal(daemon: &str, ns: &Ns, observed: &Observed) -> Vec<Step> {
 fn set_table(d: &mut Diff<'_>, body: String) -> bool {
     let (before, ruleset) =
         (d.steps.len(), Ruleset { family: Family::Inet, table: LINK.into(), body, elements: Vec::new() });
-    d.table(&ruleset, Layers::new(), &Known::new(), |_| true, &mut ChangeCache::default());
+    d.table(&ruleset, Layers::new(), &Known::new(), |_| true);
     d.steps.len() > before
 }
 

@@ -6,10 +6,10 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use concurrency::{Pacer, ScaledPause, aligned_interval};
+use concurrency::Pacer;
 use gossip::PeerView;
 use proto::model::{WireguardEnd, WorkloadId};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -17,24 +17,13 @@ use super::{
     firewall_watch::FirewallWatch,
     membership::Inputs,
     request::{PendingReply, Request, accept, adopt, send_reply},
+    schedule::{Due, Schedule},
     state::{Depth, State},
 };
 use crate::{assigned::Assigned, services::ServiceTable};
 
-/// Interval of checks. Most are [`Depth::Light`], and only made if there is a reason;
-const LIGHT: Duration = Duration::from_secs(1);
-/// one in so many is [`Depth::AllUnits`],
-const ALL_UNITS_EVERY: u64 = 30;
-/// and one in so many [`Depth::Elements`].
-const ELEMENTS_EVERY: u64 = 120;
-
 /// Leaves the machine time for its tasks.
 const PACER: Pacer = Pacer { factor: 1, longest_pause: Duration::from_millis(200) };
-/// A pass of the warm-up reads everything back from the kernel, and each other node brings a reason for one. So the pauses may
-/// grow with their number, but stay well below the time for which a drain waits.
-const WARM_UP_PAUSE: ScaledPause =
-    ScaledPause { per_member: Duration::from_millis(15), longest: Duration::from_millis(1500) };
-const WARM_UP_FACTOR: u32 = 4;
 
 pub(super) struct ControlLoop {
     /// Taken while a pass runs on a blocking thread.
@@ -45,8 +34,7 @@ pub(super) struct ControlLoop {
     firewall_watch: FirewallWatch,
     table: Arc<ArcSwap<ServiceTable>>,
     status: watch::Sender<Arc<Status>>,
-    /// Replaces [`PACER`] during the warm-up.
-    warm_up_pacer: Option<Pacer>,
+    schedule: Schedule,
     complete: Option<CompletePass>,
 }
 
@@ -60,6 +48,7 @@ struct CompletePass {
 impl ControlLoop {
     pub(super) fn new(
         state: State,
+        schedule: Schedule,
         inbox: mpsc::UnboundedReceiver<Request>,
         table: Arc<ArcSwap<ServiceTable>>,
         status: watch::Sender<Arc<Status>>,
@@ -71,19 +60,19 @@ impl ControlLoop {
             firewall_watch: FirewallWatch::listen(),
             table,
             status,
-            warm_up_pacer: None,
+            schedule,
             complete: None,
         }
     }
 
     /// Runs until `shutdown`, and leaves the kernel as it is.
     pub(super) async fn run(mut self, shutdown: CancellationToken) {
-        let mut clock = aligned_interval(LIGHT);
-        let mut ticks = 0u64;
         let mut waiting = Vec::new();
         let mut rest = tokio::time::Instant::now();
         loop {
             let mut depth = Depth::Changes;
+            let is_decided = !matches!(self.inputs, Inputs::Undecided);
+            let needs_polling = !is_decided || self.state.as_ref().is_none_or(State::needs_polling);
             let changed = async {
                 tokio::time::sleep_until(rest).await;
                 self.inputs.changed().await;
@@ -92,6 +81,11 @@ impl ControlLoop {
                 biased;
                 () = shutdown.cancelled() => return,
                 request = self.inbox.recv() => match request {
+                    Some(Request::CollectFlows(reply)) => {
+                        self.with_state(State::collect_flows).await;
+                        _ = reply.send(());
+                        continue;
+                    }
                     Some(request) => waiting.push(request),
                     // The last handle is gone, but the network is kept as long as the daemon lives.
                     None => {
@@ -101,20 +95,15 @@ impl ControlLoop {
                 },
                 () = changed => if self.confirm_without_pass() { continue },
                 () = self.firewall_watch.changed() => depth = Depth::Light,
-                _ = clock.tick() => {
-                    if self.warm_up_pacer.is_some() && tokio::time::Instant::now() < rest {
-                        continue;
-                    }
-                    ticks += 1;
-                    depth = match ticks {
-                        t if t.is_multiple_of(ELEMENTS_EVERY) => Depth::Elements,
-                        t if t.is_multiple_of(ALL_UNITS_EVERY) => Depth::AllUnits,
-                        _ => Depth::Light,
+                due = self.schedule.next(needs_polling) => {
+                    let needed = match due {
+                        _ if !is_decided => Some(Depth::Light),
+                        Due::Check => self.with_state(State::check).await.flatten(),
+                        Due::Inspection => self.with_state(State::inspect).await.flatten(),
+                        Due::Round(number) => Some(Depth::Round(number)),
                     };
-                    let is_decided = !matches!(self.inputs, Inputs::Undecided);
-                    if depth == Depth::Light && is_decided && waiting.is_empty() && !self.needs_check().await {
-                        continue;
-                    }
+                    let Some(needed) = needed else { continue };
+                    depth = needed;
                 }
             }
             if depth != Depth::Changes && matches!(self.inputs, Inputs::Undecided) && !self.hold().await {
@@ -143,7 +132,7 @@ impl ControlLoop {
                 Some(decision) => {
                     // Handle the decision first, since earlier requests need to know the membership.
                     waiting[..=decision].rotate_right(1);
-                    depth = Depth::Elements;
+                    depth = Depth::All;
                 }
                 None if matches!(self.inputs, Inputs::Undecided) => {
                     let (own, of_swarm): (Vec<_>, Vec<_>) =
@@ -160,8 +149,7 @@ impl ControlLoop {
             if !self.pass(std::mem::take(&mut waiting), depth).await {
                 return;
             }
-            let pacer = self.warm_up_pacer.unwrap_or(PACER);
-            rest = tokio::time::Instant::now() + pacer.pause_after(began.elapsed()).unwrap_or_default();
+            rest = tokio::time::Instant::now() + PACER.pause_after(began.elapsed()).unwrap_or_default();
         }
     }
 
@@ -186,22 +174,18 @@ impl ControlLoop {
         is_same
     }
 
-    async fn needs_check(&mut self) -> bool {
-        let Some(mut state) = self.state.take() else { return true };
-        let Some((is_needed, state)) = blocking(move || (state.needs_check(), state)).await else {
-            return true;
-        };
+    /// Works on the state on a blocking thread; none if the daemon is stopping.
+    async fn with_state<T: Send + 'static>(&mut self, work: fn(&mut State) -> T) -> Option<T> {
+        let mut state = self.state.take()?;
+        let (done, state) = blocking(move || (work(&mut state), state)).await?;
         self.state = Some(state);
-        is_needed
+        Some(done)
     }
 
     /// The check while it is unknown whether there is a swarm; false like [`Self::pass`].
     async fn hold(&mut self) -> bool {
-        let Some(mut state) = self.state.take() else { return false };
-        let job = blocking(move || (state.hold(), state));
-        let Some((is_disturbed, state)) = job.await else { return false };
-        self.state = Some(state);
-        !is_disturbed || self.pass(Vec::new(), Depth::Changes).await
+        let Some(is_disturbed) = self.with_state(State::hold).await else { return false };
+        !is_disturbed || self.pass(Vec::new(), Depth::All).await
     }
 
     /// Runs one pass; false if the daemon is stopping.
@@ -228,7 +212,9 @@ impl ControlLoop {
                     return true;
                 }
                 self.inputs = Inputs::Swarm { assigned, view, on_applied };
-                entered = Some((keep, reply));
+                let (adoption, adopted) = oneshot::channel();
+                _ = reply.send(Ok(adopted));
+                entered = Some((keep, adoption));
             }
             _ => {}
         }
@@ -243,8 +229,6 @@ impl ControlLoop {
             (state, replies, outcome, assigned, view)
         });
         let Some((state, replies, outcome, assigned, view)) = job.await else { return false };
-        let longest_pause = WARM_UP_PAUSE.among(view.nodes.len()).max(PACER.longest_pause);
-        self.warm_up_pacer = outcome.is_warming_up.then_some(Pacer { factor: WARM_UP_FACTOR, longest_pause });
         self.table.store(outcome.table);
         let mut status = state.status();
         let failed = status.failed.first().cloned().or_else(|| state.unheard(&view));

@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
 };
 
 use gossip::{EndpointRecord, EndpointState, PeerView};
@@ -16,8 +15,7 @@ use kernel::{ConntrackFilter, IpFamily, Ns, Step};
 use proto::model::{NetworkId, Port, Protocol, WorkloadId};
 
 use crate::{
-    cursor::Cursor,
-    desired::{Callers, NodeDesired, Translation},
+    desired::{Callers, KnownCallers, MeshPorts, NodeDesired, Translation},
     plan::balancer,
 };
 
@@ -43,7 +41,7 @@ pub(super) fn to_forget(
             filters.entry(network.ns.clone()).or_default().extend(found);
         }
         let mesh = before.mesh.as_ref().filter(|mesh| mesh.id == record.network);
-        if let Some(mesh) = mesh.filter(|_| publishes(before, record, protocol)) {
+        if let Some(mesh) = mesh.filter(|mesh| mesh.publishes(&record.service, protocol)) {
             // Tasks on this node are reached by their addresses on the gateway bridge.
             let reached = record.addrs.iter().map(|addr| mesh.local_tasks.get(addr).unwrap_or(addr));
             filters.entry(Ns::Host).or_default().extend(reached.map(|addr| to(*addr, protocol)));
@@ -71,66 +69,76 @@ pub(super) fn to_forget(
 /// unanswered ones: the client repeats its SYN, which then goes to another task. A drain has waited for those, but this node sees
 /// none if the task crashes, or ends while its node is cut off.
 fn lost<'a>(before: &'a PeerView, now: &'a PeerView) -> impl Iterator<Item = (&'a EndpointRecord, Protocol)> {
-    let dead: BTreeSet<_> =
-        now.nodes.keys().filter(|node| before.is_alive(node) && !now.is_alive(node)).collect();
-    let mut left = Cursor::new(&now.endpoints);
-    before.endpoints.iter().flat_map(move |(key, record)| {
-        let died = dead.contains(&record.node);
-        let gone = died || left.get(key).is_none();
-        let udp = gone.then_some(Protocol::Udp);
-        let tcp = (died || gone && record.state == EndpointState::Ready).then_some(Protocol::Tcp);
-        udp.into_iter().chain(tcp).map(|protocol| (&**record, protocol))
-    })
+    let nodes = persistent::changes(&before.nodes, &now.nodes).map(|change| change.key);
+    let dead: BTreeSet<_> = nodes.filter(|node| before.is_alive(node) && !now.is_alive(node)).collect();
+    let mut lost = Vec::new();
+    for network in before.endpoints.networks() {
+        let earlier = before.endpoints.on(network);
+        for record in dead.iter().flat_map(|node| earlier.of_node(node)) {
+            lost.extend([(&**record, Protocol::Udp), (&**record, Protocol::Tcp)]);
+        }
+        let withdrawn =
+            now.endpoints.on(network).changes_since(earlier).filter(|change| change.new.is_none());
+        for record in withdrawn.filter_map(|change| change.old).filter(|record| !dead.contains(&record.node))
+        {
+            lost.extend(protocols_to_forget(record).map(|protocol| (&**record, protocol)));
+        }
+    }
+    lost.into_iter()
+}
+
+/// For a task that is gone.
+fn protocols_to_forget(record: &EndpointRecord) -> impl Iterator<Item = Protocol> + use<> {
+    let undrained = (record.state == EndpointState::Ready).then_some(Protocol::Tcp);
+    [Protocol::Udp].into_iter().chain(undrained)
 }
 
 /// The mesh's flows to tasks whose sandbox on this node has gone before gossip shows them as withdrawn. Once it does, their addresses
 /// on the gateway bridge are no longer known.
 fn taken_down(before: &NodeDesired, view: &PeerView, now: &NodeDesired) -> Vec<ConntrackFilter> {
     let (Some(mesh), Some(next)) = (&before.mesh, &now.mesh) else { return Vec::new() };
-    let gone = |addr: &IpAddr| mesh.local_tasks.get(addr).filter(|_| !next.local_tasks.contains_key(addr));
-    if !mesh.local_tasks.keys().any(|addr| gone(addr).is_some()) {
-        return Vec::new();
+    let gone = mesh.local_tasks.iter().filter(|(addr, _)| !next.local_tasks.contains_key(addr));
+    let mut filters = Vec::new();
+    for (addr, on_bridge) in gone {
+        for record in view.endpoints.on(&mesh.id).at(*addr) {
+            let published =
+                protocols_to_forget(record).filter(|protocol| mesh.publishes(&record.service, *protocol));
+            filters.extend(published.map(|protocol| to(*on_bridge, protocol)));
+        }
     }
-    let of_task = |record: &EndpointRecord| {
-        let undrained = (record.state == EndpointState::Ready).then_some(Protocol::Tcp);
-        let protocols = [Protocol::Udp].into_iter().chain(undrained);
-        let flows = |protocol| record.addrs.iter().filter_map(gone).map(move |addr| to(*addr, protocol));
-        protocols.filter(|protocol| publishes(before, record, *protocol)).flat_map(flows).collect::<Vec<_>>()
-    };
-    view.endpoints_of(&mesh.id).flat_map(|record| of_task(record)).collect()
-}
-
-/// Whether the task's service publishes a port of this protocol through the mesh.
-fn publishes(desired: &NodeDesired, record: &EndpointRecord, protocol: Protocol) -> bool {
-    let mut ports = desired.table.published.iter().filter(|((range, _), _)| range.protocol == protocol);
-    ports.any(|(_, port)| port.shares.iter().any(|share| share.service == record.service))
+    filters
 }
 
 /// UDP ports (first and last) that are published on this machine now but were not before, or the reverse, or that lead to another
 /// container. A client that sends without a pause to a closed port has a flow too, which leads to the machine itself.
 fn changed_udp_ports(before: &NodeDesired, now: &NodeDesired) -> BTreeSet<(Port, Port)> {
-    let mesh = |desired: &NodeDesired| desired.mesh.as_ref().map(|mesh| Arc::as_ptr(&mesh.ports));
-    let same_mesh = mesh(before) == mesh(now);
-    let published = |desired: &NodeDesired| -> BTreeSet<_> {
+    let own = |desired: &NodeDesired| -> BTreeSet<_> {
         let own = desired.ports.gateway.iter().chain(&desired.ports.bridges);
         let own = own.filter(|(port, _)| port.protocol == Protocol::Udp);
-        let own = own.flat_map(|(port, to)| to.iter().map(|to| ((port.port, port.port), Some(*to))));
-        let mesh = desired.mesh.iter().filter(|_| !same_mesh).flat_map(|mesh| mesh.ports.keys());
-        let mesh = mesh.filter(|(range, _)| range.protocol == Protocol::Udp);
-        own.chain(mesh.map(|(range, _)| ((range.first, range.last), None))).collect()
+        own.flat_map(|(port, to)| to.iter().map(|to| (port.port, *to))).collect()
     };
-    published(before).symmetric_difference(&published(now)).map(|(ports, _)| *ports).collect()
+    let mut changed: BTreeSet<_> =
+        own(before).symmetric_difference(&own(now)).map(|(port, _)| (*port, *port)).collect();
+    let none = MeshPorts::new();
+    let [before, now] = [before, now].map(|desired| desired.mesh.as_ref().map_or(&none, |mesh| &mesh.ports));
+    let opened_or_closed =
+        persistent::changes(before, now).filter(|change| change.old.is_none() || change.new.is_none());
+    let udp = opened_or_closed.map(|change| change.key.0).filter(|range| range.protocol == Protocol::Udp);
+    changed.extend(udp.map(|range| (range.first, range.last)));
+    changed
 }
 
 /// Callers that could open connections to a task before but cannot any more.
 fn newly_denied(before: &Callers, now: &Callers) -> Vec<IpAddr> {
     let Callers::Known(now) = now else { return Vec::new() };
-    let could = |addr: &IpAddr| match before {
-        Callers::Unsaid => false,
-        Callers::All => true,
-        Callers::Known(before) => before.get(addr) == Some(&true),
+    let unknown = KnownCallers::new();
+    let (before, could_all) = match before {
+        Callers::Unsaid => return Vec::new(),
+        Callers::All => (&unknown, true),
+        Callers::Known(before) => (before, false),
     };
-    now.iter().filter(|(addr, is_in)| !**is_in && could(addr)).map(|(addr, _)| *addr).collect()
+    let denied = persistent::changes(before, now).filter(|change| change.new == Some(&false));
+    denied.filter(|change| could_all || change.old == Some(&true)).map(|change| *change.key).collect()
 }
 
 /// Connections of a sandbox with translation at sockets whose destination is gone.
@@ -179,7 +187,7 @@ impl Vacant {
         if let Some(mesh) = &desired.mesh {
             subnets.extend(mesh.subnets.iter().copied().chain(desired.gateway.nets()));
         }
-        let announced = view.endpoints.values().filter(|record| view.is_alive(&record.node));
+        let announced = view.endpoints.iter().filter(|record| view.is_alive(&record.node));
         let mut used: BTreeSet<IpAddr> = announced.flat_map(|record| record.addrs.iter().copied()).collect();
         // A task of this node may not have been announced again yet.
         let own = desired.sandboxes.values().flat_map(|s| s.interfaces.iter().chain(&s.gateway));
@@ -225,6 +233,8 @@ fn to(addr: IpAddr, protocol: Protocol) -> ConntrackFilter {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use std::sync::Arc;
 
     use gossip::EndpointState;
     use proto::model::BridgeOptions;
@@ -301,16 +311,14 @@ mod tests {
         let of_there = all(Protocol::Udp, ["10.0.0.12", "fd00:1::c"]);
         let without = |task| {
             let mut w = w.clone();
-            w.view.endpoints.retain(|(_, id), _| *id != task);
+            w.view.endpoints.retain(|record| record.task != task);
             w
         };
         let mut draining = w.clone();
-        for record in draining.view.endpoints.values_mut() {
-            Arc::make_mut(record).state = EndpointState::Draining;
-        }
+        draining.edit_endpoints(|record| record.state = EndpointState::Draining);
         let drained = |task: &_| {
             let mut w = draining.clone();
-            w.view.endpoints.retain(|(_, id), _| id != task);
+            w.view.endpoints.retain(|record| record.task != *task);
             w
         };
         assert_eq!(forgotten(&draining, &drained(&here)), of_here);
@@ -328,7 +336,7 @@ mod tests {
         assert_eq!(forgotten(&w, &only_tcp), port, "the port is closed");
         assert_eq!(forgotten(&only_tcp, &w), port, "the port is opened");
         let mut gone = only_tcp.clone();
-        gone.view.endpoints.retain(|(_, id), _| *id != there);
+        gone.view.endpoints.retain(|record| record.task != there);
         assert_eq!(forgotten(&only_tcp, &gone), unanswered, "no datagrams came to it");
     }
 }

@@ -1,10 +1,11 @@
 //! The reconciler keeps this node's network as desired: observe, plan, execute, report, repeat.
 //!
 //! The loop is level-triggered. A wake-up (new assignments, a change in the gossip view, a request from a supervisor, a
-//! timer) only says that something has changed. Each pass computes the whole desired state and looks at the kernel where it
-//! differs from the last one. Whenever somebody changes the machine's firewall, and within a second of any other change that the
+//! timer) only says that something has changed. Each pass derives the desired state from the last one, and looks at the kernel where
+//! they differ. Whenever somebody changes the machine's firewall, and within a second of any other change that the
 //! kernel reports, the host's tables, all networks' devices and the sandboxes concerned are checked (`state/pass.rs`). Without
-//! such a report, all units are checked twice a minute, rules and elements every two minutes.
+//! such a report, the devices of the host and of networks are checked twice a minute, and each namespace is read whole every ten
+//! minutes (`schedule`).
 //!
 //! A pass itself cannot fail, but its units can. Failures appear in [`Status`] and are retried in the next pass.
 //!
@@ -24,7 +25,7 @@ use std::{
 use arc_swap::ArcSwap;
 use gossip::PeerView;
 use ipam::network::Pool;
-use kernel::Kernel;
+use kernel::{Kernel, facts::Ipv6};
 use proto::model::{
     HandoverStep, Network, NetworkId, NetworkScope, Port, PortConfig, Protocol, SubnetAddr, Timestamp,
     WireguardEnd, Workload, WorkloadId,
@@ -57,6 +58,7 @@ mod ports;
 mod relay;
 mod repairs;
 mod request;
+mod schedule;
 mod splice;
 mod state;
 mod table;
@@ -71,6 +73,7 @@ pub use membership::Membership;
 pub use port_conflict::{ConflictCause, PortConflict};
 pub use repairs::RecentRepairs;
 use request::Request;
+use schedule::Schedule;
 use state::State;
 pub use translation::Translator;
 pub use warm_up::WARM_UP;
@@ -162,6 +165,12 @@ pub struct SandboxInfo {
 pub struct Status {
     /// Number of passes.
     pub passes: u64,
+    /// Those of them that have read everything back from the kernel.
+    pub full_passes: u64,
+    /// Elements of nftables sets and eBPF maps that were added or deleted.
+    pub elements_written: u64,
+    /// The machine's IPv6.
+    pub ipv6: Ipv6,
     /// Steps made by periodic checks, to undo what others have changed.
     pub repairs: u64,
     /// The last of them that had no other possible cause.
@@ -233,6 +242,9 @@ pub type OnApplied = Box<dyn Fn(Applied<'_>) + Send + Sync>;
 /// The result for each sandbox that was to be adopted.
 pub type Adopted = Vec<(WorkloadId, Result<SandboxInfo, NetworkError>)>;
 
+/// Completes once the sandboxes that are to be kept have been checked and repaired.
+pub type Adoption = oneshot::Receiver<Result<Adopted, NetworkError>>;
+
 /// A handle of the running loop. Cheap to clone.
 #[derive(Clone)]
 pub struct Reconciler {
@@ -245,6 +257,7 @@ pub struct Reconciler {
 impl Reconciler {
     /// Starts the loop. It ends with `shutdown` and leaves the kernel as it is.
     pub fn start(config: Config, kernel: Arc<dyn Kernel>, shutdown: CancellationToken) -> Self {
+        let schedule = Schedule::new(kernel.as_ref());
         let mut state = State::new(config, kernel);
         // A locked manager can only restore tables that it has seen, so they are copied before the daemon says that it is ready.
         state.hold();
@@ -252,7 +265,7 @@ impl Reconciler {
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
         let (status_out, status) = watch::channel(Arc::new(state.status()));
-        let control_loop = ControlLoop::new(state, inbox, Arc::clone(&table), status_out);
+        let control_loop = ControlLoop::new(state, schedule, inbox, Arc::clone(&table), status_out);
         tokio::spawn(control_loop.run(shutdown));
         Self { requests, table, status, flows }
     }
@@ -263,6 +276,14 @@ impl Reconciler {
     /// # Errors
     /// The state on disk cannot be read or written. Nothing has been changed then.
     pub async fn enter(&self, membership: Membership) -> Result<Adopted, NetworkError> {
+        self.begin_to_enter(membership).await?.await.unwrap_or(Err(NetworkError::Stopping))
+    }
+
+    /// The same, but returns as soon as it cannot fail any more. The first pass may take long on a busy machine.
+    ///
+    /// # Errors
+    /// Like [`Self::enter`].
+    pub async fn begin_to_enter(&self, membership: Membership) -> Result<Adoption, NetworkError> {
         self.ask(|reply| Request::Enter(Box::new(membership), reply)).await
     }
 
@@ -358,6 +379,13 @@ impl Reconciler {
     /// The service table for the resolver. Replaced after the kernel was updated.
     pub fn table(&self) -> Arc<ArcSwap<ServiceTable>> {
         Arc::clone(&self.table)
+    }
+
+    /// Adds what the kernel has counted up to now to the [flows](Self::flows).
+    pub async fn collect_flows(&self) {
+        let (reply, done) = oneshot::channel();
+        _ = self.requests.send(Request::CollectFlows(reply));
+        _ = done.await;
     }
 
     /// Connections and dropped packets.

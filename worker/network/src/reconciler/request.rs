@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::model::{HandoverStep, Network, NetworkId, Port, PortConfig, Protocol, WorkloadId};
 use tokio::sync::oneshot;
 
-use super::{Adopted, Membership, SandboxInfo, SandboxRequest, needs_swarm, state::State};
+use super::{Adopted, Adoption, Membership, SandboxInfo, SandboxRequest, needs_swarm, state::State};
 use crate::{
     desired::{DnsPorts, Underlay},
     error::{NetworkError, UnitFailure},
@@ -14,7 +14,7 @@ use crate::{
 
 /// Requests, each with a channel for the answer.
 pub(super) enum Request {
-    Enter(Box<Membership>, oneshot::Sender<Result<Adopted, NetworkError>>),
+    Enter(Box<Membership>, oneshot::Sender<Result<Adoption, NetworkError>>),
     StandAlone(Vec<SandboxRequest>, oneshot::Sender<Result<Adopted, NetworkError>>),
     Networks(BTreeMap<NetworkId, Arc<Network>>, oneshot::Sender<Vec<UnitFailure>>),
     Gateway(Option<Arc<Network>>, oneshot::Sender<Result<(), NetworkError>>),
@@ -27,6 +27,7 @@ pub(super) enum Request {
     Ipv4Only(WorkloadId, bool),
     Underlay(Underlay),
     DataKeys(DataKeys, oneshot::Sender<()>),
+    CollectFlows(oneshot::Sender<()>),
 }
 
 impl Request {
@@ -38,7 +39,7 @@ impl Request {
             | Request::HostPorts(workload, ..)
             | Request::Remove(workload, _)
             | Request::Ipv4Only(workload, _) => workload.task().is_none(),
-            Request::Networks(..) | Request::Gateway(..) => true,
+            Request::Networks(..) | Request::Gateway(..) | Request::CollectFlows(_) => true,
             Request::Enter(..)
             | Request::StandAlone(..)
             | Request::Suspend(_)
@@ -128,6 +129,8 @@ pub(super) fn accept(state: &mut State, request: Request) -> Option<PendingReply
             state.set_data_keys(keys);
             Some(PendingReply::Passed(reply))
         }
+        // Each pass collects them.
+        Request::CollectFlows(reply) => Some(PendingReply::Passed(reply)),
         Request::Remove(workload, reply) => {
             state.dismiss(&workload);
             Some(PendingReply::Done(workload, reply))

@@ -22,7 +22,7 @@ use proto::model::{NetworkId, WorkloadId};
 
 use super::flows::{self, Orphans, Vacant};
 use crate::{
-    desired::{NodeDesired, Translation},
+    desired::{NodeDesired, Sandbox, Translation},
     plan::{
         rulesets,
         sockets::{ServiceKeys, changed_tasks, datagram_marks, entries, networks},
@@ -31,11 +31,11 @@ use crate::{
     services::ServiceTable,
 };
 
-/// The kernel does not tell when somebody changes a map, so the maps are read again and again: this many elements per check, on
-/// average, which takes about a millisecond.
-const READ_PER_CHECK: usize = 500;
+/// The kernel does not tell when somebody changes a map, so the maps are read again and again: this many elements per round, on
+/// average. Each takes two system calls.
+const READ_PER_ROUND: usize = 2500;
 /// Empty maps take as long as so many elements, since the kernel looks into each of their buckets.
-const LEAST_READ: usize = 10 * READ_PER_CHECK;
+const LEAST_READ: usize = 5000;
 
 /// How virtual IPs are translated for new containers.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ pub(super) struct AtSockets {
     marks: BTreeSet<Vip>,
     /// The machine's addresses in it.
     machine: Vec<IpAddr>,
-    /// Checks since the maps were read.
+    /// Rounds since the maps were read.
     unread: usize,
     /// Cookies of the sandboxes' namespaces.
     cookies: BTreeMap<WorkloadId, Cookie>,
@@ -95,10 +95,18 @@ impl AtSockets {
         self.cookies.remove(workload);
     }
 
-    /// Counts a periodic check, and returns whether it should read the maps.
+    /// Whether the programs had to be attached again, or cannot be. The next update reads their maps then.
+    pub(super) fn were_detached(&mut self) -> bool {
+        let Translator::Sockets(sockets) = &self.translator else { return false };
+        let were_detached = sockets.keep().unwrap_or(true);
+        self.known.take_if(|_| were_detached);
+        were_detached
+    }
+
+    /// Counts a round, and returns whether it should read the maps.
     pub(super) fn is_due(&mut self) -> bool {
         self.unread += 1;
-        self.known.as_ref().is_some_and(|known| known.size().max(LEAST_READ) <= self.unread * READ_PER_CHECK)
+        self.known.as_ref().is_some_and(|known| known.size().max(LEAST_READ) <= self.unread * READ_PER_ROUND)
     }
 
     /// Updates the maps, and returns the number of changed elements. `deep`: read their content first. `warm`: entries that
@@ -121,7 +129,8 @@ impl AtSockets {
             }
         };
         // Before a container starts, since it could not reach services without them.
-        if sockets.keep()? || deep {
+        let has_new_sandbox = desired.sandboxes.values().any(|sandbox| self.is_new(sandbox));
+        if ((has_new_sandbox || self.known.is_none()) && sockets.keep()?) || deep {
             self.known = None;
         }
         self.look_up(desired);
@@ -174,9 +183,7 @@ impl AtSockets {
         let networks = networks(desired, &self.cookies);
         let changed = changed_tasks((table, &desired.table), networks.iter().copied())?;
         // If there may be too many backends, all services have to share the room.
-        let here = networks.iter().filter_map(|network| desired.table.networks.get(*network));
-        let wanted: usize =
-            here.flat_map(|table| table.backends.values().flatten()).map(|b| b.addrs.len()).sum();
+        let wanted = desired.endpoint_addr_count();
         let fits = !self.is_full && wanted <= MAX_BACKENDS && !known.services.is_empty();
         (fits && networks.into_iter().eq(on)).then_some(changed)
     }
@@ -198,11 +205,15 @@ impl AtSockets {
         self.is_full = most.is_some();
     }
 
+    fn is_new(&self, sandbox: &Sandbox) -> bool {
+        sandbox.translation == Translation::Sockets && !self.cookies.contains_key(&sandbox.workload)
+    }
+
     /// Reads the cookies of new namespaces. A missing one is reported by its sandbox.
     fn look_up(&mut self, desired: &NodeDesired) {
         self.cookies.retain(|workload, _| desired.sandboxes.contains_key(workload));
         for (workload, sandbox) in &desired.sandboxes {
-            if sandbox.translation == Translation::Sockets && !self.cookies.contains_key(workload) {
+            if self.is_new(sandbox) {
                 let found = netns::in_ns(&Ns::Path(sandbox.netns.clone()), Cookie::here);
                 if let Ok(cookie) = found.and_then(|cookie| cookie) {
                     self.cookies.insert(workload.clone(), cookie);

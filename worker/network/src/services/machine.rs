@@ -29,7 +29,7 @@ pub fn tables(local: &LocalFacts) -> BTreeMap<NetworkId, Arc<NetworkTable>> {
             let aliases = endpoint.aliases.iter().map(String::as_str);
             let names = [workload.name.as_str(), short, workload.spec.hostname.as_str()];
             for name in names.into_iter().chain(aliases).filter(|name| !name.is_empty()) {
-                table.names.entry(name).or_default().add(&addrs);
+                table.names.entry(name).add(&addrs);
             }
             let full: Box<str> = format!("{}.{}", workload.name, table.name).into();
             table.names.reverse.extend(addrs.into_iter().map(|addr| (addr, full.clone())));

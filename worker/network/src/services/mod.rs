@@ -1,12 +1,12 @@
 //! Services as seen from this node. Load balancing and DNS both use this table, so a name never resolves to something that
 //! the kernel does not serve.
 
-pub mod locality;
 pub mod machine;
 mod names;
 pub mod of_network;
 pub mod ports;
 pub mod published;
+pub mod ready;
 pub mod table;
 pub mod task_names;
 
@@ -14,4 +14,5 @@ pub use names::{Addresses, NameIndex};
 pub use of_network::{NetworkServices, ServiceEntry};
 pub use ports::{NamedPort, ServedPort};
 pub use published::{PortRange, Published, PublishedAt, PublishedPort};
-pub use table::{Backend, NetworkTable, ServiceTable, would_resolve};
+pub use ready::{Backend, Backends, ReadyTasks};
+pub use table::{NetworkTable, ServiceTable, would_resolve};

@@ -1,7 +1,8 @@
 //! What names stand for on one network.
 
 use std::{
-    collections::{HashMap, hash_map},
+    borrow::Borrow,
+    collections::{BTreeSet, HashMap},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
@@ -25,48 +26,47 @@ impl Addresses {
         }
     }
 
-    /// Adds the addresses of another name. Usually there are none before, which needs no search.
-    pub(super) fn join(&mut self, other: &Self) {
-        if *self == Self::default() {
-            return self.clone_from(other);
-        }
-        let (v4, v6) = (other.v4.iter().map(|a| IpAddr::V4(*a)), other.v6.iter().map(|a| IpAddr::V6(*a)));
-        self.add(&v4.chain(v6).collect::<Vec<_>>());
+    pub(super) fn iter(&self) -> impl Iterator<Item = IpAddr> {
+        self.v4.iter().copied().map(IpAddr::V4).chain(self.v6.iter().copied().map(IpAddr::V6))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.v4.is_empty() && self.v6.is_empty()
     }
 }
 
-/// Addresses by name.
-pub type Names = HashMap<Box<str>, Addresses>;
+/// Sorted, and each address once.
+impl<A: Borrow<IpAddr>> FromIterator<A> for Addresses {
+    fn from_iter<I: IntoIterator<Item = A>>(addrs: I) -> Self {
+        let mut all = Self::default();
+        for addr in addrs.into_iter().map(|addr| *addr.borrow()).collect::<BTreeSet<IpAddr>>() {
+            match addr {
+                IpAddr::V4(addr) => all.v4.push(addr),
+                IpAddr::V6(addr) => all.v6.push(addr),
+            }
+        }
+        all
+    }
+}
 
-/// Names with their addresses, and the reverse. All names are in lower case.
+/// Names with what they stand for, and the reverse. All names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NameIndex {
+pub struct NameIndex<V = Addresses> {
     /// What each name stands for.
-    pub exact: Names,
+    pub exact: HashMap<Box<str>, V>,
     /// Wildcard aliases: `example` for `*.example`.
-    pub wildcards: Names,
+    pub wildcards: HashMap<Box<str>, V>,
     /// PTR names by address, `name.network`.
     pub reverse: HashMap<IpAddr, Box<str>>,
 }
 
-impl NameIndex {
+impl<V: Default> NameIndex<V> {
     /// The entry for an alias, which may begin with `*.`.
-    pub(super) fn entry(&mut self, alias: &str) -> hash_map::Entry<'_, Box<str>, Addresses> {
+    pub(super) fn entry(&mut self, alias: &str) -> &mut V {
         let alias = alias.to_ascii_lowercase();
         match alias.strip_prefix("*.") {
-            Some(suffix) => self.wildcards.entry(suffix.into()),
-            None => self.exact.entry(alias.into()),
-        }
-    }
-
-    /// What an alias stands for, which may begin with `*.`.
-    pub(super) fn get(&self, alias: &str) -> Option<&Addresses> {
-        if alias.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return self.get(&alias.to_ascii_lowercase());
-        }
-        match alias.strip_prefix("*.") {
-            Some(suffix) => self.wildcards.get(suffix),
-            None => self.exact.get(alias),
+            Some(suffix) => self.wildcards.entry(suffix.into()).or_default(),
+            None => self.exact.entry(alias.into()).or_default(),
         }
     }
 }

@@ -3,14 +3,19 @@
 //! nearly all of a table.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet, HashMap},
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
     sync::Arc,
 };
 
 use proto::model::{EndpointMode, Network, NetworkId, ServiceId, ServiceOutline};
 
-use super::{names::NameIndex, ports::NamedPort};
+use super::{
+    names::{Addresses, NameIndex},
+    ports::NamedPort,
+    ready::Backends,
+};
 use crate::assigned::Assigned;
 
 /// With more services on a network, its bridge answers only for IPv4. Each IPv6 address of a device has a multicast group, and
@@ -37,6 +42,53 @@ impl ServiceEntry {
     }
 }
 
+/// What a name of services stands for. Several may share it, as an alias.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServiceName {
+    vips: Addresses,
+    /// The owners of those for IPv6.
+    ipv6_owners: Vec<(ServiceId, Ipv6Addr)>,
+    /// The services for whose tasks it stands.
+    tasks_of: Vec<ServiceId>,
+}
+
+impl ServiceName {
+    /// Its addresses while these tasks are ready.
+    pub(super) fn addresses<'a>(&'a self, backends: &'a Backends) -> Cow<'a, Addresses> {
+        let mut found = Cow::Borrowed(&self.vips);
+        for tasks in self.tasks_of.iter().filter_map(|service| backends.get(service)) {
+            found = if found.is_empty() {
+                Cow::Borrowed(&tasks.addresses)
+            } else {
+                Cow::Owned(found.iter().chain(tasks.addresses.iter()).collect())
+            };
+        }
+        for (service, vip) in &self.ipv6_owners {
+            if backends.get(service).is_some_and(|tasks| !tasks.has_ipv6) {
+                found.to_mut().v6.retain(|addr| addr != vip);
+            }
+        }
+        found
+    }
+
+    fn add(&mut self, service: &ServiceId, vips: &[IpAddr]) {
+        if vips.is_empty() {
+            self.tasks_of.push(service.clone());
+        }
+        self.vips.add(vips);
+        for vip in vips {
+            if let IpAddr::V6(vip) = vip {
+                self.ipv6_owners.push((service.clone(), *vip));
+            }
+        }
+    }
+}
+
+/// The name of a service's tasks; none for a wildcard.
+pub(super) fn name_of_tasks(called: &str) -> Option<String> {
+    (!called.starts_with('*')).then(|| ["tasks.", called].concat())
+}
+
 /// The services of one network without their tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkServices {
@@ -46,8 +98,8 @@ pub struct NetworkServices {
     pub vips: Arc<BTreeSet<IpAddr>>,
     /// Those for which the network's bridge answers pings, and refuses connections that nobody has translated.
     pub answered: Arc<BTreeSet<IpAddr>>,
-    /// Their names. Those that stand for tasks have no addresses here.
-    pub names: NameIndex,
+    /// Their names.
+    pub names: NameIndex<ServiceName>,
 }
 
 /// The services of each network.
@@ -78,14 +130,14 @@ pub fn has_same_services(old: &Assigned, new: &Assigned) -> bool {
 }
 
 fn services_of(network: &Network, services: &[&ServiceOutline]) -> NetworkServices {
-    let (mut all, mut names) = (BTreeMap::new(), NameIndex::default());
+    let (mut all, mut names) = (BTreeMap::new(), NameIndex::<ServiceName>::default());
     for service in services {
         let entry = entry(network, service);
         for called in entry.called() {
-            if !called.starts_with('*') {
-                names.entry(&format!("tasks.{called}")).or_default();
+            if let Some(name) = name_of_tasks(called) {
+                names.entry(&name).add(&service.id, &[]);
             }
-            names.entry(called).or_default().add(&entry.vips);
+            names.entry(called).add(&service.id, &entry.vips);
         }
         all.insert(service.id.clone(), entry);
     }

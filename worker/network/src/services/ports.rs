@@ -49,7 +49,7 @@ impl ServiceTable {
             return Some(vec![full(&service.name)]);
         }
         let named = |addrs: &[IpAddr]| addrs.iter().find_map(|addr| table.reverse(*addr));
-        let ready = table.backends_of(id).iter().chain(table.farther.get(id).into_iter().flatten());
+        let ready = table.backends.get(id).into_iter().flat_map(|tasks| tasks.all());
         let tasks = ready.filter_map(|task| named(&task.addrs));
         Some(tasks.map(|host| ServedPort { port, host }).collect())
     }

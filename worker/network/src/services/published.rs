@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use proto::model::{Node, Port, PortConfig, Protocol, PublishMode, ServiceId, ServiceOutline};
@@ -128,7 +129,7 @@ impl PublishedPort {
 }
 
 /// Ports of the routing mesh, by number and address.
-pub type Published = BTreeMap<(PortRange, PublishedAt), PublishedPort>;
+pub type Published = BTreeMap<(PortRange, PublishedAt), Arc<PublishedPort>>;
 
 /// The ports that `node` has to answer. If services conflict, which the managers prevent, the first one gets the port.
 pub(super) fn compute<'a>(
@@ -166,7 +167,7 @@ pub(super) fn compute<'a>(
     for ((protocol, at), ports) in single {
         let ports: Vec<(Port, PublishedPort)> = ports.into_iter().collect();
         for (first, last, published) in runs(&ports, PublishedPort::can_merge) {
-            all.insert((PortRange { protocol, first, last }, at.clone()), published.clone());
+            all.insert((PortRange { protocol, first, last }, at.clone()), Arc::new(published.clone()));
         }
     }
     all
@@ -175,8 +176,6 @@ pub(super) fn compute<'a>(
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-
-    use std::sync::Arc;
 
     use gossip::EndpointState;
     use proto::model::PortOptions;

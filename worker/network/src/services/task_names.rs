@@ -5,26 +5,31 @@
 
 use std::{iter, net::IpAddr, sync::Arc};
 
-use gossip::EndpointRecord;
+use gossip::{EndpointRecord, NetworkEndpoints};
+use persistent::{Change, Multimap};
+use proto::model::NodeId;
 
-use super::{names::Addresses, table::serving_addrs};
+use super::{
+    names::Addresses,
+    ready::{Backend, Backends, ReadyTasks, serving_addrs},
+};
 use crate::plan::names::fnv1a_of;
 
 /// Finds tasks by name, and by address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskNames {
-    /// The tasks that can be found by name.
-    ready: Vec<Arc<EndpointRecord>>,
-    /// The hash of each of their names, with the task's index. Sorted.
-    by_name: Vec<(u64, usize)>,
-    /// The tasks that can be found by address.
-    all: Vec<Arc<EndpointRecord>>,
-    /// Each of their addresses, with the task's index. Sorted.
-    by_addr: Vec<(IpAddr, usize)>,
+    /// Ready tasks by the hash of each of their names.
+    by_name: Multimap<u64, Backend>,
+    /// How many of those names are wildcards.
+    wildcards: usize,
+    /// The tasks that can be found by address,
+    endpoints: NetworkEndpoints,
+    /// unless it is only those of this node.
+    only_node: Option<NodeId>,
 }
 
 /// A task's own name and its aliases.
-pub(super) fn names(task: &EndpointRecord) -> impl Iterator<Item = &str> {
+fn names(task: &EndpointRecord) -> impl Iterator<Item = &str> {
     iter::once(&task.task_name).chain(&task.task_aliases).map(String::as_str).filter(|name| !name.is_empty())
 }
 
@@ -32,32 +37,50 @@ fn hash(name: &str) -> u64 {
     fnv1a_of(name.bytes().map(|byte| byte.to_ascii_lowercase()))
 }
 
-/// The indexes that a sorted list has for a key, in ascending order.
-fn indexes<K: Ord>(sorted: &[(K, usize)], key: K) -> impl Iterator<Item = usize> {
-    let first = sorted.partition_point(|(other, _)| *other < key);
-    sorted[first..].iter().take_while(move |(other, _)| *other == key).map(|(_, index)| *index)
+/// The tasks of a service that `other` lacks.
+fn only_in<'a>(
+    tasks: Option<&'a Arc<ReadyTasks>>,
+    other: Option<&'a Arc<ReadyTasks>>,
+) -> impl Iterator<Item = &'a Backend> {
+    let all = tasks.into_iter().flat_map(|tasks| tasks.all());
+    all.filter(move |task| other.is_none_or(|other| !other.contains(task)))
 }
 
 impl TaskNames {
-    /// An index of the names of `ready`, and of the addresses of `all`.
-    pub(super) fn new(ready: Vec<Arc<EndpointRecord>>, mut all: Vec<Arc<EndpointRecord>>) -> Self {
-        all.retain(|task| !task.task_name.is_empty());
-        let (mut by_name, mut by_addr) = (Vec::new(), Vec::new());
-        for (index, task) in ready.iter().enumerate() {
-            by_name.extend(names(task).map(|name| (hash(name), index)));
+    /// The index after the ready tasks have changed from `before` to `now`.
+    pub(super) fn following(
+        &self,
+        before: &Backends,
+        now: &Backends,
+        endpoints: &NetworkEndpoints,
+        only_node: Option<&NodeId>,
+    ) -> Self {
+        let mut next = Self { endpoints: endpoints.clone(), only_node: only_node.cloned(), ..self.clone() };
+        for Change { old, new, .. } in persistent::changes(before, now) {
+            for task in only_in(old, new) {
+                for name in names(task) {
+                    next.by_name.remove(&hash(name), task);
+                    next.wildcards -= usize::from(name.starts_with("*."));
+                }
+            }
+            for task in only_in(new, old) {
+                for name in names(task) {
+                    next.by_name.insert(hash(name), Arc::clone(task));
+                    next.wildcards += usize::from(name.starts_with("*."));
+                }
+            }
         }
-        for (index, task) in all.iter().enumerate() {
-            by_addr.extend(task.addrs.iter().map(|addr| (*addr, index)));
-        }
-        by_name.sort_unstable();
-        by_addr.sort_unstable();
-        Self { ready, by_name, all, by_addr }
+        next
+    }
+
+    pub(super) fn has_wildcards(&self) -> bool {
+        self.wildcards > 0
     }
 
     /// The addresses of the tasks that have this name, in upper or lower case.
     pub(super) fn addresses(&self, name: &str) -> Option<Addresses> {
         let mut found: Option<Addresses> = None;
-        for task in indexes(&self.by_name, hash(name)).map(|index| &self.ready[index]) {
+        for task in self.by_name.get(&hash(name)) {
             if names(task).any(|own| own.eq_ignore_ascii_case(name)) {
                 found.get_or_insert_default().add(serving_addrs(task));
             }
@@ -67,6 +90,9 @@ impl TaskNames {
 
     /// The task with this address. A replacement may have it while its predecessor is still known: the last wins.
     pub(crate) fn at(&self, addr: IpAddr) -> Option<&EndpointRecord> {
-        indexes(&self.by_addr, addr).last().map(|index| &*self.all[index])
+        let is_reachable =
+            |task: &EndpointRecord| self.only_node.as_ref().is_none_or(|node| task.node == *node);
+        let all = self.endpoints.at(addr).iter().map(|task| &**task);
+        all.rev().find(|task| is_reachable(task) && !task.task_name.is_empty())
     }
 }

@@ -1,6 +1,9 @@
 //! Stored definitions of containers that users start by hand.
 
-use std::{fs, io, path::PathBuf};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use concurrency::blocking;
 use prost::Message;
@@ -34,6 +37,10 @@ impl Definitions {
             if path.extension().is_some() {
                 continue;
             }
+            if let Some(lost) = lost_to_power_failure(&path) {
+                all.push(lost);
+                continue;
+            }
             let kept = durable::load_or_set_aside(&path, |bytes| {
                 // For those of earlier versions. If the disk is full already, the writer is told.
                 read(bytes).inspect(|_| _ = durable::reserve(&path, bytes.len(), durable::PRIVATE))
@@ -53,7 +60,15 @@ impl Definitions {
     pub(super) fn save(&self, definition: &Definition) -> Result<(), ApiError> {
         let bytes = pb::ContainerDefinition::from(definition.clone()).encode_to_vec();
         let path = self.path(&definition.id);
-        let saved = blocking(|| durable::save_and_reserve(&path, &bytes, durable::PRIVATE));
+        let saved = blocking(|| {
+            if !definition.auto_remove {
+                return durable::save_and_reserve(&path, &bytes, durable::PRIVATE);
+            }
+            // It does not run after a power failure, so the next daemon removes it.
+            durable::save_volatile(&path, &bytes, durable::PRIVATE)?;
+            _ = durable::reserve(&path, bytes.len(), durable::PRIVATE);
+            Ok(())
+        });
         Ok(saved.map_err(RuntimeError::io("write", &path))?)
     }
 
@@ -67,6 +82,13 @@ impl Definitions {
     }
 }
 
+/// Stands in for the damaged definition of a container with `--rm`, so that all else of it is removed as usual.
+fn lost_to_power_failure(path: &Path) -> Option<Definition> {
+    let id = path.file_name()?.to_str()?.parse().ok()?;
+    let is_lost = durable::is_volatile(path) && durable::load(path).is_err();
+    is_lost.then(|| Definition { auto_remove: true, ..Definition::new(id) })
+}
+
 fn read(bytes: &[u8]) -> Result<Definition, ApiError> {
     Ok(pb::ContainerDefinition::decode(bytes).map_err(internal)?.try_into()?)
 }
@@ -78,6 +100,18 @@ mod tests {
     use proto::model::{ContainerInterface, EndpointSettings, NetworkId, RestartRule, StartFailure, TaskId};
 
     use super::*;
+
+    #[test]
+    fn damaged_definition_with_auto_remove_is_still_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let definitions = Definitions::open(dir.path().to_owned()).unwrap();
+        let definition = Definition { auto_remove: true, ..Definition::new(ContainerId::random()) };
+        definitions.save(&definition).unwrap();
+        std::fs::write(definitions.path(&definition.id), [0; 64]).unwrap();
+        assert_eq!(definitions.all().unwrap(), [definition.clone()]);
+        definitions.forget(&definition.id).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 
     #[test]
     fn definition_is_read_back_as_stored() {

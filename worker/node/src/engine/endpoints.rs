@@ -109,7 +109,7 @@ impl Endpoints<'_> {
             }));
         }
         let of_tasks = self.containers_of_tasks();
-        for endpoint in view.endpoints_of(id) {
+        for endpoint in view.endpoints.on(id).iter() {
             if network.spec.driver.scope() == NetworkScope::Swarm {
                 peers.extend(view.nodes.get_key_value(&endpoint.node));
             }

@@ -51,6 +51,7 @@ use crate::{
     files::Files,
     images::Images,
     internal,
+    listener_watch::ListenerWatch,
     managers::{AgentStatus, Attachments, Reports, images::Peers},
     networks::{DefaultBridge, LocalNetworks, Stored},
     plugins::PluginNetworks,
@@ -121,6 +122,8 @@ pub struct Membership {
     pub status: watch::Receiver<AgentStatus>,
     /// Called after each pass of the reconciler.
     pub on_applied: OnApplied,
+    /// Is told once entering cannot fail any more, which may be long before it is done.
+    pub begun: tokio::sync::oneshot::Sender<()>,
 }
 
 /// Background tasks of a membership.
@@ -237,7 +240,10 @@ impl Engine {
             defaults.clone(),
             runtime.events().clone(),
         );
-        let network = Arc::new(DataPlane::new(
+        let programs = config.connection_counter.clone();
+        let listeners =
+            programs.and_then(|programs| ListenerWatch::start(programs, reconciler.status(), stop.clone()));
+        let network = DataPlane::new(
             reconciler.clone(),
             dns,
             runtime.clone(),
@@ -245,7 +251,8 @@ impl Engine {
             networks.clone(),
             plugins.clone(),
             defaults.clone(),
-        ));
+        );
+        let network = Arc::new(network.with_listener_watch(listeners));
         let cni = CniContainers::open(&config.exec_root, network.clone(), networks.clone(), kernel.clone())
             .map_err(|e| internal(format!("cannot read the containers of other runtimes: {e}")))?;
         let networks_of_containers = ContainerNetworks {
@@ -396,7 +403,13 @@ impl Engine {
         self.0.dns_counts.unresolved.list()
     }
 
-    /// Connections and dropped packets.
+    /// Connections up to now, and dropped packets.
+    pub async fn current_flows(&self) -> Arc<Flows> {
+        self.0.reconciler.collect_flows().await;
+        self.flows()
+    }
+
+    /// The same, without the connections of the last few seconds.
     pub fn flows(&self) -> Arc<Flows> {
         self.0.reconciler.flows()
     }
@@ -465,6 +478,7 @@ impl Engine {
             assigned,
             status,
             on_applied,
+            begun,
         } = membership;
         let inner = &self.0;
         let mut work = inner.work.lock().await;
@@ -494,7 +508,9 @@ impl Engine {
             on_applied,
             keep,
         };
-        let adopted = inner.reconciler.enter(entry).await.map_err(internal)?;
+        let adoption = inner.reconciler.begin_to_enter(entry).await.map_err(internal)?;
+        _ = begun.send(());
+        let adopted = adoption.await.map_err(internal)?.map_err(internal)?;
         inner.runtime.images.set_peers(Some(images));
         inner.network.adopted(adopted);
         inner.networks.release_all_but(&alive).await;

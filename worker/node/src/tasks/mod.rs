@@ -184,6 +184,11 @@ pub trait Network: Send + Sync + 'static {
     /// Notes whether a workload with published ports listens on IPv4 only.
     fn set_ipv4_only(&self, _workload: &WorkloadId, _ipv4_only: bool) {}
 
+    /// Reports of changes to the listening sockets in a namespace; none where this machine has none.
+    fn watch_listeners(&self, _netns: &Path) -> Option<crate::listener_watch::Subscription> {
+        None
+    }
+
     /// The workload, completed with addresses that this machine has assigned instead of the managers.
     fn with_addresses(&self, workload: &Arc<Workload>) -> Arc<Workload> {
         Arc::clone(workload)

@@ -75,7 +75,7 @@ impl ShimRuntime {
         let (files, limits, shares) =
             (config.files.clone(), config.limits, config.spec.machine.shares.clone());
         let (shim_config, images) = (Arc::clone(&self.config), Arc::clone(&self.images.store));
-        let id = config.id.clone();
+        let (id, is_volatile) = (config.id.clone(), config.auto_remove);
         let _wait = outside_mounts(&config).map(|mounts| {
             self.waits.begin(format!("container {} waits for its mounts: {mounts}", config.name))
         });
@@ -92,7 +92,7 @@ impl ShimRuntime {
                 // Now its cgroup exists, and its program has not started yet.
                 self.with_group("limit", &record, move |group| group.limit(&limits, &shares)).await?;
             }
-            prepare::save_record(&dir, &record).map(|()| record)
+            prepare::save_record(&dir, &record, is_volatile).map(|()| record)
         };
         let launched = match created.await {
             Ok(record) => Ok(self.follow(record, client::Watch::open(run_dir).await).await),

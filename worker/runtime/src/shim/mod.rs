@@ -144,6 +144,9 @@ impl ShimRuntime {
                 continue;
             }
             let record = durable::load_as(&dir.join(RECORD_FILE), |text| format_1::record(text, &dir));
+            // A power failure may damage the record of a container with `--rm`, which is to be removed anyway.
+            let record = record
+                .or_else(|error| durable::is_volatile(&dir.join(RECORD_FILE)).then_some(None).ok_or(error));
             let record: ContainerRecord = match record {
                 Ok(Some(record)) => record,
                 Ok(None) if let Some(record) = backlog::record(&dir) => {
@@ -604,7 +607,7 @@ impl Runtime for ShimRuntime {
     async fn rename(&self, id: &ContainerId, name: &str) -> Result<()> {
         let (old, _) = self.table.record(id)?;
         let record = ContainerRecord { name: name.to_owned(), ..(*old).clone() };
-        prepare::save_record(&self.config.dir(id.as_str()), &record)?;
+        prepare::save_record(&self.config.dir(id.as_str()), &record, false)?;
         if let Some(entry) = self.table.lock().containers.get_mut(id) {
             entry.record = Arc::new(record);
         }

@@ -6,16 +6,16 @@ use std::{
 };
 
 use ipnet::IpNet;
-use kernel::{Element, ElementChange, IpFamily, Part, Verdict};
-use proto::model::{Mac, Port, Protocol, ServiceId, Vni};
+use kernel::{Element, ElementChange, IpFamily, Part, Value, Verdict};
+use proto::model::{Port, Protocol, ServiceId, Vni};
 
 use super::{
-    balance,
-    rulesets::{chain, slots_for},
+    Layer, balance,
+    rulesets::{MOST_SLOTS, chain, slots_for},
 };
 use crate::{
-    desired::{DnsPorts, KnownCallers, Mesh, MeshPeer, NodeDesired},
-    services::{NetworkTable, ServiceEntry},
+    desired::{DnsPorts, Mesh, MeshPeer, NodeDesired},
+    services::NetworkTable,
 };
 
 mod ports;
@@ -87,47 +87,51 @@ fn of_family(v4: bool, four: &'static str, six: &'static str) -> &'static str {
     if v4 { four } else { six }
 }
 
-/// The virtual IPs of all services on these networks, for a sandbox.
-pub fn virtual_addresses<'a>(networks: impl IntoIterator<Item = &'a NetworkTable>) -> Elements {
+/// The virtual IPs of one service. `earlier` has the slots that its backends keep.
+pub fn service(network: &NetworkTable, id: &ServiceId, earlier: &Layer) -> Elements {
     let mut out = Elements::new();
-    for network in networks {
-        network.services.all.iter().for_each(|(id, service)| put_service(&mut out, network, id, service));
-    }
-    out
-}
-
-/// The virtual IPs of one service.
-pub fn service(network: &NetworkTable, id: &ServiceId, service: &ServiceEntry) -> Elements {
-    let mut out = Elements::new();
-    put_service(&mut out, network, id, service);
-    out
-}
-
-fn put_service(out: &mut Elements, network: &NetworkTable, id: &ServiceId, service: &ServiceEntry) {
-    for vip in &service.vips {
+    for vip in network.services.all.get(id).into_iter().flat_map(|service| &service.vips) {
         let v4 = vip.is_ipv4();
-        put(out, of_family(v4, "vip4", "vip6"), Element::key([Part::from(*vip)]));
+        put(&mut out, of_family(v4, "vip4", "vip6"), Element::key([Part::from(*vip)]));
         let backends = network.backend_addrs(id, *vip);
         let Some(slots) = slots_for(backends.len()) else { continue };
         // A jump, so that packets without a backend return and are refused.
         let to = Verdict::Jump(chain(v4, slots));
-        put(out, of_family(v4, "service4", "service6"), Element::verdict([Part::from(*vip)], to));
-        for (slot, addr) in (0..slots).zip(balance::evenly(&backends, slots, |addr| *addr)) {
-            let element = Element::map([Part::from(*vip), Part::U32(slot)], [Part::from(addr)]);
-            put(out, of_family(v4, "backend4", "backend6"), element);
-        }
+        put(&mut out, of_family(v4, "service4", "service6"), Element::verdict([Part::from(*vip)], to));
+        let backends = backends.into_iter().map(|addr| vec![Part::from(addr)]).collect();
+        let key = |slot| vec![Part::from(*vip), Part::U32(slot)];
+        put_slots(&mut out, of_family(v4, "backend4", "backend6"), key, backends, Some(earlier));
     }
+    out
 }
 
-/// Who may open connections to a task. Known callers are accepted or refused. Others are dropped, so that they try again, by
-/// when they may be known.
-pub fn callers(known: &KnownCallers) -> Elements {
-    let mut out = Elements::new();
-    for (addr, is_in) in known {
-        let verdict = if *is_in { Verdict::Accept } else { Verdict::Goto("refuse".into()) };
-        let element = Element::verdict([Part::from(*addr)], verdict);
-        put(&mut out, of_family(addr.is_ipv4(), "caller4", "caller6"), element);
+/// Gives each backend a slot, from the first on. One that has a slot in `earlier` keeps it; without that they are taken in order.
+fn put_slots(
+    out: &mut Elements,
+    set: &str,
+    key: impl Fn(u32) -> Vec<Part>,
+    backends: Vec<Vec<Part>>,
+    earlier: Option<&Layer>,
+) {
+    let keys: Vec<Vec<Part>> = (0..MOST_SLOTS).take(backends.len()).map(key).collect();
+    let mut backends: Vec<Value> = backends.into_iter().take(keys.len()).map(Value::Data).collect();
+    if let Some(earlier) = earlier {
+        backends = balance::keeping_slots(backends, keys.iter().map(|key| earlier.value(set, key)));
     }
+    let elements = keys.into_iter().zip(backends).map(|(key, backend)| Element { key, value: Some(backend) });
+    out.entry(set.to_owned()).or_default().extend(elements);
+}
+
+/// Whether a known caller may open connections to a task: it is accepted or refused. Others are dropped, so that they try again, by
+/// when they may be known.
+pub fn caller(addr: IpAddr, is_in: bool) -> Elements {
+    let mut out = Elements::new();
+    let verdict = if is_in { Verdict::Accept } else { Verdict::Goto("refuse".into()) };
+    put(
+        &mut out,
+        of_family(addr.is_ipv4(), "caller4", "caller6"),
+        Element::verdict([Part::from(addr)], verdict),
+    );
     out
 }
 
@@ -217,7 +221,7 @@ pub fn shadowed(desired: &NodeDesired) -> Elements {
     out
 }
 
-/// Local tasks, the hairpin cases that need source NAT, and the subnets that may hide clients.
+/// Local tasks, and the subnets that may hide clients.
 pub fn mesh(desired: &NodeDesired, mesh: &Mesh) -> Elements {
     let mut out = Elements::new();
     // Sets with intervals have keys of several fields.
@@ -229,23 +233,23 @@ pub fn mesh(desired: &NodeDesired, mesh: &Mesh) -> Elements {
         let set = of_family(mesh_addr.is_ipv4(), "task4", "task6");
         put(&mut out, set, Element::map([Part::from(*mesh_addr)], [Part::from(*gateway_addr)]));
     }
-    let nodes: BTreeMap<Mac, &MeshPeer> = mesh.peers.values().map(|peer| (peer.mac, peer)).collect();
-    for (task, mac) in &mesh.remote_tasks {
-        let hosts = nodes.get(mac).into_iter().flat_map(|peer| &peer.host_addrs);
-        for host in hosts.filter(|host| host.is_ipv4() == task.is_ipv4()) {
-            let key = [Part::from(*host), Part::from(*task)];
-            put(&mut out, of_family(task.is_ipv4(), "hairpin4", "hairpin6"), Element::key(key));
-        }
+    out
+}
+
+/// The connections from a task's own node that come back to it through this one, and need source NAT.
+pub fn hairpins(task: IpAddr, node: &MeshPeer) -> Elements {
+    let mut out = Elements::new();
+    for host in node.host_addrs.iter().filter(|host| host.is_ipv4() == task.is_ipv4()) {
+        let key = [Part::from(*host), Part::from(task)];
+        put(&mut out, of_family(task.is_ipv4(), "hairpin4", "hairpin6"), Element::key(key));
     }
     out
 }
 
-/// Addresses from which VXLAN is accepted.
-pub fn members(senders: &BTreeSet<IpAddr>) -> Elements {
+/// An address from which VXLAN is accepted.
+pub fn member(addr: IpAddr) -> Elements {
     let mut out = Elements::new();
-    for addr in senders {
-        put(&mut out, of_family(addr.is_ipv4(), "member4", "member6"), Element::key([Part::from(*addr)]));
-    }
+    put(&mut out, of_family(addr.is_ipv4(), "member4", "member6"), Element::key([Part::from(addr)]));
     out
 }
 
@@ -264,57 +268,46 @@ pub fn segments(segments: &BTreeSet<Vni>) -> Elements {
     Elements::from([("segments".to_owned(), keys)])
 }
 
-/// The mark and the conntrack zone for each node's MAC.
-pub fn mesh_peers(mesh: &Mesh) -> Elements {
+/// The mark and the conntrack zone for a node's MAC.
+pub fn mesh_peer(peer: &MeshPeer) -> Elements {
     let mut out = Elements::new();
-    for peer in mesh.peers.values() {
-        put(&mut out, "node_mark", Element::map([Part::Mac(peer.mac)], [Part::U32(peer.mark)]));
-        put(&mut out, "node_zone", Element::map([Part::Mac(peer.mac)], [Part::U16(peer.zone)]));
-    }
+    put(&mut out, "node_mark", Element::map([Part::Mac(peer.mac)], [Part::U32(peer.mark)]));
+    put(&mut out, "node_zone", Element::map([Part::Mac(peer.mac)], [Part::U16(peer.zone)]));
     out
 }
 
-/// The node's MAC for each mark.
-pub fn mesh_egress(mesh: &Mesh) -> Elements {
+/// A node's MAC for its mark.
+pub fn mesh_egress(peer: &MeshPeer) -> Elements {
     let mut out = Elements::new();
-    for peer in mesh.peers.values() {
-        put(&mut out, "node_mac", Element::map([Part::U32(peer.mark)], [Part::Mac(peer.mac)]));
-    }
+    put(&mut out, "node_mac", Element::map([Part::U32(peer.mark)], [Part::Mac(peer.mac)]));
     out
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
-    use std::{net::Ipv4Addr, sync::Arc};
+    use std::net::Ipv4Addr;
 
+    use gossip::EndpointState;
     use proptest::prelude::*;
 
     use super::*;
     use crate::{
-        fixture::{self, World},
-        services::NetworkServices,
+        fixture::{World, id},
+        services::ServiceTable,
     };
-    use gossip::{EndpointRecord, EndpointState};
-    use kernel::Value;
 
     const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 2));
 
-    /// The elements of a service with these backends.
-    fn table(backends: &BTreeSet<u8>) -> Elements {
-        let backend = |n: &u8| {
-            let mut w = World::new();
-            w.service("web", &["10.0.1.2"], 0, &[]);
-            let task = w.task("web", 1, "a", 11, EndpointState::Ready);
-            let record = EndpointRecord::clone(&w.view.endpoints[&(fixture::id("app"), task)]);
-            Arc::new(EndpointRecord { addrs: vec![Ipv4Addr::new(10, 0, 2, *n).into()], ..record })
-        };
-        let id: ServiceId = "s".parse().unwrap();
-        let entry = ServiceEntry { name: "web".into(), vips: vec![VIP], ..ServiceEntry::default() };
-        let services = NetworkServices { all: [(id.clone(), entry)].into(), ..NetworkServices::default() };
-        let backends = [(id, backends.iter().map(backend).collect())].into();
-        let services = Arc::new(services);
-        virtual_addresses([&NetworkTable { services, backends, ..NetworkTable::default() }])
+    /// The elements of a service with these backends, after those `before`.
+    fn table(backends: &BTreeSet<u8>, before: &Elements) -> Elements {
+        let mut w = World::new();
+        w.service("web", &["10.0.1.2"], 0, &[]);
+        for host in backends {
+            w.task("web", u64::from(*host), "b", u32::from(*host), EndpointState::Ready);
+        }
+        let table = ServiceTable::compute(&w.assigned, &w.view, &w.member.me);
+        service(&table.networks["app"], &id("web"), &before.clone().into())
     }
 
     fn apply(elements: &mut Elements, changes: &[ElementChange]) {
@@ -326,7 +319,7 @@ mod tests {
         elements.retain(|_, set| !set.is_empty());
     }
 
-    /// For every slot to which a verdict from `before` may lead, the element that `after` has for it.
+    /// For every slot at which a chain from `before` may end, the element that `after` has for it.
     fn lookups(before: &Elements, after: &Elements) -> Vec<Option<Element>> {
         let Some(service) = before.get("service4").and_then(BTreeSet::first) else { return Vec::new() };
         let Some(Value::Verdict(Verdict::Jump(chain))) = &service.value else { panic!("{service:?}") };
@@ -335,16 +328,20 @@ mod tests {
             let key = vec![Part::from(VIP), Part::U32(slot)];
             after.get("backend4").and_then(|set| set.iter().find(|e| e.key == key).cloned())
         };
-        (0..slots).map(find).collect()
+        (0..*crate::plan::rulesets::moduli(slots).last().unwrap()).map(find).collect()
     }
 
     proptest! {
         #[test]
         fn a_verdict_from_before_a_transaction_leads_somewhere_after_it(
-            old in proptest::collection::btree_set(any::<u8>(), 0..20),
-            new in proptest::collection::btree_set(any::<u8>(), 0..20),
+            old in proptest::collection::btree_set(any::<u8>(), 0..80),
+            new in proptest::collection::btree_set(any::<u8>(), 0..80),
         ) {
-            let (old, new) = (table(&old), table(&new));
+            let (come, gone) = (new.difference(&old).count(), old.difference(&new).count());
+            let old = table(&old, &Elements::new());
+            let new = table(&new, &old);
+            let slots = changes(&old, &new).into_iter().filter(|change| change.set == "backend4");
+            prop_assert!(slots.map(|change| change.add.len()).sum::<usize>() <= come + gone);
             let mut first = changes(&old, &new);
             let late = split_off_late(&mut first);
             let mut states = vec![old];

@@ -8,12 +8,12 @@ use std::{
 use kernel::{Element, Part, Verdict};
 use proto::model::{Port, Protocol};
 
-use super::{Elements, of_family, port_key, put};
+use super::{Elements, of_family, port_key, put, put_slots};
 use crate::{
-    desired::{HostPort, MeshTargets, PortTargets},
+    desired::{HostPort, MeshBackend, MeshPort, MeshTargets, PortTargets},
     plan::{
-        balance,
-        rulesets::{chain, client_chain, range_chain},
+        Layer, balance,
+        rulesets::{chain, client_chain, range_chain, slots_for},
     },
     services::{PortRange, published::runs},
 };
@@ -80,68 +80,62 @@ pub fn host_ports(ports: &PortTargets) -> Elements {
     out
 }
 
-/// A mesh port: its balancing chain, and the backend of each slot.
-pub fn mesh_port(port: &(PortRange, Option<IpAddr>), to: &MeshTargets) -> Elements {
+/// A mesh port: its balancing chain, and the backend of each slot. `earlier` has the slots that backends keep.
+pub fn mesh_port(port: &MeshPort, to: &MeshTargets, earlier: &Layer) -> Elements {
     let mut out = Elements::new();
+    // With affinity, all nodes have to agree on each slot. With weights, a backend has many.
+    let earlier = Some(earlier).filter(|_| !to.client_affinity && to.shares.len() == 1);
     for v4 in [true, false].into_iter().filter(|v4| port.1.is_none_or(|a| a.is_ipv4() == *v4)) {
-        match to.needs_ranges(port) {
-            true => ranged(port, to, v4, &mut out),
-            false => plain(port.0, to, v4, &mut out),
+        if to.needs_ranges(port) {
+            ranged(port, to, v4, earlier, &mut out);
+        } else {
+            plain(port.0, to, v4, earlier, &mut out);
         }
     }
     out
 }
 
+fn addrs_and_ports(backends: &[&MeshBackend]) -> Vec<Vec<Part>> {
+    backends.iter().map(|to| vec![Part::from(to.addr), Part::Port(to.port)]).collect()
+}
+
 /// A single port, published at all addresses.
-fn plain(port: PortRange, to: &MeshTargets, v4: bool, out: &mut Elements) {
-    let key = || port_key((port.protocol, port.first));
-    let slots = balance::slots(to, v4);
-    let Ok(count @ 1..) = u32::try_from(slots.len()) else {
+fn plain(port: PortRange, to: &MeshTargets, v4: bool, earlier: Option<&Layer>, out: &mut Elements) {
+    let key = port_key((port.protocol, port.first));
+    let backends = balance::slots(to, v4);
+    let Some(slots) = slots_for(backends.len()) else {
         // Reserved on this node but without a backend: refused at once.
-        put(out, of_family(v4, "no_backend4", "no_backend6"), Element::key(key()));
+        put(out, of_family(v4, "no_backend4", "no_backend6"), Element::key(key));
         return;
     };
-    let verdict = Verdict::Goto(chain(v4, count));
-    put(out, of_family(v4, "port4", "port6"), Element::verdict(key(), verdict));
-    for (slot, to) in (0..).zip(slots) {
-        let [protocol, published] = key();
-        let data = [Part::from(to.addr), Part::Port(to.port)];
-        let element = Element::map([protocol, published, Part::U32(slot)], data);
-        put(out, of_family(v4, "backend4", "backend6"), element);
-    }
+    put(out, of_family(v4, "port4", "port6"), Element::verdict(key.clone(), Verdict::Goto(chain(v4, slots))));
+    let slot_key = |slot| [key.as_slice(), &[Part::U32(slot)]].concat();
+    put_slots(out, of_family(v4, "backend4", "backend6"), slot_key, addrs_and_ports(&backends), earlier);
 }
 
 /// A range, a port at one address, or a port with client affinity.
-fn ranged((ports, on): &(PortRange, Option<IpAddr>), to: &MeshTargets, v4: bool, out: &mut Elements) {
+fn ranged((ports, on): &MeshPort, to: &MeshTargets, v4: bool, earlier: Option<&Layer>, out: &mut Elements) {
     let key = range_key(*on, v4, *ports);
-    let slots = balance::slots(to, v4);
-    let Ok(count @ 1..) = u32::try_from(slots.len()) else {
+    let backends = balance::slots(to, v4);
+    let Some(slots) = slots_for(backends.len()) else {
         put(out, of_family(v4, "range_none4", "range_none6"), Element::key(key));
         return;
     };
-    let chain = if to.client_affinity { client_chain(v4, count) } else { range_chain(v4, count) };
+    let chain = if to.client_affinity { client_chain(v4, slots) } else { range_chain(v4, slots) };
     put(out, of_family(v4, "range4", "range6"), Element::verdict(key.clone(), Verdict::Goto(chain)));
-    for (slot, to) in (0..).zip(slots) {
-        let ([protocol, port], slot) = (port_key((ports.protocol, ports.first)), Part::U32(slot));
-        let target = [Part::from(to.addr), Part::Port(to.port)];
-        match on.filter(|addr| !addr.is_unspecified()) {
-            _ if !ports.is_one() => {
-                let key = [key.as_slice(), &[Part::just(slot)]].concat();
-                put(
-                    out,
-                    of_family(v4, "range_backend4", "range_backend6"),
-                    Element::map(key, [Part::from(to.addr)]),
-                );
-            }
-            Some(on) => {
-                let element = Element::map([Part::from(on), protocol, port, slot], target);
-                put(out, of_family(v4, "address_backend4", "address_backend6"), element);
-            }
-            None => {
-                put(out, of_family(v4, "backend4", "backend6"), Element::map([protocol, port, slot], target))
-            }
-        }
+    if !ports.is_one() {
+        let slot_key = |slot| [key.as_slice(), &[Part::just(Part::U32(slot))]].concat();
+        let addrs = backends.iter().map(|to| vec![Part::from(to.addr)]).collect();
+        return put_slots(out, of_family(v4, "range_backend4", "range_backend6"), slot_key, addrs, earlier);
     }
+    let on = on.filter(|addr| !addr.is_unspecified()).map(Part::from);
+    let set = match on {
+        Some(_) => of_family(v4, "address_backend4", "address_backend6"),
+        None => of_family(v4, "backend4", "backend6"),
+    };
+    let port = port_key((ports.protocol, ports.first));
+    let slot_key = |slot| on.iter().chain(&port).cloned().chain([Part::U32(slot)]).collect();
+    put_slots(out, set, slot_key, addrs_and_ports(&backends), earlier);
 }
 
 #[cfg(test)]
@@ -149,7 +143,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::desired::MeshBackend;
 
     /// The elements in nft's syntax, with their sets.
     fn shown(elements: &Elements) -> Vec<String> {
@@ -182,7 +175,8 @@ mod tests {
         let range = PortRange { protocol: Protocol::Udp, first: 7000, last: 7999 };
         let on = Some([10, 77, 0, 1].into());
         let ports = [(one(80), None), (one(81), on), (range, None)];
-        let mut elements: Vec<String> = ports.iter().flat_map(|port| shown(&mesh_port(port, &to))).collect();
+        let mut elements: Vec<String> =
+            ports.iter().flat_map(|port| shown(&mesh_port(port, &to, &Layer::default()))).collect();
         elements.sort();
         assert_eq!(
             elements,
@@ -204,7 +198,8 @@ mod tests {
         let backend = MeshBackend { replica_key: 1, addr: [10, 0, 0, 11].into(), port: 80 };
         let to = MeshTargets { shares: vec![(0, vec![backend])], client_affinity: true };
         for on in [None, Some([0, 0, 0, 0].into()), Some([10, 77, 0, 1].into())] {
-            let elements = shown(&mesh_port(&(PortRange::one(Protocol::Tcp, 80), on), &to));
+            let elements =
+                shown(&mesh_port(&(PortRange::one(Protocol::Tcp, 80), on), &to, &Layer::default()));
             let with_intervals = elements.iter().filter(|element| element.starts_with("range")).count();
             assert!(elements.len() > 1024 && with_intervals <= 2, "{on:?}: {with_intervals}");
         }

@@ -9,7 +9,7 @@
 //!
 //! Load balancing needs no rule per service either. `numgen random mod N` needs a constant N, so there is a small chain for
 //! each N in [`SLOTS`]. A verdict map sends a service to the chain for its number of backends, and that chain picks the
-//! slot. A service with three backends takes four elements.
+//! slot. Each backend has one, so a service with three takes four elements.
 //!
 //! Each rule that drops or rejects ends in `# {Reason}`, which gives it a counter.
 
@@ -32,7 +32,7 @@ mod sandbox;
 pub use balancer::{balancer, replies};
 pub use encryption::{OVERLAY_TABLE, clear_text, marking};
 pub use ranges::{CLIENT_SLOTS, client_chain, range_chain};
-pub use sandbox::{callers, moved, resolver, sandbox, sandbox_by_nat};
+pub use sandbox::{callers, has_virtual_addresses, moved, resolver, sandbox, sandbox_by_nat};
 
 /// Address of the resolver in a sandbox, as in Docker.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
@@ -50,18 +50,36 @@ pub const REFUSED_PORTS: &str = "refused";
 /// The administrator's table.
 pub const USER_TABLE: &str = "rn-user";
 
-/// Possible numbers of slots. Up to 16 backends have one slot each. Up to 1,024 have at least 8 each, so none gets more than
-/// an eighth more than another. Up to 8,192, one may get twice as much.
-pub const SLOTS: [u32; 22] =
-    [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 256, 512, 1024, 2048, 4096, 8192];
+/// Up to so many backends have a chain with exactly as many slots.
+const MOST_EXACT_SLOTS: u32 = 16;
+/// Further backends are ignored.
+pub const MOST_SLOTS: u32 = 8192;
+/// Possible numbers of slots. More than [`MOST_EXACT_SLOTS`] backends take the next power of two, and leave the last slots empty.
+pub const SLOTS: [u32; 25] = [
+    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096,
+    MOST_SLOTS,
+];
+/// How often a chain draws among all its slots. At most one connection in 16 finds an empty one each time.
+const DRAWS: usize = 4;
 
-/// Number of slots for a number of backends; none without backends. Backends beyond 8,192 are ignored.
+/// Number of slots for a number of backends; none without backends.
 pub fn slots_for(backends: usize) -> Option<u32> {
-    match backends {
-        0 => None,
-        1..=16 => u32::try_from(backends).ok(),
-        n => SLOTS.into_iter().find(|s| *s >= 256 && *s as usize >= 8 * n).or(Some(8192)),
+    (backends > 0).then(|| SLOTS.into_iter().find(|slots| *slots as usize >= backends).unwrap_or(MOST_SLOTS))
+}
+
+/// Among how many slots each rule of a chain draws. A rule that finds an empty one does nothing. The last draws among the first half,
+/// which is always full.
+pub(crate) fn moduli(slots: u32) -> Vec<u32> {
+    if slots <= MOST_EXACT_SLOTS {
+        return vec![slots];
     }
+    std::iter::repeat_n(slots, DRAWS).chain([slots / 2]).collect()
+}
+
+/// The text of a balancing chain. `rules`: those that translate by the slot that an expression gives.
+fn balancing_chain(name: &str, slots: u32, first: &str, rules: impl Fn(&str) -> String) -> String {
+    let draws: String = moduli(slots).into_iter().map(|n| rules(&format!("numgen random mod {n}"))).collect();
+    format!(" chain {name} {{\n{first}{draws} }}\n")
 }
 
 /// Name of the chain for a number of slots.
@@ -320,12 +338,12 @@ pub fn mesh(
     // Packets from the machine itself (`iif 0`) are routed again right after their translation, so they have to be marked
     // before it. Incoming ones are marked later, in `prerouting_filter`.
     let set = format!("  ct mark set ct mark & {others:#010x} | {entered:#010x}\n  iif 0 {mark}\n");
-    for n in SLOTS {
-        let _ = write!(
-            body,
-            " chain four-{n} {{\n{set}  dnat ip to meta l4proto . th dport . numgen random mod {n} map @backend4\n }}
- chain six-{n} {{\n{set}  dnat ip6 to meta l4proto . th dport . numgen random mod {n} map @backend6\n }}\n"
-        );
+    for slots in SLOTS {
+        for (v4, ip, n) in [(true, "ip", 4), (false, "ip6", 6)] {
+            let rule =
+                |slot: &str| format!("  dnat {ip} to meta l4proto . th dport . {slot} map @backend{n}\n");
+            body += &balancing_chain(&chain(v4, slots), slots, &set, rule);
+        }
     }
     // Few nodes need these, and some kernels lack `jhash`.
     let (range_lookups, range_refusals) = match mesh.needs_ranges() {

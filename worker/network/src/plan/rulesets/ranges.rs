@@ -10,13 +10,11 @@
 //! Keys of interval maps have `ct protocol`, not `meta l4proto`: there, nft 1.0.6 (Debian 12) converts the byte order of the
 //! latter although it is one byte, and Linux 7.3 refuses such a rule.
 
-use std::fmt::Write;
-
-use super::SLOTS;
+use super::{MOST_SLOTS, SLOTS, balancing_chain};
 
 /// Numbers of slots for client affinity. They do not follow the number of backends, so that clients keep their task when
 /// that changes. Up to 128 backends have at least eight slots each.
-pub const CLIENT_SLOTS: [u32; 2] = [1024, 8192];
+pub const CLIENT_SLOTS: [u32; 2] = [1024, MOST_SLOTS];
 
 /// Seed for hashing clients' addresses. The same on every node, so that a client gets the same task through any of them.
 const SEED: u32 = 0x726e;
@@ -56,26 +54,23 @@ pub(super) const REFUSALS: &str =
 /// picks a slot if those before it found none.
 pub(super) fn chains(set: &str) -> String {
     let mut body = String::new();
-    let mut chain = |name: String, v4: bool, slot: &str| {
-        let (ip, n) = if v4 { ("ip", 4) } else { ("ip6", 6) };
-        let _ = write!(
-            body,
-            " chain {name} {{
-{set}  dnat {ip} to {ip} daddr . meta l4proto . th dport . {slot} map @address_backend{n}
+    for (v4, ip, n) in [(true, "ip", 4), (false, "ip6", 6)] {
+        let rules = |slot: &str| {
+            format!(
+                "  dnat {ip} to {ip} daddr . meta l4proto . th dport . {slot} map @address_backend{n}
   dnat {ip} to meta l4proto . th dport . {slot} map @backend{n}
   dnat {ip} to {ip} daddr . ct protocol . th dport . {slot} map @range_backend{n}
- }}
 "
-        );
-    };
-    for v4 in [true, false] {
-        for n in SLOTS {
-            chain(range_chain(v4, n), v4, &format!("numgen random mod {n}"));
+            )
+        };
+        for slots in SLOTS {
+            body += &balancing_chain(&range_chain(v4, slots), slots, set, rules);
         }
         // Only the first half of an IPv6 address counts, since a client can choose the second half freely.
         let client = if v4 { "ip saddr" } else { "@nh,64,64" };
-        for n in CLIENT_SLOTS {
-            chain(client_chain(v4, n), v4, &format!("jhash {client} mod {n} seed {SEED:#x}"));
+        for slots in CLIENT_SLOTS {
+            let rules = rules(&format!("jhash {client} mod {slots} seed {SEED:#x}"));
+            body += &format!(" chain {} {{\n{set}{rules} }}\n", client_chain(v4, slots));
         }
     }
     body

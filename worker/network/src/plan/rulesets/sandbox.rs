@@ -7,7 +7,7 @@ use std::{
 
 use kernel::{Element, Family, Part, Ruleset};
 
-use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS};
+use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS, balancing_chain, chain};
 use crate::{
     flows::DropReason::{CallerNotAllowed, CallerUnknown, InvalidState, NoTask},
     plan::succession::Opening,
@@ -32,14 +32,18 @@ pub(super) fn virtual_addresses() -> String {
  map backend6 { typeof ip6 daddr . numgen random mod 65536 : ip6 daddr; }
 ",
     );
-    for n in SLOTS {
-        let _ = write!(
-            body,
-            " chain four-{n} {{ dnat ip to ip daddr . numgen random mod {n} map @backend4\n }}
- chain six-{n} {{ dnat ip6 to ip6 daddr . numgen random mod {n} map @backend6\n }}\n"
-        );
+    for slots in SLOTS {
+        for (v4, ip, n) in [(true, "ip", 4), (false, "ip6", 6)] {
+            let rule = |slot: &str| format!("  dnat {ip} to {ip} daddr . {slot} map @backend{n}\n");
+            body += &balancing_chain(&chain(v4, slots), slots, "", rule);
+        }
     }
     body
+}
+
+/// Whether a table is that of a sandbox or of an overlay's load balancer.
+pub fn has_virtual_addresses(ruleset: &Ruleset) -> bool {
+    ruleset.body.contains(" set vip4 ")
 }
 
 /// The table in a sandbox: virtual IPs, and the redirection to the resolver. Identical for every task.

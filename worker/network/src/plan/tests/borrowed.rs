@@ -36,8 +36,8 @@ fn what_others_have_in_a_borrowed_namespace_is_not_touched() {
         place.links.get_mut("docker0").unwrap().addrs = [theirs].into();
         place.routes.insert(Route::on_link("10.9.0.0/24".parse().unwrap(), "docker0"));
     });
-    pass(&kernel, &d, &mut known, &Focus::All(true));
-    assert_empty(&pass(&kernel, &d, &mut known, &Focus::All(true)), "a second pass");
+    pass(&kernel, &d, &mut known, &Focus::All);
+    assert_empty(&pass(&kernel, &d, &mut known, &Focus::All), "a second pass");
     let seen = kernel.observe(&Scope::of([ns.clone()])).unwrap();
     let seen = seen.ns(&ns).unwrap();
     assert!(seen.links["net1"].up && seen.links["docker0"].addrs.contains(&theirs));
@@ -46,7 +46,7 @@ fn what_others_have_in_a_borrowed_namespace_is_not_touched() {
     assert_eq!(seen.routes.iter().filter(|r| r.dev == "docker0").count(), 1);
 
     w.local.sandboxes.clear();
-    let plan = pass(&kernel, &desired(&w), &mut known, &Focus::All(true));
+    let plan = pass(&kernel, &desired(&w), &mut known, &Focus::All);
     assert!(plan.steps().any(|s| matches!(s, Step::ReleaseNetns { .. })), "it is not ours to delete");
     assert!(!plan.steps().any(|s| matches!(s, Step::DeleteNetns { .. })));
 }
@@ -57,7 +57,7 @@ fn routes_and_rules_of_a_daemon_in_a_container_are_not_touched() {
     w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
     let id = w.container("node", &["one"], 2, 0);
     let (kernel, mut known, d) = (kernel(), Known::new(), desired(&w));
-    pass(&kernel, &d, &mut known, &Focus::All(true));
+    pass(&kernel, &d, &mut known, &Focus::All);
     let (ns, table): (Ns, _) = (d.sandboxes[&id].netns.clone().into(), d.names.mesh_routes);
     let fwmark = Some(d.marks.rule());
     kernel.tamper(|all| {
@@ -67,7 +67,7 @@ fn routes_and_rules_of_a_daemon_in_a_container_are_not_touched() {
         let family = kernel::IpFamily::V4;
         place.rules.insert(kernel::Rule { fwmark, ..kernel::Rule::lookup(family, 90, table) });
     });
-    assert_empty(&pass(&kernel, &d, &mut known, &Focus::All(true)), "a pass beside another daemon");
+    assert_empty(&pass(&kernel, &d, &mut known, &Focus::All), "a pass beside another daemon");
 }
 
 #[test]
@@ -80,8 +80,8 @@ fn a_name_that_is_taken_there_is_an_obstacle() {
         .unwrap();
     let taken = Step::CreateBridge { ns, name: "net1".into(), mac: None, mtu: 1500, alias: None };
     kernel.execute(&taken).unwrap();
-    let observed = kernel.observe(&scope(&d, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&d, &observed, &Known::new(), &Focus::All(true));
+    let observed = kernel.observe(&scope(&d, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&d, &observed, &Known::new(), &Focus::All);
     let unit = plan.units.iter().find(|u| u.key == UnitKey::Sandbox(id.clone())).unwrap();
     assert_eq!(unit.obstacle, Some(Obstacle::Interface("net1".into())));
     assert!(unit.steps.is_empty());

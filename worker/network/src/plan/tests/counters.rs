@@ -49,7 +49,7 @@ fn tables_without_counters_get_them_and_keep_digest_and_elements() {
     w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     w.task("web", 1, "a", 10, EndpointState::Ready);
     w.task("web", 2, "b", 11, EndpointState::Ready);
-    let (kernel, whole, focus) = (kernel(), desired(&w), Focus::All(true));
+    let (kernel, whole, focus) = (kernel(), desired(&w), Focus::All);
     let planned = |desired: &NodeDesired| {
         let observed = kernel.observe(&scope(desired, &Known::new(), &focus)).unwrap();
         (plan(desired, &observed, &Known::new(), &focus), observed)
@@ -63,9 +63,9 @@ fn tables_without_counters_get_them_and_keep_digest_and_elements() {
     }
 
     // A daemon that has just started knows no other node's tasks.
-    w.view.endpoints.retain(|_, record| record.node == w.member.me);
+    w.view.endpoints.retain(|record| record.node == w.member.me);
     let (upgrade, observed) = planned(&desired(&w));
-    let upgrade = upgrade.without_removals().keeping_elements(&observed);
+    let upgrade = upgrade.without_removals(&observed, &mut Default::default());
     let mut replaced = 0;
     for step in upgrade.steps() {
         let Step::ApplyRuleset { ns, ruleset } = step else { continue };

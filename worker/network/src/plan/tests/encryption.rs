@@ -29,7 +29,7 @@ fn position(steps: &[&Step], what: impl Fn(&Step) -> bool) -> usize {
 #[test]
 fn no_device_is_up_before_all_that_keeps_it_from_speaking_in_the_clear() {
     let (kernel, desired) = (kernel(), desired(&world()));
-    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let steps: Vec<&Step> = plan.steps().collect();
     let closed = position(
         &steps,
@@ -55,7 +55,7 @@ fn a_rotation_leaves_no_packet_without_its_key() {
     let (mut w, kernel, mut known) = (world(), kernel(), Known::new());
     let (own, other): (IpAddr, IpAddr) = ("10.77.0.1".parse().unwrap(), "10.77.0.2".parse().unwrap());
     let mut before = desired(&w);
-    pass(&kernel, &before, &mut known, &Focus::All(true));
+    pass(&kernel, &before, &mut known, &Focus::All);
     for first in 2..6u64 {
         let (old, new) =
             (data_keys(&[first - 1, first, first + 1]), data_keys(&[first, first + 1, first + 2]));
@@ -78,7 +78,7 @@ fn a_rotation_leaves_no_packet_without_its_key() {
             assert!(seen.states.contains_key(&EspId { src: own, dst: other, spi: policy.spi }), "{step}");
             assert!(sent_with.iter().all(|id| seen.states.contains_key(id)), "{step}");
         }
-        assert_empty(&pass(&kernel, &after, &mut Known::new(), &Focus::All(true)), "after it");
+        assert_empty(&pass(&kernel, &after, &mut Known::new(), &Focus::All), "after it");
         before = after;
     }
 }
@@ -87,7 +87,7 @@ fn a_rotation_leaves_no_packet_without_its_key() {
 fn what_somebody_flushes_comes_back_and_what_nobody_needs_goes() {
     let (mut w, kernel) = (world(), kernel());
     let desired_before = desired(&w);
-    pass(&kernel, &desired_before, &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired_before, &mut Known::new(), &Focus::All);
     let whole = esp(&kernel);
     kernel.tamper(|namespaces| namespaces.get_mut(&Ns::Host).unwrap().esp = None);
     pass(
@@ -103,13 +103,14 @@ fn what_somebody_flushes_comes_back_and_what_nobody_needs_goes() {
     let alone = desired(&w);
     let focus = Focus::between(&desired_before, &alone);
     let observed = kernel.observe(&scope(&alone, &Known::new(), &focus)).unwrap();
-    let careful = plan(&alone, &observed, &Known::new(), &focus).without_removals();
+    let careful =
+        plan(&alone, &observed, &Known::new(), &focus).without_removals(&observed, &mut Default::default());
     assert!(!careful.steps().any(|s| matches!(s, Step::DelEspState { .. } | Step::DelEspPolicy { .. })));
     pass(&kernel, &alone, &mut Known::new(), &focus);
     assert_eq!(esp(&kernel), EspObserved::default());
 
     w.view.endpoints = endpoints;
-    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
     assert_eq!(esp(&kernel), whole);
     w.local.sandboxes.clear();
     let none = desired(&w);
@@ -147,7 +148,7 @@ proptest! {
     fn whoever_is_sent_frames_of_an_encrypted_network_has_a_policy(world in any_world()) {
         let kernel = kernel();
         let desired = desired(&world);
-        pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+        pass(&kernel, &desired, &mut Known::new(), &Focus::All);
         let policies = esp(&kernel).policies;
         let closed: BTreeSet<_> = desired.encryption.iter().flat_map(|e| e.segments.clone()).collect();
         kernel.tamper(|namespaces| {

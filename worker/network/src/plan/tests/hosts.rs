@@ -12,13 +12,13 @@ fn a_kernel_without_ipv6_gets_everything_else() {
     w.task("web", 2, "b", 21, EndpointState::Ready);
     w.local.ipv6 = Ipv6::Absent;
     let (kernel, desired) = (kernel(), desired(&w));
-    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let steps =
         plan.steps().filter(|s| !matches!(s, Step::UpdateElements { .. } | Step::ApplyRuleset { .. }));
     let steps = steps.map(ToString::to_string).collect::<Vec<_>>().join("\n");
     assert!(steps.contains("addr add 10.0.1.20/24"), "{steps}");
     assert!(!["::", "ipv6", " -6 "].iter().any(|six| steps.contains(six)), "{steps}");
-    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All), "the second pass");
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn the_neighbour_table_grows_and_never_shrinks() {
             .sysctls
             .extend(keys.clone().into_iter().zip(["1024".into(), "262144".into()]));
     });
-    pass(&kernel, &desired(&World::new()), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&World::new()), &mut Known::new(), &Focus::All);
     kernel
         .tamper(|all| assert_eq!(keys.map(|key| all[&Ns::Host].sysctls[&key].clone()), ["65536", "262144"]));
 }

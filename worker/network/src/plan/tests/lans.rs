@@ -46,8 +46,8 @@ fn alias_of(kernel: &FakeKernel, link: &str) -> Option<String> {
 
 fn settle(kernel: &FakeKernel, world: &World) {
     let desired = alone(world);
-    pass(kernel, &desired, &mut Known::new(), &Focus::All(true));
-    assert_empty(&pass(kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+    pass(kernel, &desired, &mut Known::new(), &Focus::All);
+    assert_empty(&pass(kernel, &desired, &mut Known::new(), &Focus::All), "the second pass");
 }
 
 #[test]
@@ -91,8 +91,8 @@ fn what_is_there_already_is_used_and_left_alone() {
 fn without_a_parent_it_is_said_what_is_missing() {
     let kernel = kernel();
     let desired = alone(&world("a", &["one"]));
-    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true));
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All);
     let unit = plan.units.iter().find(|u| matches!(&u.key, UnitKey::Network(id) if id.as_str() == "one"));
     let said = unit.unwrap().obstacle.as_ref().unwrap().to_string();
     assert!(said.contains("no network interface eth0.10"), "{said}");

@@ -12,7 +12,7 @@ fn a_mesh_without_ipv6_asks_nothing_of_it() {
     }
     w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     let (kernel, desired) = (kernel(), desired(&w));
-    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let of_mesh = plan.units.iter().filter(|unit| unit.key == UnitKey::Mesh).flat_map(|unit| &unit.steps);
     for step in of_mesh {
         let asks = match step {
@@ -24,12 +24,12 @@ fn a_mesh_without_ipv6_asks_nothing_of_it() {
         };
         assert!(!asks, "{step}");
     }
-    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All), "the second pass");
 }
 
 #[test]
 fn a_daemon_that_has_just_started_keeps_older_tables_and_creates_missing_ones() {
-    let (kernel, desired, all) = (kernel(), desired(&World::new()), Focus::All(true));
+    let (kernel, desired, all) = (kernel(), desired(&World::new()), Focus::All);
     pass(&kernel, &desired, &mut Known::new(), &all);
     kernel.tamper(|namespaces| {
         let tables = &mut namespaces.get_mut(&Ns::Host).unwrap().tables;
@@ -47,7 +47,7 @@ fn a_daemon_that_has_just_started_keeps_older_tables_and_creates_missing_ones() 
     };
     let plan = plan(&desired, &observed, &Known::new(), &all);
     assert_eq!(applied(&plan), [Family::Netdev, Family::Inet]);
-    assert_eq!(applied(&plan.keeping_mesh_tables(&observed)), [Family::Netdev]);
+    assert_eq!(applied(&plan.without_removals(&observed, &mut Default::default())), [Family::Netdev]);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_daemon_that_has_just_started_keeps_an_older_table_of_a_sandbox() {
     w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
     let id = w.container("web", &["one"], 2, 0);
     w.local.sandboxes.get_mut(&id).unwrap().translation = crate::desired::Translation::Table;
-    let (kernel, desired, all) = (kernel(), desired(&w), Focus::All(true));
+    let (kernel, desired, all) = (kernel(), desired(&w), Focus::All);
     pass(&kernel, &desired, &mut Known::new(), &all);
     let (ns, family, table) = crate::plan::sandbox::table_key(&desired.sandboxes[&id]);
     kernel.tamper(|namespaces| {
@@ -66,7 +66,7 @@ fn a_daemon_that_has_just_started_keeps_an_older_table_of_a_sandbox() {
     let observed = kernel.observe(&scope(&desired, &Known::new(), &all)).unwrap();
     let plan = plan(&desired, &observed, &Known::new(), &all);
     assert!(plan.steps().any(|step| matches!(step, Step::ApplyRuleset { .. })));
-    assert_empty(&plan.keeping_sandbox_tables(&observed), "the first pass");
+    assert_empty(&plan.without_removals(&observed, &mut Default::default()), "the first pass");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn inherited_sandbox_keeps_its_table_until_the_resolvers_ports_are_known() {
         desired(&w)
     };
     let (before, inherited, served) = (with(Some(7)), with(None), with(Some(8)));
-    let (kernel, all) = (kernel(), Focus::All(true));
+    let (kernel, all) = (kernel(), Focus::All);
     pass(&kernel, &before, &mut Known::new(), &all);
     let planned = |desired, focus: &Focus| {
         let observed = kernel.observe(&scope(desired, &Known::new(), focus)).unwrap();
@@ -97,7 +97,7 @@ fn inherited_sandbox_keeps_its_table_until_the_resolvers_ports_are_known() {
 fn nodes_join_move_and_leave_without_a_look_at_the_kernel() {
     let (mut w, kernel, mut known) = (World::seen_by("a"), kernel(), Known::new());
     let mut before = desired(&w);
-    pass(&kernel, &before, &mut known, &Focus::All(true));
+    pass(&kernel, &before, &mut known, &Focus::All);
     for vtep in [Some("10.77.0.9"), Some("10.77.0.10"), None] {
         match vtep {
             Some(vtep) => w.node("z", vtep, &["10.0.0.99"]),
@@ -107,7 +107,7 @@ fn nodes_join_move_and_leave_without_a_look_at_the_kernel() {
         let focus = Focus::between(&before, &after);
         assert!(focus.is_empty(), "{focus:?}");
         assert!(!pass(&kernel, &after, &mut known, &focus).is_empty());
-        assert_empty(&pass(&kernel, &after, &mut Known::new(), &Focus::All(true)), "a complete pass");
+        assert_empty(&pass(&kernel, &after, &mut Known::new(), &Focus::All), "a complete pass");
         before = after;
     }
 }

@@ -1,4 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
+use std::collections::BTreeMap;
+
 use gossip::EndpointState;
 use kernel::{
     EspId, EspObserved, EspPolicy, FakeKernel, Kernel, Link, LinkKind, NsObserved, Route,
@@ -17,9 +19,11 @@ use crate::{
 };
 
 mod borrowed;
+mod cost;
 mod counters;
 mod encryption;
 mod firewalls;
+mod following;
 mod hosts;
 mod lans;
 mod meshes;
@@ -259,8 +263,8 @@ proptest! {
         let kernel = kernel();
         for world in &worlds {
             let desired = desired(world);
-            pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
-            assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+            pass(&kernel, &desired, &mut Known::new(), &Focus::All);
+            assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All), "the second pass");
             foreign_is_untouched(&kernel);
         }
     }
@@ -273,9 +277,9 @@ proptest! {
         let mut last: Option<NodeDesired> = None;
         for world in &worlds {
             let desired = desired(world);
-            let focus = last.as_ref().map_or(Focus::All(true), |last| Focus::between(last, &desired));
+            let focus = last.as_ref().map_or(Focus::All, |last| Focus::between(last, &desired));
             pass(&kernel, &desired, &mut known, &focus);
-            let again = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+            let again = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
             // Except for the administrator's table, which is only checked periodically.
             assert_empty(&again, "a full pass after one that looked at differences");
             last = Some(desired);
@@ -293,7 +297,7 @@ fn tables_of_an_earlier_version_are_replaced_whole() {
     w.task("web", 1, "a", 20, EndpointState::Ready);
     w.local.vxlan_members_only = true;
     let (kernel, desired) = (kernel(), desired(&w));
-    pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let mut earlier = 0;
     kernel.tamper(|namespaces| {
         for table in namespaces.values_mut().flat_map(|ns| ns.tables.values_mut()) {
@@ -303,7 +307,7 @@ fn tables_of_an_earlier_version_are_replaced_whole() {
             }
         }
     });
-    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let replaced: Vec<_> = plan.steps().collect();
     assert!(earlier >= 5 && replaced.len() == earlier, "{earlier}: {replaced:?}");
     for step in replaced {
@@ -311,7 +315,7 @@ fn tables_of_an_earlier_version_are_replaced_whole() {
         let filled = !ruleset.elements.is_empty();
         assert!(filled || ruleset.table == desired.names.gateway_table, "{} in {ns} is empty", ruleset.table);
     }
-    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "the second pass");
+    assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All), "the second pass");
 }
 
 proptest! {
@@ -320,8 +324,8 @@ proptest! {
     fn who_is_sent_frames_may_send_some(world in any_world()) {
         let kernel = kernel();
         let desired = desired(&world);
-        pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
-        let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
+        pass(&kernel, &desired, &mut Known::new(), &Focus::All);
+        let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
         let targets: BTreeSet<_> = observed
             .namespaces
             .values()
@@ -332,7 +336,7 @@ proptest! {
         let table = host.tables.get(&(Family::Inet, "rn-vxlan".to_owned()));
         prop_assert_eq!(table.is_some(), desired.senders.is_some());
         let Some(table) = table else { return Ok(()) };
-        let senders = elements::members(&targets);
+        let senders = targets.into_iter().flat_map(elements::member);
         let in_table = table.elements.clone().unwrap_or_default();
         for (set, elements) in senders {
             prop_assert!(elements.is_subset(&in_table[&set]), "{:?} of {:?}", elements, in_table);
@@ -344,7 +348,7 @@ proptest! {
 fn members_come_and_go_as_elements() {
     let mut w = World::new();
     let (kernel, mut known, first) = (kernel(), Known::new(), desired(&w));
-    pass(&kernel, &first, &mut known, &Focus::All(true));
+    pass(&kernel, &first, &mut known, &Focus::All);
     w.node("d", "10.77.0.4", &[]);
     w.view.nodes.remove(&id::<NodeId>("c"));
     let second = desired(&w);
@@ -368,7 +372,7 @@ fn containers_bridges_send_no_vxlan_but_the_data_paths_own_does() {
     };
     let mut w = World::new();
     let (kernel, mut known, first) = (kernel(), Known::new(), desired(&w));
-    pass(&kernel, &first, &mut known, &Focus::All(true));
+    pass(&kernel, &first, &mut known, &Focus::All);
     assert_eq!(refused(&kernel), ["\"rn_gwbridge\""]);
     w.bridge("one", &["172.20.0.0/16"], BridgeOptions::default(), false);
     let second = desired(&w);
@@ -380,7 +384,7 @@ fn containers_bridges_send_no_vxlan_but_the_data_paths_own_does() {
     w.local.bridge_settings.existing = Some("docker0".into());
     w.member.underlay.dev = Some("docker0".into());
     let kernel = self::kernel();
-    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
     assert_eq!(refused(&kernel), ["\"br-one\"", "\"rn_gwbridge\""]);
 }
 
@@ -397,7 +401,7 @@ fn a_change_of_backends_is_a_change_of_elements_only() {
     w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     ready(&mut w, 3);
     let (kernel, mut known, first) = (kernel(), Known::new(), desired(&w));
-    pass(&kernel, &first, &mut known, &Focus::All(true));
+    pass(&kernel, &first, &mut known, &Focus::All);
     w.task("web", 2, "a", 12, EndpointState::Draining);
     let second = desired(&w);
     let focus = Focus::between(&first, &second);
@@ -415,12 +419,13 @@ fn a_node_that_just_started_takes_nothing_away() {
     w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     ready(&mut w, 3);
     let kernel = kernel();
-    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
     // After a restart, gossip only contains this node.
-    w.view.endpoints.retain(|_, record| record.node == w.member.me);
+    w.view.endpoints.retain(|record| record.node == w.member.me);
     let desired = desired(&w);
-    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true)).without_removals();
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All)
+        .without_removals(&observed, &mut Default::default());
     for step in plan.steps() {
         match step {
             Step::UpdateElements { changes, .. } => {
@@ -439,16 +444,18 @@ fn a_node_that_just_started_restores_altered_rules_around_the_elements_that_it_f
     w.service("web", &["10.0.1.2", "fd00:2::2"], 8080, &[]);
     w.task("web", 1, "b", 11, EndpointState::Ready);
     let kernel = kernel();
-    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
     let key = (Family::Inet, "rn-mesh".to_owned());
     let mesh = || kernel.tamper(|namespaces| namespaces[&Ns::Host].tables[&key].clone());
     let whole = mesh();
     kernel.tamper(|all| all.get_mut(&Ns::Host).unwrap().tables.get_mut(&key).unwrap().altered = true);
-    w.view.endpoints.clear();
+    w.view.endpoints = Default::default();
     let desired = desired(&w);
-    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true));
-    plan.without_removals().keeping_elements(&observed).steps().for_each(|s| kernel.execute(s).unwrap());
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All);
+    plan.without_removals(&observed, &mut Default::default())
+        .steps()
+        .for_each(|s| kernel.execute(s).unwrap());
     let backends = |table: &Table| table.elements.as_ref().unwrap()["backend4"].clone();
     assert!(!mesh().altered && !backends(&whole).is_empty());
     assert_eq!(backends(&mesh()), backends(&whole));
@@ -463,8 +470,8 @@ fn a_foreign_bridge_of_our_name_is_refused_not_taken() {
         host.links.insert("rn_gwbridge".into(), docker);
     });
     let desired = desired(&World::new());
-    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true));
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All);
     let gateway = plan.units.iter().find(|u| u.key == UnitKey::Gateway).unwrap();
     assert!(gateway.steps.is_empty() && gateway.obstacle.is_some());
 }
@@ -488,8 +495,8 @@ fn settings_of_bridges_say_what_is_ruled_and_whose_bridges_are_made() {
         w.local.bridge_settings.filtered = filtered;
         let desired = desired(&w);
         assert_eq!(desired.ports.bridges.values().flatten().count(), filtered.iter().filter(|f| **f).count());
-        pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
-        assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All(true)), "a second time");
+        pass(&kernel, &desired, &mut Known::new(), &Focus::All);
+        assert_empty(&pass(&kernel, &desired, &mut Known::new(), &Focus::All), "a second time");
         kernel.tamper(|namespaces| {
             let host = &namespaces[&Ns::Host];
             assert_eq!(host.tables.contains_key(&table), rules, "{filtered:?}");
@@ -502,12 +509,12 @@ fn settings_of_bridges_say_what_is_ruled_and_whose_bridges_are_made() {
     let options = BridgeOptions { device: Some("docker0".into()), ..BridgeOptions::default() };
     w.bridge("given", &["192.168.7.0/24"], options, false);
     w.local.bridge_settings.existing = Some("docker0".into());
-    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
     foreign_is_untouched(&kernel);
     kernel.tamper(|namespaces| _ = namespaces.get_mut(&Ns::Host).unwrap().links.remove("docker0"));
     let desired = desired(&w);
-    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All(true))).unwrap();
-    let plan = plan(&desired, &observed, &Known::new(), &Focus::All(true));
+    let observed = kernel.observe(&scope(&desired, &Known::new(), &Focus::All)).unwrap();
+    let plan = plan(&desired, &observed, &Known::new(), &Focus::All);
     let given = plan.units.iter().find(|u| u.key == UnitKey::Network(id("given"))).unwrap();
     assert_eq!(given.obstacle, Some(Obstacle::NoBridge { name: "docker0".into() }));
 }
@@ -517,8 +524,18 @@ fn slots_are_exact_for_few_and_even_for_many() {
     for n in 1..=1000usize {
         let slots = rulesets::slots_for(n).unwrap();
         assert!(rulesets::SLOTS.contains(&slots));
-        let (least, most) = (slots as usize / n, (slots as usize).div_ceil(n));
-        assert!(n <= 16 && least == most || n > 16 && most * 8 <= least * 9, "{n} backends in {slots} slots");
+        // The share of the connections that no rule has translated yet, and that of each backend.
+        let (mut left, mut shares) = (1.0, vec![0.0; n]);
+        for modulus in rulesets::moduli(slots) {
+            let each = left / f64::from(modulus);
+            shares.iter_mut().take(modulus as usize).for_each(|share| *share += each);
+            left = 1.0 - shares.iter().sum::<f64>();
+        }
+        let spread = shares[0] / shares[n - 1];
+        assert!(
+            left.abs() < 1e-9 && spread <= if n <= 16 { 1.0 } else { 1.07 },
+            "{n} backends in {slots} slots"
+        );
     }
     assert_eq!(rulesets::slots_for(0), None);
 }

@@ -32,7 +32,7 @@ fn say(w: &mut World, node: &str, end: Option<WireguardEnd>) {
 #[test]
 fn no_device_is_there_before_its_only_way_out() {
     let (kernel, desired) = (kernel(), desired(&world()));
-    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+    let plan = pass(&kernel, &desired, &mut Known::new(), &Focus::All);
     let steps: Vec<&Step> = plan.steps().collect();
     let made = steps.iter().position(|s| matches!(s, Step::CreateWireguard { .. })).unwrap();
     let behind = tunnel(&desired);
@@ -55,7 +55,7 @@ fn no_device_is_there_before_its_only_way_out() {
 fn a_key_holds_until_its_node_has_said_another_one() {
     let (mut w, kernel) = (world(), kernel());
     let before = desired(&w);
-    pass(&kernel, &before, &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &before, &mut Known::new(), &Focus::All);
     let old = device(&kernel, &before);
 
     // The other daemon has restarted and has not read its key yet.
@@ -70,7 +70,8 @@ fn a_key_holds_until_its_node_has_said_another_one() {
     say(&mut w, "b", Some(end));
     let after = desired(&w);
     let observed = kernel.observe(&scope(&after, &Known::new(), &focus)).unwrap();
-    let careful = plan(&after, &observed, &Known::new(), &focus).without_removals();
+    let careful =
+        plan(&after, &observed, &Known::new(), &focus).without_removals(&observed, &mut Default::default());
     let steps: Vec<&Step> = careful.steps().collect();
     let [Step::SetWireguardPeer { peer, .. }] = steps.as_slice() else { panic!("{steps:?}") };
     assert_eq!(peer.endpoint, "10.77.0.2:51821".parse().ok());
@@ -82,19 +83,19 @@ fn a_key_holds_until_its_node_has_said_another_one() {
     for (addr, port) in [("10.77.0.9", 51821), ("10.77.0.9", 51822)] {
         w.node("b", addr, &["10.0.0.2"]);
         say(&mut w, "b", Some(WireguardEnd { port, ..end }));
-        pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true));
+        pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All);
         let moved = device(&kernel, &after).peers[&end.key].clone();
         let addr: IpAddr = addr.parse().unwrap();
         assert_eq!((moved.addrs, moved.endpoint), ([addr].into(), Some((addr, port).into())));
     }
-    assert_empty(&pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All(true)), "after it");
+    assert_empty(&pass(&kernel, &desired(&w), &mut Known::new(), &Focus::All), "after it");
 }
 
 #[test]
 fn with_the_last_task_all_of_it_goes() {
     let (mut w, kernel) = (world(), kernel());
     let before = desired(&w);
-    pass(&kernel, &before, &mut Known::new(), &Focus::All(true));
+    pass(&kernel, &before, &mut Known::new(), &Focus::All);
     w.local.sandboxes.clear();
     let none = desired(&w);
     pass(&kernel, &none, &mut Known::new(), &Focus::between(&before, &none));
@@ -107,7 +108,7 @@ proptest! {
     fn whoever_is_sent_frames_through_the_tunnel_has_a_key(world in any_world()) {
         let kernel = kernel();
         let desired = desired(&world);
-        pass(&kernel, &desired, &mut Known::new(), &Focus::All(true));
+        pass(&kernel, &desired, &mut Known::new(), &Focus::All);
         if desired.tunnel.is_some() {
             let peers = device(&kernel, &desired).peers;
             kernel.tamper(|namespaces| {

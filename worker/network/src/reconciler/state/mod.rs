@@ -1,6 +1,9 @@
 //! The reconciler's state between passes. Blocks, so it runs on a blocking thread.
 
+mod check;
 mod pass;
+
+pub(super) use check::CHECK_INTERVAL;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +16,7 @@ use gossip::PeerView;
 use kernel::{
     Changes, Family, IpFamily, Kernel, Ns, Observed, Scope,
     copies::TableCopies,
-    facts::{bridge_netfilter, ipv6},
+    facts::{bridge_netfilter, has_legacy_iptables, ipv6},
     features,
     guard::TranslationGuard,
 };
@@ -30,14 +33,14 @@ use super::{
 use crate::{
     desired::{
         DnsPorts, DriverState, GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member,
-        NodeDesired, Translation, Underlay, needs_gateway_bridge, netns_file,
+        NodeDesired, Senders, Translation, Underlay, needs_gateway_bridge, netns_file,
     },
     error::{NetworkError, UnitError, UnitFailure},
     flows::{Collector, Flows},
     keys::DataKeys,
     plan::{
-        self, Known, Obstacle, UnitKey, firewall::DroppingChain, names::Names, overlay,
-        rulesets::SANDBOX_TABLE, underlay::RecentMembers,
+        self, Known, Obstacle, Surplus, UnitKey, firewall::DroppingChain, names::Names, overlay,
+        rulesets::SANDBOX_TABLE, underlay::FormerMembers,
     },
     services::{Published, ServiceTable},
 };
@@ -49,10 +52,10 @@ pub(super) enum Depth {
     Changes,
     /// Also the host's tables and devices, those of all networks, and wherever the kernel reports a change.
     Light,
-    /// All units, without the elements of their tables.
-    AllUnits,
+    /// The same, and all in the namespaces whose turn it is in the round with this number.
+    Round(u64),
     /// All units, with the elements of their tables.
-    Elements,
+    All,
 }
 
 /// The result of a pass.
@@ -80,10 +83,13 @@ pub(super) struct State {
     unopened: BTreeMap<WorkloadId, Vec<PortConfig>>,
     /// The mesh's ports that were reserved last.
     reserved: Arc<Published>,
+    /// The interfaces at which some of them are published.
+    publishing_interfaces: BTreeSet<String>,
     at_sockets: AtSockets,
     fast_path: FastPath,
     collector: Collector,
     known: Known,
+    surplus: Surplus,
     /// What the kernel has reported, and the next check is to look at.
     noticed: Option<BTreeMap<Ns, Changes>>,
     /// The last desired state, and the gossip view from which it was computed.
@@ -95,7 +101,7 @@ pub(super) struct State {
     dropping: Vec<DroppingChain>,
     /// A routing rule that takes the mesh's packets.
     overruled: Option<Obstacle>,
-    members: RecentMembers,
+    members: FormerMembers,
     /// Kinds of encryption that the kernel is known to support.
     encrypts: BTreeSet<OverlayEncryption>,
     /// What other nodes are told about this node's WireGuard device; none = its key has to be read.
@@ -111,7 +117,11 @@ pub(super) struct State {
     copies: Option<TableCopies>,
     /// After the last pass, tables may contain more than desired.
     removals_deferred: bool,
+    /// Legacy iptables is loaded, of whose changes the kernel says nothing.
+    has_legacy_iptables: bool,
     passes: u64,
+    full_passes: u64,
+    elements_written: u64,
     repairs: u64,
     recent_repairs: RecentRepairs,
     /// The first step of this pass in a unit that had worked before.
@@ -141,7 +151,7 @@ impl State {
             bridge_settings: config.bridge_settings.clone(),
             vxlan_members_only: config.vxlan_members_only,
             fast_path: config.fast_path.is_some(),
-            recent_members: BTreeSet::new(),
+            former_members: BTreeSet::new(),
         };
         Self {
             kernel,
@@ -156,7 +166,9 @@ impl State {
             store: None,
             unopened: BTreeMap::new(),
             reserved: Arc::default(),
+            publishing_interfaces: BTreeSet::new(),
             known: Known::new(),
+            surplus: Surplus::default(),
             noticed: None,
             last: None,
             table: TableCache::default(),
@@ -164,7 +176,7 @@ impl State {
             networks_to_recheck: BTreeSet::new(),
             dropping: Vec::new(),
             overruled: None,
-            members: RecentMembers::default(),
+            members: FormerMembers::default(),
             encrypts: BTreeSet::new(),
             wireguard: None,
             pairs: Pairs::default(),
@@ -173,7 +185,10 @@ impl State {
             undecided: false,
             copies: None,
             removals_deferred: false,
+            has_legacy_iptables: has_legacy_iptables(),
             passes: 0,
+            full_passes: 0,
+            elements_written: 0,
             repairs: 0,
             recent_repairs: RecentRepairs::default(),
             first_step: None,
@@ -197,7 +212,7 @@ impl State {
     pub fn stand_alone(&mut self) {
         self.forget(&[]);
         self.member = None;
-        self.members = RecentMembers::default();
+        self.members = FormerMembers::default();
         self.warm_up = None;
     }
 
@@ -512,6 +527,9 @@ impl State {
         };
         Status {
             passes: self.passes,
+            full_passes: self.full_passes,
+            elements_written: self.elements_written,
+            ipv6: self.local.ipv6,
             repairs: self.repairs,
             recent_repairs: self.recent_repairs.clone(),
             routed_devices: self
@@ -525,7 +543,7 @@ impl State {
             dropping: self.dropping.iter().filter(is_true).cloned().collect(),
             pairs: self.pairs.verified(),
             worn_key: self.pairs.is_worn(),
-            senders: self.last.as_ref().and_then(|(desired, _)| desired.senders.as_ref()).map(BTreeSet::len),
+            senders: self.last.as_ref().and_then(|(desired, _)| desired.senders.as_ref()).map(Senders::len),
             host_ports: self
                 .local
                 .sandboxes

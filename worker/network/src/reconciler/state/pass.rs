@@ -12,7 +12,7 @@ use gossip::PeerView;
 use kernel::{
     Changes, Family, Ns, Observed, Scope, Step,
     copies::TableCopies,
-    facts::{bridge_netfilter, has_legacy_iptables, ipv6},
+    facts::{bridge_netfilter, ipv6},
     guard::TranslationGuard,
 };
 use proto::model::{NetworkId, Timestamp, WireguardEnd};
@@ -22,10 +22,13 @@ use crate::{
     assigned::Assigned,
     desired::{NodeDesired, Sandbox, Swarm, Tunnel},
     error::UnitError,
-    plan::{self, Focus, Known, Plan, Unit, UnitKey, firewall, mesh_rules},
+    plan::{self, Focus, Plan, Surplus, Unit, UnitKey, firewall, mesh_rules, names::fnv1a},
     reconciler::{flows, translation::makes_namespace},
     services::{PublishedAt, ServiceTable},
 };
+
+/// The kernel reports nearly all that changes, so reading everything back only guards against what we have not thought of.
+const ROUNDS_PER_TURN: u64 = 20;
 
 impl State {
     /// Runs one pass. Outside a swarm, `assigned` and `view` are empty.
@@ -41,39 +44,6 @@ impl State {
         self.converge(assigned, view, Depth::Changes)
     }
 
-    /// Whether a [`Depth::Light`] pass has anything to do: something is unfinished, the kernel has reported a change, or there are
-    /// objects of whose changes it says nothing. If not, this only looks after the eBPF programs and their counts.
-    pub fn needs_check(&mut self) -> bool {
-        let Some((desired, _)) = &self.last else { return true };
-        let is_unfinished = self.removals_deferred
-            || !self.failed.is_empty()
-            || !self.local.port_conflicts.is_empty()
-            || self.ports.has_unreserved()
-            || !self.networks_to_recheck.is_empty();
-        if is_unfinished
-            || desired.others().next().is_some()
-            || desired.tunnel.is_some()
-            || has_legacy_iptables()
-        {
-            return true;
-        }
-        self.noticed = Some(self.kernel.changes()).filter(|changes| !changes.is_empty());
-        if self.noticed.is_some() {
-            return true;
-        }
-        self.collector.between_passes(desired);
-        if desired.sandboxes.is_empty() {
-            return false;
-        }
-        let deep = self.at_sockets.is_due();
-        let changed = self.at_sockets.follow(desired, deep, desired.settled, |_| true);
-        if let Ok(elements @ 1..) = changed {
-            self.repairs += elements as u64;
-            self.recent_repairs.note(Instant::now(), map_update());
-        }
-        !matches!(changed, Ok(0))
-    }
-
     fn converge(&mut self, assigned: &Arc<Assigned>, view: &Arc<PeerView>, depth: Depth) -> Outcome {
         if self.is_idle() {
             return Outcome::default();
@@ -84,8 +54,10 @@ impl State {
         let earlier = self.last.as_ref().map(|(desired, _)| desired);
         let desired = NodeDesired::following(earlier, swarm, &self.local, Arc::clone(&table));
 
-        let warmed_up =
-            self.warm_up.take_if(|warm_up| swarm.is_some_and(|swarm| warm_up.is_over(swarm, Instant::now())));
+        let me = self.member.as_ref().map(|member| &member.me);
+        let warmed_up = self
+            .warm_up
+            .take_if(|warm_up| me.is_some_and(|me| warm_up.is_over(me, assigned, view, Instant::now())));
         let may_remove = !self.undecided && self.warm_up.is_none();
         self.collector.before_pass(&desired);
         self.apply(&desired, depth, may_remove);
@@ -94,12 +66,7 @@ impl State {
         self.note_repair(&desired, depth);
         self.ports.relay(&desired.ports.relayed);
         self.forget_removed(&desired);
-        // Until removals begin, tables may contain more than desired. So their content is read each time, including the
-        // first time after that.
         self.removals_deferred = !may_remove;
-        if self.removals_deferred {
-            self.known = Known::new();
-        }
 
         self.release_connections(&desired, view);
         if warmed_up.is_some() {
@@ -133,7 +100,10 @@ impl State {
         }
         let swarm = (!self.undecided).then_some((assigned, view));
         let table = self.table.of(swarm, self.member.as_ref(), &self.local);
-        let interfaces = self.interfaces_of(&table);
+        if table.published != self.reserved {
+            self.publishing_interfaces = publishing_interfaces(&table);
+        }
+        let interfaces = self.interfaces();
         // Failed reservations are repeated only by periodic passes, not on each change.
         let again = depth != Depth::Changes;
         if again {
@@ -149,13 +119,14 @@ impl State {
         if !self.failed.is_empty() {
             self.local.header_writes = kernel::features::header_writes();
         }
-        self.local.recent_members = self.members.after(view, Instant::now());
+        self.local.former_members = self.members.after(view, Instant::now());
         table
     }
 
     /// Brings the kernel to the desired state, as far as `depth` demands.
     fn apply(&mut self, desired: &NodeDesired, depth: Depth, may_remove: bool) {
-        let focus = self.focus(desired, depth);
+        let focus = self.focus(desired, depth, may_remove);
+        self.full_passes += u64::from(focus == Focus::All);
         let observed = match self.observe(desired, &focus) {
             Ok(observed) => observed,
             Err(error) => {
@@ -204,14 +175,12 @@ impl State {
         may_remove: bool,
     ) -> u64 {
         let plan = plan::plan(desired, observed, &self.known, focus);
-        self.execute(match may_remove {
-            true => plan,
-            false => plan
-                .without_removals()
-                .keeping_mesh_tables(observed)
-                .keeping_sandbox_tables(observed)
-                .keeping_elements(observed),
-        })
+        if may_remove {
+            self.surplus = Surplus::default();
+            return self.execute(plan);
+        }
+        let plan = plan.without_removals(observed, &mut self.surplus);
+        self.execute(plan)
     }
 
     /// Forgets tables and failures of what is no longer desired.
@@ -263,16 +232,12 @@ impl State {
     }
 
     /// Addresses of the interfaces at which ports are published by name. If the kernel cannot be queried, the previous ones.
-    fn interfaces_of(&self, table: &ServiceTable) -> BTreeMap<String, BTreeSet<IpAddr>> {
-        let names = table.published.keys().filter_map(|(_, at)| match at {
-            PublishedAt::Interface(name) => Some(name),
-            PublishedAt::Everywhere | PublishedAt::Addr(_) => None,
-        });
-        let names: BTreeSet<&String> = names.collect();
+    fn interfaces(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
+        let names = &self.publishing_interfaces;
         if names.is_empty() {
             return BTreeMap::new();
         }
-        let scope = Scope::links(names.iter().map(|name| (*name).clone()));
+        let scope = Scope::links(names.iter().cloned());
         let Ok(seen) = self.kernel.observe(&scope) else { return self.local.interfaces.clone() };
         // Clients of a link-local address specify the interface themselves.
         let is_routed = |addr: &IpAddr| !matches!(addr, IpAddr::V6(a) if a.is_unicast_link_local());
@@ -280,7 +245,7 @@ impl State {
             let link = seen.link(&Ns::Host, name)?;
             Some(link.addrs.iter().map(|a| a.addr).filter(is_routed).collect())
         };
-        names.into_iter().filter_map(|name| Some((name.clone(), addrs(name)?))).collect()
+        names.iter().filter_map(|name| Some((name.clone(), addrs(name)?))).collect()
     }
 
     /// Reads the key that this node's WireGuard device has generated.
@@ -292,10 +257,11 @@ impl State {
 
     /// Updates the eBPF maps for translation at sockets.
     fn update_socket_maps(&mut self, desired: &NodeDesired, depth: Depth, may_remove: bool) {
-        let deep = depth == Depth::Elements || depth != Depth::Changes && self.at_sockets.is_due();
+        let deep = depth == Depth::All || matches!(depth, Depth::Round(_)) && self.at_sockets.is_due();
         let balances = |id: &NetworkId| !self.failed.contains_key(&UnitKey::Balancer(id.clone()));
         let changed = self.at_sockets.follow(desired, deep, may_remove && desired.settled, balances);
         if let Ok(elements) = changed {
+            self.elements_written += elements as u64;
             self.count_repairs(depth, elements as u64);
             if elements > 0 && !self.failed.contains_key(&UnitKey::Sockets) {
                 self.first_step.get_or_insert_with(map_update);
@@ -358,38 +324,41 @@ impl State {
     /// The plan of a complete pass that remembers nothing.
     #[cfg(test)]
     pub fn dry_run(&self) -> Plan {
-        let focus = Focus::All(true);
+        let focus = Focus::All;
         let Some((desired, _)) = &self.last else { return Plan::default() };
         let observed = self.observe(desired, &focus).unwrap_or_default();
         plan::plan(desired, &observed, &plan::Known::new(), &focus)
     }
 
-    fn focus(&mut self, desired: &NodeDesired, depth: Depth) -> Focus {
+    fn focus(&mut self, desired: &NodeDesired, depth: Depth, may_remove: bool) -> Focus {
         let suspects = if depth == Depth::Changes { BTreeSet::new() } else { self.suspects(desired) };
-        let Some((last, _)) = self.last.as_ref().filter(|_| !self.removals_deferred) else {
-            return Focus::All(true);
-        };
-        match depth {
-            Depth::Elements => Focus::All(true),
-            Depth::AllUnits => Focus::All(false),
-            Depth::Light | Depth::Changes => {
-                let mut keys = match Focus::between(last, desired) {
-                    Focus::Units(keys) => keys,
-                    all => return all,
-                };
-                keys.extend(self.failed.keys().cloned());
-                if depth == Depth::Light {
-                    keys.extend(FIXED.into_iter().chain(suspects));
-                    keys.extend(desired.networks.keys().cloned().map(UnitKey::Network));
-                    keys.extend(desired.others().copied().map(UnitKey::Pair));
-                    let networks = std::mem::take(&mut self.networks_to_recheck);
-                    let on_them =
-                        desired.sandboxes.values().filter(|s| s.networks().any(|n| networks.contains(n)));
-                    keys.extend(on_them.map(|s| UnitKey::Sandbox(s.workload.clone())));
+        // What was left in the kernel while removals were deferred is only found by reading it.
+        let is_unknown = depth == Depth::All || (self.removals_deferred && may_remove);
+        let Some((last, _)) = self.last.as_ref().filter(|_| !is_unknown) else { return Focus::All };
+        let Focus::Units(mut keys) = Focus::between(last, desired) else { return Focus::All };
+        keys.extend(self.failed.keys().cloned());
+        if depth == Depth::Changes {
+            return Focus::Units(keys);
+        }
+        keys.extend(FIXED.into_iter().chain(suspects));
+        keys.extend(desired.networks.keys().cloned().map(UnitKey::Network));
+        keys.extend(desired.others().copied().map(UnitKey::Pair));
+        let networks = std::mem::take(&mut self.networks_to_recheck);
+        let on_them = desired.sandboxes.values().filter(|s| s.networks().any(|n| networks.contains(n)));
+        keys.extend(on_them.map(|s| UnitKey::Sandbox(s.workload.clone())));
+        if let Depth::Round(round) = depth {
+            keys.insert(UnitKey::Leftovers);
+            let shared = desired.networks.values().map(|network| &network.ns).chain([&Ns::Host]);
+            shared.filter(|ns| has_turn(ns, round)).for_each(|ns| self.known.forget_tables(ns));
+            for (id, sandbox) in &desired.sandboxes {
+                let ns = Ns::Path(sandbox.netns.clone());
+                if has_turn(&ns, round) {
+                    self.known.forget_tables(&ns);
+                    keys.insert(UnitKey::Sandbox(id.clone()));
                 }
-                Focus::Units(keys)
             }
         }
+        Focus::Units(keys)
     }
 
     fn observe(&self, desired: &NodeDesired, focus: &Focus) -> Result<Observed, UnitError> {
@@ -417,7 +386,13 @@ impl State {
                 Some(error) => Err(error),
                 None => steps.iter().try_for_each(|step| {
                     tracing::debug!(unit = %key, %step, "network");
-                    self.kernel.execute(step).map(|()| done += 1).map_err(UnitError::from)
+                    self.kernel.execute(step)?;
+                    done += 1;
+                    if let Step::UpdateElements { changes, .. } = step {
+                        let elements = changes.iter().map(|change| change.add.len() + change.del.len());
+                        self.elements_written += elements.sum::<usize>() as u64;
+                    }
+                    Ok(())
                 }),
             };
             if let UnitKey::Sandbox(id) = &key
@@ -492,6 +467,20 @@ impl State {
     }
 }
 
+fn publishing_interfaces(table: &ServiceTable) -> BTreeSet<String> {
+    let names = table.published.keys().filter_map(|(_, at)| match at {
+        PublishedAt::Interface(name) => Some(name.clone()),
+        PublishedAt::Everywhere | PublishedAt::Addr(_) => None,
+    });
+    names.collect()
+}
+
+/// Whether a namespace is read whole in this round. They take turns, so that each round costs about the same.
+fn has_turn(ns: &Ns, round: u64) -> bool {
+    let name = ns.path().map(|path| path.to_string_lossy()).unwrap_or_default();
+    fnv1a(&[&name]).wrapping_add(round).is_multiple_of(ROUNDS_PER_TURN)
+}
+
 /// A repair of the eBPF maps, as a step.
 fn map_update() -> String {
     format!("{}: bpftool map update", UnitKey::Sockets)
@@ -512,7 +501,7 @@ const FIXED: [UnitKey; 8] = [
 fn units(desired: &NodeDesired, focus: &Focus) -> Vec<UnitKey> {
     match focus {
         Focus::Units(keys) => keys.iter().cloned().collect(),
-        Focus::All(_) => {
+        Focus::All => {
             let networks = desired.networks.keys().cloned().map(UnitKey::Network);
             let sandboxes = desired.sandboxes.keys().cloned().map(UnitKey::Sandbox);
             let pairs = desired.others().copied().map(UnitKey::Pair);
@@ -540,7 +529,7 @@ mod tests {
         let mut state = State::new(plain_config(Path::new("/nonexistent")), Arc::new(FakeKernel::new()));
         let up = |link: &str| Step::SetUp { ns: Ns::Host, link: link.into(), up: true };
         let steps = vec![up("lo"), up("absent"), up("lo")];
-        let unit = Unit { key: UnitKey::User, steps, known: Known::new(), obstacle: None, after: None };
+        let unit = Unit { key: UnitKey::User, steps, known: plan::Known::new(), obstacle: None, after: None };
         assert_eq!(state.execute(Plan { units: vec![unit] }), 1);
         assert!(state.failed.contains_key(&UnitKey::User));
     }

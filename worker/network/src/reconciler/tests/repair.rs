@@ -14,7 +14,7 @@ fn check_repair(way: Way) {
         host.has_nothing_to_do();
         let repairs = |host: &Host| host.state.as_ref().unwrap().status().repairs;
         let before = repairs(host);
-        host.pass(Depth::Elements);
+        host.pass(Depth::All);
         assert_eq!(repairs(host), before, "in tables and at sockets");
     };
     nothing_to_do(&mut a);
@@ -51,8 +51,8 @@ fn check_repair(way: Way) {
         assert_eq!(udp(&task, "10.0.1.2:80").unwrap(), "web2 10.0.1.13");
     }
     let (web1, app, ingress) = (id::<TaskId>("web1"), id("app"), id("ingress"));
-    a.world.view.endpoints.remove(&(app, web1.clone()));
-    a.world.view.endpoints.remove(&(ingress, web1.clone()));
+    a.world.view.endpoints.remove(&app, &web1);
+    a.world.view.endpoints.remove(&ingress, &web1);
     let web1 = WorkloadId::Task(web1);
     a.world.local.sandboxes.remove(&web1);
     a.state.as_mut().unwrap().dismiss(&web1);

@@ -40,12 +40,12 @@ fn a_task_that_has_gone_is_let_go_of_by_connected_datagram_sockets() {
             let socket = sockets.find(|socket| ask(socket).starts_with("web2 ")).expect("one for web2");
             // For this node the task is gone, although it would still answer.
             let (web2, app) = (id::<TaskId>("web2"), id("app"));
-            let gone = a.world.view.endpoints.remove(&(app, web2.clone())).unwrap();
+            let gone = a.world.view.endpoints.remove(&app, &web2).unwrap();
             a.pass(Depth::Changes);
             for _ in 0..3 {
                 assert!(ask(&socket).starts_with("web1 "), "{way:?} {to}");
             }
-            a.world.view.endpoints.insert((id("app"), web2), gone);
+            a.world.view.endpoints.insert(gone);
             a.pass(Depth::Changes);
         }
     });

@@ -1,7 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use std::net::Ipv6Addr;
 
-use proto::model::Protocol;
+use gossip::EndpointState;
+use proto::model::{NetworkDriver, Protocol};
 
 use super::*;
 use crate::{
@@ -147,7 +148,7 @@ fn a_service_without_ready_tasks_is_known() {
     assert_eq!(v4(&t, "shortdb1"), None);
     assert!(t.reverse(&[id("app")], "10.0.1.21".parse().unwrap()).is_some());
     let web = (PortRange::one(Protocol::Tcp, 8080), PublishedAt::Everywhere);
-    assert_eq!(t.mesh_backends[&t.published[&web].shares[0].service].len(), 1);
+    assert_eq!(t.mesh_backends_of(&t.published[&web].shares[0].service).len(), 1);
 }
 
 #[test]
@@ -165,11 +166,18 @@ fn dead_nodes_lose_their_tasks_unless_none_would_be_left() {
     assert_eq!(v4(&table(&w), "tasks.web"), Some(vec!["10.0.1.11".into()]));
 }
 
+fn set_aliases(w: &mut World, task: &str, aliases: [&str; 2]) {
+    w.edit_endpoints(|record| {
+        if record.task.as_str() == task {
+            record.task_aliases = aliases.map(String::from).into();
+        }
+    });
+}
+
 #[test]
 fn a_task_cannot_take_the_name_of_a_service() {
     let mut w = world();
-    let key = (id("app"), id("db1"));
-    Arc::make_mut(w.view.endpoints.get_mut(&key).unwrap()).task_aliases = vec!["WEB".into(), "Mixed".into()];
+    set_aliases(&mut w, "db1", ["WEB", "Mixed"]);
     let t = table(&w);
     assert_eq!(v4(&t, "web"), Some(vec!["10.0.1.2".into()]));
     assert_eq!(v4(&t, "mixed"), Some(vec!["10.0.1.21".into()]));
@@ -179,43 +187,9 @@ fn a_task_cannot_take_the_name_of_a_service() {
 fn tasks_may_share_an_alias_and_have_wildcards() {
     let mut w = world();
     for (task, aliases) in [("web1", ["Cache", "*.cache"]), ("db1", ["cache", "CACHE"])] {
-        let record = w.view.endpoints.get_mut(&(id("app"), id(task))).unwrap();
-        Arc::make_mut(record).task_aliases = aliases.map(String::from).into();
+        set_aliases(&mut w, task, aliases);
     }
     let t = table(&w);
     assert_eq!(v4(&t, "cache.app"), Some(vec!["10.0.1.21".into(), "10.0.1.11".into()]));
     assert_eq!(v4(&t, "one.cache"), Some(vec!["10.0.1.11".into()]));
-}
-
-/// A change to the cluster: of a task, a node or a service.
-fn change(w: &mut World, (kind, n): (u8, u8)) {
-    let slot = u64::from(n % 4);
-    let (service, node) = (["web", "db"][usize::from(n / 4 % 2)], ["a", "b", "c"][usize::from(n % 3)]);
-    match kind {
-        0 => _ = w.task(service, slot, node, 20 + u32::from(n % 8), EndpointState::Ready),
-        1 => _ = w.task(service, slot, node, 20 + u32::from(n % 8), EndpointState::Draining),
-        2 => w.view.endpoints.retain(|_, record| record.slot != slot),
-        3 => w.set_alive(node, n % 2 == 0),
-        4 => w.service("web", &["10.0.1.2"], 8080, &[["www", "db", "*.web"][usize::from(n % 3)]]),
-        _ => w.service(&format!("more{n}"), &[], 0, &["web"]),
-    }
-}
-
-proptest::proptest! {
-    #[test]
-    fn a_table_that_shares_parts_of_an_earlier_one_is_as_a_new_one(
-        changes in proptest::collection::vec((0u8..6, proptest::prelude::any::<u8>()), 1..12)
-    ) {
-        let (mut w, mut before) = (world(), world());
-        let mut shared = table(&w);
-        for one in changes {
-            change(&mut w, one);
-            let earlier = Earlier { table: &shared, assigned: &before.assigned, view: &before.view };
-            let services = services_by_network(&w.assigned);
-            let next =
-                ServiceTable::following(Some(earlier), &services, &w.assigned, &w.view, &w.member.me);
-            proptest::prop_assert_eq!(&next, &table(&w));
-            (shared, before) = (next, w.clone());
-        }
-    }
 }

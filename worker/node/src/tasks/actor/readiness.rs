@@ -78,7 +78,8 @@ impl Actor {
     pub(super) async fn announce(&mut self) -> Step {
         let is_reached = self.has_host_ports() || !self.records(EndpointState::Ready).is_empty();
         let netns = self.network.as_ref().filter(|_| is_reached).and_then(|network| network.netns.clone());
-        self.families = Families::of(netns).await;
+        let reports = netns.as_deref().and_then(|netns| self.deps.network.watch_listeners(netns));
+        self.families = Families::of(netns, reports).await;
         self.tell_ports();
         let confirmed = advertise::publish(&self.deps.gossip, self.records(EndpointState::Ready)).await;
         if !confirmed.all {

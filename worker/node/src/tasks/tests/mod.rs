@@ -142,7 +142,7 @@ impl Host {
 
     fn endpoint(&self, task: &str) -> Option<EndpointState> {
         let key = (id::<NetworkId>("app"), id::<TaskId>(task));
-        self.gossip.view().borrow().endpoints.get(&key).map(|r| r.state)
+        self.gossip.view().borrow().endpoints.on(&key.0).get(&key.1).map(|r| r.state)
     }
 }
 
@@ -181,10 +181,10 @@ async fn a_task_lives_and_a_lone_node_stops_it() {
     println!("assigned to running, with nothing real below: {:?}", t.elapsed());
     assert_eq!(host.endpoint("t1"), Some(EndpointState::Ready));
     let view = host.gossip.view().borrow().clone();
-    let record = &view.endpoints[&(id("app"), id("t1"))];
+    let record = view.endpoints.on(&id("app")).get(&id("t1")).unwrap();
     assert_eq!(record.task_name, "web.1.t1");
     assert_eq!(record.task_aliases.len(), 1, "the short container id is the host name here: {record:?}");
-    let mesh = &view.endpoints[&(id("ingress"), id("t1"))];
+    let mesh = view.endpoints.on(&id("ingress")).get(&id("t1")).unwrap();
     assert!(mesh.aliases.is_empty() && mesh.task_aliases.is_empty());
     assert_eq!(host.reported("t1").pid, 7);
 
