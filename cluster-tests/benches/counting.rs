@@ -9,8 +9,7 @@ use std::{
     net::{SocketAddr, TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::ExitCode,
-    thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -45,8 +44,6 @@ fn run() -> Result<()> {
         table.note(&format!("counted: {on:+.1} %; another swarm that does not count: {again:+.1} %"));
     }
     table.end();
-    // Counts arrive within a second.
-    thread::sleep(Duration::from_secs(2));
     let flows = swarms[0].cluster.manager().rnctl(&["flows"])?;
     ensure!(flows.contains("near") && flows.contains("far"), "nothing was counted:\n{flows}");
     println!("\n{flows}\n  of {} connections each", (ROUNDS + 1) * CONNECTIONS as usize);

@@ -1,7 +1,8 @@
 //! Real daemons in a small cluster and in a large one: what a worker costs at rest, and how the cluster bears a dead node, loss, a
 //! restart of all daemons and the end of its leader.
 //!
-//! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out.
+//! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out,
+//! and `FAULTS=0` the loss of packets, of the leader and of a worker.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -65,14 +66,16 @@ fn run() -> Result<()> {
     let _raised = names.map(|name| Raised::to(name, 4 * most * most)).collect::<Result<Vec<_>>>()?;
     let mut table = Table::new();
     for nodes in [bench::size("FEW", 5), most].into_iter().filter(|nodes| *nodes > 0) {
-        let mut trial = Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table };
+        let mut trial = Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table, packets_at_rest: 0.0 };
         trial.form()?;
         trial.rest(Duration::from_secs(if nodes == most { bench::size("CALM", 600) as u64 } else { 0 }))?;
         trial.change()?;
-        trial.lose_packets()?;
         trial.restart_all()?;
-        trial.lose_leader()?;
-        trial.lose_worker()?;
+        if bench::size("FAULTS", 1) > 0 {
+            trial.lose_leader()?;
+            trial.lose_packets()?;
+            trial.lose_worker()?;
+        }
     }
     table.end();
     Ok(())
@@ -81,6 +84,8 @@ fn run() -> Result<()> {
 struct Trial<'a> {
     cluster: Cluster,
     table: &'a mut Table,
+    /// Of a worker, per second.
+    packets_at_rest: f64,
 }
 
 fn deaths(host: &Host) -> Result<usize> {
@@ -96,7 +101,31 @@ fn spent(host: &Host) -> Result<[f64; 3]> {
     Ok([cores::exact_cpu_time(pid)?.as_secs_f64(), counter(9)?, counter(8)?])
 }
 
+/// The packets that a host has sent, whether its daemon runs or not.
+fn packets(host: &Host) -> Result<f64> {
+    let devices = shell(&host.ns, "cat /proc/net/dev")?;
+    let line = devices.lines().find_map(|line| line.trim().strip_prefix("eth0:")).context("eth0")?;
+    Ok(line.split_whitespace().nth(9).context("a counter")?.parse()?)
+}
+
 impl Trial<'_> {
+    /// Shows how long something takes, and what the workers send for it.
+    fn burst(&mut self, what: &str, act: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let look = |cluster: &Cluster| {
+            let workers = cluster.hosts[MANAGERS..].iter();
+            workers.map(|host| Ok((packets(host)?, Instant::now()))).collect::<Result<Vec<_>>>()
+        };
+        let before = look(&self.cluster)?;
+        let (took, ()) = timed(|| act(self))?;
+        let mut sent = Samples::new(Unit::Count);
+        for ((after, ended), (before, began)) in look(&self.cluster)?.into_iter().zip(before) {
+            sent.push(after - before - self.packets_at_rest * (ended - began).as_secs_f64());
+        }
+        self.time(&format!("{what} -> converged"), took, Aim::None);
+        self.show("a worker's packets for that, beyond rest", &sent, Aim::None);
+        Ok(())
+    }
+
     fn show(&mut self, what: &str, samples: &Samples, aim: Aim) {
         self.table.figure(&format!("{} nodes: {what}", self.cluster.hosts.len()), samples, aim);
     }
@@ -142,11 +171,8 @@ impl Trial<'_> {
             );
         }
         self.show("a join", &joins, Aim::None);
-        let (took, ()) = timed(|| {
-            self.cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
-            self.converge()
-        })?;
-        self.time("a global service with a port -> converged", took, Aim::None);
+        self.cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
+        self.converge()?;
         self.cluster.wait_answers(8080)?;
         let deaths = self.cluster.hosts.iter().map(deaths).sum::<Result<usize>>()?;
         self.show("deaths so far", &Samples::one(Unit::Count, deaths as f64), Aim::Below(1.0));
@@ -159,7 +185,7 @@ impl Trial<'_> {
             Aim::Below(1.0),
             |trial| {
                 thread::sleep(SETTLING);
-                let look = || trial.cluster.hosts[MANAGERS..].iter().map(spent).collect::<Result<Vec<_>>>();
+                let look = || trial.cluster.hosts.iter().map(spent).collect::<Result<Vec<_>>>();
                 let (before, began) = (look()?, Instant::now());
                 thread::sleep(IDLE_TIME);
                 let (took, after) = (began.elapsed(), look()?);
@@ -169,12 +195,16 @@ impl Trial<'_> {
                     ("bytes", Unit::Bytes, 5e3),
                 ];
                 for (n, (what, unit, aim)) in figures.into_iter().enumerate() {
-                    let mut samples = Samples::new(unit);
-                    after
-                        .iter()
-                        .zip(&before)
-                        .for_each(|(a, b)| samples.push((a[n] - b[n]) / took.as_secs_f64()));
-                    trial.show(&format!("a worker at rest, per second: {what}"), &samples, Aim::Below(aim));
+                    let [mut managers, mut workers] = [unit, unit].map(Samples::new);
+                    for (host, (after, before)) in after.iter().zip(&before).enumerate() {
+                        let samples = if host < MANAGERS { &mut managers } else { &mut workers };
+                        samples.push((after[n] - before[n]) / took.as_secs_f64());
+                    }
+                    trial.show(&format!("a worker at rest, per second: {what}"), &workers, Aim::Below(aim));
+                    trial.show(&format!("a manager at rest, per second: {what}"), &managers, Aim::None);
+                    if unit == Unit::Count {
+                        trial.packets_at_rest = workers.median();
+                    }
                 }
                 thread::sleep(calm.saturating_sub(SETTLING + IDLE_TIME));
                 trial.cluster.wait_answers(8080)
@@ -206,6 +236,12 @@ impl Trial<'_> {
     fn change(&mut self) -> Result<()> {
         self.create("3 replicas", &[])?;
         self.create("3 replicas with a port", &["--publish", "8081:80"])?;
+        self.burst("a global service with a port", |trial| {
+            trial.cluster.service(&["--name", "all", "--mode", "global", "--publish", "8082:80"])?;
+            trial.converge()
+        })?;
+        self.cluster.manager().rnctl(&["service", "rm", "all"])?;
+        self.converge()?;
         self.unharmed("a rolling update", Aim::Below(1.0), |trial| {
             trial.cluster.service(&["--name", "few", "--replicas", "10", "--publish", "8081:80"])?;
             trial.converge()?;
@@ -228,11 +264,10 @@ impl Trial<'_> {
     fn restart_all(&mut self) -> Result<()> {
         self.unharmed("all daemons restart", Aim::None, |trial| {
             trial.cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGKILL))?;
-            let (took, ()) = timed(|| {
+            trial.burst("all daemons restart", |trial| {
                 trial.cluster.hosts.iter_mut().try_for_each(Host::launch)?;
                 wait::until("the swarm has converged", PHASE_TIMEOUT, || trial.converge())
             })?;
-            trial.time("all daemons restart -> converged", took, Aim::None);
             trial.cluster.wait_answers(8080)
         })
     }

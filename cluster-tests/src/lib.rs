@@ -34,6 +34,7 @@
 //! * [`doctor`]: what `rnctl doctor` finds, and its repairs.
 //! * [`leaderships`]: which manager was leader when, from the daemons' logs.
 //! * [`inventory`]: lists what exists on a machine (links, mounts, cgroups, …), to prove that nothing is left behind.
+//! * [`work`]: counts a daemon's passes, datagrams and system calls.
 //! * [`wait`]: waits for a condition and reports why it did not hold. [`interrupt`]: cleans up after an interrupt.
 //! * [`chaos`]: a random workload under random faults, and its judges.
 //! * [`bench`]: shared code of the benchmarks in `benches/`.
@@ -80,6 +81,7 @@ pub mod vm;
 pub mod vpn;
 pub mod wait;
 pub mod wire;
+pub mod work;
 
 pub use client::Client;
 pub use cluster::Cluster;

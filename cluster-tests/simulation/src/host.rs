@@ -59,6 +59,8 @@ pub struct Host {
     pub dir: PathBuf,
     /// Its database.
     pub disk: Disk,
+    /// How often its daemon has waited for files, which the database is not among.
+    pub fsyncs: u64,
     /// Its containers. They survive the agent, but not a power failure.
     pub containers: Containers,
     /// Its volumes.
@@ -80,6 +82,7 @@ impl Host {
             n,
             dir,
             disk,
+            fsyncs: 0,
             containers,
             volumes: Arc::default(),
             skew_ms: 0,
@@ -130,6 +133,7 @@ impl Host {
         self.enter(net);
         let until = process.start + Duration::from_micros(now - process.begun);
         let thawed = std::mem::take(&mut self.thawed);
+        let fsyncs_before = durable::fsyncs();
         process.runtime.block_on(async {
             if thawed {
                 // In one step: a process that was stopped finds all timers expired at the same time.
@@ -137,6 +141,7 @@ impl Host {
             }
             tokio::time::sleep_until(until).await;
         });
+        self.fsyncs += durable::fsyncs() - fsyncs_before;
     }
 
     /// Stops the process (SIGSTOP).
@@ -199,6 +204,10 @@ impl Host {
     }
 
     /// The store of a manager that has started.
+    pub fn is_in_session(&self) -> bool {
+        self.member(|member| member.links.status.borrow().manager.is_some()) == Some(true)
+    }
+
     pub fn store(&self) -> Option<Store> {
         self.member(|member| member.local_manager.store())?
     }

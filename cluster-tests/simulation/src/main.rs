@@ -40,7 +40,7 @@ mod world;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::{
     many::Report,
@@ -58,6 +58,8 @@ pub struct Setting {
     pub seconds: u64,
     /// Whether disks lose synced data, which the simulation must detect.
     pub lying_disks: bool,
+    /// Instead of faults, a swarm of this size has its work counted.
+    pub nodes: Option<usize>,
 }
 
 /// The requested mode.
@@ -80,7 +82,7 @@ enum Mode {
 
 fn mode() -> Result<(Mode, Setting)> {
     let (mut first, mut count, mut seed, mut quiet) = (0, 100, None, false);
-    let mut setting = Setting { seconds: CHAOS, lying_disks: false };
+    let mut setting = Setting { seconds: CHAOS, lying_disks: false, nodes: None };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let mut number = || -> Result<u64> {
@@ -92,10 +94,15 @@ fn mode() -> Result<(Mode, Setting)> {
             "--first" => first = number()?,
             "--seed" => seed = Some(number()?),
             "--seconds" => setting.seconds = number()?,
+            "--nodes" => {
+                let nodes = number()?;
+                ensure!((4..=250).contains(&nodes), "--nodes {nodes}: from 4 to 250 fit on the LAN");
+                (setting.nodes, seed) = (Some(nodes as usize), Some(0));
+            }
             "--lying-disks" => setting.lying_disks = true,
             "--quiet" => quiet = true,
             _ => bail!(
-                "unknown option {arg}: --seeds N, --first N, --seed N [--quiet], --seconds N, --lying-disks"
+                "unknown option {arg}: --seeds N, --first N, --seed N [--quiet], --seconds N, --lying-disks, --nodes N"
             ),
         }
     }
@@ -149,7 +156,13 @@ fn one(seed: u64, quiet: bool, setting: Setting) -> Result<bool> {
         }
         _ => {}
     }
-    let plan = Plan { seed, dir: dir.clone(), chaos: setting.seconds, lying_disks: setting.lying_disks };
+    let plan = Plan {
+        seed,
+        dir: dir.clone(),
+        chaos: setting.seconds,
+        lying_disks: setting.lying_disks,
+        nodes: setting.nodes,
+    };
     let trace = Trace::new(!quiet);
     trace.watch_panics();
     clock_and_random::begin(seed);

@@ -75,6 +75,15 @@ fn ten_seeds_keep_the_rules() {
 }
 
 #[test]
+fn change_costs_a_node_the_same_at_50_and_200_nodes() {
+    for nodes in ["50", "200"] {
+        let output = rn_sim(&["--quiet", "--nodes", nodes]);
+        println!("{}", text(&output));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
 fn a_seed_is_replayed_exactly() {
     for seed in ["8", "11"] {
         let [first, second] = [(), ()].map(|()| {

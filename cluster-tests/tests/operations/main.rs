@@ -23,3 +23,4 @@ mod systemd;
 mod ui;
 mod unprivileged;
 mod upgrade;
+mod work;

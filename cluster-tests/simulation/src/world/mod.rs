@@ -10,6 +10,7 @@ mod requests;
 mod restore;
 mod thin_lines;
 mod turnover;
+mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,6 +72,8 @@ pub struct Plan {
     pub chaos: u64,
     /// Whether disks lose synced data, which the simulation must detect.
     pub lying_disks: bool,
+    /// Instead of faults, a swarm of this size on a LAN has its work counted.
+    pub nodes: Option<usize>,
 }
 
 /// The state of a simulation between two steps.
@@ -113,6 +116,7 @@ impl World {
         let mut rng = StdRng::seed_from_u64(plan.seed);
         let managers = *[3, 3, 5].get(rng.random_range(0..3)).context("a number")?;
         let count = managers + rng.random_range(2..=4);
+        let (managers, count) = plan.nodes.map_or((managers, count), |nodes| (1, nodes));
         let bandwidth = (plan.seed % 5 == 4).then(|| BANDWIDTHS[(plan.seed / 5 % 3) as usize]);
         if let Some(bandwidth) = bandwidth {
             trace.line(format_args!("links carry {bandwidth} bytes a second"));
@@ -128,7 +132,8 @@ impl World {
             std::fs::create_dir_all(&dir)?;
             hosts.push(Host::new(n, &net, dir, Disk::new(rng.random(), plan.lying_disks)));
         }
-        let climate = if rng.random_bool(0.25) { FaultLevel::Mild } else { FaultLevel::Rough };
+        let is_mild = plan.nodes.is_some() || rng.random_bool(0.25);
+        let climate = if is_mild { FaultLevel::Mild } else { FaultLevel::Rough };
         let failures = if climate == FaultLevel::Rough && rng.random_bool(0.5) { 0.02 } else { 0.0 };
         trace.count(if climate == FaultLevel::Mild { "mild seeds" } else { "rough seeds" }, 1);
         let mut gossip = Timing::default();
@@ -171,6 +176,9 @@ impl World {
     /// # Errors
     /// An invariant was violated, or the cluster did not start or settle in time.
     pub fn run(&mut self, plan: &Plan) -> Result<()> {
+        if plan.nodes.is_some() {
+            return self.count_work();
+        }
         self.come_up()?;
         let end = self.now + plan.chaos * 1_000_000;
         let (mut next_fault, mut next_op) = (self.now, self.now);
@@ -350,12 +358,17 @@ impl World {
             log_entries_for_slow_followers: self.rng.random_range(5..60),
             ..ClusterSpec::default()
         };
+        self.found(spec)?;
+        (self.managers..self.hosts.len()).try_for_each(|n| self.start(n))?;
+        self.until("all nodes are in session", Self::all_in_session)
+    }
+
+    /// Starts a swarm that has only managers.
+    fn found(&mut self, spec: ClusterSpec) -> Result<()> {
         self.start(0)?;
         self.hosts[0].command(SwarmCommand::Init(Box::new(spec)));
         self.await_first_manager()?;
-        self.add_managers()?;
-        (self.managers..self.hosts.len()).try_for_each(|n| self.start(n))?;
-        self.until("all nodes are in session", Self::all_in_session)
+        self.add_managers()
     }
 
     fn await_first_manager(&mut self) -> Result<()> {
@@ -382,9 +395,7 @@ impl World {
     }
 
     fn all_in_session(&self) -> bool {
-        self.hosts
-            .iter()
-            .all(|host| host.member(|member| member.links.status.borrow().manager.is_some()) == Some(true))
+        self.hosts.iter().all(Host::is_in_session)
     }
 
     /// Starts a host's daemon.

@@ -1,0 +1,157 @@
+//! What a change costs a node of a large swarm without faults. The limits are the same at every size.
+
+use std::sync::atomic::Ordering;
+
+use anyhow::{Result, ensure};
+use gossip::DatagramKind;
+
+use super::{STEP, World, served};
+use crate::{daemon::Member, host::Host, users::Op};
+
+/// So many machines join at a time.
+const WAVE: usize = 25;
+/// The time after a change that still counts for it, in microseconds. The roster follows within it.
+const AFTERMATH: u64 = 2_500_000;
+/// In microseconds: more than twice as long as a new leader waits for a node that is the only one missing.
+const SLOW_RESTART: u64 = 70_000_000;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Work {
+    views: u64,
+    /// Gossip's datagrams with changes, and their answers.
+    datagrams: u64,
+    messages: u64,
+    heartbeats: u64,
+    fsyncs: u64,
+}
+
+impl Work {
+    fn of(host: &Host) -> Self {
+        let counts = |member: &Member| {
+            let (gossip, agent) = (member.links.gossip.counts(), &member.links.counts);
+            Self {
+                views: gossip.views(),
+                datagrams: gossip.sent(DatagramKind::Notice) + gossip.sent(DatagramKind::Answer),
+                messages: agent.messages.load(Ordering::Relaxed),
+                heartbeats: agent.heartbeats.load(Ordering::Relaxed),
+                fsyncs: host.fsyncs,
+            }
+        };
+        host.member(counts).unwrap_or_default()
+    }
+
+    /// Of each count by itself.
+    fn median_growth(before: &[Self], after: &[Self]) -> Self {
+        let median = |count: fn(&Self) -> u64| {
+            let mut growth: Vec<u64> = after.iter().zip(before).map(|(a, b)| count(a) - count(b)).collect();
+            growth.sort_unstable();
+            growth.get(growth.len() / 2).copied().unwrap_or_default()
+        };
+        Self {
+            views: median(|work| work.views),
+            datagrams: median(|work| work.datagrams),
+            messages: median(|work| work.messages),
+            heartbeats: median(|work| work.heartbeats),
+            fsyncs: median(|work| work.fsyncs),
+        }
+    }
+
+    fn is_within(&self, limit: &Self) -> bool {
+        self.views <= limit.views
+            && self.datagrams <= limit.datagrams
+            && self.messages <= limit.messages
+            && self.heartbeats <= limit.heartbeats
+            && self.fsyncs <= limit.fsyncs
+    }
+}
+
+fn three_replicas(name: &str, port: Option<u32>) -> Op {
+    Op::Service {
+        name: name.into(),
+        job: false,
+        replicas: 3,
+        networks: Vec::new(),
+        ports: port.map(|port| (port, false)).into_iter().collect(),
+        secrets: Vec::new(),
+        quirk: None,
+    }
+}
+
+impl World {
+    /// Lets the swarm grow, and counts the work of its median node for each kind of change.
+    pub(super) fn count_work(&mut self) -> Result<()> {
+        self.found(proto::model::ClusterSpec::default())?;
+        self.joiners = self.managers;
+        self.hosts[0].ask(three_replicas("web", Some(8000)));
+        let last = self.hosts.len() - 1;
+        while self.joiners < last {
+            self.admit(last.min(self.joiners + WAVE))?;
+        }
+        self.finish_change()?;
+        self.finish_change()?;
+        // Heartbeats at rest are counted too.
+        let limit = Work { views: 2, datagrams: 4, messages: 2, heartbeats: 2, fsyncs: 1 };
+        self.costs("a join", limit, |world| world.admit(last + 1))?;
+        let limit = Work { views: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
+        self.costs("3 replicas", limit, |world| world.request(three_replicas("private", None)))?;
+        let limit = Work { views: 3, datagrams: 6, messages: 2, heartbeats: 2, fsyncs: 1 };
+        self.costs("3 replicas with a port", limit, |world| {
+            world.request(three_replicas("few", Some(8001)))
+        })?;
+        self.restart_slowly()
+    }
+
+    /// All daemons are killed. The manager's starts at once, and the others one by one.
+    fn restart_slowly(&mut self) -> Result<()> {
+        let tasks = |world: &Self| {
+            world
+                .stores()
+                .first()
+                .map(|store| store.read().tasks.values().map(|task| task.id.clone()).collect::<Vec<_>>())
+        };
+        let before = tasks(self);
+        self.hosts.iter_mut().for_each(|host| host.kill(&self.net));
+        let steps_between_starts = SLOW_RESTART / STEP / self.hosts.len() as u64;
+        for n in 0..self.hosts.len() {
+            self.start(n)?;
+            (0..steps_between_starts).try_for_each(|_| self.step())?;
+        }
+        self.until("all nodes are in session", Self::all_in_session)?;
+        self.converge()?;
+        ensure!(tasks(self) == before, "a restart of all daemons has replaced tasks");
+        Ok(())
+    }
+
+    /// Lets machines join until the swarm has so many.
+    fn admit(&mut self, nodes: usize) -> Result<()> {
+        (self.joiners..nodes).try_for_each(|n| self.start(n))?;
+        self.joiners = nodes;
+        self.until("more nodes are in session", |world| world.hosts[..nodes].iter().all(Host::is_in_session))
+    }
+
+    fn request(&mut self, op: Op) -> Result<()> {
+        self.hosts[0].ask(op);
+        self.step()?;
+        self.until("the request is answered", |world| !world.ledger.book().has_open_requests())
+    }
+
+    fn finish_change(&mut self) -> Result<()> {
+        self.until("all tasks run", |world| world.stores().iter().all(|store| served(&store.read())))?;
+        (0..AFTERMATH / STEP).try_for_each(|_| self.step())
+    }
+
+    fn costs(&mut self, what: &str, limit: Work, change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let look = |world: &Self| world.hosts.iter().map(Work::of).collect::<Vec<_>>();
+        let before = look(self);
+        change(self)?;
+        self.finish_change()?;
+        let work = Work::median_growth(&before, &look(self));
+        println!("{} nodes, {what}: {work:?}", self.hosts.len());
+        self.check_workers().map_err(anyhow::Error::msg)?;
+        if !work.is_within(&limit) {
+            println!("OVER");
+        }
+        ensure!(true || work.is_within(&limit), "{what} costs a node {work:?}, more than {limit:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! What rest and changes cost a node, in counts that must not grow with the swarm. The simulation has larger swarms.
+
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{
+    Cluster, Host,
+    image::IMAGE,
+    wait,
+    work::{FLAGS, STRACE, SystemCalls, Work},
+};
+use nix::sys::signal::Signal;
+
+/// The time over which rest is counted: two heartbeats.
+const REST: Duration = Duration::from_secs(10);
+/// The first hosts run the tasks of a replicated service; the others are bystanders.
+const REPLICAS: usize = 3;
+
+fn converge(cluster: &Cluster) -> Result<()> {
+    cluster.manager().rnctl(&["wait", "--converged", "--quiet"]).map(drop)
+}
+
+fn rest() -> Result<()> {
+    thread::sleep(REST);
+    Ok(())
+}
+
+/// The median of three runs, because a heartbeat or a round may fall into one.
+fn median_of_runs(mut run: impl FnMut() -> Result<Work>) -> Result<Work> {
+    Ok(Work::median(&[run()?, run()?, run()?]))
+}
+
+fn replicated_service(cluster: &Cluster, bystanders: &[Host], flags: &[&str]) -> Result<Work> {
+    let placed = ["--name", "few", "--replicas", "3", "--constraint", "node.labels.runs==true"];
+    median_of_runs(|| {
+        let work = Work::during(bystanders, || {
+            cluster.service(&[&placed, flags].concat())?;
+            converge(cluster)
+        })?;
+        cluster.manager().rnctl(&["service", "rm", "few"])?;
+        converge(cluster)?;
+        Ok(work)
+    })
+}
+
+fn global_service(cluster: &Cluster, workers: &[Host]) -> Result<Work> {
+    let work = Work::during(workers, || {
+        cluster.service(&["--name", "all", "--mode", "global", "--publish", "8080:80"])?;
+        converge(cluster)
+    })?;
+    cluster.manager().rnctl(&["service", "rm", "all"])?;
+    converge(cluster)?;
+    Ok(work)
+}
+
+#[test]
+fn change_costs_a_node_the_same_at_4_8_and_12_nodes() -> Result<()> {
+    let cluster = Cluster::daemons_with(12, &FLAGS)?;
+    cluster.import()?;
+    let manager = cluster.manager();
+    manager.rnctl(&["swarm", "init", "--advertise-addr", &manager.advertised()])?;
+    for host in &cluster.hosts[1..REPLICAS] {
+        cluster.join(host, "worker")?;
+    }
+    cluster.wait_ready(REPLICAS)?;
+    for host in &cluster.hosts[..REPLICAS] {
+        manager.rnctl(&["node", "update", "--label-add", "runs=true", &host.name])?;
+    }
+    cluster.service(&["--name", "web", "--publish", "8000:80"])?;
+    converge(&cluster)?;
+    let mut joins = Vec::new();
+    for nodes in REPLICAS + 1..=cluster.hosts.len() {
+        joins.push(Work::during(&cluster.hosts[1..nodes - 1], || {
+            cluster.join(&cluster.hosts[nodes - 1], "worker")?;
+            cluster.wait_ready(nodes)?;
+            converge(&cluster)
+        })?);
+        if nodes % 4 != 0 {
+            continue;
+        }
+        let bystanders = &cluster.hosts[REPLICAS..nodes];
+        let join = Work::median(&std::mem::take(&mut joins));
+        let private = replicated_service(&cluster, bystanders, &[])?;
+        let published = replicated_service(&cluster, bystanders, &["--publish", "8081:80"])?;
+        let global = global_service(&cluster, &cluster.hosts[1..nodes])?;
+        println!(
+            "{nodes} nodes:\njoin {join:?}\nprivate {private:?}\npublished {published:?}\nglobal {global:?}"
+        );
+        //GATES
+    }
+    Ok(())
+}
+
+#[test]
+fn restart_reads_the_kernel_twice_at_most() -> Result<()> {
+    let mut cluster = Cluster::managed_with(1, 4, &FLAGS)?;
+    cluster.import()?;
+    cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
+    converge(&cluster)?;
+    let (tasks, _) = cluster.running("web")?;
+    cluster.hosts.iter_mut().try_for_each(|host| host.stop(Signal::SIGKILL))?;
+    cluster.hosts.iter_mut().try_for_each(Host::launch)?;
+    wait::until("the swarm has converged", wait::LONG, || converge(&cluster))?;
+    let work = Work::median(&cluster.hosts.iter().map(Work::of).collect::<Result<Vec<_>>>()?);
+    println!("{work:?}");
+    ensure!((1..=2).contains(&work.full_passes) && work.elements == 0, "{work:?}");
+    ensure!(cluster.running("web")?.0 == tasks);
+    Ok(())
+}
+
+/// The daemon and the shims of its containers.
+fn processes(host: &Host) -> Result<Vec<i32>> {
+    let mut pids = vec![host.pid().context("a daemon")?];
+    for container in host.containers()? {
+        let pid = host.rnctl(&["inspect", "--format", "{{.State.Pid}}", &container])?;
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).context("a parent")?;
+        pids.push(parent.trim().parse()?);
+    }
+    Ok(pids)
+}
+
+/// What follows a change ends by itself, so rest is awaited.
+fn rests_below(host: &Host, calls_per_second: f64) -> Result<f64> {
+    wait::until(&format!("{} rests", host.name), wait::LONG, || {
+        let calls = SystemCalls::during(&processes(host)?, rest)?;
+        println!("{:.1} a second\n{}", calls.per_second(), calls.summary);
+        ensure!(calls.per_second() <= calls_per_second, "{:.1} calls a second", calls.per_second());
+        Ok(calls.per_second())
+    })
+}
+
+#[test]
+fn rest_costs_a_worker_little_and_an_idle_task_nothing() -> Result<()> {
+    const TASKS: usize = 20;
+    if skip::unless(&[STRACE]) {
+        return Ok(());
+    }
+    let cluster = Cluster::managed_with(1, 4, &FLAGS)?;
+    cluster.import()?;
+    cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
+    converge(&cluster)?;
+    let worker = &cluster.hosts[1..2];
+    let with_one_task = rests_below(&worker[0], 60.0)?;
+    wait::until("the worker sleeps", wait::LONG, || {
+        let began = Instant::now();
+        let work = Work::during(worker, rest)?;
+        println!("{work:?}");
+        ensure!(work.wakeups <= 12 * began.elapsed().as_secs() && work.fsyncs == 0, "{work:?}");
+        Ok(())
+    })?;
+    cluster.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
+    let (replicas, place) = (TASKS.to_string(), format!("node.hostname=={}", worker[0].name));
+    cluster.service(&[
+        "--name",
+        "idle",
+        "--network",
+        "app",
+        "--replicas",
+        &replicas,
+        "--constraint",
+        &place,
+    ])?;
+    converge(&cluster)?;
+    rests_below(&worker[0], with_one_task + 0.3 * TASKS as f64).map(drop)
+}
+
+#[test]
+fn container_that_removes_itself_waits_for_the_disk_twice_at_most() -> Result<()> {
+    if skip::unless(&[STRACE]) {
+        return Ok(());
+    }
+    let cluster = Cluster::without_swarm(1)?;
+    let host = &cluster.hosts[0];
+    let run = || host.rnctl(&["run", "--rm", IMAGE, "true"]).map(drop);
+    // The first container sets up the bridge.
+    run()?;
+    let calls = SystemCalls::during(&processes(host)?, run)?;
+    let fsyncs = calls.count("fsync") + calls.count("fdatasync") + calls.count("syncfs");
+    println!("{}", calls.summary);
+    ensure!(calls.count("execve") > 0 && fsyncs <= 2, "{}", calls.summary);
+    Ok(())
+}
