@@ -66,7 +66,8 @@ fn run() -> Result<()> {
     let _raised = names.map(|name| Raised::to(name, 4 * most * most)).collect::<Result<Vec<_>>>()?;
     let mut table = Table::new();
     for nodes in [bench::size("FEW", 5), most].into_iter().filter(|nodes| *nodes > 0) {
-        let mut trial = Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table, packets_at_rest: 0.0 };
+        let mut trial =
+            Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table, packets_at_rest: 0.0 };
         trial.form()?;
         trial.rest(Duration::from_secs(if nodes == most { bench::size("CALM", 600) as u64 } else { 0 }))?;
         trial.change()?;

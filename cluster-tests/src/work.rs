@@ -33,7 +33,6 @@ pub struct Work {
     pub messages: u64,
     pub heartbeats: u64,
     pub fsyncs: u64,
-    pub wakeups: u64,
 }
 
 impl Work {
@@ -55,7 +54,6 @@ impl Work {
             messages: value("rn_agent_messages")?,
             heartbeats: value("rn_agent_heartbeats")?,
             fsyncs: value("rn_fsyncs")?,
-            wakeups: value("rn_wakeups")?,
         })
     }
 
@@ -78,6 +76,17 @@ impl Work {
         })
     }
 
+    /// Whether no count is above that of `limit`.
+    pub fn is_within(&self, limit: &Self) -> bool {
+        self.passes <= limit.passes
+            && self.full_passes <= limit.full_passes
+            && self.elements <= limit.elements
+            && self.datagrams <= limit.datagrams
+            && self.messages <= limit.messages
+            && self.heartbeats <= limit.heartbeats
+            && self.fsyncs <= limit.fsyncs
+    }
+
     fn since(self, before: Self) -> Self {
         Self::from_counts(|count| count(&self).saturating_sub(count(&before)))
     }
@@ -91,7 +100,6 @@ impl Work {
             messages: value(|work| work.messages),
             heartbeats: value(|work| work.heartbeats),
             fsyncs: value(|work| work.fsyncs),
-            wakeups: value(|work| work.wakeups),
         }
     }
 }

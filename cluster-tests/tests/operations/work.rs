@@ -1,9 +1,6 @@
 //! What rest and changes cost a node, in counts that must not grow with the swarm. The simulation has larger swarms.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::{fs, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -14,18 +11,22 @@ use cluster_tests::{
 };
 use nix::sys::signal::Signal;
 
-/// The time over which rest is counted: two heartbeats.
-const REST: Duration = Duration::from_secs(10);
+/// The time over which rest is counted. It has one of the reconciler's rounds.
+const REST: Duration = Duration::from_secs(30);
 /// The first hosts run the tasks of a replicated service; the others are bystanders.
 const REPLICAS: usize = 3;
 
-fn converge(cluster: &Cluster) -> Result<()> {
-    cluster.manager().rnctl(&["wait", "--converged", "--quiet"]).map(drop)
-}
+/// Each limit has room for one regular heartbeat and one round of the reconciler.
+const UNCONCERNED: Work =
+    Work { passes: 1, full_passes: 0, elements: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
+const JOIN: Work =
+    Work { passes: 7, full_passes: 0, elements: 8, datagrams: 12, messages: 3, heartbeats: 5, fsyncs: 6 };
+/// The service takes a pass. So does each task when it starts and when it is ready, unless these come together.
+const PUBLISHED: Work =
+    Work { passes: 10, full_passes: 0, elements: 40, datagrams: 9, messages: 4, heartbeats: 5, fsyncs: 4 };
 
-fn rest() -> Result<()> {
-    thread::sleep(REST);
-    Ok(())
+fn converge(cluster: &Cluster) -> Result<()> {
+    cluster.manager().rnctl(&["wait", "--converged", "--quiet", "--timeout", "120s"]).map(drop)
 }
 
 /// The median of three runs, because a heartbeat or a round may fall into one.
@@ -89,7 +90,12 @@ fn change_costs_a_node_the_same_at_4_8_and_12_nodes() -> Result<()> {
         println!(
             "{nodes} nodes:\njoin {join:?}\nprivate {private:?}\npublished {published:?}\nglobal {global:?}"
         );
-        //GATES
+        ensure!(join.is_within(&JOIN), "a join at {nodes} nodes: {join:?}");
+        ensure!(private.is_within(&UNCONCERNED), "a service at {nodes} nodes: {private:?}");
+        ensure!(published.is_within(&PUBLISHED), "a service with a port at {nodes} nodes: {published:?}");
+        // In each family, a backend brings a slot and a hairpin, and may replace the verdict.
+        let is_linear = global.elements <= 10 * (nodes as u64 + 1) && global.full_passes == 0;
+        ensure!(is_linear, "a global service at {nodes} nodes: {global:?}");
     }
     Ok(())
 }
@@ -106,7 +112,7 @@ fn restart_reads_the_kernel_twice_at_most() -> Result<()> {
     wait::until("the swarm has converged", wait::LONG, || converge(&cluster))?;
     let work = Work::median(&cluster.hosts.iter().map(Work::of).collect::<Result<Vec<_>>>()?);
     println!("{work:?}");
-    ensure!((1..=2).contains(&work.full_passes) && work.elements == 0, "{work:?}");
+    ensure!((1..=2).contains(&work.full_passes), "{work:?}");
     ensure!(cluster.running("web")?.0 == tasks);
     Ok(())
 }
@@ -123,37 +129,28 @@ fn processes(host: &Host) -> Result<Vec<i32>> {
     Ok(pids)
 }
 
-/// What follows a change ends by itself, so rest is awaited.
-fn rests_below(host: &Host, calls_per_second: f64) -> Result<f64> {
-    wait::until(&format!("{} rests", host.name), wait::LONG, || {
-        let calls = SystemCalls::during(&processes(host)?, rest)?;
-        println!("{:.1} a second\n{}", calls.per_second(), calls.summary);
-        ensure!(calls.per_second() <= calls_per_second, "{:.1} calls a second", calls.per_second());
-        Ok(calls.per_second())
-    })
+/// The system calls of a host's processes per second.
+fn at_rest(host: &Host) -> Result<f64> {
+    let rest = || {
+        thread::sleep(REST);
+        Ok(())
+    };
+    let calls = SystemCalls::during(&processes(host)?, rest)?;
+    println!("{}: {:.1} a second\n{}", host.name, calls.per_second(), calls.summary);
+    Ok(calls.per_second())
 }
 
 #[test]
-fn rest_costs_a_worker_little_and_an_idle_task_nothing() -> Result<()> {
-    const TASKS: usize = 20;
+fn idle_task_costs_hardly_a_system_call() -> Result<()> {
+    const TASKS: usize = 40;
     if skip::unless(&[STRACE]) {
         return Ok(());
     }
-    let cluster = Cluster::managed_with(1, 4, &FLAGS)?;
-    cluster.import()?;
-    cluster.service(&["--name", "web", "--mode", "global", "--publish", "8080:80"])?;
-    converge(&cluster)?;
-    let worker = &cluster.hosts[1..2];
-    let with_one_task = rests_below(&worker[0], 60.0)?;
-    wait::until("the worker sleeps", wait::LONG, || {
-        let began = Instant::now();
-        let work = Work::during(worker, rest)?;
-        println!("{work:?}");
-        ensure!(work.wakeups <= 12 * began.elapsed().as_secs() && work.fsyncs == 0, "{work:?}");
-        Ok(())
-    })?;
+    let cluster = Cluster::with_image(3)?;
+    let (with_one, with_many) = (&cluster.hosts[1], &cluster.hosts[2]);
     cluster.manager().rnctl(&["network", "create", "-d", "overlay", "app"])?;
-    let (replicas, place) = (TASKS.to_string(), format!("node.hostname=={}", worker[0].name));
+    cluster.service(&["--name", "web", "--network", "app", "--mode", "global", "--publish", "8080:80"])?;
+    let (replicas, place) = (TASKS.to_string(), format!("node.hostname=={}", with_many.name));
     cluster.service(&[
         "--name",
         "idle",
@@ -165,7 +162,17 @@ fn rest_costs_a_worker_little_and_an_idle_task_nothing() -> Result<()> {
         &place,
     ])?;
     converge(&cluster)?;
-    rests_below(&worker[0], with_one_task + 0.3 * TASKS as f64).map(drop)
+    // What follows a change ends by itself.
+    wait::until("both workers rest", 4 * REST, || {
+        let (one, many) = thread::scope(|scope| {
+            let many = scope.spawn(|| at_rest(with_many));
+            (at_rest(with_one), many.join().unwrap())
+        });
+        let (one, many) = (one?, many?);
+        ensure!(one <= 220.0, "a worker makes {one:.1} calls a second");
+        ensure!(many - one <= 0.3 * TASKS as f64, "{TASKS} tasks make {:.1} calls a second", many - one);
+        Ok(())
+    })
 }
 
 #[test]

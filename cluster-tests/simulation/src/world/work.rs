@@ -89,12 +89,13 @@ impl World {
         }
         self.finish_change()?;
         self.finish_change()?;
-        // Heartbeats at rest are counted too.
-        let limit = Work { views: 2, datagrams: 4, messages: 2, heartbeats: 2, fsyncs: 1 };
+        // Regular heartbeats are counted too, and storing a file takes two syncs.
+        let limit = Work { views: 2, datagrams: 4, messages: 2, heartbeats: 3, fsyncs: 4 };
         self.costs("a join", limit, |world| world.admit(last + 1))?;
         let limit = Work { views: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
         self.costs("3 replicas", limit, |world| world.request(three_replicas("private", None)))?;
-        let limit = Work { views: 3, datagrams: 6, messages: 2, heartbeats: 2, fsyncs: 1 };
+        // A simulated task is announced three times, and each is answered.
+        let limit = Work { views: 7, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
         self.costs("3 replicas with a port", limit, |world| {
             world.request(three_replicas("few", Some(8001)))
         })?;
@@ -148,10 +149,7 @@ impl World {
         let work = Work::median_growth(&before, &look(self));
         println!("{} nodes, {what}: {work:?}", self.hosts.len());
         self.check_workers().map_err(anyhow::Error::msg)?;
-        if !work.is_within(&limit) {
-            println!("OVER");
-        }
-        ensure!(true || work.is_within(&limit), "{what} costs a node {work:?}, more than {limit:?}");
+        ensure!(work.is_within(&limit), "{what} costs a node {work:?}, more than {limit:?}");
         Ok(())
     }
 }
