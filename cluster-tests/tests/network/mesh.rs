@@ -1,9 +1,38 @@
 //! The main scenario: three hosts, one service, and every node answers. Also names between all pairs of nodes, and fifty services.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, probe, wait};
+
+/// Beyond 16 backends a chain has empty slots, and 17 leave the most.
+#[test]
+fn many_tasks_share_the_connections_while_slots_are_empty() -> Result<()> {
+    const EACH: usize = 100;
+    let cluster = Cluster::with_image(1)?;
+    let manager = cluster.manager();
+    manager.rnctl(&["network", "create", "-d", "overlay", "app"])?;
+    cluster.service(&["--name", "web", "--network", "app", "--publish", "8080:80"])?;
+    for tasks in [20, 17] {
+        manager.rnctl(&["service", "scale", "-d", &format!("web={tasks}")])?;
+        manager.rnctl(&["wait", "--converged", "--timeout", "120s"])?;
+        let container = cluster.container(manager, "web")?;
+        let sandbox =
+            manager.rnctl(&["inspect", "--format", "{{.NetworkSettings.SandboxKey}}", &container])?;
+        let vips = addresses(&manager.exec(&container, &["nslookup", "web"])?);
+        let vip = SocketAddr::new(vips.first().unwrap().parse()?, 80);
+        let by_mesh = probe::tcp_many(&cluster.client.path(), manager.first_at(8080), tasks * EACH)?;
+        let by_vip = probe::udp_many(sandbox.as_ref(), vip, tasks * EACH)?;
+        for (way, tally) in [("the mesh", by_mesh), ("the virtual IP", by_vip)] {
+            tally.assert_clean(way)?;
+            let shares = tally.by_task();
+            // Six standard deviations.
+            let is_even = shares.values().all(|share| (40..=170).contains(share));
+            ensure!(shares.len() == tasks && is_even, "{way}: {shares:?}");
+        }
+    }
+    Ok(())
+}
 
 #[test]
 fn three_hosts_one_service_every_node_answers() -> Result<()> {

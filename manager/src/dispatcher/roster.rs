@@ -10,8 +10,8 @@ use std::{
 use persistent::{Change, OrdMap};
 use proto::{
     model::{
-        Cluster, EndpointDigest, NetworkId, NodeId, NodeState, Task, TaskId, TaskState, endpoint_digest,
-        members_digest,
+        Cluster, EndpointDigest, Level, NetworkId, NodeId, NodeState, Task, TaskId, TaskState,
+        endpoint_digest, members_digest,
     },
     pb,
 };
@@ -21,6 +21,10 @@ use crate::store::{change::Edit, state::State};
 
 /// Beyond so many members, a new one wakes nobody. It greets all others itself, and their next message lists it.
 const ANNOUNCED_MEMBERS: usize = 64;
+
+/// From this level on, a node's records say which roster they follow from. Those of earlier releases are only believed once the
+/// roster has their task, so it must not be late for them.
+const FENCED_RECORDS: Level = Level::HANDOVER;
 
 /// What the roster says of a task on one network.
 #[derive(PartialEq, Eq)]
@@ -77,12 +81,15 @@ impl Roster {
             let Some(task) = new.as_ref().or(old.as_ref()) else { continue };
             let was: Vec<&NetworkId> = old.iter().flat_map(|task| held(task, before)).collect();
             let is: Vec<&NetworkId> = new.iter().flat_map(|task| held(task, state)).collect();
+            let level = task.node_id.as_ref().and_then(|node| state.nodes.get(node)?.level());
+            let is_unfenced = level.is_some_and(|level| level < FENCED_RECORDS);
+            let audience = if is_unfenced { &mut concerned.soon } else { &mut concerned.eventually };
             for network in was.iter().chain(&is).copied() {
                 let holder = is.contains(&network).then(|| Arc::new(Holder::of(task, network)));
                 let holders = next.networks.entry(network.clone()).or_default();
                 if holders.get(&task.id) != holder.as_ref() {
                     persistent::assign(holders, &task.id, holder);
-                    concerned.eventually.networks.insert(network.clone());
+                    audience.networks.insert(network.clone());
                 }
             }
         }

@@ -337,6 +337,21 @@ fn members_are_left_out_for_a_node_that_knows_them() {
 }
 
 #[test]
+fn roster_is_not_late_for_a_task_of_the_first_releases() {
+    let mut world = World::new();
+    let mut node = (**world.state.nodes.get(&world.nodes[1]).unwrap()).clone();
+    node.description =
+        Some(proto::model::NodeDescription { engine_version: "0.1.0".into(), ..Default::default() });
+    world.state.put(node);
+    let view = View::of(Arc::new(world.state.clone()));
+    let (web, app) = (world.web.clone(), world.app.clone());
+    world.task(&web, &app, 1, TaskState::Assigned);
+    let mut concerned = Concerned::default();
+    view.following(Arc::new(world.state.clone()), &mut concerned);
+    assert!(concerned.soon.networks.contains(&app) && concerned.eventually.is_empty());
+}
+
+#[test]
 fn a_change_concerns_its_node_at_once_its_network_eventually_and_nobody_else() {
     let mut world = World::new();
     let (web, app, db, other) = (world.web.clone(), world.app.clone(), world.db.clone(), world.other.clone());
