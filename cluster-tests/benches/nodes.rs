@@ -104,7 +104,7 @@ fn spent(host: &Host) -> Result<[f64; 3]> {
 
 /// The packets that a host has sent, whether its daemon runs or not.
 fn packets(host: &Host) -> Result<f64> {
-    let devices = shell(&host.ns, "cat /proc/net/dev")?;
+    let devices = host.ns.enter(|| fs::read_to_string("/proc/thread-self/net/dev"))??;
     let line = devices.lines().find_map(|line| line.trim().strip_prefix("eth0:")).context("eth0")?;
     Ok(line.split_whitespace().nth(9).context("a counter")?.parse()?)
 }
