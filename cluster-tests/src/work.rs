@@ -133,14 +133,13 @@ impl SystemCalls {
         Ok(Self { summary: fs::read_to_string(file.path())?, took })
     }
 
-    /// How often the call with this name was made.
+    /// How often the call with this name was made; `total` stands for all.
     pub fn count(&self, name: &str) -> u64 {
         let calls = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
         self.summary.lines().find_map(calls).unwrap_or_default()
     }
 
-    /// Of all kinds.
-    pub fn per_second(&self) -> f64 {
-        self.count("total") as f64 / self.took.as_secs_f64()
+    pub fn per_second(&self, name: &str) -> f64 {
+        self.count(name) as f64 / self.took.as_secs_f64()
     }
 }

@@ -359,7 +359,7 @@ impl Worker {
     /// Stops the worker. Containers and their networks continue, and the next start adopts them.
     pub async fn shutdown(mut self) {
         self.floating.suspend().await;
-        self.engine.containers().suspend().await;
+        self.engine.suspend_containers().await;
         self.agent.shutdown().await;
         self.work.shutdown().await;
         self.prober.ended().await;

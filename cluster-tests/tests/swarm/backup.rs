@@ -267,7 +267,8 @@ fn restore_adopts_or_removes_what_is_newer_than_the_backup() -> Result<()> {
             spare.exec("first", &["ping", "-c1", "-W1", name])
         })?;
     }
-    ensure!(address_on(worker, "kept", "app")? == had && address_on(worker, "moved", "app")? != taken);
+    let (kept, moved) = (address_on(worker, "kept", "app")?, address_on(worker, "moved", "app")?);
+    ensure!(kept == had && moved != taken, "{had} became {kept:?}, and {taken} became {moved:?}");
     wait::until("both losses are told", wait::LONG, || {
         let events =
             worker.rnctl(&["events", "--since", "1h", "--until", "0s", "--filter", "type=network"])?;

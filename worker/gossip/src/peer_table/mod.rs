@@ -369,7 +369,10 @@ impl PeerTable {
                 let changes =
                     self.joined.iter().flat_map(|id| persistent::changes(old.holders(id), new.holders(id)));
                 let holders = changes.flat_map(|change| change.values()).map(|holder| &holder.node);
-                self.selection.stale.extend(holders.chain(self.selection.ahead.keys()).cloned());
+                let listed = self.listed.values().flat_map(BTreeMap::keys);
+                self.selection
+                    .stale
+                    .extend(holders.chain(self.selection.ahead.keys()).chain(listed).cloned());
             }
             _ => self.reconsider_all(),
         }

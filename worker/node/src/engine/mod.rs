@@ -134,6 +134,8 @@ struct Work {
     supervisor: JoinSet<()>,
     /// Makes the supervisor stop its tasks and end.
     closing: CancellationToken,
+    /// Tells it that actors are about to be aborted.
+    suspending: CancellationToken,
 }
 
 /// How many images there are, and how many containers of the runtime in each state.
@@ -541,10 +543,17 @@ impl Engine {
             settling,
         });
         work.closing = supervisor.closing();
+        work.suspending = supervisor.suspending();
         work.supervisor.spawn(supervisor.run());
         drop(work);
         self.follow_settings().await;
         Ok(())
+    }
+
+    /// The first step of [`Self::suspend`], while the agent still answers the containers' requests.
+    pub async fn suspend_containers(&self) {
+        self.0.work.lock().await.suspending.cancel();
+        self.0.containers.suspend().await;
     }
 
     /// Suspends the membership because the daemon stops or its address changes. Containers and their networks continue.

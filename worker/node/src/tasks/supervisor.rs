@@ -103,6 +103,7 @@ pub struct Supervisor {
     networks: BTreeSet<NetworkId>,
     swept: bool,
     settling: Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>,
+    suspending: CancellationToken,
 }
 
 impl Supervisor {
@@ -132,6 +133,7 @@ impl Supervisor {
             networks: BTreeSet::new(),
             swept: false,
             settling: Some(settling),
+            suspending: CancellationToken::new(),
         }
     }
 
@@ -143,13 +145,19 @@ impl Supervisor {
         self.deps.closing.clone()
     }
 
+    /// Cancel this before actors are aborted. One that ends before it has published its endpoints again would count as settled, and
+    /// other nodes would forget them.
+    pub fn suspending(&self) -> CancellationToken {
+        self.suspending.clone()
+    }
+
     /// Adopts running tasks, then follows the assignments until dropped. Containers continue after that.
     pub async fn run(mut self) {
         let (settling, settled) = self.settling.take().unwrap_or_else(|| mpsc::channel(1));
         self.follow(Some(&settling));
         drop(settling);
         let gossip = self.deps.gossip.clone();
-        let settle = tokio::spawn(all_settled(settled, gossip));
+        let settle = tokio::spawn(all_settled(settled, self.suspending(), gossip));
         let mut has_agent = true;
         let closing = self.closing();
         loop {
@@ -271,8 +279,10 @@ impl Supervisor {
 
 /// Once every running container has been adopted and published again, tells other nodes to forget what this node published
 /// before its restart.
-async fn all_settled(mut settled: mpsc::Receiver<()>, gossip: Gossip) {
+async fn all_settled(mut settled: mpsc::Receiver<()>, suspending: CancellationToken, gossip: Gossip) {
     // Nothing is ever sent: the channel closes when the last actor has settled.
     let _ = timeout(SETTLE, settled.recv()).await;
-    gossip.settled();
+    if !suspending.is_cancelled() {
+        gossip.settled();
+    }
 }
