@@ -516,8 +516,6 @@ impl Engine {
         inner.runtime.images.set_peers(Some(images));
         inner.network.adopted(adopted);
         inner.networks.release_all_but(&alive).await;
-        let relay = relay(self.clone(), gossip.clone(), assigned);
-        work.relay.spawn(relay);
         let (view, follows) = (gossip.view(), inner.assigned.subscribe());
         work.relay.spawn(inner.plugins.clone().follow(node.id.clone(), own_addr, view, follows));
         let settling = mpsc::channel(1);
@@ -529,6 +527,8 @@ impl Engine {
             attachments,
         };
         inner.containers.enter(swarm, settling.0.clone()).await;
+        // Newer assignments may be waiting. After a restore they lack the containers' addresses, so those were taken up first.
+        work.relay.spawn(relay(self.clone(), gossip.clone(), assigned));
         let supervisor = Supervisor::new(SupervisorConfig {
             node,
             defaults: inner.defaults.clone(),

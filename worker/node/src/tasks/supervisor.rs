@@ -222,7 +222,7 @@ impl Supervisor {
         let missing: Vec<_> = missing.cloned().collect();
         let unassigned: Arc<[_]> = predecessors::unassigned(found.values(), &assigned).into();
         // After a reboot there may be no manager to replace a task, so this node runs again whatever it has stored.
-        let is_from_disk = settling.is_some() && !status.synced;
+        let is_from_disk = settling.is_some() && !synced;
         for task in missing {
             let workload = Arc::new(Workload::of_task(&task));
             let (tx, rx) = watch::channel(Some(workload.clone()));
