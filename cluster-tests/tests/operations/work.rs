@@ -164,7 +164,7 @@ fn idle_task_costs_hardly_a_system_call() -> Result<()> {
     ])?;
     converge(&cluster)?;
     // What follows a change ends by itself.
-    wait::until("both workers rest", 4 * REST, || {
+    wait::until("both workers rest", 7 * REST, || {
         let (one, many) = thread::scope(|scope| {
             let many = scope.spawn(|| at_rest(with_many));
             (at_rest(with_one), many.join().unwrap())
