@@ -165,6 +165,7 @@ impl Worker {
             host_addrs: facts.global().map(|(_, addr)| addr).collect(),
             seeds: agent.gossip_seeds(advertise.port()),
             generation: dir.next_generation().map_err(|e| internal(&e))?,
+            level: agent.level(),
             timing: config.gossip_timing,
         };
         let gossip = Gossip::start(gossip, agent.keys()).await.map_err(|e| match &e {

@@ -11,7 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use gossip::{EndpointRecord, EndpointState, Gossip};
+use gossip::{EndpointRecord, EndpointState, Gossip, Timing};
 use network::assigned::Assigned;
 use node::{
     managers::{Reports, TaskLogOptions, TaskLogs},
@@ -33,6 +33,10 @@ pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
 
 /// How often the tasks are checked.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// What the trace counts for each change of an endpoint, by whether a drain would have seen it in all kernels.
+pub const CONFIRMED: &str = "changes that all members have confirmed";
+pub const UNCONFIRMED: &str = "changes that a member has not confirmed in time";
 
 static CALM: AtomicBool = AtomicBool::new(false);
 
@@ -210,8 +214,12 @@ impl Supervisor {
             _ => return None,
         };
         let records = records(&Workload::of_task(task), &self.node, now, &[], state);
-        for record in &records {
-            self.gossip.publish(record.clone()).await;
+        for change in self.gossip.publish_all(records.clone()).await {
+            let trace = self.trace.clone();
+            tokio::spawn(async move {
+                let is_confirmed = change.acknowledged(Timing::default().give_up).await.all;
+                trace.count(if is_confirmed { CONFIRMED } else { UNCONFIRMED }, 1);
+            });
         }
         Some(records)
     }

@@ -242,6 +242,7 @@ impl member::Host for Daemon {
             host_addrs: Vec::new(),
             seeds: agent.gossip_seeds(GOSSIP_PORT),
             generation,
+            level: agent.level(),
             timing: self.timing,
         };
         let gossip = Gossip::start_on(

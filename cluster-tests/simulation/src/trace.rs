@@ -69,6 +69,10 @@ impl Trace {
         *self.0.lock().counts.entry(what).or_default() += more;
     }
 
+    pub fn counted(&self, what: &str) -> u64 {
+        self.0.lock().counts.get(what).copied().unwrap_or_default()
+    }
+
     /// Records panics. Otherwise tokio would only end the task in which they happen.
     pub fn watch_panics(&self) {
         let trace = self.clone();

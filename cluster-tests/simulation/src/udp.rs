@@ -3,7 +3,8 @@
 use std::{io, net::SocketAddr};
 
 use async_trait::async_trait;
-use gossip::wire::{ChitchatEnvelope, Serialiser, Wire};
+use chitchat::{ChitchatEnvelope, ChitchatMessage, Serializable};
+use gossip::wire::{Serialiser, Wire};
 use proto::model::Port;
 use tokio::sync::{Mutex, mpsc};
 
@@ -14,6 +15,9 @@ use crate::{
 
 /// Datagrams that a socket holds while its process does not read.
 const BUFFER: usize = 512;
+/// Of each member in a compressed digest of chitchat, and of its largest message.
+const MEMBER_BYTES: usize = 35;
+const MESSAGE_BYTES: usize = 65_507;
 
 /// A datagram with its source.
 pub type Datagram = (SocketAddr, Vec<u8>);
@@ -80,18 +84,34 @@ impl Wire for Socket {
     }
 }
 
-/// chitchat serialises only into real sockets. So its messages stay in the network's memory, and their numbers travel.
+/// chitchat serialises only into real sockets. So its messages stay in the network's memory, and their numbers travel,
+/// padded to about the real size.
 struct Tickets(Net);
 
 #[async_trait]
 impl Serialiser for Tickets {
     async fn encode(&mut self, envelope: ChitchatEnvelope) -> Option<Vec<u8>> {
-        let mut inner = self.0.inner();
+        let (mut inner, size) = (self.0.inner(), size_of_message(&envelope));
+        let mut ticket = inner.envelopes.len().to_be_bytes().to_vec();
+        ticket.resize(size.max(ticket.len()), 0);
         inner.envelopes.push(Some(envelope));
-        Some((inner.envelopes.len() - 1).to_be_bytes().to_vec())
+        Some(ticket)
     }
 
     async fn decode(&mut self, bytes: &[u8]) -> Option<ChitchatEnvelope> {
-        self.0.inner().envelopes.get_mut(usize::from_be_bytes(bytes.try_into().ok()?))?.take()
+        self.0.inner().envelopes.get_mut(usize::from_be_bytes(*bytes.first_chunk()?))?.take()
     }
+}
+
+fn size_of_message(envelope: &ChitchatEnvelope) -> usize {
+    // A digest shows its members only to `Debug`.
+    let of_digest =
+        |digest: &dyn std::fmt::Debug| format!("{digest:?}").matches("NodeDigest").count() * MEMBER_BYTES;
+    let size = match &envelope.message {
+        ChitchatMessage::Syn { digest, .. } => of_digest(digest),
+        ChitchatMessage::SynAck { digest, delta } => of_digest(digest) + delta.serialized_len(),
+        ChitchatMessage::Ack { delta } => delta.serialized_len(),
+        ChitchatMessage::BadCluster => 0,
+    };
+    size.min(MESSAGE_BYTES)
 }

@@ -88,6 +88,8 @@ pub enum Op {
     RemoveAddress(String),
     /// Change the swarm itself.
     Swarm(SwarmChange),
+    /// Raise the cluster level.
+    RaiseLevel,
     /// Drain a node, or make it active again.
     Drain(String, bool),
     /// Promote or demote a node.
@@ -234,6 +236,7 @@ impl Ledger {
             | Op::RemoveSecret(_)
             | Op::Rebalance(_)
             | Op::MoveVolume(..)
+            | Op::RaiseLevel
             | Op::CancelMove(_)
             | Op::Address(_)
             | Op::MoveAddress(..)
@@ -511,6 +514,10 @@ async fn carry_out(
             control.update_cluster(pb::UpdateClusterRequest { spec: Some(spec), ..request }).await?;
             ledger.1.line(format_args!("acknowledged {change:?}"));
             ledger.1.count(what, 1);
+        }
+        Op::RaiseLevel => {
+            control.raise_level(pb::RaiseLevelRequest::default()).await?;
+            ledger.1.count("levels raised", 1);
         }
         Op::Sequence(_) => {
             return Err(ApiError::unsupported("this is no call of the managers' API"));

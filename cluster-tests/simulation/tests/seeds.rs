@@ -61,6 +61,7 @@ fn ten_seeds_keep_the_rules() {
         "probes through a relay",
         "advice followed",
         "clones",
+        "levels raised",
     ];
     let report = passed(0, 10);
     unseen.retain(|event| !report.contains(event));

@@ -45,6 +45,8 @@ impl Level {
     pub const KEY_RENEWAL: Self = Self::VOLUME_MOVES;
     /// Nodes inside WireGuard say whether they are behind NAT.
     pub const TRANSLATED_NODES: Self = Self::VOLUME_MOVES;
+    /// Gossip keeps its state in cells, and pushes changes through relays.
+    pub const GOSSIP_CELLS: Self = Self::VOLUME_MOVES;
     /// That of the last release, at which a swarm begins that is held from the start.
     pub const PREVIOUS: Self = Self::VPN;
     /// The highest level that this version can do.

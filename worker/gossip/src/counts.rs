@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// What a datagram is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatagramKind {
-    /// A change of facts or endpoints, or all of them for a node that lacks them.
+    /// Changes of facts or endpoints, from their owner or a relay.
     Notice,
-    /// The answer to a notice.
+    /// Says who has them.
     Answer,
     /// The failure detector's question, its answer, or a suspicion.
     Liveness,
-    /// A part of an exchange of chitchat.
+    /// A part of a pull.
     Background,
     /// A message of the prober, or one that finds NAT.
     Other,

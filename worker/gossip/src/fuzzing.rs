@@ -6,8 +6,11 @@ use std::time::Instant;
 use proto::model::{KeySubsystem, NetworkKey};
 
 use super::{
+    cells,
+    control::Control,
     keyring::KeyRing,
-    notice, record,
+    level6::notice,
+    record,
     record::{EndpointRecord, NodeFact},
     sealed::{self, DatagramOpener},
 };
@@ -33,6 +36,10 @@ pub fn pieces(mut bytes: &[u8]) {
 
 /// A message from a member.
 pub fn message(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<Control>(bytes);
+    if let Some(message) = cells::Message::decode(bytes) {
+        assert_eq!(cells::Message::decode(&message.encode()), Some(message));
+    }
     if let Ok(message) = notice::Message::decode(bytes) {
         let text = serde_json::to_vec(&message).unwrap_or_default();
         assert_eq!(notice::Message::decode(&text).ok(), Some(message));

@@ -1,18 +1,21 @@
 //! Gossip: nodes tell each other directly where endpoints are and which nodes are alive, without involving the managers.
 //!
-//! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`], with its `endpoints`. `peer_table`: merges what was
+//! * [`record`]: the records. [`view`]: the current state as one value, [`PeerView`], with its `endpoints`. `peer_table`: what was
 //!   received. `roster`: the managers' word, which outranks it. `epochs`: who belongs to a swarm from before a restore.
-//! * `notice`: changes sent directly to each member, and acknowledged (`outbox`, `inbox`). [`liveness`]: detects dead nodes.
-//!   `unknown_peers`: finds new ones. `reachability`: finds NAT. `actor`: the task that runs everything.
-//! * `keyring`, `sealed`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `counts`: what was sent.
-//! * `background`, `instance`, `codec`: chitchat, which relays facts and records in small clusters and networks.
+//! * `actor`: the task that runs everything, on its `state`. `cells`: the `protocol` that spreads a `change`; `level6`: that of
+//!   earlier releases. `inbox`: answers that wait for the kernel.
+//! * `control`: the other messages. [`liveness`]: detects dead nodes. `reachability`: finds NAT.
+//! * `keyring`, `sealed`, `replay`: encrypted datagrams. `transport`: their channels. [`wire`]: the socket. `codec`: chitchat's
+//!   bytes. `counts`: what was sent.
 
 // Tests write and damage files directly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod actor;
-mod background;
+mod cells;
+mod change;
 mod codec;
+mod control;
 mod counts;
 mod endpoints;
 mod epochs;
@@ -21,21 +24,20 @@ mod frozen;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod inbox;
-mod instance;
 mod keyring;
+mod level6;
 pub mod liveness;
-mod notice;
-mod outbox;
 mod peer_table;
+mod protocol;
 mod reachability;
 pub mod record;
 mod replay;
 mod roster;
 mod sealed;
+mod state;
 #[cfg(test)]
 mod tests;
 mod transport;
-mod unknown_peers;
 pub mod view;
 pub mod wire;
 
@@ -47,23 +49,26 @@ use std::{
     time::Duration,
 };
 
-use proto::model::{AddressClaims, ClusterId, NetworkId, NodeId, TaskId, WireguardEnd};
+use proto::model::{AddressClaims, ClusterId, Level, NetworkId, NodeId, TaskId, WireguardEnd};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use change::{AckReport, ChangeHandle};
 pub use counts::{DatagramKind, GossipCounts};
 pub use endpoints::{Endpoints, NetworkEndpoints};
 pub use keyring::KeyRing;
-pub use outbox::{AckReport, ChangeHandle};
 pub use reachability::Mapping;
 pub use record::{EndpointRecord, EndpointState, Generation, NodeFact, Seq};
 pub use roster::{Fence, Holder, Holders, Roster};
 pub use view::{Nodes, PeerView};
 
-use actor::{Actor, Command};
-use transport::LastAnnouncement;
+use actor::{Actor, Channels, Command};
+use state::State;
+use transport::{LastAnnouncement, Mux};
 
 /// Pause before a task that has panicked continues. Without gossip the node would keep its last view for ever.
 const RESTART: Duration = Duration::from_millis(100);
+/// How long a node that leaves waits for others to hear of it.
+const GOODBYE: Duration = Duration::from_secs(1);
 
 /// Default UDP port of gossip (as in Swarm).
 pub const GOSSIP_PORT: u16 = 7946;
@@ -94,6 +99,8 @@ pub struct GossipConfig {
     pub seeds: Vec<SocketAddr>,
     /// Number of this start of the daemon.
     pub generation: Generation,
+    /// The cluster level, as far as it is known.
+    pub level: Level,
     /// Intervals and timeouts.
     pub timing: Timing,
 }
@@ -101,20 +108,17 @@ pub struct GossipConfig {
 /// Intervals and timeouts of gossip.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// Interval of background gossip at rest. Changes are sent as notices, so it need not be short.
+    /// Interval of the pulls that nothing has asked for. Changes are pushed, so it need not be short.
     pub round: Duration,
     /// A node is dead at most this long after its last answer.
     pub dead_after: Duration,
     /// A dead node is forgotten after this time. Its addresses are kept until then; the managers decide much earlier.
     pub forget_after: Duration,
-    /// First and longest delay between repetitions of a notice.
+    /// The least delay before a push is repeated, and before a pull is.
     pub retry: (Duration, Duration),
-    /// A notice is repeated for this long. Also how long a drain waits.
+    /// A push is repeated for this long. Also how long a drain waits.
     pub give_up: Duration,
-    /// How long records from before a node's restart stay valid, unless it reports earlier that it has settled. A busy
-    /// node may take many seconds to adopt its containers, which are unreachable once their records have expired.
-    pub settle: Duration,
-    /// Beyond so many nodes there is no background gossip, and fewer probes. Only tests lower it.
+    /// Up to so many nodes are a small swarm, whose probes get less time. It also limits the number of relays. Only tests lower it.
     pub threshold: usize,
 }
 
@@ -126,7 +130,6 @@ impl Default for Timing {
             forget_after: Duration::from_secs(600),
             retry: (Duration::from_millis(50), Duration::from_millis(200)),
             give_up: Duration::from_secs(3),
-            settle: Duration::from_secs(60),
             threshold: 32,
         }
     }
@@ -181,7 +184,7 @@ impl Gossip {
                 Ok(udp) => {
                     let (gossip, actor) = Self::with_actor(Arc::new(udp), config, keys);
                     let _ = reply.send(Ok(gossip));
-                    actor.run().await;
+                    actor.await;
                 }
                 Err(source) => _ = reply.send(Err(GossipError::Bind { addr, source })),
             }
@@ -193,7 +196,7 @@ impl Gossip {
     /// The same on any wire, and on the caller's runtime.
     pub fn start_on(wire: Arc<dyn wire::Wire>, config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Self {
         let (gossip, actor) = Self::with_actor(wire, config, keys);
-        tokio::spawn(actor.run());
+        tokio::spawn(actor);
         gossip
     }
 
@@ -201,13 +204,20 @@ impl Gossip {
         wire: Arc<dyn wire::Wire>,
         config: GossipConfig,
         keys: watch::Receiver<KeyRing>,
-    ) -> (Self, Actor) {
-        let (commands, inbox) = mpsc::unbounded_channel();
-        let actor = Actor::new(config, wire, keys, inbox);
-        let (local, announcement) = (actor.mux.local_addr(), actor.mux.announcement.clone());
-        let (view, outranked_by) = (actor.view.subscribe(), actor.outranked_by.subscribe());
-        let counts = Arc::clone(&actor.mux.counts);
-        (Self { commands, view, local, announcement, outranked_by, counts }, actor)
+    ) -> (Self, impl Future<Output = ()>) {
+        let (mux, incoming) = Mux::start(wire, config.node.clone(), config.generation, keys.clone());
+        let mut state = State::new(config, mux);
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let view = watch::Sender::new(Arc::new(state.peers.view()));
+        let gossip = Self {
+            commands,
+            view: view.subscribe(),
+            local: state.mux.local_addr(),
+            announcement: state.mux.announcement.clone(),
+            outranked_by: state.outranked_by.subscribe(),
+            counts: Arc::clone(&state.mux.counts),
+        };
+        (gossip, Actor::run(state, Channels { commands: receiver, incoming, keys, view }))
     }
 
     /// Gossip without other nodes, for containers outside a swarm.
@@ -255,7 +265,7 @@ impl Gossip {
         self.send(Command::IngressAddrs(addrs));
     }
 
-    /// Sets key and port of this node's WireGuard device. Contained in every notice from then on.
+    /// Sets key and port of this node's WireGuard device. Whoever gets a later record of this node gets these too.
     pub fn set_wireguard(&self, end: Option<WireguardEnd>) {
         self.send(Command::Wireguard(end));
     }
@@ -293,9 +303,14 @@ impl Gossip {
     /// Publishes an endpoint to every live member of its network. Node, sequence number and `as_of` are filled in here.
     /// This node is a member until it is withdrawn.
     pub async fn publish(&self, record: EndpointRecord) -> ChangeHandle {
+        self.publish_all(vec![record]).await.pop().unwrap_or_else(ChangeHandle::nothing)
+    }
+
+    /// The same for several, which travel together.
+    pub async fn publish_all(&self, records: Vec<EndpointRecord>) -> Vec<ChangeHandle> {
         let (tx, rx) = oneshot::channel();
-        self.send(Command::Publish(record, tx));
-        rx.await.unwrap_or_else(|_| ChangeHandle::nothing())
+        self.send(Command::Publish(records, tx));
+        rx.await.unwrap_or_default()
     }
 
     /// Withdraws this node's record of a task, if there is one.
@@ -318,6 +333,11 @@ impl Gossip {
     /// Sets the nodes through which to find all others.
     pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
         self.send(Command::Seeds(seeds));
+    }
+
+    /// Sets the cluster level, which decides the protocol.
+    pub fn set_level(&self, level: Level) {
+        self.send(Command::Level(level));
     }
 
     /// Says whether nodes are moving into the swarm's WireGuard, or out of it. Otherwise nothing is sent to the other side.
@@ -364,7 +384,9 @@ impl Gossip {
     pub async fn leave_cluster(&self) {
         let (tx, rx) = oneshot::channel();
         self.send(Command::LeaveCluster(tx));
-        let _ = rx.await;
+        if let Ok(departure) = rx.await {
+            departure.acknowledged(GOODBYE).await;
+        }
         self.shutdown().await;
     }
 

@@ -18,7 +18,7 @@ use super::roster::Fence;
 /// the last if the clock was set back).
 pub type Generation = u64;
 
-/// Sequence number of a change that a node makes to its endpoints. Increases across all networks and, because each
+/// Sequence number of a change that a node makes to its fact or its endpoints. Increases across all networks and, because each
 /// generation begins at [`first_seq`], across restarts. Of two records of one task by the same node, the higher one wins.
 pub type Seq = u64;
 
@@ -139,6 +139,9 @@ pub struct NodeFact {
     /// It answers pings, and needs no background gossip to find nodes and to repair its view. Earlier releases do neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pings: bool,
+    /// In a large swarm it expects the probes of encrypted overlays less often. Releases up to 1.0 do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paces_probes: bool,
     /// The epoch of its roster; none without one, and from earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
@@ -153,6 +156,34 @@ pub struct NodeFact {
     pub alive: bool,
 }
 
+impl NodeFact {
+    /// A live node of which only the addresses are known.
+    pub(crate) fn new(node: NodeId, vtep: IpAddr, gossip_addr: SocketAddr) -> Self {
+        Self {
+            node,
+            hostname: String::new(),
+            vtep,
+            gossip_addr,
+            ingress_addrs: Vec::new(),
+            host_addrs: Vec::new(),
+            wireguard: None,
+            claims: AddressClaims::default(),
+            zone: String::new(),
+            networks: BTreeSet::new(),
+            generation: 0,
+            version: 0,
+            settled: false,
+            probes: false,
+            pings: false,
+            paces_probes: false,
+            epoch: None,
+            superseded: false,
+            left: false,
+            alive: true,
+        }
+    }
+}
+
 const fn yes() -> bool {
     true
 }
@@ -165,10 +196,8 @@ pub struct MalformedRecord {
     reason: String,
 }
 
-/// Key of the node fact in the cluster-wide instance.
+/// Key of the node fact in chitchat.
 pub(super) const FACT_KEY: &str = "fact";
-/// Key of the owner's last sequence number on a network. Always written after the records that it covers.
-pub(super) const SEQ_KEY: &str = "seq";
 const ENDPOINT_PREFIX: &str = "ep/";
 
 /// Key of a task's record on its network.

@@ -69,6 +69,8 @@ pub struct Roster {
     pub as_of: Fence,
     /// The tasks on each network.
     pub networks: BTreeMap<NetworkId, Holders>,
+    /// The network that every node is on, with or without tasks.
+    pub ingress: Option<NetworkId>,
     /// All nodes, with the addresses of their gossip; none from managers of earlier releases.
     pub members: Arc<BTreeMap<NodeId, SocketAddr>>,
     /// Nodes that are down. Their containers may still run.

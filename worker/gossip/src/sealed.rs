@@ -44,12 +44,14 @@ const TAG: usize = 16;
 /// The purpose of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Channel {
-    /// Gossip between all nodes.
+    /// Up to level 6: chitchat between all nodes.
     Cluster,
-    /// Gossip between the members of one network, by its id.
+    /// Up to level 6: chitchat between the members of one network, by its id.
     Network(String),
-    /// Direct messages between two nodes.
+    /// Probes and other control messages; up to level 6 also notices.
     DirectMessage,
+    /// Pushes and pulls.
+    Cells,
 }
 
 impl Channel {
@@ -58,6 +60,7 @@ impl Channel {
             Channel::Cluster => (0, ""),
             Channel::Network(id) => (1, id),
             Channel::DirectMessage => (2, ""),
+            Channel::Cells => (3, ""),
         }
     }
 
@@ -66,6 +69,7 @@ impl Channel {
             (0, "") => Some(Channel::Cluster),
             (1, id) if !id.is_empty() => Some(Channel::Network(id.to_owned())),
             (2, "") => Some(Channel::DirectMessage),
+            (3, "") => Some(Channel::Cells),
             _ => None,
         }
     }
@@ -196,6 +200,7 @@ impl DatagramOpener {
             Ok(received) => received,
             Err(reason) => {
                 *self.dropped.entry(reason).or_default() += 1;
+                tracing::trace!(dropped = ?self.dropped, "gossip datagrams rejected so far");
                 None
             }
         }

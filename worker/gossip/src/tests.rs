@@ -1,7 +1,7 @@
 //! Several nodes in one process, which communicate by UDP on loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use proto::model::{KeySubsystem, NetworkKey, WireguardKey};
 use tokio::{
@@ -34,8 +34,6 @@ pub(crate) fn quick() -> Timing {
     Timing {
         round: Duration::from_millis(200),
         dead_after: Duration::from_millis(1500),
-        // Tests that need this earlier call `settled` themselves.
-        settle: Duration::from_secs(60),
         give_up: Duration::from_secs(10),
         ..Timing::default()
     }
@@ -83,6 +81,7 @@ pub(crate) fn config(
         host_addrs: Vec::new(),
         seeds: seeds.to_vec(),
         generation,
+        level: Level::NEWEST,
         timing,
     }
 }
@@ -351,29 +350,14 @@ async fn a_node_is_on_a_network_until_its_last_endpoint_is_withdrawn() {
     until(&node, "departure", |v| !is_on(v)).await;
 }
 
-/// UDP that receives nothing while it is deaf, and notes whether chitchat uses it.
-struct Unreliable {
+/// UDP that loses so many percent of what it receives.
+struct Lossy {
     udp: wire::Udp,
-    is_deaf: AtomicBool,
-    has_background: Arc<AtomicBool>,
-}
-
-struct Noting(Box<dyn wire::Serialiser>, Arc<AtomicBool>);
-
-#[async_trait::async_trait]
-impl wire::Serialiser for Noting {
-    async fn encode(&mut self, envelope: wire::ChitchatEnvelope) -> Option<Vec<u8>> {
-        self.1.store(true, Ordering::Relaxed);
-        self.0.encode(envelope).await
-    }
-
-    async fn decode(&mut self, bytes: &[u8]) -> Option<wire::ChitchatEnvelope> {
-        self.0.decode(bytes).await
-    }
+    percent: AtomicU8,
 }
 
 #[async_trait::async_trait]
-impl wire::Wire for Unreliable {
+impl wire::Wire for Lossy {
     fn local_addr(&self) -> SocketAddr {
         self.udp.local_addr()
     }
@@ -385,68 +369,120 @@ impl wire::Wire for Unreliable {
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         loop {
             let received = self.udp.recv_from(buffer).await;
-            if !self.is_deaf.load(Ordering::Relaxed) {
+            if rand::random_range(0..100) >= self.percent.load(Ordering::Relaxed) {
                 return received;
             }
         }
     }
 
     fn serialiser(&self) -> Box<dyn wire::Serialiser> {
-        Box::new(Noting(self.udp.serialiser(), self.has_background.clone()))
+        self.udp.serialiser()
+    }
+}
+
+/// Nodes that meet by a roster, and are all on one network.
+struct Swarm {
+    nodes: Vec<TestNode>,
+    wires: Vec<Arc<Lossy>>,
+}
+
+impl Swarm {
+    async fn start(size: usize, level: Level, loss: u8) -> Self {
+        let members: Vec<(NodeId, _)> =
+            (0..size).map(|n| (format!("n{n}").parse().unwrap(), free_addr())).collect();
+        // It has every task, so only gossip can remove one.
+        let holder = Arc::new(Holder { node: members[0].0.clone(), addrs: Vec::new(), running: false });
+        let holders: Holders =
+            (0..2000).map(|n| (format!("t{n}").parse().unwrap(), holder.clone())).collect();
+        let networks = [(net(), holders)].into();
+        let roster =
+            Roster { members: Arc::new(members.iter().cloned().collect()), networks, ..Roster::default() };
+        let mut swarm = Self { nodes: Vec::new(), wires: Vec::new() };
+        for (id, addr) in members {
+            let wire = Arc::new(Lossy { udp: wire::Udp::bind(addr).unwrap(), percent: loss.into() });
+            let (keys, ring) = watch::channel(keys(&[(1, 1)]));
+            // No pull without a reason.
+            let timing = Timing { round: Duration::from_secs(600), ..Timing::default() };
+            let config = GossipConfig { level, ..config(id.as_str(), addr, 1, &[], timing) };
+            let node = TestNode { id, gossip: Gossip::start_on(wire.clone(), config, ring), keys };
+            node.gossip.set_roster(Some(roster.clone()));
+            node.gossip.join(net());
+            node.gossip.settled();
+            reconciler(&node, Duration::ZERO);
+            swarm.nodes.push(node);
+            swarm.wires.push(wire);
+        }
+        for node in &swarm.nodes {
+            until(node, "all nodes", |v| v.nodes.values().filter(|f| f.alive && f.settled).count() == size)
+                .await;
+        }
+        swarm
+    }
+
+    async fn publish(&self, tasks: std::ops::Range<u32>, state: EndpointState) -> ChangeHandle {
+        // Names that do not compress.
+        let name = || (0..4).map(|_| TaskId::random().to_string()).collect();
+        let records = tasks.map(|n| EndpointRecord { task_name: name(), ..record(&format!("t{n}"), state) });
+        self.nodes[0].gossip.publish_all(records.collect()).await.pop().unwrap()
+    }
+
+    async fn agrees_on(&self, endpoints: usize) {
+        let truth = until(&self.nodes[0], "its own", |v| v.endpoints.iter().count() == endpoints).await;
+        for node in &self.nodes {
+            let has_all = |v: &PeerView| v.endpoints == truth.endpoints && v.nodes.values().all(|f| f.alive);
+            until(node, "the owner's endpoints", |v| has_all(v)).await;
+        }
     }
 }
 
 #[tokio::test]
-async fn a_large_cluster_meets_by_the_roster_and_repairs_what_a_node_has_missed() {
-    const NODES: usize = 34;
-    let members: Vec<(NodeId, _)> =
-        (0..NODES).map(|n| (format!("n{n}").parse().unwrap(), free_addr())).collect();
-    let has_background = Arc::new(AtomicBool::new(false));
-    // It has every task, so only gossip can remove one.
-    let holder = Arc::new(Holder { node: members[0].0.clone(), addrs: Vec::new(), running: true });
-    let holders: Holders = (0..70).map(|n| (format!("t{n}").parse().unwrap(), holder.clone())).collect();
-    let networks = [(net(), holders)].into();
-    let roster =
-        Roster { members: Arc::new(members.iter().cloned().collect()), networks, ..Roster::default() };
-    let (mut nodes, mut wires) = (Vec::new(), Vec::new());
-    for (id, addr) in members {
-        let (udp, has_background) = (wire::Udp::bind(addr).unwrap(), has_background.clone());
-        wires.push(Arc::new(Unreliable { udp, is_deaf: false.into(), has_background }));
-        let (keys, ring) = watch::channel(keys(&[(1, 1)]));
-        let timing = Timing { round: Duration::from_secs(600), ..Timing::default() };
-        let gossip =
-            Gossip::start_on(wires[nodes.len()].clone(), config(id.as_str(), addr, 1, &[], timing), ring);
-        gossip.set_roster(Some(roster.clone()));
-        gossip.join(net());
-        gossip.settled();
-        nodes.push(TestNode { id, gossip, keys });
+async fn large_swarm_repairs_what_a_deaf_node_has_missed() {
+    for level in [Level::PREVIOUS, Level::NEWEST] {
+        let swarm = Swarm::start(34, level, 0).await;
+        swarm.publish(0..40, EndpointState::Ready).await;
+        swarm.agrees_on(40).await;
+        let (owner, deaf) = (&swarm.nodes[0], &swarm.nodes[7]);
+        swarm.wires[7].percent.store(100, Ordering::Relaxed);
+        until(owner, "the death", |v| !v.is_alive(&deaf.id)).await;
+        for n in [3, 39] {
+            owner.gossip.withdraw(net(), format!("t{n}").parse().unwrap()).await;
+        }
+        owner.gossip.set_zone("moved".into());
+        swarm.publish(50..51, EndpointState::Ready).await;
+        // Until nothing is repeated any more.
+        tokio::time::sleep(Timing::default().give_up).await;
+        swarm.wires[7].percent.store(0, Ordering::Relaxed);
+        swarm.agrees_on(39).await;
+        until(deaf, "the fact", |v| v.nodes[&owner.id].zone == "moved").await;
     }
-    for n in 0..40 {
-        nodes[0].gossip.publish(record(&format!("t{n}"), EndpointState::Ready)).await;
-    }
-    for node in &nodes {
-        reconciler(node, Duration::ZERO);
-        let knows_all = |v: &PeerView| v.nodes.values().filter(|f| f.alive && f.settled).count() == NODES;
-        until(node, "all nodes and endpoints", |v| knows_all(v) && v.endpoints.iter().count() == 40).await;
-    }
+}
 
-    wires[7].is_deaf.store(true, Ordering::Relaxed);
-    for node in nodes.iter().filter(|node| node.id != nodes[7].id) {
-        until(node, "the death", |v| !v.is_alive(&nodes[7].id)).await;
+#[tokio::test]
+async fn state_of_several_replies_crosses_a_lossy_path() {
+    let swarm = Swarm::start(3, Level::NEWEST, 5).await;
+    swarm.publish(0..2000, EndpointState::Ready).await;
+    swarm.agrees_on(2000).await;
+}
+
+#[tokio::test]
+async fn nodes_without_managers_follow_the_level_of_their_peers_and_keep_their_views() {
+    let swarm = Swarm::start(4, Level::PREVIOUS, 0).await;
+    swarm.publish(0..3, EndpointState::Ready).await;
+    swarm.agrees_on(3).await;
+    let mut view = swarm.nodes[3].gossip.view();
+    let flap = tokio::spawn(async move { view.wait_for(|v| v.endpoints.iter().count() < 3).await.is_ok() });
+    swarm.nodes[1].gossip.set_level(Level::NEWEST);
+    for (n, node) in (3..).zip(&swarm.nodes) {
+        swarm.publish(n..n + 1, EndpointState::Ready).await;
+        until(node, "the change", |v| v.endpoints.iter().count() > n as usize).await;
     }
-    has_background.store(false, Ordering::Relaxed);
-    for n in [3, 39] {
-        nodes[0].gossip.withdraw(net(), format!("t{n}").parse().unwrap()).await;
+    swarm.agrees_on(7).await;
+    // As after a restore from an older backup.
+    for node in &swarm.nodes {
+        node.gossip.set_roster(None);
+        node.gossip.set_level(Level::PREVIOUS);
     }
-    nodes[0].gossip.publish(record("t50", EndpointState::Ready)).await;
-    nodes[0].gossip.set_ingress_addrs(vec!["10.0.0.9".parse().unwrap()]);
-    // Until no notice is repeated any more.
-    tokio::time::sleep(Timing::default().give_up).await;
-    wires[7].is_deaf.store(false, Ordering::Relaxed);
-    let truth = nodes[0].gossip.view().borrow().clone();
-    assert_eq!(truth.endpoints.iter().count(), 39);
-    let is_repaired =
-        |v: &PeerView| v.endpoints == truth.endpoints && v.nodes[&nodes[0].id] == truth.nodes[&nodes[0].id];
-    until(&nodes[7], "the repair", |v| is_repaired(v) && v.nodes.values().all(|f| f.alive)).await;
-    assert!(!has_background.load(Ordering::Relaxed));
+    swarm.publish(7..8, EndpointState::Ready).await;
+    swarm.agrees_on(8).await;
+    assert!(!flap.is_finished());
 }

@@ -1,24 +1,12 @@
 //! Multiplexes encrypted channels over the one socket that a node has for gossip.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::SocketAddr,
-    panic::AssertUnwindSafe,
-    sync::Arc,
-    time::Instant,
-};
+use std::{net::SocketAddr, panic::AssertUnwindSafe, sync::Arc, time::Instant};
 
-use anyhow::Error as AnyError;
-use async_trait::async_trait;
-use chitchat::{
-    ChitchatEnvelope,
-    transport::{RecvOutcome, SendOutcome, Socket, Transport},
-};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use proto::model::NodeId;
 use tokio::{
-    sync::{Mutex as AsyncMutex, mpsc, watch},
+    sync::{mpsc, watch},
     task::JoinHandle,
 };
 
@@ -27,14 +15,12 @@ use super::{
     counts::{DatagramKind, GossipCounts},
     keyring::KeyRing,
     record::Generation,
-    sealed::{Channel, DatagramOpener, DropReason, Sealer},
+    sealed::{Channel, DatagramOpener, Received, Sealer},
     wire::{Serialiser, Wire},
 };
 
-/// Messages buffered per chitchat instance. When full, they are dropped, which gossip tolerates.
-const QUEUE: usize = 256;
-/// Direct messages that are buffered: an answer from each node of the largest cluster.
-const DIRECT_QUEUE: usize = 8192;
+/// Messages that are buffered: an answer from each node of the largest cluster.
+const QUEUE: usize = 8192;
 
 /// Begins an announcement, which is not encrypted. No version of the encrypted datagrams is 0, so earlier releases drop it.
 const ANNOUNCEMENT_PREFIX: &[u8] = b"\0rn summons\n";
@@ -42,28 +28,29 @@ const ANNOUNCEMENT_PREFIX: &[u8] = b"\0rn summons\n";
 /// Only the latest announcement is kept, since anybody can send them.
 pub(super) type LastAnnouncement = watch::Sender<Vec<u8>>;
 
-/// A message for the node itself rather than for a chitchat instance.
+/// Who has sent a message.
 #[derive(Debug)]
-pub(super) struct DirectMessage {
-    pub(super) from: SocketAddr,
+pub(super) struct Origin {
+    pub(super) addr: SocketAddr,
     pub(super) node: NodeId,
     pub(super) generation: Generation,
-    pub(super) message: Vec<u8>,
 }
 
-type Channels = Mutex<HashMap<Channel, mpsc::Sender<RecvOutcome>>>;
+#[derive(Debug)]
+pub(super) struct Incoming {
+    pub(super) origin: Origin,
+    pub(super) channel: Channel,
+    pub(super) message: Vec<u8>,
+}
 
 /// The socket and its channels. The receiving task ends with the last handle.
 pub(super) struct Mux {
     socket: Arc<dyn Wire>,
     keys: watch::Receiver<KeyRing>,
     sealer: Mutex<Sealer>,
-    encoder: AsyncMutex<Box<dyn Serialiser>>,
-    channels: Arc<Channels>,
-    dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
     pub(super) announcement: LastAnnouncement,
     pub(super) counts: Arc<GossipCounts>,
-    /// Addresses on the other side of the swarm's WireGuard get nothing. chitchat would keep calling the seeds that it began with.
+    /// Addresses on the other side of the swarm's WireGuard get nothing.
     pub(super) only_side_of: Mutex<Option<std::net::IpAddr>>,
     // Dropped last: the reading task is then the only one that still has the socket.
     _reader: ReaderTask,
@@ -85,33 +72,26 @@ impl Mux {
         node: NodeId,
         generation: Generation,
         keys: watch::Receiver<KeyRing>,
-    ) -> (Arc<Self>, mpsc::Receiver<DirectMessage>) {
-        let (direct, direct_rx) = mpsc::channel(DIRECT_QUEUE);
-        let channels = Arc::new(Channels::default());
-        let dropped = Arc::new(Mutex::default());
+    ) -> (Arc<Self>, mpsc::Receiver<Incoming>) {
+        let (incoming, receiver) = mpsc::channel(QUEUE);
         let announcement = LastAnnouncement::default();
         let reader = Reader {
             socket: socket.clone(),
             opener: DatagramOpener::new(node.clone()),
             keys: keys.clone(),
-            channels: channels.clone(),
-            direct,
-            dropped: Arc::clone(&dropped),
+            incoming,
             announcement: announcement.clone(),
         };
         let mux = Self {
-            encoder: AsyncMutex::new(socket.serialiser()),
             socket,
             keys,
             sealer: Mutex::new(Sealer::new(node, generation)),
-            channels,
-            dropped,
             announcement,
             counts: Arc::default(),
             only_side_of: Mutex::default(),
             _reader: ReaderTask(tokio::spawn(reader.run())),
         };
-        (Arc::new(mux), direct_rx)
+        (Arc::new(mux), receiver)
     }
 
     /// The local address, with the port that the kernel has chosen if none was given.
@@ -119,9 +99,8 @@ impl Mux {
         self.socket.local_addr()
     }
 
-    /// Number of dropped datagrams by reason.
-    pub(super) fn dropped(&self) -> BTreeMap<DropReason, u64> {
-        self.dropped.lock().clone()
+    pub(super) fn serialiser(&self) -> Box<dyn Serialiser> {
+        self.socket.serialiser()
     }
 
     /// The datagrams of a message.
@@ -130,27 +109,18 @@ impl Mux {
         self.sealer.lock().seal(&keys, channel, message)
     }
 
-    /// Sends a message to another node itself.
-    pub(super) async fn send_direct(&self, to: SocketAddr, kind: DatagramKind, message: &[u8]) {
-        self.send(to, &Channel::DirectMessage, kind, message).await;
-    }
-
-    /// Errors are ignored: gossip tolerates loss, and notices are repeated.
-    async fn send(&self, to: SocketAddr, channel: &Channel, kind: DatagramKind, message: &[u8]) -> usize {
+    /// Errors are ignored: what matters is repeated.
+    pub(super) async fn send(&self, to: SocketAddr, channel: &Channel, kind: DatagramKind, message: &[u8]) {
         if self.only_side_of.lock().is_some_and(|own| !proto::model::VpnNumber::are_on_one_side(own, to.ip()))
         {
-            return 0;
+            return;
         }
-        let datagrams = self.seal(channel, message);
-        let mut sent = 0;
-        for datagram in datagrams {
+        for datagram in self.seal(channel, message) {
             self.counts.add_datagram(kind);
-            match self.socket.send_to(&datagram, to).await {
-                Ok(n) => sent += n,
-                Err(error) => tracing::debug!(%error, %to, "cannot send a gossip datagram"),
+            if let Err(error) = self.socket.send_to(&datagram, to).await {
+                tracing::debug!(%error, %to, "cannot send a gossip datagram");
             }
         }
-        sent
     }
 
     /// Sends an announcement. Errors are ignored, since it is repeated.
@@ -159,21 +129,14 @@ impl Mux {
             tracing::debug!(%error, %to, "cannot send an announcement");
         }
     }
-
-    /// A transport for chitchat on one channel.
-    pub(super) fn transport(self: &Arc<Self>, channel: Channel) -> ChannelTransport {
-        ChannelTransport { mux: self.clone(), channel }
-    }
 }
 
 struct Reader {
-    // Dropped before `direct`, whose end tells that the port is free.
+    // Dropped before `incoming`, whose end tells that the port is free.
     socket: Arc<dyn Wire>,
     opener: DatagramOpener,
     keys: watch::Receiver<KeyRing>,
-    channels: Arc<Channels>,
-    direct: mpsc::Sender<DirectMessage>,
-    dropped: Arc<Mutex<BTreeMap<DropReason, u64>>>,
+    incoming: mpsc::Sender<Incoming>,
     announcement: LastAnnouncement,
 }
 
@@ -186,7 +149,6 @@ impl Reader {
     }
 
     async fn read(&mut self) {
-        let mut decoder = self.socket.serialiser();
         let mut buffer = vec![0; 65_536];
         loop {
             let (n, from) = match self.socket.recv_from(&mut buffer).await {
@@ -206,85 +168,11 @@ impl Reader {
                 let keys = self.keys.borrow();
                 self.opener.open(&keys, &mut buffer[..n], Instant::now())
             };
-            let Some(received) = received else {
-                self.dropped.lock().clone_from(&self.opener.dropped);
-                continue;
-            };
-            if received.channel == Channel::DirectMessage {
-                let direct = DirectMessage {
-                    from,
-                    node: received.node,
-                    generation: received.generation,
-                    message: received.message,
-                };
+            if let Some(Received { node, generation, channel, message }) = received {
+                let origin = Origin { addr: from, node, generation };
                 // If the queue is full it is dropped, and the sender repeats it.
-                let _ = self.direct.try_send(direct);
-                continue;
+                let _ = self.incoming.try_send(Incoming { origin, channel, message });
             }
-            let target = self.channels.lock().get(&received.channel).cloned();
-            // Without a receiver, it is for a network that this node is not on.
-            if let Some(target) = target
-                && let Some(envelope) = decoder.decode(&received.message).await
-            {
-                let _ = target.try_send(RecvOutcome { from_addr: from, envelope, num_bytes_received: n });
-            }
-        }
-    }
-}
-
-/// A channel in chitchat's transport interface.
-pub(super) struct ChannelTransport {
-    mux: Arc<Mux>,
-    channel: Channel,
-}
-
-#[async_trait]
-impl Transport for ChannelTransport {
-    async fn open(&self, _: SocketAddr) -> Result<Box<dyn Socket>, AnyError> {
-        let (tx, rx) = mpsc::channel(QUEUE);
-        self.mux.channels.lock().insert(self.channel.clone(), tx.clone());
-        Ok(Box::new(ChannelSocket { mux: self.mux.clone(), channel: self.channel.clone(), tx, rx }))
-    }
-}
-
-struct ChannelSocket {
-    mux: Arc<Mux>,
-    channel: Channel,
-    tx: mpsc::Sender<RecvOutcome>,
-    rx: mpsc::Receiver<RecvOutcome>,
-}
-
-#[async_trait]
-impl Socket for ChannelSocket {
-    fn local_addr(&self) -> Result<SocketAddr, AnyError> {
-        Ok(self.mux.local_addr())
-    }
-
-    async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> Result<SendOutcome, AnyError> {
-        let bytes = self.mux.encoder.lock().await.encode(envelope).await;
-        let num_bytes_sent = match bytes {
-            Some(bytes) => self.mux.send(to, &self.channel, DatagramKind::Background, &bytes).await,
-            None => 0,
-        };
-        // Never an error, because that would end chitchat's task for good.
-        Ok(SendOutcome { num_bytes_sent })
-    }
-
-    async fn recv(&mut self) -> Result<RecvOutcome, AnyError> {
-        match self.rx.recv().await {
-            Some(received) => Ok(received),
-            // Cannot happen while `tx` exists, which lives as long as this socket.
-            None => std::future::pending().await,
-        }
-    }
-}
-
-impl Drop for ChannelSocket {
-    fn drop(&mut self) {
-        let mut channels = self.mux.channels.lock();
-        // This node may have joined the network again already.
-        if channels.get(&self.channel).is_some_and(|tx| tx.same_channel(&self.tx)) {
-            channels.remove(&self.channel);
         }
     }
 }

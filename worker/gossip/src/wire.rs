@@ -34,7 +34,7 @@ pub trait Wire: Send + Sync {
 
 /// Converts chitchat's messages to bytes and back.
 #[async_trait]
-pub trait Serialiser: Send {
+pub trait Serialiser: Send + Sync {
     /// Serialises a message.
     async fn encode(&mut self, envelope: ChitchatEnvelope) -> Option<Vec<u8>>;
     /// Parses a message; none if the bytes are invalid.

@@ -252,6 +252,7 @@ impl World {
             settled: true,
             probes: false,
             pings: true,
+            paces_probes: true,
             epoch: None,
             superseded: false,
             zone: String::new(),

@@ -178,6 +178,8 @@ fn follow_roster(assigned: &mut Assigned, changes: Option<&pb::Roster>) -> Resul
     }
     if let Some(roster) = &mut assigned.roster {
         roster.as_of = as_of;
+        roster.ingress =
+            assigned.networks.values().find(|network| network.spec.ingress).map(|n| n.id.clone());
         for network in assigned.networks.keys() {
             assigned.digests.entry(network.clone()).or_insert_with(|| roster.digest_of(network));
         }

@@ -40,7 +40,7 @@ use node::{
     managers::{AgentStatus, Attachments, Reports, TaskLogs, attachments, images::Peers, moves::Mover},
 };
 use proto::{
-    model::{LocalVolumes, NetworkKey, NodeDescription},
+    model::{Level, LocalVolumes, NetworkKey, NodeDescription},
     pb,
 };
 use tokio::{
@@ -195,6 +195,11 @@ impl Agent {
             seeds.extend(managers.given.iter().map(|manager| SocketAddr::new(manager.ip(), port)));
         }
         seeds
+    }
+
+    /// The cluster level of the last session. Before the first there are no keys, so gossip sends nothing.
+    pub fn level(&self) -> Level {
+        self.session.borrow().as_ref().map_or(Level::NEWEST, |session| Level(session.level))
     }
 
     /// The images of the other nodes.

@@ -28,8 +28,8 @@ use proto::{
     convert::Malformed,
     error::{ApiError, Kind, Reason},
     model::{
-        ConditionCode, LocalVolumes, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus, Timestamp,
-        VpnNumber, VpnStage, VpnTable, members_digest,
+        ConditionCode, Level, LocalVolumes, Millis, NetworkKey, NodeDescription, TaskId, TaskStatus,
+        Timestamp, VpnNumber, VpnStage, VpnTable, members_digest,
     },
     pb::{self, dispatcher_client::DispatcherClient},
 };
@@ -333,6 +333,7 @@ impl Sessions {
     fn learn(&self, message: pb::SessionMessage) -> Result<(), SessionError> {
         let keys: Vec<NetworkKey> =
             message.network_keys.iter().cloned().map(NetworkKey::try_from).collect::<Result<_, _>>()?;
+        self.gossip.set_level(Level(message.level));
         let before = self.session.borrow().clone();
         if before.as_ref().is_none_or(|b| b.network_keys != message.network_keys) {
             self.keys.send_replace(KeyRing::new(&keys));

@@ -310,6 +310,7 @@ impl Bed {
             host_addrs: Vec::new(),
             seeds: Vec::new(),
             generation: 1,
+            level: agent.level(),
             timing: Timing::default(),
         };
         let gossip = Gossip::start(config, agent.keys()).await.unwrap();

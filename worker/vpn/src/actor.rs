@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::sleep_until};
 
 use crate::{
     Device,
-    paths::{Answer, PATH_TIMEOUT},
+    paths::{Answer, PATH_TIMEOUT, idle_time},
     peer::Peer,
     probe::{self, Probe},
 };
@@ -125,10 +125,11 @@ impl<D: Device> Actor<D> {
         self.choose_paths(now);
         let wanted = self.wanted_peers(now);
         self.device.set_peers(&wanted)?;
+        let idle_time = idle_time(self.peers.len());
         let due = Vec::from_iter(
             self.peers
                 .iter_mut()
-                .map(|(number, peer)| (*number, peer.paths.due(peer.has_session(self.device.seen()), now))),
+                .map(|(number, peer)| (*number, peer.due(self.device.seen(), idle_time, now))),
         );
         for (number, paths) in due {
             paths.into_iter().for_each(|(remote, local)| self.send(number, remote, local, None));

@@ -10,6 +10,8 @@ use proto::model::{VpnNumber, WireguardKey};
 
 /// How often the path in use is probed, and those that would be better.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A peer to which nothing is sent is probed in turn instead, so that a node's probes do not grow with the swarm.
+const TURN: Duration = Duration::from_millis(250);
 /// After so long without an answer, all paths are probed at [`SEARCH_INTERVAL`],
 const DOUBT_TIME: Duration = Duration::from_millis(2800);
 /// and after so long the path is left.
@@ -21,6 +23,11 @@ const SEARCH_TIME: Duration = Duration::from_secs(20);
 const MAX_PATHS: usize = 32;
 /// Of two relays, the faster is taken if it needs less than half the time, and saves this much.
 const MIN_GAIN: Duration = Duration::from_millis(30);
+
+/// How much longer than usual the probes of an idle peer are apart.
+pub fn idle_time(peers: usize) -> Duration {
+    TURN.saturating_mul(u32::try_from(peers).unwrap_or(u32::MAX)).saturating_sub(PROBE_INTERVAL)
+}
 
 /// The better kind first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,11 +64,17 @@ struct Path {
     answer: Option<Answer>,
     /// It has answered an earlier probe too.
     is_confirmed: bool,
+    /// For how long after that answer it was not asked, although a probe was due. That time does not count as silence.
+    unasked: Duration,
 }
 
 impl Path {
     fn working(&self, now: Instant) -> Option<Answer> {
-        self.answer.filter(|answer| now < answer.asked_at + answer.round_trip + PATH_TIMEOUT)
+        self.answered_within(PATH_TIMEOUT, now)
+    }
+
+    fn answered_within(&self, time: Duration, now: Instant) -> Option<Answer> {
+        self.answer.filter(|answer| now < answer.asked_at + answer.round_trip + self.unasked + time)
     }
 }
 
@@ -95,6 +108,7 @@ impl Paths {
                 asked_back_at: None,
                 answer: None,
                 is_confirmed: false,
+                unasked: Duration::ZERO,
             };
             self.all.entry(endpoint).or_insert(new).suggested_at = now;
         }
@@ -128,6 +142,7 @@ impl Paths {
         {
             path.is_confirmed = path.working(answer.asked_at).is_some();
             path.answer = Some(answer);
+            path.unasked = Duration::ZERO;
         }
     }
 
@@ -174,14 +189,20 @@ impl Paths {
         self.all.values().filter_map(|path| path.working(now)).max_by_key(|answer| answer.asked_at)
     }
 
-    /// The probes to send now, each with its source.
-    pub fn due(&mut self, has_session: bool, now: Instant) -> Vec<(SocketAddr, Option<Ipv4Addr>)> {
-        let trusted =
-            self.current.filter(|(_, answer)| now < answer.asked_at + answer.round_trip + DOUBT_TIME);
+    /// The probes to send now, each with its source. Regular ones wait for the `idle_time` more.
+    pub fn due(
+        &mut self,
+        has_session: bool,
+        idle_time: Duration,
+        now: Instant,
+    ) -> Vec<(SocketAddr, Option<Ipv4Addr>)> {
+        let trusted = self.current.filter(|(used, _)| {
+            self.all.get(used).and_then(|path| path.answered_within(DOUBT_TIME, now)).is_some()
+        });
         let is_searching = trusted.is_none() && now < self.had_path_at + SEARCH_TIME;
         // Probes carry the keys, and those through a relay are lost while it changes its own or learns this node's.
         let is_meeting = trusted.is_some() && !has_session;
-        let interval = if is_searching || is_meeting { SEARCH_INTERVAL } else { PROBE_INTERVAL };
+        let interval = if is_searching || is_meeting { SEARCH_INTERVAL } else { PROBE_INTERVAL + idle_time };
         let matters = |endpoint| {
             trusted.is_none_or(|(used, _)| {
                 endpoint == used || kind(endpoint) < kind(used) || kind(used) == Kind::Relayed
@@ -189,7 +210,15 @@ impl Paths {
         };
         let mut due = Vec::new();
         for (endpoint, path) in &mut self.all {
-            if matters(*endpoint) && path.asked_at.is_none_or(|at| now >= at + interval) {
+            if !matters(*endpoint) {
+                continue;
+            }
+            if let Some(answer) =
+                path.answer.filter(|answer| path.asked_at <= Some(answer.asked_at) && !idle_time.is_zero())
+            {
+                path.unasked = now.saturating_duration_since(answer.asked_at + PROBE_INTERVAL).min(idle_time);
+            }
+            if path.asked_at.is_none_or(|at| now >= at + interval) {
                 path.asked_at = Some(now);
                 // This machine may have lost the address at which it was last probed.
                 due.push((*endpoint, path.local.filter(|_| path.working(now).is_some())));
@@ -216,8 +245,10 @@ mod tests {
                 now += Duration::from_millis(500);
                 [private, public, relayed].into_iter().for_each(|endpoint| paths.suggest(endpoint, now));
                 paths.choose(paths.current().map(|(endpoint, _)| endpoint), |_| true, now);
-                for (endpoint, _) in
-                    paths.due(true, now).into_iter().filter(|(endpoint, _)| working.contains(endpoint))
+                for (endpoint, _) in paths
+                    .due(true, Duration::ZERO, now)
+                    .into_iter()
+                    .filter(|(endpoint, _)| working.contains(endpoint))
                 {
                     paths.was_answered(
                         endpoint,
@@ -231,6 +262,30 @@ mod tests {
             }
             assert_eq!(paths.current().map(|(endpoint, _)| endpoint), working.first().copied());
         }
+    }
+
+    #[test]
+    fn idle_peer_keeps_its_path_with_few_probes_and_loses_it_soon_after_traffic_begins() {
+        let (endpoint, mut now) = ("198.51.100.2:51820".parse().unwrap(), Instant::now());
+        let mut paths = Paths::new(now);
+        let mut pass = |idle_time, answers: bool| {
+            now += Duration::from_millis(500);
+            paths.suggest(endpoint, now);
+            paths.choose(None, |_| true, now);
+            let probes = paths.due(true, idle_time, now).len();
+            if probes > 0 && answers {
+                paths.was_answered(
+                    endpoint,
+                    Answer { asked_at: now, round_trip: Duration::ZERO, key: WireguardKey([1; 32]) },
+                );
+            }
+            (probes, paths.current().is_some())
+        };
+        pass(idle_time(200), true);
+        let idle: Vec<_> = (0..350).map(|_| pass(idle_time(200), true)).collect();
+        assert!(idle.iter().all(|(_, has_path)| *has_path));
+        assert_eq!(idle.iter().map(|(probes, _)| probes).sum::<usize>(), 3);
+        assert_eq!((0..20).position(|_| !pass(Duration::ZERO, false).1), Some(5));
     }
 
     #[test]
@@ -257,8 +312,8 @@ mod tests {
             let answer = Answer { asked_at: now, round_trip: Duration::ZERO, key: WireguardKey([1; 32]) };
             paths.was_answered(relayed, answer);
             paths.choose(None, |_| true, now);
-            assert_eq!(paths.due(has_session, now).len(), 1);
-            assert_eq!(paths.due(has_session, now + SEARCH_INTERVAL).len(), probes);
+            assert_eq!(paths.due(has_session, Duration::ZERO, now).len(), 1);
+            assert_eq!(paths.due(has_session, Duration::ZERO, now + SEARCH_INTERVAL).len(), probes);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -15,6 +15,8 @@ use crate::paths::Paths;
 const KEEPALIVE_SECS: u16 = 15;
 /// How long the node with the higher number leaves the first handshake to the other.
 const HANDSHAKE_PRECEDENCE: Duration = Duration::from_millis(1500);
+/// A handshake and a keepalive. If the device has sent more between two looks, it has sent a packet.
+const UPKEEP_BYTES: u64 = 148 + 32;
 
 pub struct Peer {
     pub listed: VpnPeer,
@@ -24,11 +26,22 @@ pub struct Peer {
     knows_us_since: Option<Instant>,
     /// The bytes from it, and when they have last grown.
     received: (u64, Option<Instant>),
+    /// The bytes to it at the last look, and whether there was a packet among them since its last probe.
+    sent: u64,
+    is_busy: bool,
 }
 
 impl Peer {
     pub fn new(listed: VpnPeer, now: Instant) -> Self {
-        Self { listed, paths: Paths::new(now), key: None, knows_us_since: None, received: (0, None) }
+        Self {
+            listed,
+            paths: Paths::new(now),
+            key: None,
+            knows_us_since: None,
+            received: (0, None),
+            sent: 0,
+            is_busy: false,
+        }
     }
 
     pub fn endpoints(&self) -> &[SocketAddr] {
@@ -59,6 +72,22 @@ impl Peer {
         let silence = Duration::from_secs(3 * u64::from(KEEPALIVE_SECS));
         self.paths.latest_answer(now).is_none_or(|answer| answer.asked_at < since)
             && self.received.1.is_some_and(|at| now < at + silence)
+    }
+
+    /// The probes to send now, each with its source.
+    pub fn due(
+        &mut self,
+        device: &WireguardObserved,
+        idle_time: Duration,
+        now: Instant,
+    ) -> Vec<(SocketAddr, Option<Ipv4Addr>)> {
+        let sent = self.entry(device).map_or(0, |(_, entry)| entry.sent);
+        self.is_busy |= sent.saturating_sub(self.sent) > UPKEEP_BYTES;
+        self.sent = sent;
+        let idle_time = if self.is_busy { Duration::ZERO } else { idle_time };
+        let due = self.paths.due(self.has_session(device), idle_time, now);
+        self.is_busy &= due.is_empty();
+        due
     }
 
     /// Returns whether that is news.

@@ -154,6 +154,7 @@ impl Machine {
             host_addrs: Vec::new(),
             seeds: Vec::new(),
             generation,
+            level: agent.level(),
             timing: Timing::default(),
         };
         let gossip = match self.has_gossip {

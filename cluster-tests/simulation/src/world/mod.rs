@@ -106,6 +106,8 @@ pub struct World {
     operator: Operator,
     failures: f64,
     gossip: Timing,
+    /// The swarm begins at the level of the last release, and its users raise that some time.
+    holds_level: bool,
     now: u64,
     named: Named,
 }
@@ -165,6 +167,7 @@ impl World {
             operator: Operator::default(),
             failures,
             gossip,
+            holds_level: plan.seed % 8 >= 6,
             now: 0,
             named: Named::default(),
             rng,
@@ -347,11 +350,10 @@ impl World {
     }
 
     fn come_up(&mut self) -> Result<()> {
+        let wireguard = (self.site == Site::Homes).then_some(WIREGUARD_LABEL);
+        let hold = self.holds_level.then_some(proto::model::HOLD_LEVEL);
         let spec = ClusterSpec {
-            labels: (self.site == Site::Homes)
-                .then(|| (WIREGUARD_LABEL.into(), "true".into()))
-                .into_iter()
-                .collect(),
+            labels: wireguard.into_iter().chain(hold).map(|label| (label.into(), "true".into())).collect(),
             dispatcher_heartbeat: Millis(1000),
             // Small values make managers truncate their logs, so that slow ones need a snapshot.
             snapshot_interval: *[40, 200, 10_000].get(self.rng.random_range(0..3)).context("a number")?,

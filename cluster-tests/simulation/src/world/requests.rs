@@ -90,6 +90,10 @@ impl World {
             };
             self.hosts[n].ask(Op::Swarm(change));
         }
+        if self.holds_level && self.rng.random_bool(0.02) {
+            let n = self.rng.random_range(0..self.managers);
+            self.hosts[n].ask(Op::RaiseLevel);
+        }
         if self.climate == FaultLevel::Rough && self.rng.random_bool(0.03) {
             self.deploy_twice();
         }

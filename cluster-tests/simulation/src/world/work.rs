@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use gossip::DatagramKind;
 
 use super::{STEP, World, served};
-use crate::{daemon::Member, host::Host, users::Op};
+use crate::{agent::UNCONFIRMED, daemon::Member, host::Host, users::Op};
 
 /// So many machines join at a time.
 const WAVE: usize = 25;
@@ -14,11 +14,14 @@ const WAVE: usize = 25;
 const AFTERMATH: u64 = 2_500_000;
 /// In microseconds: more than twice as long as a new leader waits for a node that is the only one missing.
 const SLOW_RESTART: u64 = 70_000_000;
+const CHANGES: [DatagramKind; 3] = [DatagramKind::Notice, DatagramKind::Answer, DatagramKind::Background];
+/// Bytes a second.
+const THIN_LINE: u64 = 250_000;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Work {
     views: u64,
-    /// Gossip's datagrams with changes, and their answers.
+    /// Gossip's datagrams with changes, their answers, and pulls.
     datagrams: u64,
     messages: u64,
     heartbeats: u64,
@@ -31,7 +34,7 @@ impl Work {
             let (gossip, agent) = (member.links.gossip.counts(), &member.links.counts);
             Self {
                 views: gossip.views(),
-                datagrams: gossip.sent(DatagramKind::Notice) + gossip.sent(DatagramKind::Answer),
+                datagrams: CHANGES.into_iter().map(|kind| gossip.sent(kind)).sum(),
                 messages: agent.messages.load(Ordering::Relaxed),
                 heartbeats: agent.heartbeats.load(Ordering::Relaxed),
                 fsyncs: host.fsyncs,
@@ -65,11 +68,11 @@ impl Work {
     }
 }
 
-fn three_replicas(name: &str, port: Option<u32>) -> Op {
+fn service(name: &str, replicas: u64, port: Option<u32>) -> Op {
     Op::Service {
         name: name.into(),
         job: false,
-        replicas: 3,
+        replicas,
         networks: Vec::new(),
         ports: port.map(|port| (port, false)).into_iter().collect(),
         secrets: Vec::new(),
@@ -82,7 +85,7 @@ impl World {
     pub(super) fn count_work(&mut self) -> Result<()> {
         self.found(proto::model::ClusterSpec::default())?;
         self.joiners = self.managers;
-        self.hosts[0].ask(three_replicas("web", Some(8000)));
+        self.hosts[0].ask(service("web", 3, Some(8000)));
         let last = self.hosts.len() - 1;
         while self.joiners < last {
             self.admit(last.min(self.joiners + WAVE))?;
@@ -93,13 +96,61 @@ impl World {
         let limit = Work { views: 2, datagrams: 4, messages: 2, heartbeats: 3, fsyncs: 4 };
         self.costs("a join", limit, |world| world.admit(last + 1))?;
         let limit = Work { views: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
-        self.costs("3 replicas", limit, |world| world.request(three_replicas("private", None)))?;
+        self.costs("3 replicas", limit, |world| world.request(service("private", 3, None)))?;
         // A simulated task is announced three times, and each is answered.
         let limit = Work { views: 7, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
-        self.costs("3 replicas with a port", limit, |world| {
-            world.request(three_replicas("few", Some(8001)))
+        self.costs("3 replicas with a port", limit, |world| world.request(service("few", 3, Some(8001))))?;
+        let nodes = self.hosts.len() as u64;
+        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        self.costs("a task on each node", limit, |world| world.request(service("all", nodes, Some(8002))))?;
+        self.restart_at_once()?;
+        self.restart_slowly()?;
+        self.change_on_bad_lines()?;
+        self.change_while_relays_die()
+    }
+
+    fn restart_at_once(&mut self) -> Result<()> {
+        self.hosts.iter_mut().for_each(|host| host.kill(&self.net));
+        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        self.costs("all restart", limit, |world| {
+            (0..world.hosts.len()).try_for_each(|n| world.start(n))?;
+            world.until("all nodes are in session", Self::all_in_session)?;
+            world.converge()
+        })
+    }
+
+    /// Two tasks for each node, with 5% loss on thin lines.
+    fn change_on_bad_lines(&mut self) -> Result<()> {
+        let nodes = self.hosts.len() as u64;
+        self.net.set_loss(0.05);
+        self.net.inner().bandwidth = Some(THIN_LINE);
+        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        self.costs("two tasks on each node, on bad lines", limit, |world| {
+            world.request(service("lossy", 2 * nodes, Some(8003)))?;
+            world.finish_change()?;
+            world.converge()
         })?;
-        self.restart_slowly()
+        self.net.heal();
+        self.net.inner().bandwidth = None;
+        self.converge()
+    }
+
+    /// The workers with the lowest ids are relays. No change may be given up because of them.
+    fn change_while_relays_die(&mut self) -> Result<()> {
+        let id = |host: &Host| {
+            host.member(|member| member.links.assigned.borrow().node.as_ref().map(|n| n.id.clone()))
+        };
+        let mut relays: Vec<usize> = (self.managers..self.hosts.len()).collect();
+        relays.sort_by_key(|n| id(&self.hosts[*n]));
+        relays.truncate(3);
+        let before = self.trace.counted(UNCONFIRMED);
+        relays.iter().for_each(|n| self.hosts[*n].kill(&self.net));
+        (0..AFTERMATH / 4 / STEP).try_for_each(|_| self.step())?;
+        self.request(service("orphans", 20, Some(8004)))?;
+        (0..2 * AFTERMATH / STEP).try_for_each(|_| self.step())?;
+        let given_up = self.trace.counted(UNCONFIRMED) - before;
+        ensure!(given_up == 0, "{given_up} changes were not confirmed while relays were dead");
+        Ok(())
     }
 
     /// All daemons are killed. The manager's starts at once, and the others one by one.
@@ -147,7 +198,11 @@ impl World {
         change(self)?;
         self.finish_change()?;
         let work = Work::median_growth(&before, &look(self));
-        println!("{} nodes, {what}: {work:?}", self.hosts.len());
+        println!(
+            "{} nodes, {what}: {work:?}, {} unconfirmed so far",
+            self.hosts.len(),
+            self.trace.counted(UNCONFIRMED)
+        );
         self.check_workers().map_err(anyhow::Error::msg)?;
         ensure!(work.is_within(&limit), "{what} costs a node {work:?}, more than {limit:?}");
         Ok(())

@@ -1,12 +1,7 @@
-//! Merges records from all sources. Pure.
+//! The latest facts and records of all nodes, decoded. Pure.
 //!
-//! Each node is the only writer of its records and numbers its changes. Of two versions of an endpoint the one with the
-//! higher number wins, no matter whether it arrived by notice or by gossip, late or twice. The managers' list, requested
-//! when the digests differ, is only used for an endpoint until its owner reports about it, or the owner's complete state
-//! arrives without it.
-//!
-//! What is stored only ever moves forward. Whether it is believed is decided anew after each change (`selection`): by the owner's latest fact and by
-//! the roster, in whatever order the three have arrived.
+//! Whether a record is believed is decided anew after each change (`selection`): by its owner's latest fact and by the roster, in
+//! whatever order the three have arrived. The managers' list stands in for an endpoint until its owner reports about it.
 
 mod selection;
 
@@ -21,17 +16,12 @@ use proto::model::{NetworkId, NodeId, TaskId};
 use self::selection::Selection;
 use super::{
     ListedEndpoint, epochs,
-    notice::Coverage,
-    record::{EndpointRecord, Generation, NodeFact, Seq, first_seq},
+    record::{EndpointRecord, NodeFact},
     roster::{Fence, Roster},
 };
 
-/// The latest version of an endpoint; none = withdrawn.
-#[derive(Debug)]
-struct VersionedRecord {
-    seq: Seq,
-    record: Option<Arc<EndpointRecord>>,
-}
+/// A node's records on one network; none for a task that it has lately withdrawn.
+type NetworkRecords = BTreeMap<TaskId, Option<Arc<EndpointRecord>>>;
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -40,8 +30,6 @@ struct Peer {
     /// A datagram of its own has arrived, not only word of it from others.
     met: bool,
     is_foreign: bool,
-    /// Changes up to this number are invalid, because the node has restarted since.
-    floor: Seq,
     networks: BTreeMap<NetworkId, NetworkRecords>,
 }
 
@@ -51,14 +39,6 @@ impl Peer {
         let is_on = |network| self.fact.as_ref().is_none_or(|f| !f.settled || f.networks.contains(network));
         self.networks.iter().filter(move |(network, _)| is_on(*network))
     }
-}
-
-/// A node's records on one network.
-#[derive(Debug, Default)]
-struct NetworkRecords {
-    /// The state up to this change is complete. Endpoints that it lacks are withdrawn, and earlier changes are outdated.
-    synced: Seq,
-    slots: BTreeMap<TaskId, VersionedRecord>,
 }
 
 /// All records.
@@ -72,8 +52,6 @@ pub(super) struct PeerTable {
     roster: Option<Roster>,
     revision: u64,
     changed_at: BTreeMap<NetworkId, u64>,
-    /// Withdrawals since the last sweep, and those of the time before.
-    tombstones: [Vec<(NodeId, NetworkId, TaskId, Seq)>; 2],
     selection: Selection,
 }
 
@@ -83,8 +61,6 @@ type ManagerListed = (Arc<EndpointRecord>, Option<IpAddr>);
 /// Changes caused by a node fact.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct FactChanges {
-    /// The fact is newer than the known one.
-    pub(super) newer: bool,
     /// The node, or this start of it, was unknown before.
     pub(super) new_start: bool,
     /// Networks that it has joined, or may have joined again.
@@ -101,7 +77,6 @@ impl PeerTable {
             roster: None,
             revision: 0,
             changed_at: BTreeMap::new(),
-            tombstones: Default::default(),
             selection: Selection::default(),
         }
     }
@@ -126,16 +101,16 @@ impl PeerTable {
         self.selection.stale.insert(node.clone());
     }
 
-    /// Processes a node's facts about itself.
-    pub(super) fn fact(&mut self, mut fact: NodeFact) -> FactChanges {
+    /// Processes a node's facts about itself; none if they are not new.
+    pub(super) fn fact(&mut self, mut fact: NodeFact) -> Option<FactChanges> {
         let node = fact.node.clone();
         if self.is_removed(&node) {
-            return FactChanges::default();
+            return None;
         }
         let peer = self.peers.entry(node.clone()).or_default();
         let known = peer.fact.as_deref().map(|f| (f.generation, f.version));
         if known.is_some_and(|known| known >= (fact.generation, fact.version)) {
-            return FactChanges::default();
+            return None;
         }
         let new_start = known.is_none_or(|(generation, _)| generation < fact.generation);
         // In a version that was missed, it may have left any network, and forgotten the records there.
@@ -147,18 +122,14 @@ impl PeerTable {
             peer.alive = true;
         }
         fact.alive = peer.alive;
-        let (settled, left, generation) = (fact.settled, fact.left, fact.generation);
-        peer.fact = Some(Arc::new(fact));
-        if left {
+        if fact.left {
             peer.networks.clear();
         }
+        peer.fact = Some(Arc::new(fact));
         self.revision += 1;
         self.reconsider(&node);
-        if settled {
-            self.raise_min_seq(&node, generation);
-        }
         self.find_foreign(Some(&node).filter(|node| **node != self.me));
-        FactChanges { newer: true, new_start, joined }
+        Some(FactChanges { new_start, joined })
     }
 
     /// Decides anew whether this node is [foreign](epochs::is_foreign), or each.
@@ -182,151 +153,55 @@ impl PeerTable {
         }
     }
 
-    /// Invalidates the node's records from earlier starts.
-    pub(super) fn raise_min_seq(&mut self, node: &NodeId, generation: Generation) {
-        let Some(peer) = self.peers.get_mut(node) else { return };
-        let floor = first_seq(generation);
-        if peer.floor >= floor {
-            return;
-        }
-        peer.floor = floor;
-        let mut changed = Vec::new();
-        for (network, records) in &mut peer.networks {
-            let before = records.slots.len();
-            records.slots.retain(|_, slot| slot.seq > floor);
-            if records.slots.len() != before {
-                changed.push(network.clone());
-            }
-        }
-        self.reconsider(node);
-        for network in &changed {
-            self.touch(network);
-        }
+    /// Whether this node's records on that network are of any use here.
+    pub(super) fn accepts(&self, owner: &NodeId, network: &NetworkId) -> bool {
+        let has_left = self.fact_of(owner).is_some_and(|fact| fact.left);
+        self.joined.contains(network) && !self.is_removed(owner) && !has_left
     }
 
-    /// Processes a change of an endpoint by its owner. Returns whether it was new.
-    pub(super) fn change(
+    /// Stores the owner's latest word on an endpoint.
+    pub(super) fn put(
         &mut self,
         owner: &NodeId,
         network: &NetworkId,
         task: &TaskId,
-        seq: Seq,
-        record: Option<EndpointRecord>,
-    ) -> bool {
-        if !self.joined.contains(network) || self.is_removed(owner) {
-            return false;
-        }
-        self.reconsider(owner);
-        let peer = self.peers.entry(owner.clone()).or_default();
-        // A record only counts for its sender, and for the network and task under which it was sent.
-        let sane =
-            record.as_ref().is_none_or(|r| r.node == *owner && r.network == *network && r.task == *task);
-        if seq <= peer.floor || !sane || peer.fact.as_ref().is_some_and(|f| f.left) {
-            return false;
-        }
-        let records = peer.networks.entry(network.clone()).or_default();
-        let news = seq > records.synced && records.slots.get(task).is_none_or(|slot| slot.seq < seq);
-        if news {
-            if record.is_none() {
-                self.tombstones[0].push((owner.clone(), network.clone(), task.clone(), seq));
-            }
-            let record = record.map(|r| Arc::new(EndpointRecord { seq, ..r }));
-            records.slots.insert(task.clone(), VersionedRecord { seq, record });
-        }
-        if self.unlist(owner, network, |listed| listed == task) || news {
-            self.touch(network);
-        }
-        news
-    }
-
-    /// Deletes entries of this owner from the managers' list. Returns whether there were any.
-    fn unlist(&mut self, owner: &NodeId, network: &NetworkId, what: impl Fn(&TaskId) -> bool) -> bool {
-        let Some(listed) = self.listed.get_mut(network).and_then(|nodes| nodes.get_mut(owner)) else {
-            return false;
-        };
-        let before = listed.len();
-        listed.retain(|task, _| !what(task));
-        self.selection.stale.insert(owner.clone());
-        listed.len() != before
-    }
-
-    /// Processes the owner's complete state on a network, received by gossip: all changes of `generation` up to `upto`.
-    pub(super) fn synced(
-        &mut self,
-        owner: &NodeId,
-        generation: Generation,
-        network: &NetworkId,
-        upto: Seq,
-        records: Vec<EndpointRecord>,
+        record: Option<Arc<EndpointRecord>>,
     ) {
-        let present: BTreeSet<_> = records.iter().map(|r| r.task.clone()).collect();
-        for record in records {
-            let (task, seq) = (record.task.clone(), record.seq);
-            self.change(owner, network, &task, seq, Some(record));
-        }
-        if !self.joined.contains(network) || self.is_removed(owner) {
+        // A record only counts for its owner, and for the network and task under which it was sent.
+        let is_sane =
+            record.as_ref().is_none_or(|r| r.node == *owner && r.network == *network && r.task == *task);
+        if !is_sane || !self.accepts(owner, network) {
             return;
         }
-        self.reconsider(owner);
         let peer = self.peers.entry(owner.clone()).or_default();
-        let records = peer.networks.entry(network.clone()).or_default();
-        // An endpoint that is missing from a state that covers its last change was withdrawn. Tombstones that gossip has
-        // caught up with are dropped, too.
-        let covered = first_seq(generation) + 1..=upto;
-        let mut dropped_record = false;
-        records.slots.retain(|task, slot| {
-            let keep = !covered.contains(&slot.seq) || (slot.record.is_some() && present.contains(task));
-            dropped_record |= !keep && slot.record.is_some();
-            keep
-        });
-        if upto > first_seq(generation) {
-            records.synced = records.synced.max(upto);
-        }
-        // A node that has not settled may still publish endpoints from the managers' list.
-        let whole = peer.fact.as_ref().is_some_and(|f| f.settled && f.generation == generation);
-        let unlisted = whole && upto > first_seq(generation) && self.unlist(owner, network, |_| true);
-        if dropped_record || unlisted {
+        let before = peer.networks.entry(network.clone()).or_default().insert(task.clone(), record.clone());
+        self.unlist(owner, network, |listed| listed == task);
+        if before != Some(record) {
+            self.reconsider(owner);
             self.touch(network);
         }
     }
 
-    /// Processes the owner's word that it has no other records in a range than those that are `present`.
-    pub(super) fn covered(
-        &mut self,
-        (owner, generation): (&NodeId, Generation),
-        network: &NetworkId,
-        coverage: &Coverage,
-        present: &BTreeSet<&TaskId>,
-    ) {
-        let Some(peer) = self.peers.get(owner) else { return };
-        let is_absent = |task: &TaskId| coverage.has(task) && !present.contains(task);
-        let covered = first_seq(generation) + 1..coverage.upto;
-        let slots = peer.networks.get(network).into_iter().flat_map(|records| &records.slots);
-        let gone = slots
-            .filter(|(task, slot)| slot.record.is_some() && covered.contains(&slot.seq) && is_absent(task));
-        let gone: Vec<TaskId> = gone.map(|(task, _)| task.clone()).collect();
-        // A node that has not settled may still publish endpoints from the managers' list.
-        let is_whole = peer.fact.as_ref().is_some_and(|f| f.settled && f.generation == generation);
-        for task in &gone {
-            self.change(owner, network, task, coverage.upto, None);
+    /// Forgets the owner's other records and withdrawals on a network.
+    pub(super) fn retain(&mut self, owner: &NodeId, network: &NetworkId, keeps: impl Fn(&TaskId) -> bool) {
+        let Some(records) = self.peers.get_mut(owner).and_then(|peer| peer.networks.get_mut(network)) else {
+            return;
+        };
+        let gone: Vec<_> = records.extract_if(.., |task, _| !keeps(task)).collect();
+        if !gone.is_empty() {
+            self.reconsider(owner);
         }
-        if is_whole && self.unlist(owner, network, is_absent) {
+        if gone.iter().any(|(_, record)| record.is_some()) {
             self.touch(network);
         }
     }
 
-    /// Forgets the withdrawals from before the last call. Where a network's state `is_relayed`, older records may still arrive,
-    /// and [`Self::synced`] does this.
-    pub(super) fn sweep_tombstones(&mut self, is_relayed: impl Fn(&NetworkId) -> bool) {
-        self.tombstones.swap(0, 1);
-        for (owner, network, task, seq) in std::mem::take(&mut self.tombstones[0]) {
-            let records = self.peers.get_mut(&owner).and_then(|peer| peer.networks.get_mut(&network));
-            let records = records.filter(|_| owner == self.me || !is_relayed(&network));
-            if let Some(records) = records.filter(|r| r.slots.get(&task).is_some_and(|slot| slot.seq == seq))
-            {
-                records.slots.remove(&task);
-                self.selection.stale.insert(owner);
-            }
+    /// Deletes entries of this owner from the managers' list.
+    pub(super) fn unlist(&mut self, owner: &NodeId, network: &NetworkId, what: impl Fn(&TaskId) -> bool) {
+        let listed = self.listed.get_mut(network).and_then(|nodes| nodes.get_mut(owner));
+        if listed.is_some_and(|listed| listed.extract_if(.., |task, _| what(task)).count() > 0) {
+            self.reconsider(owner);
+            self.touch(network);
         }
     }
 
@@ -467,7 +342,7 @@ impl PeerTable {
     /// Whether a node has endpoints on one of this node's networks.
     pub(super) fn has_records(&self, node: &NodeId) -> bool {
         let networks = self.peers.get(node).into_iter().flat_map(|peer| peer.networks.values());
-        networks.flat_map(|records| records.slots.values()).any(|slot| slot.record.is_some())
+        networks.flat_map(BTreeMap::values).any(Option::is_some)
     }
 
     /// Facts about a node.
@@ -480,22 +355,21 @@ impl PeerTable {
         self.peers.values().filter_map(|p| p.fact.as_ref()).filter(|f| f.node != self.me && !f.left)
     }
 
-    /// Live members of a network, without this node.
-    pub(super) fn members<'a>(&'a self, network: &'a NetworkId) -> impl Iterator<Item = &'a Arc<NodeFact>> {
-        self.others().filter(|f| f.alive && f.networks.contains(network))
-    }
-
-    /// Members of a network that are silent but not forgotten yet.
-    pub(super) fn silent<'a>(&'a self, network: &'a NetworkId) -> impl Iterator<Item = &'a Arc<NodeFact>> {
-        self.others().filter(|f| !f.alive && f.networks.contains(network))
+    pub(super) fn record(
+        &self,
+        owner: &NodeId,
+        network: &NetworkId,
+        task: &TaskId,
+    ) -> Option<&Arc<EndpointRecord>> {
+        self.peers.get(owner)?.networks.get(network)?.get(task)?.as_ref()
     }
 
     /// This node's own records on a network.
     pub(super) fn own(&self, network: &NetworkId) -> Vec<Arc<EndpointRecord>> {
         let records = self.peers.get(&self.me).and_then(|p| p.networks.get(network));
-        records.into_iter().flat_map(|s| s.slots.values().filter_map(|slot| slot.record.clone())).collect()
+        records.into_iter().flat_map(BTreeMap::values).flatten().cloned().collect()
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

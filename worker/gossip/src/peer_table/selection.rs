@@ -116,8 +116,8 @@ impl PeerTable {
     fn reported_by(&self, node: &NodeId) -> Vec<Record> {
         let peer = self.peers.get(node).filter(|peer| !peer.is_foreign);
         let slots =
-            peer.into_iter().flat_map(|peer| peer.current()).flat_map(|(_, records)| records.slots.values());
-        slots.filter_map(|slot| slot.record.clone()).filter(|record| self.admits(record)).collect()
+            peer.into_iter().flat_map(|peer| peer.current()).flat_map(|(_, records)| records.values());
+        slots.flatten().filter(|record| self.admits(record)).cloned().collect()
     }
 
     /// The managers' entries that stand in for the node's records.
@@ -129,8 +129,8 @@ impl PeerTable {
         let is_reported = |listed: &EndpointRecord| {
             let records =
                 peer.and_then(|peer| peer.current().find(|(network, _)| **network == listed.network));
-            let slot = records.and_then(|(_, records)| records.slots.get(&listed.task));
-            slot.is_some_and(|slot| slot.record.as_ref().is_none_or(|record| self.admits(record)))
+            let slot = records.and_then(|(_, records)| records.get(&listed.task));
+            slot.is_some_and(|slot| slot.as_ref().is_none_or(|record| self.admits(record)))
         };
         let all = self.listed.values().filter_map(|nodes| nodes.get(node)).flat_map(BTreeMap::values);
         all.filter(|(record, _)| self.admits(record) && !is_reported(record)).collect()
@@ -161,24 +161,9 @@ impl PeerTable {
 /// Facts about a node that is only known from the managers' list.
 fn fact_from_managers(node: &NodeId, vtep: IpAddr, networks: BTreeSet<NetworkId>) -> Arc<NodeFact> {
     Arc::new(NodeFact {
-        node: node.clone(),
-        hostname: String::new(),
-        vtep,
-        gossip_addr: SocketAddr::new(vtep, GOSSIP_PORT),
-        ingress_addrs: Vec::new(),
         host_addrs: vec![vtep],
-        wireguard: None,
         networks,
-        generation: 0,
-        version: 0,
         settled: true,
-        probes: false,
-        pings: false,
-        epoch: None,
-        superseded: false,
-        zone: String::new(),
-        claims: Default::default(),
-        left: false,
-        alive: true,
+        ..NodeFact::new(node.clone(), vtep, SocketAddr::new(vtep, GOSSIP_PORT))
     })
 }

@@ -2,37 +2,26 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{Holder, record::EndpointState};
+use crate::{
+    Holder,
+    record::{EndpointState, Seq, first_seq},
+};
 
-fn net() -> NetworkId {
+pub(crate) fn net() -> NetworkId {
     "n1".parse().unwrap()
 }
 
-fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
+pub(crate) fn fact(node: &str, generation: u64, version: u64, settled: bool) -> NodeFact {
     NodeFact {
-        node: node.parse().unwrap(),
-        hostname: node.into(),
-        vtep: [10, 0, 0, 1].into(),
-        gossip_addr: ([10, 0, 0, 1], 7946).into(),
-        ingress_addrs: Vec::new(),
-        host_addrs: Vec::new(),
-        wireguard: None,
         networks: BTreeSet::from([net()]),
         generation,
         version,
         settled,
-        probes: false,
-        pings: false,
-        epoch: None,
-        superseded: false,
-        zone: String::new(),
-        claims: Default::default(),
-        left: false,
-        alive: true,
+        ..NodeFact::new(node.parse().unwrap(), [10, 0, 0, 1].into(), ([10, 0, 0, 1], 7946).into())
     }
 }
 
-fn record(node: &str, task: &str, seq: Seq) -> EndpointRecord {
+pub(crate) fn record(node: &str, task: &str, seq: Seq) -> EndpointRecord {
     EndpointRecord {
         network: net(),
         task: task.parse().unwrap(),
@@ -52,87 +41,31 @@ fn record(node: &str, task: &str, seq: Seq) -> EndpointRecord {
     }
 }
 
-fn book() -> PeerTable {
+pub(crate) fn book() -> PeerTable {
     let mut book = PeerTable::new("me".parse().unwrap());
     book.join(&net());
     book
 }
 
-fn put(book: &mut PeerTable, node: &str, task: &str, seq: Seq) -> bool {
-    book.change(&node.parse().unwrap(), &net(), &task.parse().unwrap(), seq, Some(record(node, task, seq)))
+fn put(book: &mut PeerTable, node: &str, task: &str, seq: Seq) {
+    put_as_of(book, record(node, task, seq), 0);
 }
 
-fn tasks(book: &mut PeerTable) -> Vec<String> {
+pub(crate) fn tasks(book: &mut PeerTable) -> Vec<String> {
     book.view().endpoints.iter().map(|record| record.task.to_string()).collect()
-}
-
-#[test]
-fn a_restart_does_not_flap_and_then_forgets_what_is_gone() {
-    let mut book = book();
-    book.fact(fact("a", 1, 1, true));
-    put(&mut book, "a", "t1", first_seq(1) + 1);
-    put(&mut book, "a", "t2", first_seq(1) + 2);
-    // The daemon has restarted, and has neither endpoints nor networks yet.
-    let mut fresh = fact("a", 2, 1, false);
-    fresh.networks.clear();
-    assert!(book.fact(fresh).new_start);
-    assert_eq!(tasks(&mut book), ["t1", "t2"]);
-    // An empty state after the restart does not remove the earlier records.
-    book.synced(&"a".parse().unwrap(), 2, &net(), first_seq(2), Vec::new());
-    assert_eq!(tasks(&mut book), ["t1", "t2"]);
-    // The daemon has adopted one container. The other one no longer exists.
-    put(&mut book, "a", "t1", first_seq(2) + 1);
-    assert_eq!(book.fact(fact("a", 2, 2, true)).joined, [net()]);
-    assert_eq!(tasks(&mut book), ["t1"]);
-    assert!(!put(&mut book, "a", "t2", first_seq(1) + 3), "a late notice of the earlier start");
-}
-
-#[test]
-fn a_withdrawal_missed_as_notice_arrives_by_gossip() {
-    let mut book = book();
-    put(&mut book, "a", "t1", first_seq(1) + 1);
-    put(&mut book, "a", "t3", first_seq(1) + 9);
-    let t2 = record("a", "t2", first_seq(1) + 2);
-    book.synced(&"a".parse().unwrap(), 1, &net(), first_seq(1) + 3, vec![t2]);
-    assert_eq!(tasks(&mut book), ["t2", "t3"], "t3 is newer than the state that lacks it");
 }
 
 #[test]
 fn the_managers_list_stands_in_where_the_owner_is_silent() {
     let mut book = book();
     put(&mut book, "a", "t1", 5);
-    book.change(&"a".parse().unwrap(), &net(), &"t2".parse().unwrap(), 6, None);
+    book.put(&"a".parse().unwrap(), &net(), &"t2".parse().unwrap(), None);
     let listed =
         ["t1", "t2", "t3"].map(|t| ListedEndpoint { record: record("a", t, 0), vtep: None }).to_vec();
     book.listed(&net(), listed);
     assert_eq!(tasks(&mut book), ["t1", "t3"]);
     book.listed(&net(), Vec::new());
     assert_eq!(tasks(&mut book), ["t1"]);
-}
-
-#[test]
-fn what_the_managers_list_does_not_outlive_the_owners_word() {
-    let listed = |book: &mut PeerTable| {
-        let listed = ["t1", "t2"].map(|t| ListedEndpoint { record: record("a", t, 0), vtep: None }).to_vec();
-        book.listed(&net(), listed);
-        assert_eq!(tasks(book), ["t1", "t2"]);
-    };
-    let (owner, first) = ("a".parse().unwrap(), first_seq(1));
-    let mut book = book();
-    book.fact(fact("a", 1, 1, true));
-    listed(&mut book);
-    // The endpoint was withdrawn, and gossip no longer contains it.
-    put(&mut book, "a", "t1", first + 1);
-    book.change(&owner, &net(), &"t1".parse().unwrap(), first + 2, None);
-    assert_eq!(tasks(&mut book), ["t2"]);
-    book.synced(&owner, 1, &net(), first + 2, Vec::new());
-    assert_eq!(tasks(&mut book), [""; 0], "nor what the owner's whole state lacks");
-
-    // Until the daemon has settled after a restart, its own state may be incomplete.
-    book.fact(fact("a", 2, 1, false));
-    listed(&mut book);
-    book.synced(&owner, 2, &net(), first_seq(2) + 1, vec![record("a", "t1", first_seq(2) + 1)]);
-    assert_eq!(tasks(&mut book), ["t1", "t2"]);
 }
 
 #[test]
@@ -143,8 +76,8 @@ fn a_node_that_leaves_takes_its_records_along() {
     let mut leaving = fact("a", 1, 2, true);
     leaving.left = true;
     book.fact(leaving);
+    put(&mut book, "a", "t2", first_seq(1) + 2);
     assert!(book.view().nodes.is_empty() && book.view().endpoints.is_empty());
-    assert!(!put(&mut book, "a", "t1", first_seq(1) + 2));
 }
 
 #[test]
@@ -152,45 +85,9 @@ fn foreign_networks_and_borrowed_names_are_ignored() {
     let mut book = book();
     let other: NetworkId = "n2".parse().unwrap();
     let task: TaskId = "t1".parse().unwrap();
-    assert!(!book.change(&"a".parse().unwrap(), &other, &task, 5, Some(record("a", "t1", 5))));
-    assert!(!book.change(&"b".parse().unwrap(), &net(), &task, 5, Some(record("a", "t1", 5))));
+    book.put(&"a".parse().unwrap(), &other, &task, Some(Arc::new(record("a", "t1", 5))));
+    book.put(&"b".parse().unwrap(), &net(), &task, Some(Arc::new(record("a", "t1", 5))));
     assert!(book.view().endpoints.is_empty());
-}
-
-proptest! {
-    /// The result does not depend on the order in which an owner's changes arrive, how often, or by which way.
-    #[test]
-    fn the_order_of_arrival_does_not_matter(
-        log in proptest::collection::vec((0u8..4, any::<bool>()), 1..20),
-        order in proptest::collection::vec(any::<prop::sample::Index>(), 0..40),
-        late in proptest::collection::vec(any::<prop::sample::Index>(), 0..10),
-    ) {
-        let owner: NodeId = "a".parse().unwrap();
-        let task = |n: u8| -> TaskId { format!("t{n}").parse().unwrap() };
-        let mut truth: BTreeMap<TaskId, Seq> = BTreeMap::new();
-        for (i, (n, present)) in log.iter().enumerate() {
-            let seq = first_seq(1) + 1 + i as u64;
-            if *present { truth.insert(task(*n), seq); } else { truth.remove(&task(*n)); }
-        }
-        let mut book = book();
-        let arrive = |book: &mut PeerTable, index: prop::sample::Index| {
-            let i = index.index(log.len());
-            let (n, present) = log[i];
-            let seq = first_seq(1) + 1 + i as u64;
-            let record = present.then(|| record("a", task(n).as_str(), seq));
-            book.change(&owner, &net(), &task(n), seq, record);
-        };
-        for index in order {
-            arrive(&mut book, index);
-        }
-        let state = truth.iter().map(|(t, seq)| record("a", t.as_str(), *seq)).collect();
-        book.synced(&owner, 1, &net(), first_seq(1) + log.len() as u64, state);
-        for index in late {
-            arrive(&mut book, index);
-        }
-        let seen: BTreeMap<_, _> = book.view().endpoints.iter().map(|r| (r.task.clone(), r.seq)).collect();
-        prop_assert_eq!(seen, truth);
-    }
 }
 
 /// A roster of this generation, with these tasks on node `a`.
@@ -203,23 +100,21 @@ fn roster(generation: u64, tasks: &[&str]) -> Roster {
 
 fn put_as_of(book: &mut PeerTable, record: EndpointRecord, generation: u64) {
     let record = EndpointRecord { as_of: Fence { epoch: 0, generation }, ..record };
-    book.change(&record.node.clone(), &net(), &record.task.clone(), record.seq, Some(record));
+    book.put(&record.node.clone(), &net(), &record.task.clone(), Some(Arc::new(record)));
 }
 
 #[test]
 fn a_state_from_before_its_owner_left_the_network_stays_out() {
     let mut book = book();
     book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
-    let seq = first_seq(1) + 1;
-    book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
+    put(&mut book, "a", "t1", 1);
     assert_eq!(tasks(&mut book), [""; 0]);
 }
 
 #[test]
 fn a_record_that_overtakes_its_owners_facts_is_not_lost() {
     let mut book = book();
-    let seq = first_seq(1) + 1;
-    book.synced(&"a".parse().unwrap(), 1, &net(), seq, vec![record("a", "t1", seq)]);
+    put(&mut book, "a", "t1", 1);
     book.fact(NodeFact { networks: BTreeSet::new(), ..fact("a", 1, 2, true) });
     book.fact(fact("a", 1, 3, true));
     assert_eq!(tasks(&mut book), ["t1"]);
@@ -328,8 +223,8 @@ fn hear(book: &mut PeerTable, step: u64, (kind, n): (u8, u8)) {
     let as_of = Fence { epoch: 0, generation: u64::from(n / 24) };
     let record = EndpointRecord { addrs: addrs.clone(), as_of, ..record(node, &task, seq) };
     match kind {
-        0..3 => _ = book.change(&id, &net(), &record.task.clone(), seq, Some(record)),
-        3 => _ = book.change(&id, &net(), &record.task, seq, None),
+        0..3 => book.put(&id, &net(), &record.task.clone(), Some(Arc::new(record))),
+        3 => book.put(&id, &net(), &record.task, None),
         4 => {
             let networks = (n < 200).then(net).into_iter().collect();
             book.fact(NodeFact {
@@ -352,9 +247,9 @@ fn hear(book: &mut PeerTable, step: u64, (kind, n): (u8, u8)) {
                 book.roster().cloned().map(|roster| Roster { down, ..roster }).filter(|_| n < 200),
             );
         }
-        10 => book.synced(&id, 1, &net(), seq, Vec::new()),
+        10 => book.retain(&id, &net(), |task| *task == record.task),
         11 => book.met(&id),
-        12 => book.sweep_tombstones(|_| false),
+        12 => book.unlist(&id, &net(), |_| true),
         13 if n < 50 => {
             book.leave(&net());
             book.join(&net());

@@ -178,6 +178,7 @@ pub const WGPEER_A_ENDPOINT: u16 = 4;
 pub const WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL: u16 = 5;
 pub const WGPEER_A_LAST_HANDSHAKE_TIME: u16 = 6;
 pub const WGPEER_A_RX_BYTES: u16 = 7;
+pub const WGPEER_A_TX_BYTES: u16 = 8;
 pub const WGPEER_A_ALLOWEDIPS: u16 = 9;
 pub const WGPEER_F_REMOVE_ME: u32 = 1 << 0;
 pub const WGALLOWEDIP_A_FAMILY: u16 = 1;

@@ -71,6 +71,8 @@ pub struct WireguardCounts {
     pub endpoint: Option<SocketAddr>,
     /// Bytes received from it that were authentic.
     pub received: u64,
+    /// Bytes sent to it.
+    pub sent: u64,
     pub has_handshake: bool,
 }
 

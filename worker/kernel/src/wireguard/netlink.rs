@@ -63,6 +63,7 @@ fn read_peer(peer: &[u8]) -> Option<(WireguardKey, WireguardCounts)> {
             WGPEER_A_PUBLIC_KEY => key = value.try_into().ok().map(WireguardKey),
             WGPEER_A_ENDPOINT => counts.endpoint = read_sockaddr(value),
             WGPEER_A_LAST_HANDSHAKE_TIME => counts.has_handshake = value.iter().any(|byte| *byte != 0),
+            WGPEER_A_TX_BYTES => counts.sent = value.try_into().map_or(0, u64::from_ne_bytes),
             WGPEER_A_RX_BYTES => counts.received = value.try_into().map_or(0, u64::from_ne_bytes),
             WGPEER_A_ALLOWEDIPS => {
                 let all = attrs(value, 0).flat_map(|(_, allowed)| attrs(allowed, 0));
@@ -98,6 +99,7 @@ pub(super) fn observe(ns: &Namespace, name: &str) -> Result<Option<WireguardObse
         peer.endpoint = peer.endpoint.or(more.endpoint);
         peer.has_handshake |= more.has_handshake;
         peer.received = peer.received.max(more.received);
+        peer.sent = peer.sent.max(more.sent);
     }
     Ok(Some(whole))
 }

@@ -155,6 +155,7 @@ pub(crate) fn read(answer: &str) -> WireguardObserved {
             ("allowed_ip", Some((_, peer))) => {
                 peer.addrs.extend(value.parse::<IpNet>().map(|net| net.addr()))
             }
+            ("tx_bytes", Some((_, peer))) => peer.sent = value.parse().unwrap_or_default(),
             ("rx_bytes", Some((_, peer))) => peer.received = value.parse().unwrap_or_default(),
             ("last_handshake_time_sec", Some((_, peer))) => peer.has_handshake = value != "0",
             _ => {}

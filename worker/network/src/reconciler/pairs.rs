@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use gossip::PeerView;
+use gossip::{Generation, PeerView};
 use kernel::{EspId, Ns, Observed, Step, VxlanProbe};
 use proto::model::{OverlayEncryption, Timestamp, Vni, WireguardKey};
 
@@ -22,6 +22,8 @@ use crate::{
 const PROBE_INTERVAL_SILENT: Duration = Duration::from_millis(900);
 /// Interval between probes otherwise.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// In a large swarm that interval grows by this for each node, so that a node's probes do not. The two times below grow with it.
+const TURN: Duration = Duration::from_millis(250);
 /// How long a decrypted packet counts as proof: six probes.
 const HEARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// When silence becomes a finding: after two probes, with time to spare.
@@ -57,11 +59,20 @@ struct Seen {
     expected: Option<Instant>,
     /// When its WireGuard peer was last made anew.
     reset: Option<Instant>,
+    /// The last start of its daemon.
+    generation: Generation,
+    /// How much longer than usual the probes between the two are apart.
+    extra_pause: Duration,
 }
 
 impl Seen {
+    /// A time that is meant for the usual interval.
+    fn scaled(&self, time: Duration) -> Duration {
+        time.mul_f64(1.0 + self.extra_pause.div_duration_f64(PROBE_INTERVAL))
+    }
+
     fn is_heard(&self, now: Instant) -> bool {
-        self.heard.is_some_and(|(at, _)| now.duration_since(at) < HEARD_TIMEOUT)
+        self.heard.is_some_and(|(at, _)| now.duration_since(at) < self.scaled(HEARD_TIMEOUT))
     }
 }
 
@@ -157,7 +168,7 @@ impl Pairs {
             let (Some(step), Some(seen)) = (probe(desired, pair, segment), self.seen.get_mut(&pair)) else {
                 continue;
             };
-            let pause = if seen.is_heard(now) { PROBE_INTERVAL } else { PROBE_INTERVAL_SILENT };
+            let pause = if seen.is_heard(now) { seen.scaled(PROBE_INTERVAL) } else { PROBE_INTERVAL_SILENT };
             if seen.probed.is_some_and(|at| now.duration_since(at) < pause) {
                 continue;
             }
@@ -172,18 +183,28 @@ impl Pairs {
         if self.seen.is_empty() {
             return;
         }
-        let alive: BTreeSet<_> =
-            view.nodes.values().filter(|n| n.alive && n.settled).map(|n| n.vtep).collect();
+        let alive: BTreeMap<_, _> =
+            view.nodes.values().filter(|n| n.alive && n.settled).map(|n| (n.vtep, n)).collect();
+        let round = TURN.saturating_mul(u32::try_from(view.nodes.len()).unwrap_or(u32::MAX));
         for ((_, other), seen) in &mut self.seen {
-            seen.expected = alive.contains(other).then_some(seen.expected.unwrap_or(now));
+            let node = alive.get(other);
+            seen.expected = node.map(|_| seen.expected.unwrap_or(now));
+            let Some(node) = node else { continue };
+            seen.extra_pause =
+                if node.paces_probes { round.saturating_sub(PROBE_INTERVAL) } else { Duration::ZERO };
+            // A daemon that has started has heard nobody yet.
+            if std::mem::replace(&mut seen.generation, node.generation) != node.generation {
+                seen.probed = None;
+            }
         }
     }
 
     /// The nodes whose probes should have arrived.
     pub fn overdue(&self, now: Instant) -> Vec<PairKey> {
-        let is_old = |at: Instant| now.duration_since(at) >= OVERDUE;
-        let is_overdue =
-            |seen: &Seen| seen.expected.is_some_and(is_old) && seen.heard.is_none_or(|(at, _)| is_old(at));
+        let is_overdue = |seen: &Seen| {
+            let is_old = |at: Instant| now.duration_since(at) >= seen.scaled(OVERDUE);
+            seen.expected.is_some_and(is_old) && seen.heard.is_none_or(|(at, _)| is_old(at))
+        };
         self.seen.iter().filter(|(_, seen)| is_overdue(seen)).map(|(pair, _)| *pair).collect()
     }
 
@@ -295,6 +316,26 @@ mod tests {
         assert!(resets(50, &alive, 1));
         assert!(!resets(79, &alive, 0) && resets(80, &alive, 0));
         assert!(!resets(200, &dead, 0) && !resets(201, &alive, 0));
+    }
+
+    #[test]
+    fn probes_are_rarer_in_a_large_swarm_unless_the_other_node_is_of_an_earlier_release() {
+        for (paces_probes, expected) in [(true, 2), (false, 20)] {
+            let (desired, mut pairs, start) =
+                (desired(OverlayEncryption::Esp), Pairs::default(), Instant::now());
+            let mut view = World::new().view;
+            let other = view.nodes.values().find(|node| node.vtep == OTHER).unwrap().clone();
+            for node in (0..200).map(|n| format!("n{n}").parse().unwrap()).chain([other.node.clone()]) {
+                view.nodes.insert(node, Arc::new(gossip::NodeFact { paces_probes, ..(*other).clone() }));
+            }
+            let probes = (0..=100).map(|second| {
+                let now = start + Duration::from_secs(second);
+                pairs.update(&desired, &observed(&desired, second, 0), (now, Timestamp(0)));
+                pairs.expect(&view, now);
+                pairs.probes(&desired, now).len()
+            });
+            assert_eq!(probes.skip(1).sum::<usize>(), expected);
+        }
     }
 
     #[test]

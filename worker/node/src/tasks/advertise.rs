@@ -7,7 +7,7 @@ use gossip::{AckReport, EndpointRecord, EndpointState, Gossip};
 use network::assigned::Assigned;
 use proto::model::{Endpoint, NetworkId, NodeId, Owner, Workload};
 
-/// How long to wait for other nodes to apply a change: as long as its notice is repeated.
+/// How long to wait for other nodes to apply a change: as long as its push is repeated.
 pub(super) const ACKNOWLEDGED: Duration = Duration::from_secs(3);
 
 /// The endpoint records of a workload in a given state; none if it is on no network of a swarm.
@@ -60,10 +60,7 @@ pub fn records(
 
 /// Publishes records, and waits until every live member on their networks has applied them to its kernel.
 pub(crate) async fn publish(gossip: &Gossip, records: Vec<EndpointRecord>) -> AckReport {
-    let mut handles = Vec::with_capacity(records.len());
-    for record in records {
-        handles.push(gossip.publish(record).await);
-    }
+    let handles = gossip.publish_all(records).await;
     let reports = futures::future::join_all(handles.iter().map(|h| h.acknowledged(ACKNOWLEDGED))).await;
     let mut missing: Vec<_> = reports.into_iter().flat_map(|r| r.missing).collect();
     missing.sort();

@@ -56,9 +56,7 @@ impl Actor {
         let network = deps.network.up(&self.workload, &id).await.map_err(rejected)?;
         // Other nodes learn the addresses while the container is being created.
         self.advertised = Advertised::Starting;
-        for record in self.records(EndpointState::Starting) {
-            deps.gossip.publish(record).await;
-        }
+        deps.gossip.publish_all(self.records(EndpointState::Starting)).await;
         let config = NewContainer {
             id: id.clone(),
             name: self.workload.name.clone(),

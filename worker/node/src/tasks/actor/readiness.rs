@@ -122,9 +122,7 @@ impl Actor {
     pub(super) async fn follow_families(&mut self) {
         if self.advertised == Advertised::Ready && self.families.have_changed().await {
             self.tell_ports();
-            for record in self.records(EndpointState::Ready) {
-                self.deps.gossip.publish(record).await;
-            }
+            self.deps.gossip.publish_all(self.records(EndpointState::Ready)).await;
             if self.note_families() {
                 self.report_with(self.status.state, &self.status.message.clone());
             }

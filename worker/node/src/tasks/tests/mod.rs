@@ -52,6 +52,7 @@ struct Host {
 async fn gossip() -> Gossip {
     let addr = "127.0.0.1:0".parse().unwrap();
     let config = GossipConfig {
+        level: proto::model::Level::NEWEST,
         cluster: id("c1"),
         node: id("a"),
         hostname: "alpha".into(),

@@ -10,7 +10,8 @@ use futures::FutureExt;
 use proto::model::{NetworkId, NodeId};
 use tokio::sync::Notify;
 
-use super::{GossipConfig, GossipError, sealed::Channel, transport::Mux};
+use super::channels::Channels;
+use crate::{GossipConfig, GossipError, sealed::Channel};
 
 /// The highest counters that this node has had in any closed instance.
 ///
@@ -84,7 +85,7 @@ impl ChitchatInstance {
 
 pub(super) async fn open_instance(
     config: &GossipConfig,
-    mux: &Arc<Mux>,
+    channels: &Arc<Channels>,
     record_changed: &Arc<Notify>,
     network: Option<&NetworkId>,
     seeds: Vec<SocketAddr>,
@@ -116,7 +117,7 @@ pub(super) async fn open_instance(
         // Compresses digests.
         protocol_version: ProtocolVersion::V1,
     };
-    let handle = spawn_chitchat(chitchat, Vec::new(), &mux.transport(channel))
+    let handle = spawn_chitchat(chitchat, Vec::new(), &channels.transport(channel))
         .await
         .map_err(|e| GossipError::Start(format!("{e:#}")))?;
     let record_changed = record_changed.clone();
@@ -148,17 +149,25 @@ mod tests {
     use super::*;
     use crate::{
         tests::{TIMEOUT, config, free_addr, keys, quick},
+        transport::Mux,
         wire::Udp,
     };
 
-    struct Member(GossipConfig, Arc<Mux>);
+    struct Member(GossipConfig, Arc<Channels>);
 
     impl Member {
         fn new(name: &str) -> Self {
             let config = config(name, free_addr(), 1, &[], quick());
             let (udp, keys) = (Arc::new(Udp::bind(config.bind).unwrap()), watch::channel(keys(&[(1, 1)])).1);
-            let (mux, _) = Mux::start(udp, config.node.clone(), 1, keys);
-            Self(config, mux)
+            let (mux, mut incoming) = Mux::start(udp, config.node.clone(), 1, keys);
+            let channels = Channels::new(mux);
+            let member = Self(config, channels.clone());
+            tokio::spawn(async move {
+                while let Some(incoming) = incoming.recv().await {
+                    channels.deliver(&incoming).await;
+                }
+            });
+            member
         }
 
         async fn open(&self, seed: &Self, keys: &[&str], resume: Resume) -> ChitchatInstance {

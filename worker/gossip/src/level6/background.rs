@@ -15,14 +15,19 @@ use rand::seq::IteratorRandom;
 use tokio::sync::Notify;
 
 use super::{
-    GossipConfig,
+    channels::Channels,
     instance::{ChitchatInstance, Resume, open_instance},
-    notice::Change,
+};
+use crate::{
+    GossipConfig,
+    change::Change,
     peer_table::PeerTable,
-    record::{self, EndpointRecord, FACT_KEY, Generation, NodeFact, SEQ_KEY, Seq, endpoint_key, first_seq},
+    record::{self, EndpointRecord, FACT_KEY, Generation, NodeFact, Seq, endpoint_key, first_seq},
     transport::Mux,
 };
 
+/// Key of the owner's last sequence number on a network. Always written after the records that it covers.
+const SEQ_KEY: &str = "seq";
 /// Seeds contacted per round.
 const SEEDS_PER_ROUND: usize = 3;
 
@@ -46,7 +51,7 @@ pub(super) enum Rumour {
 
 pub(super) struct Background {
     config: GossipConfig,
-    mux: Arc<Mux>,
+    pub(super) channels: Arc<Channels>,
     /// Notified when a record changes.
     pub(super) changed: Arc<Notify>,
     instances: BTreeMap<Scope, ChitchatInstance>,
@@ -57,7 +62,7 @@ pub(super) struct Background {
 impl Background {
     pub(super) fn new(config: GossipConfig, mux: Arc<Mux>) -> Self {
         let (changed, instances, resume) = Default::default();
-        Self { config, mux, changed, instances, resume, next_seed: 0 }
+        Self { config, channels: Channels::new(mux), changed, instances, resume, next_seed: 0 }
     }
 
     /// Whether a network has an instance.
@@ -112,17 +117,20 @@ impl Background {
                 records.chain([(SEQ_KEY.to_owned(), seq.to_string())]).collect()
             }
         };
-        match open_instance(&self.config, &self.mux, &self.changed, scope.as_ref(), seeds, state, self.resume)
-            .await
+        match open_instance(
+            &self.config,
+            &self.channels,
+            &self.changed,
+            scope.as_ref(),
+            seeds,
+            state,
+            self.resume,
+        )
+        .await
         {
             Ok(chat) => drop(self.instances.insert(scope, chat)),
             Err(error) => tracing::error!(network = ?scope, %error, "no background gossip"),
         }
-    }
-
-    /// Ends all instances.
-    pub(super) fn abort(self) {
-        self.instances.into_values().for_each(|chat| chat.handle.abort());
     }
 
     pub(super) async fn set_fact(&self, fact: &NodeFact) {

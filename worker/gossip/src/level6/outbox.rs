@@ -9,7 +9,11 @@ use std::{
 use proto::model::{NetworkId, NodeId};
 use tokio::sync::watch;
 
-use super::notice::{NoticeId, UNNUMBERED};
+use super::notice::NoticeId;
+use crate::{
+    change::{ChangeHandle, OpenChange},
+    control::UNNUMBERED,
+};
 
 /// For so many receivers the pauses grow by their own length, since answers take longer to send and to read;
 const RECEIVERS_PER_PAUSE: usize = 64;
@@ -285,41 +289,15 @@ impl Outbox {
         }
     }
 
+    pub(super) fn take_open_changes(&mut self) -> Vec<OpenChange> {
+        let open = std::mem::take(&mut self.pending).into_values();
+        open.filter_map(|pending| Some(OpenChange { network: pending.network?, missing: pending.missing }))
+            .collect()
+    }
+
     /// When [`Outbox::due`] has to be called next.
     pub(super) fn next(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
-    }
-}
-
-/// The result of announcing a change.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AckReport {
-    /// Every live member that is not stalled, including this node, has the change in its kernel.
-    pub all: bool,
-    /// Members that have not acknowledged in time. They will get the change later.
-    pub missing: Vec<NodeId>,
-}
-
-/// A change that is being announced.
-#[derive(Debug, Clone)]
-pub struct ChangeHandle {
-    missing: watch::Receiver<BTreeSet<NodeId>>,
-}
-
-impl ChangeHandle {
-    /// A change that concerns nobody.
-    pub(super) fn nothing() -> Self {
-        Self { missing: watch::channel(BTreeSet::new()).1 }
-    }
-
-    /// Waits until every live member of the network has the change in its kernel, or for `limit`. Returns at once if there
-    /// is nobody to wait for.
-    pub async fn acknowledged(&self, limit: Duration) -> AckReport {
-        let mut rx = self.missing.clone();
-        // An error means that the actor has given up or ended; the rest then counts as missing.
-        let _ = tokio::time::timeout(limit, rx.wait_for(BTreeSet::is_empty)).await;
-        let missing: Vec<_> = rx.borrow().iter().cloned().collect();
-        AckReport { all: missing.is_empty(), missing }
     }
 }
 
@@ -327,6 +305,7 @@ impl ChangeHandle {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
+    use crate::AckReport;
 
     const MS: Duration = Duration::from_millis(1);
 

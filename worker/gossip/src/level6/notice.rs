@@ -1,33 +1,22 @@
-//! Direct messages. In a notice, a node tells every live member of a network about changes of its endpoints, and each acknowledges
-//! when the change is in its kernel. `outbox` repeats notices, `inbox` knows which acknowledgements are due.
+//! In a notice, a node tells every live member of a network about changes of its endpoints, and each acknowledges when the change
+//! is in its kernel.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
-use proto::model::{NetworkId, NodeId, TaskId};
+use proto::model::{NetworkId, TaskId};
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::{
+    change::Change,
+    control::{PROBES, UNNUMBERED},
     counts::DatagramKind,
-    record::{EndpointRecord, Generation, NodeFact, Seq},
+    record::{self, NodeFact, Seq},
+    sealed::Channel,
+    state::State,
 };
 
-/// Id of a notice, unique for one start of its sender.
+/// Id of a notice, unique for one start of its sender: [`UNNUMBERED`] if nobody waits for its acknowledgement.
 pub(super) type NoticeId = u64;
-
-/// The id of a notice whose acknowledgement nobody waits for. Others begin above it.
-pub(super) const UNNUMBERED: NoticeId = 0;
-/// The ids from here on are those of probes: this, and the milliseconds for which their sender has run. So an answer tells its age.
-pub(super) const PROBES: NoticeId = 1 << 48;
-
-/// A change of one endpoint.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Change {
-    pub(super) task: TaskId,
-    pub(super) seq: Seq,
-    /// None: the endpoint is withdrawn.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) record: Option<EndpointRecord>,
-}
 
 /// Says that a notice has all of its sender's records for a range of task ids. Others in that range were withdrawn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +38,7 @@ impl Coverage {
 
 /// Changes, to be acknowledged with the same id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Notice {
+pub(crate) struct Notice {
     pub(super) id: NoticeId,
     /// Facts about the sender, which introduce it to nodes that do not know it yet.
     pub(super) fact: NodeFact,
@@ -81,7 +70,7 @@ impl Notice {
 /// JSON, like the records; receivers ignore unknown kinds and fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "k", rename_all = "lowercase")]
-pub(super) enum Message {
+pub(crate) enum Message {
     Notice(Box<Notice>),
     /// The change is in the kernel, or does not concern the sender of this message.
     Ack {
@@ -91,46 +80,26 @@ pub(super) enum Message {
     Seen {
         id: NoticeId,
     },
-    /// Only asks for an [`Message::Ack`].
-    Ping {
-        id: NoticeId,
-    },
-    /// These nodes do not answer the sender.
-    Suspects {
-        nodes: Vec<NodeId>,
-    },
-    /// The sender drops the receiver's datagrams, because it has heard this later start of that node.
-    Outranked {
-        generation: Generation,
-    },
-    /// Asks for two [`Message::Mapped`]: a reply, and one from another port to the advertised address.
-    Binding {
-        id: u32,
-    },
-    /// Where a [`Message::Binding`] has come from.
-    Mapped {
-        id: u32,
-        source: IpAddr,
-        reply: bool,
-    },
-    /// From one node's prober to another's. Neither repeated nor acknowledged here.
-    Probe {
-        body: serde_json::Value,
-    },
+}
+
+impl From<Notice> for Message {
+    fn from(notice: Notice) -> Self {
+        Self::Notice(Box::new(notice))
+    }
 }
 
 impl Message {
-    pub(super) fn kind(&self) -> DatagramKind {
-        match self {
+    pub(super) async fn send(&self, state: &State, to: SocketAddr) {
+        let kind = match self {
             Self::Notice(notice) if notice.id >= PROBES => DatagramKind::Liveness,
-            Self::Ack { id: PROBES.. } | Self::Ping { .. } | Self::Suspects { .. } => DatagramKind::Liveness,
+            Self::Ack { id: PROBES.. } => DatagramKind::Liveness,
             Self::Notice(_) => DatagramKind::Notice,
-            Self::Ack { .. } | Self::Seen { .. } | Self::Outranked { .. } => DatagramKind::Answer,
-            Self::Binding { .. } | Self::Mapped { .. } | Self::Probe { .. } => DatagramKind::Other,
-        }
+            Self::Ack { .. } | Self::Seen { .. } => DatagramKind::Answer,
+        };
+        state.mux.send(to, &Channel::DirectMessage, kind, record::encode(self).as_bytes()).await;
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
         // To find a tag, serde would first copy the whole message into a tree.
         if bytes.starts_with(br#"{"k":"notice","#) {
             return serde_json::from_slice(bytes).map(Self::Notice);

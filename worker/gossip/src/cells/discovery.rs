@@ -1,0 +1,126 @@
+//! Strangers: nodes that the managers list, or seeds, of which gossip has no fact.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use proto::model::NodeId;
+use rand::seq::IteratorRandom;
+
+use super::{
+    Cells, pace,
+    pulls::Want,
+    repair::Source,
+    shard::{CELLS, Scope, Shard},
+};
+use crate::{
+    control::{Control, UNNUMBERED},
+    protocol::Protocol,
+    state::State,
+    transport::Origin,
+};
+
+const GREETINGS_PER_ROUND: usize = 4;
+
+pub(super) struct Discovery {
+    /// After a start, strangers get this node's changes as if they were known, until they have failed to answer.
+    presumed: BTreeSet<NodeId>,
+    /// There may be strangers.
+    pub(super) is_outdated: bool,
+}
+
+impl Default for Discovery {
+    fn default() -> Self {
+        Self { presumed: BTreeSet::new(), is_outdated: true }
+    }
+}
+
+impl Discovery {
+    pub(super) fn presumed_in(&self, state: &State, scope: &Scope) -> Vec<NodeId> {
+        let Some(roster) = state.peers.roster().filter(|_| !self.presumed.is_empty()) else {
+            return Vec::new();
+        };
+        let Some(overlay) = scope.network().filter(|network| roster.ingress.as_ref() != Some(network)) else {
+            return self.presumed.iter().cloned().collect();
+        };
+        let nodes = roster.holders(overlay).values().map(|holder| &holder.node);
+        nodes.filter(|node| self.presumed.contains(*node)).cloned().collect()
+    }
+
+    pub(super) fn give_up(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.presumed.retain(|node| !nodes.contains(node));
+    }
+}
+
+/// With a dead node at another address than the managers say, it may be the fact that is old.
+fn strangers(state: &State) -> BTreeMap<&NodeId, SocketAddr> {
+    let members = state.peers.roster().into_iter().flat_map(|roster| roster.members.iter());
+    let is_stranger =
+        |node, addr| state.peers.fact_of(node).is_none_or(|f| !f.alive && f.gossip_addr != addr);
+    members.map(|(node, addr)| (node, *addr)).filter(|(node, addr)| is_stranger(node, *addr)).collect()
+}
+
+impl Cells {
+    /// Pulls the strangers' facts, and pushes this node's states to them.
+    pub(super) fn introduce(&mut self, state: &State) {
+        let Some(roster) = state.peers.roster() else { return };
+        for node in strangers(state).into_keys() {
+            self.want_newer(state, &Scope::Cluster, node, Duration::ZERO);
+            if !roster.down.contains(node) {
+                self.discovery.presumed.insert(node.clone());
+            }
+        }
+        for scope in state.fact.networks.iter().cloned().map(Scope::Network).chain([Scope::Cluster]) {
+            self.push_whole(state, &scope, self.discovery.presumed_in(state, &scope));
+        }
+    }
+
+    fn push_whole(&mut self, state: &State, scope: &Scope, nodes: Vec<NodeId>) {
+        if !nodes.is_empty() {
+            let (pace, now) = (pace(state), Instant::now());
+            self.outbox.post(scope, 0, self.store.version(scope, state.me()), nodes, pace, now);
+            // More of them, and more changes, usually follow at once.
+            self.outbox.send_by(now + pace.owner_pause(), pace);
+        }
+    }
+
+    /// A node that only a pull has told of may never have heard of this one.
+    pub(super) fn meet(&mut self, state: &State, node: &NodeId, source: Source) {
+        let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(node));
+        if !self.discovery.presumed.remove(node) && source == Source::Pull && !is_listed {
+            self.push_whole(state, &Scope::Cluster, vec![node.clone()]);
+        }
+    }
+
+    /// A seed that no roster lists is the only one who knows the others.
+    pub(super) fn meet_seed(&mut self, state: &State, origin: &Origin) {
+        let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(&origin.node));
+        if !is_listed && state.config.seeds.contains(&origin.addr) {
+            for cell in 0..CELLS {
+                let want = Want::any(origin.addr, Instant::now());
+                self.pulls.want(Shard { scope: Scope::Cluster, cell }, origin.node.clone(), want);
+            }
+        }
+    }
+
+    /// The summaries in the probe and in its answer make both sides pull.
+    pub(super) async fn greet_strangers(&mut self, state: &State) {
+        if !self.discovery.is_outdated {
+            return;
+        }
+        let is_known = |seed: &SocketAddr| {
+            *seed == state.fact.gossip_addr || state.peers.others().any(|f| f.gossip_addr == *seed)
+        };
+        let seeds = state.config.seeds.iter().copied().filter(|seed| !is_known(seed));
+        let mut chosen: BTreeSet<_> =
+            seeds.choose_multiple(&mut rand::rng(), GREETINGS_PER_ROUND).into_iter().collect();
+        chosen.extend(strangers(state).into_values().choose_multiple(&mut rand::rng(), GREETINGS_PER_ROUND));
+        self.discovery.is_outdated = !chosen.is_empty();
+        let greeting = Control::Ping { id: UNNUMBERED, summary: self.summary(state, state.me()) };
+        for addr in chosen {
+            state.send(addr, &greeting).await;
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Who has yet to acknowledge this node's changes, and by which way they go next. Pure.
+//!
+//! It keeps versions, not messages: a push has all that its receivers have not acknowledged. Only the owner repeats, and relays
+//! never do.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::{Duration, Instant},
+};
+
+use proto::model::NodeId;
+
+use super::{
+    pace::Pace,
+    shard::{Scope, cell_of},
+};
+use crate::{change::Missing, record::Seq};
+
+/// The receiver of a push, and those to which it is to pass it on.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    pub(super) to: NodeId,
+    pub(super) onward: Vec<NodeId>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Due {
+    /// With the version from which each scope's delta has to begin.
+    pub(super) pushes: BTreeMap<Route, BTreeMap<Scope, Seq>>,
+    pub(super) given_up: BTreeSet<NodeId>,
+}
+
+impl Due {
+    fn add(&mut self, route: Route, scope: &Scope, from: Seq) {
+        let earliest = self.pushes.entry(route).or_default().entry(scope.clone()).or_insert(from);
+        *earliest = from.min(*earliest);
+    }
+}
+
+/// A member that has not acknowledged the latest version.
+struct Lag {
+    /// The version that it is taken to have.
+    from: Seq,
+    misses: u32,
+    /// None until the first push.
+    retry_at: Option<Instant>,
+    end: Instant,
+}
+
+struct Waiter {
+    version: Seq,
+    missing: Missing,
+    end: Instant,
+}
+
+/// The changes in one scope.
+#[derive(Default)]
+struct Delivery {
+    version: Seq,
+    lagging: BTreeMap<NodeId, Lag>,
+    /// Those that may be relays.
+    members: BTreeSet<NodeId>,
+    /// Dead members get each change once, since it may be only their answers that are lost.
+    silent: BTreeMap<NodeId, Seq>,
+    /// Members that were waited for in vain. They are not waited for until they acknowledge again.
+    stalled: BTreeSet<NodeId>,
+    waiters: Vec<Waiter>,
+    has_news: bool,
+    /// The time for an answer to the last push.
+    timeout: Duration,
+    next: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    deliveries: BTreeMap<Scope, Delivery>,
+    /// When new changes go out, if there are any.
+    news_at: Option<Instant>,
+    sent_at: Option<Instant>,
+    /// Since when the first answer to a push is awaited, and how long the last one took.
+    asked_at: Option<Instant>,
+    round_trip: Duration,
+}
+
+impl Outbox {
+    /// These members have version `from` at best, and need `version`.
+    pub(super) fn post(
+        &mut self,
+        scope: &Scope,
+        from: Seq,
+        version: Seq,
+        members: Vec<NodeId>,
+        pace: Pace,
+        now: Instant,
+    ) {
+        let delivery = self.deliveries.entry(scope.clone()).or_default();
+        for node in members {
+            let lag = Lag { from, misses: 0, retry_at: None, end: now + pace.timing.give_up };
+            delivery.lagging.entry(node.clone()).or_insert(lag);
+            delivery.members.insert(node);
+        }
+        delivery.version = version;
+        delivery.has_news = true;
+    }
+
+    /// Has all that was posted go out by then, unless the last push is too recent.
+    pub(super) fn send_by(&mut self, latest: Instant, pace: Pace) {
+        let at = self.sent_at.map_or(latest, |sent| latest.max(sent + pace.owner_pause()));
+        self.news_at = self.news_at.into_iter().chain([at]).min();
+    }
+
+    pub(super) fn post_to_dead(&mut self, scope: &Scope, from: Seq, nodes: impl Iterator<Item = NodeId>) {
+        let delivery = self.deliveries.entry(scope.clone()).or_default();
+        nodes.for_each(|node| _ = delivery.silent.entry(node).or_insert(from));
+    }
+
+    /// Removes nodes from `missing` as they acknowledge the last version that was posted.
+    pub(super) fn watch(&mut self, scope: &Scope, missing: Missing, end: Instant) {
+        let delivery = self.deliveries.entry(scope.clone()).or_default();
+        missing.send_modify(|missing| missing.retain(|node| !delivery.stalled.contains(node)));
+        delivery.waiters.push(Waiter { version: delivery.version, missing, end });
+    }
+
+    /// A member has acknowledged a version, itself or through a relay.
+    pub(super) fn acked(&mut self, scope: &Scope, node: &NodeId, version: Seq, pace: Pace, now: Instant) {
+        let Some(delivery) = self.deliveries.get_mut(scope) else { return };
+        delivery.stalled.remove(node);
+        if let Some(lag) = delivery.lagging.get_mut(node).filter(|lag| lag.from < version) {
+            let retry_at = Some(now + delivery.timeout);
+            *lag = Lag { from: version, misses: 0, retry_at, end: now + pace.timing.give_up };
+            if version >= delivery.version {
+                delivery.lagging.remove(node);
+            }
+            if let Some(asked) = self.asked_at.take() {
+                self.round_trip = now - asked;
+            }
+        }
+        delivery.settle(node, version);
+    }
+
+    /// Neither sends to a node nor waits for it any more.
+    pub(super) fn drop_node(&mut self, node: &NodeId) {
+        for delivery in self.deliveries.values_mut() {
+            delivery.lagging.remove(node);
+            delivery.members.remove(node);
+            delivery.stalled.remove(node);
+            delivery.settle(node, Seq::MAX);
+        }
+    }
+
+    pub(super) fn close(&mut self, scope: &Scope) {
+        self.deliveries.remove(scope);
+    }
+
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.deliveries.values().filter_map(|delivery| delivery.next).chain(self.news_at).min()
+    }
+
+    pub(super) fn due(&mut self, pace: Pace, now: Instant) -> Due {
+        let mut due = Due::default();
+        let sends_news = self.news_at.take_if(|at| *at <= now).is_some();
+        for (scope, delivery) in &mut self.deliveries {
+            let is_late = delivery.next.is_some_and(|at| at <= now);
+            if is_late {
+                delivery.repeat(scope, pace, now, &mut due);
+            }
+            let is_new = sends_news && mem::take(&mut delivery.has_news);
+            if is_new {
+                delivery.send_news(scope, self.round_trip, pace, now, &mut due);
+            }
+            if is_late || is_new {
+                delivery.schedule();
+            }
+        }
+        if !due.given_up.is_empty() {
+            self.asked_at = None;
+        }
+        if sends_news {
+            self.sent_at = Some(now);
+            if self.deliveries.values().any(|delivery| !delivery.lagging.is_empty()) {
+                self.asked_at.get_or_insert(now);
+            }
+        }
+        // A record is of no use without the address and the key of its node.
+        let facts = self.deliveries.get(&Scope::Cluster).map(|delivery| &delivery.lagging);
+        for (route, scopes) in &mut due.pushes {
+            if facts.is_some_and(|lagging| {
+                route.onward.iter().chain([&route.to]).any(|n| lagging.contains_key(n))
+            }) {
+                scopes.insert(Scope::Cluster, 0);
+            }
+        }
+        due
+    }
+}
+
+impl Delivery {
+    fn settle(&mut self, node: &NodeId, version: Seq) {
+        for waiter in self.waiters.iter().filter(|waiter| waiter.version <= version) {
+            waiter.missing.send_if_modified(|missing| missing.remove(node) && missing.is_empty());
+        }
+        self.waiters.retain(|waiter| !waiter.missing.borrow().is_empty());
+        if self.lagging.is_empty() {
+            self.schedule();
+        }
+    }
+
+    fn schedule(&mut self) {
+        let retries = self.lagging.values().filter_map(|lag| lag.retry_at);
+        self.next = retries.chain(self.waiters.iter().map(|waiter| waiter.end)).min();
+        if self.lagging.is_empty() {
+            self.members.clear();
+        }
+    }
+
+    fn send_news(&mut self, scope: &Scope, round_trip: Duration, pace: Pace, now: Instant, due: &mut Due) {
+        let transit = if self.lagging.len() > pace.fanout() { pace.transit() } else { Duration::ZERO };
+        self.timeout = pace.backoff(pace.timing.retry.0 + round_trip * 2 + transit, 0);
+        for lag in self.lagging.values_mut() {
+            lag.retry_at.get_or_insert(now + self.timeout);
+        }
+        self.route(scope, self.lagging.keys().collect(), |_| 0, pace, due);
+        for (to, from) in mem::take(&mut self.silent) {
+            due.add(Route { to, onward: Vec::new() }, scope, from);
+        }
+    }
+
+    fn repeat(&mut self, scope: &Scope, pace: Pace, now: Instant, due: &mut Due) {
+        for waiter in self.waiters.extract_if(.., |waiter| waiter.end <= now) {
+            self.stalled.extend(waiter.missing.borrow().iter().cloned());
+        }
+        due.given_up.extend(self.lagging.extract_if(.., |_, lag| lag.end <= now).map(|(node, _)| node));
+        let mut late = Vec::new();
+        for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| lag.retry_at.is_some_and(|at| at <= now))
+        {
+            lag.misses += 1;
+            lag.retry_at = Some(lag.end.min(now + pace.backoff(self.timeout, lag.misses)));
+            late.push(node.clone());
+        }
+        // A relay gets a second chance, since it knows who has answered. Then it is the turn of the next.
+        self.route(scope, late.iter().collect(), |lag| lag.misses as usize / 2, pace, due);
+    }
+
+    /// Few receivers get a push directly. Others get it through a member of their cell, which is the same for all owners.
+    fn route(
+        &self,
+        scope: &Scope,
+        nodes: Vec<&NodeId>,
+        turn: impl Fn(&Lag) -> usize,
+        pace: Pace,
+        due: &mut Due,
+    ) {
+        let group = |node: &NodeId| usize::from(cell_of(node)) % pace.fanout();
+        let is_direct = nodes.len() <= pace.fanout();
+        let mut groups: BTreeMap<usize, Vec<(&NodeId, &Lag)>> = BTreeMap::new();
+        for (node, lag) in nodes.into_iter().filter_map(|node| self.lagging.get_key_value(node)) {
+            if is_direct {
+                due.add(Route { to: node.clone(), onward: Vec::new() }, scope, lag.from);
+            } else {
+                groups.entry(group(node)).or_default().push((node, lag));
+            }
+        }
+        for (number, receivers) in groups {
+            let turn = receivers.iter().map(|(_, lag)| turn(lag)).max().unwrap_or_default();
+            let from = receivers.iter().map(|(_, lag)| lag.from).min().unwrap_or_default();
+            let Some(relay) = self.members.iter().filter(|node| group(node) == number).cycle().nth(turn)
+            else {
+                continue;
+            };
+            let onward =
+                receivers.into_iter().map(|(node, _)| node).filter(|node| *node != relay).cloned().collect();
+            due.add(Route { to: relay.clone(), onward }, scope, from);
+        }
+    }
+}

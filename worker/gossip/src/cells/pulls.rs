@@ -1,0 +1,242 @@
+//! Which shards are to be pulled, and from whom. Pure.
+//!
+//! A reply has up to 65 kB, and would seldom cross a lossy path whole. So the puller asks for it piece by piece, which also keeps
+//! the queue of a thin line short.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use proto::model::NodeId;
+use rand::seq::IteratorRandom;
+
+use super::{
+    message::{Cursor, Message, Stamp},
+    pace::Pace,
+    shard::{CELLS, Scope, Shard},
+};
+use crate::{record::Seq, transport::Origin};
+
+/// Pulls at a time: those of one scope.
+const WINDOW: usize = CELLS as usize;
+/// Requests for one piece.
+const TRIES: u32 = 8;
+/// Seven datagrams.
+const PIECE_BYTES: usize = 7800;
+/// chitchat's largest message.
+const REPLY_BYTES: usize = 65_507;
+
+/// A node has a version that this one lacks.
+pub(super) struct Want {
+    pub(super) addr: SocketAddr,
+    pub(super) version: Seq,
+    /// Until then a push may bring it.
+    pub(super) due: Instant,
+}
+
+impl Want {
+    /// Whatever the node has of a shard.
+    pub(super) fn any(addr: SocketAddr, due: Instant) -> Self {
+        Self { addr, version: Seq::MAX, due }
+    }
+}
+
+struct Pull {
+    id: u64,
+    tries: u32,
+    began: Instant,
+    retry_at: Instant,
+    reply: Option<Reply>,
+}
+
+/// What has arrived of a reply.
+struct Reply {
+    source: NodeId,
+    addr: SocketAddr,
+    id: u64,
+    bytes: Vec<u8>,
+}
+
+pub(super) enum Request {
+    /// The owner of a wanted version is asked, and every second time any other member, since the owner may be dead.
+    Begin {
+        id: u64,
+        shard: Shard,
+        owner: SocketAddr,
+        prefers_other: bool,
+    },
+    More {
+        at: Cursor,
+        from: SocketAddr,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Pulls {
+    wanted: BTreeMap<Shard, BTreeMap<NodeId, Want>>,
+    open: BTreeMap<Shard, Pull>,
+    last_id: u64,
+    /// How long the first piece of the last reply took.
+    round_trip: Duration,
+    next: Option<Instant>,
+}
+
+impl Pulls {
+    pub(super) fn want(&mut self, shard: Shard, node: NodeId, mut want: Want) {
+        self.next = self.next.into_iter().chain([want.due]).min();
+        let wants = self.wanted.entry(shard).or_default();
+        if let Some(earlier) = wants.get(&node) {
+            want =
+                Want { version: want.version.max(earlier.version), due: want.due.min(earlier.due), ..want };
+        }
+        wants.insert(node, want);
+    }
+
+    pub(super) fn arrived(&mut self, stamp: &Stamp) {
+        if let Some(wants) = self.wanted.get_mut(&Shard::of(&stamp.scope, &stamp.owner))
+            && wants.get(&stamp.owner).is_some_and(|want| want.version <= stamp.version)
+        {
+            wants.remove(&stamp.owner);
+        }
+    }
+
+    pub(super) fn close(&mut self, scope: &Scope) {
+        self.wanted.retain(|shard, _| shard.scope != *scope);
+        self.open.retain(|shard, _| shard.scope != *scope);
+    }
+
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.next
+    }
+
+    pub(super) fn due(&mut self, pace: Pace, now: Instant) -> Vec<Request> {
+        if self.next.is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        for (shard, pull) in self.open.extract_if(.., |_, pull| pull.tries >= TRIES && pull.retry_at <= now) {
+            self.wanted.entry(shard).or_default().retain(|_, want| want.due > pull.began);
+        }
+        self.wanted.retain(|_, wants| !wants.is_empty());
+        self.open.retain(|shard, pull| pull.reply.is_some() || self.wanted.contains_key(shard));
+        for (shard, wants) in &self.wanted {
+            if self.open.len() < WINDOW
+                && !self.open.contains_key(shard)
+                && wants.values().any(|w| w.due <= now)
+            {
+                self.last_id += 1;
+                self.open.insert(
+                    shard.clone(),
+                    Pull { id: self.last_id, tries: 0, began: now, retry_at: now, reply: None },
+                );
+            }
+        }
+        let mut requests = Vec::new();
+        for (shard, pull) in self.open.iter_mut().filter(|(_, pull)| pull.retry_at <= now) {
+            let id = pull.id;
+            let wants =
+                self.wanted.get(shard).into_iter().flat_map(BTreeMap::values).filter(|want| want.due <= now);
+            if let Some(reply) = &pull.reply {
+                let at = Cursor { pull: id, reply: reply.id, offset: reply.bytes.len() };
+                requests.push(Request::More { at, from: reply.addr });
+            } else if let Some(want) = wants.choose(&mut rand::rng()) {
+                let prefers_other = pull.tries % 2 == 1;
+                requests.push(Request::Begin { id, shard: shard.clone(), owner: want.addr, prefers_other });
+            }
+            pull.retry_at = now + pace.backoff(pace.timing.retry.1 + self.round_trip * 2, pull.tries);
+            pull.tries += 1;
+        }
+        let waiting = self
+            .wanted
+            .iter()
+            .filter(|(shard, _)| self.open.len() < WINDOW && !self.open.contains_key(shard));
+        let due = waiting.flat_map(|(_, wants)| wants.values()).map(|want| want.due);
+        self.next = due.chain(self.open.values().map(|pull| pull.retry_at)).min();
+        requests
+    }
+
+    /// Returns the reply if this was its last piece.
+    pub(super) fn receive(
+        &mut self,
+        origin: &Origin,
+        piece: Message,
+        pace: Pace,
+        now: Instant,
+    ) -> Option<(Shard, Vec<u8>)> {
+        let Message::Piece { at, total, bytes } = piece else { return None };
+        let (shard, pull) = self.open.iter_mut().find(|(_, pull)| pull.id == at.pull)?;
+        if pull.reply.is_none() && at.offset == 0 {
+            // After a second request, it is not known which one is answered.
+            self.round_trip = if pull.tries == 1 {
+                now - pull.began
+            } else {
+                self.round_trip.max((now - pull.began) / pull.tries)
+            };
+            pull.reply = Some(Reply {
+                source: origin.node.clone(),
+                addr: origin.addr,
+                id: at.reply,
+                bytes: Vec::new(),
+            });
+        }
+        let is_next = |reply: &&mut Reply| {
+            reply.source == origin.node && reply.id == at.reply && reply.bytes.len() == at.offset
+        };
+        let reply = pull.reply.as_mut().filter(is_next)?;
+        let is_last = bytes.is_empty() || at.offset + bytes.len() >= total.min(REPLY_BYTES);
+        reply.bytes.extend(bytes);
+        (pull.tries, pull.retry_at, self.next) = (0, now, Some(now));
+        if !is_last {
+            return None;
+        }
+        let shard = shard.clone();
+        let pull = self.open.remove(&shard)?;
+        let wants = self.wanted.entry(shard.clone()).or_default();
+        if wants.remove(&origin.node).is_none() {
+            // No owner has answered, and what another member has is all that there is.
+            wants.retain(|_, want| want.due > pull.began);
+        }
+        let again = now + pace.transit() + self.round_trip * 2;
+        wants.values_mut().for_each(|want| want.due = want.due.max(again));
+        // chitchat does not say whether it has left something out.
+        if total > REPLY_BYTES / 2 {
+            wants.insert(origin.node.clone(), Want::any(origin.addr, now));
+        }
+        Some((shard, pull.reply?.bytes))
+    }
+}
+
+/// This node's replies to others' pulls, for as long as they may ask for more.
+#[derive(Default)]
+pub(super) struct Replies {
+    kept: BTreeMap<u64, (Vec<u8>, Instant)>,
+    last_id: u64,
+}
+
+impl Replies {
+    /// Returns its first piece.
+    pub(super) fn add(&mut self, pull: u64, reply: Vec<u8>, end: Instant) -> Message {
+        self.last_id += 1;
+        let first = piece(&reply, Cursor { pull, reply: self.last_id, offset: 0 });
+        if reply.len() > PIECE_BYTES {
+            self.kept.insert(self.last_id, (reply, end));
+        }
+        first
+    }
+
+    pub(super) fn more(&mut self, at: Cursor, new_end: Instant) -> Option<Message> {
+        let (reply, end) = self.kept.get_mut(&at.reply)?;
+        *end = new_end;
+        Some(piece(reply, at))
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.kept.retain(|_, (_, end)| *end > now);
+    }
+}
+
+fn piece(reply: &[u8], at: Cursor) -> Message {
+    let rest = reply.get(at.offset..).unwrap_or_default();
+    Message::Piece { at, total: reply.len(), bytes: rest[..rest.len().min(PIECE_BYTES)].to_vec() }
+}

@@ -1,0 +1,246 @@
+//! Finds the versions that this node lacks, pulls them, and hands what is new to the peer table.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use proto::model::{NetworkId, NodeId};
+use rand::seq::IteratorRandom;
+
+use super::{
+    Cells, is_in,
+    message::{Entry, Message, Stamp},
+    pace,
+    pulls::{Request, Want},
+    send,
+    shard::{CELLS, Scope, Shard},
+    shared_scopes,
+    store::Update,
+};
+use crate::{
+    EndpointState, Roster,
+    control::Summary,
+    record::{self, EndpointRecord, FACT_KEY, NodeFact, first_seq, task_of_key},
+    state::State,
+    transport::Origin,
+};
+
+/// How an update has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Push,
+    Pull,
+}
+
+impl Cells {
+    /// Pulls a version unless it arrives within `patience`.
+    pub(super) fn want(&mut self, state: &State, stamp: &Stamp, patience: Duration) {
+        if stamp.owner != *state.me()
+            && is_in(state, &stamp.scope)
+            && !self.store.has(stamp)
+            && let Some(addr) = state.addr_of(&stamp.owner)
+        {
+            let want = Want { addr, version: stamp.version, due: Instant::now() + patience };
+            self.pulls.want(Shard::of(&stamp.scope, &stamp.owner), stamp.owner.clone(), want);
+        }
+    }
+
+    pub(super) fn want_newer(&mut self, state: &State, scope: &Scope, owner: &NodeId, patience: Duration) {
+        let held = self.store.stamp(scope, owner);
+        self.want(state, &Stamp { version: held.version.saturating_add(1), ..held }, patience);
+    }
+
+    /// Each member of a network has a state there. It is pushed with the fact, unless its owner did not know that this node is a member.
+    pub(super) fn want_network(
+        &mut self,
+        state: &State,
+        network: &NetworkId,
+        fact: &NodeFact,
+        source: Source,
+    ) {
+        let version = first_seq(fact.generation).saturating_add(1);
+        let patience = if source == Source::Push { pace(state).transit() } else { Duration::ZERO };
+        self.want(
+            state,
+            &Stamp { scope: Scope::Network(network.clone()), owner: fact.node.clone(), version },
+            patience,
+        );
+    }
+
+    pub(super) fn want_running_tasks(&mut self, state: &State, before: &Roster, roster: &Roster) {
+        for network in state.fact.networks.iter().filter(|network| before.networks.contains_key(*network)) {
+            for change in persistent::changes(before.holders(network), roster.holders(network)) {
+                let Some(holder) = change.new.filter(|holder| holder.running) else { continue };
+                let record = state.peers.record(&holder.node, network, change.key);
+                if record.is_none_or(|record| record.state == EndpointState::Starting) {
+                    self.want_newer(
+                        state,
+                        &Scope::Network(network.clone()),
+                        &holder.node,
+                        pace(state).transit(),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Pulls without a reason: the cell of some node, and from that node the next cell in turn, in which it may know others.
+    /// Dead nodes come first, since only a third one can say what they have changed.
+    pub(super) fn want_any(&mut self, state: &State) {
+        let (others, rng) = (|| state.peers.others(), &mut rand::rng());
+        let Some(fact) = others().filter(|fact| !fact.alive).choose(rng).or_else(|| others().choose(rng))
+        else {
+            return;
+        };
+        self.sync_cell = (self.sync_cell + 1) % CELLS;
+        let network = shared_scopes(state, &fact.node).skip(1).choose(rng);
+        let shards = network.into_iter().chain([Scope::Cluster]).map(|scope| Shard::of(&scope, &fact.node));
+        for shard in shards.chain([Shard { scope: Scope::Cluster, cell: self.sync_cell }]) {
+            self.pulls.want(shard, fact.node.clone(), Want::any(fact.gossip_addr, Instant::now()));
+        }
+    }
+
+    /// [`Summary::networks`] of an owner, as this node holds its states.
+    pub(super) fn checksum(&self, state: &State, owner: &NodeId, peer: &NodeId) -> u64 {
+        shared_scopes(state, peer)
+            .skip(1)
+            .map(|scope| self.store.version(&scope, owner))
+            .fold(0, u64::wrapping_add)
+    }
+
+    pub(super) async fn compare(&mut self, state: &State, origin: &Origin, summary: Summary) {
+        let node = &origin.node;
+        if self.store.version(&Scope::Cluster, node) < summary.fact {
+            let want = Want {
+                addr: origin.addr,
+                version: summary.fact,
+                due: Instant::now() + pace(state).transit(),
+            };
+            self.pulls.want(Shard::of(&Scope::Cluster, node), node.clone(), want);
+            self.meet_seed(state, origin);
+        } else if self.checksum(state, node, node) != summary.networks {
+            send(state, origin.addr, &Message::Poll).await;
+        }
+    }
+
+    pub(super) async fn send_pulls(&mut self, state: &mut State) {
+        for request in self.pulls.due(pace(state), Instant::now()) {
+            match request {
+                Request::More { at, from } => send(state, from, &Message::More { at }).await,
+                Request::Begin { id, shard, owner, prefers_other } => {
+                    let is_member =
+                        |fact: &NodeFact| shard.scope.network().is_none_or(|id| fact.networks.contains(id));
+                    let others = state.peers.others().take_while(|_| prefers_other);
+                    let others =
+                        others.filter(|fact| fact.alive && fact.gossip_addr != owner && is_member(fact));
+                    let source = others.choose(&mut rand::rng()).map_or(owner, |fact| fact.gossip_addr);
+                    // The digests in others' requests have made members of all whom those know.
+                    self.tidy(state, &shard).await;
+                    if let Some(bytes) = self.store.request(&shard).await {
+                        send(state, source, &Message::Pull { id, shard, bytes }).await;
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) async fn absorb(&mut self, state: &mut State, shard: &Shard, reply: &[u8]) {
+        for update in self.store.absorb(shard, reply).await {
+            if shard.scope == Scope::Cluster || self.is_of_use(state, &update.to) {
+                self.apply(state, update, Source::Pull);
+            }
+        }
+        self.tidy(state, shard).await;
+    }
+
+    pub(super) fn apply(&mut self, state: &mut State, update: Update, source: Source) {
+        self.pulls.arrived(&update.to);
+        let Stamp { scope, owner, version } = &update.to;
+        let Some(network) = scope.network() else {
+            if self.forgotten.get(owner).is_none_or(|last| last < version)
+                && let Some(fact) =
+                    update.entries.iter().find(|entry| entry.key == FACT_KEY).and_then(decode::<NodeFact>)
+                && fact.node == *owner
+            {
+                self.learn(state, fact, source);
+            }
+            return;
+        };
+        if owner == state.me() {
+            return;
+        }
+        for entry in &update.entries {
+            if let Some(task) = task_of_key(&entry.key) {
+                state.peers.put(owner, network, &task, decode::<EndpointRecord>(entry).map(Arc::new));
+            }
+        }
+        // Until a node has settled, its records from before its start stay: their containers may still run.
+        if let Some(tasks) = &update.tasks {
+            state.peers.retain(owner, network, |task| tasks.contains(task));
+            state.peers.unlist(owner, network, |_| true);
+        }
+    }
+
+    fn learn(&mut self, state: &mut State, fact: NodeFact, source: Source) {
+        let (node, now) = (fact.node.clone(), Instant::now());
+        if node == *state.me() {
+            return state.note_own_start(fact.generation);
+        }
+        let Some(changes) = state.learn(fact) else { return };
+        let Some(fact) = state.peers.fact_of(&node).cloned().filter(|fact| !fact.left) else {
+            return self.outbox.drop_node(&node);
+        };
+        if changes.new_start {
+            // If it was dead, it is back. If the managers say that it is down, this may be old news.
+            state.liveness.heard_directly(&node, now);
+            if state.peers.roster().is_some_and(|roster| roster.down.contains(&node)) {
+                state.liveness.doubt(&node, now);
+            }
+            self.meet(state, &node, source);
+        }
+        for network in &changes.joined {
+            self.want_network(state, network, &fact, source);
+        }
+    }
+
+    /// Not if its owner is unknown, or has left the scope since.
+    fn is_of_use(&self, state: &State, stamp: &Stamp) -> bool {
+        let Some(fact) = state.peers.fact_of(&stamp.owner) else { return false };
+        let Some(network) = stamp.scope.network() else { return true };
+        let is_newer_than_fact = stamp.version > self.store.version(&Scope::Cluster, &stamp.owner);
+        !fact.left && (!fact.settled || fact.networks.contains(network) || is_newer_than_fact)
+    }
+
+    /// Removes the states that are of no use from a shard, or its digest would grow with every node that ever was.
+    pub(super) async fn tidy(&mut self, state: &mut State, shard: &Shard) {
+        let useless = self
+            .store
+            .owners(shard)
+            .filter(|owner| !self.is_of_use(state, &self.store.stamp(&shard.scope, owner)));
+        let useless: BTreeSet<NodeId> = useless.cloned().collect();
+        for owner in &useless {
+            match shard.scope.network() {
+                Some(network) if state.peers.fact_of(owner).is_some() => {
+                    state.peers.retain(owner, network, |_| false)
+                }
+                _ => state.peers.forget(owner),
+            }
+        }
+        self.store.retain(shard, |owner| !useless.contains(owner)).await;
+    }
+
+    pub(super) async fn purge(&mut self, state: &mut State) {
+        let useless = self.store.stamps().filter(|stamp| !self.is_of_use(state, stamp));
+        for shard in useless.map(|stamp| Shard::of(&stamp.scope, &stamp.owner)).collect::<BTreeSet<_>>() {
+            self.tidy(state, &shard).await;
+        }
+    }
+}
+
+/// None for a deletion, too.
+fn decode<T: serde::de::DeserializeOwned>(entry: &Entry) -> Option<T> {
+    let decoded = record::decode(&entry.key, entry.value.as_ref()?);
+    decoded.inspect_err(|error| tracing::warn!(%error, "ignored an invalid gossip entry")).ok()
+}

@@ -1,0 +1,159 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::{
+    message::{Base, Delta, Entry, Stamp},
+    shard::{Shard, cell_of},
+    *,
+};
+use crate::{Timing, codec::Codec};
+
+fn node(n: usize) -> NodeId {
+    format!("n{n}").parse().unwrap()
+}
+
+fn scope() -> Scope {
+    Scope::Network("app".parse().unwrap())
+}
+
+fn delta(owner: usize, base: Base, version: Seq, key: &str, value: Option<&str>) -> Delta {
+    let entry = Entry { key: key.into(), version, value: value.map(Into::into) };
+    Delta { to: Stamp { scope: scope(), owner: node(owner), version }, base, entries: vec![entry] }
+}
+
+async fn pull(into: &mut Store, from: &mut Store, shard: &Shard) -> usize {
+    let request = into.request(shard).await.unwrap();
+    let reply = from.reply(shard, &request).await.unwrap_or_default();
+    into.absorb(shard, &reply).await.len()
+}
+
+fn store() -> Store {
+    Store::new(Box::new(Codec::default()))
+}
+
+#[test]
+fn messages_and_cells_keep_their_form() {
+    let frozen = include_str!("../../tests/frozen/cells.jsonl");
+    for line in frozen.lines() {
+        assert_eq!(Message::decode(line.as_bytes()).expect(line).encode(), line.as_bytes());
+    }
+    let ids = ["a", "n1", "0abcdefghijklmnopqrstuvwx"];
+    assert_eq!(ids.map(|id| cell_of(&id.parse().unwrap())), [13, 13, 14]);
+    let long = message::pushes((0..99).map(|n| delta(n, Base::Reset(1), 1, "k", None)), &[]).remove(0);
+    smoke::smoke(frozen.lines().map(Vec::from).chain([long.encode()]), 3000, crate::fuzzing::message);
+}
+
+/// chitchat does not promise that instances may share an id.
+#[tokio::test]
+async fn store_passes_on_what_it_has_pulled_and_loses_a_removed_member() {
+    let (mut owner, mut second, mut third) = (store(), store(), store());
+    let shard = Shard::of(&scope(), &node(1));
+    let neighbour = (2..).find(|n| cell_of(&node(*n)) == shard.cell).unwrap();
+    for n in [1, neighbour] {
+        owner.import(&delta(n, Base::Reset(5), 5, "k", Some("v"))).await.unwrap();
+    }
+    assert_eq!(pull(&mut second, &mut owner, &shard).await, 2);
+    assert_eq!(pull(&mut second, &mut owner, &shard).await, 0);
+    second.retain(&shard, |owner| *owner == node(1)).await;
+    assert_eq!(pull(&mut third, &mut second, &shard).await, 1);
+    assert_eq!(third.delta(&scope(), &node(1), 0).await, owner.delta(&scope(), &node(1), 0).await);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// The owner sets and deletes keys, and starts anew. Its pushes arrive in any order or never, and pulls go through a third node.
+    #[test]
+    fn store_has_the_owners_state_after_any_pushes_and_one_pull(
+        steps in proptest::collection::vec((0u8..7, any::<prop::sample::Index>()), 1..40),
+    ) {
+        let run = async {
+            let (mut owner, mut others, mut pushes) = (store(), [store(), store()], Vec::new());
+            let shard = Shard::of(&scope(), &node(1));
+            for (version, (kind, index)) in (1..).zip(steps) {
+                let (from, key) = (owner.version(&scope(), &node(1)), format!("k{}", index.index(4)));
+                let base = if kind == 0 || from == 0 { Base::Reset(version) } else { Base::Version(from) };
+                let [first, second] = &mut others;
+                match kind {
+                    0..3 => {
+                        let is_set = kind < 2 || from == 0;
+                        owner.import(&delta(1, base, version, &key, is_set.then_some("v"))).await.unwrap();
+                        pushes.extend(owner.delta(&scope(), &node(1), index.index(from as usize + 1) as Seq).await);
+                    }
+                    3 | 4 if !pushes.is_empty() => _ = others[usize::from(kind - 3)].import(index.get(&pushes)).await,
+                    5 => _ = pull(first, second, &shard).await,
+                    _ => _ = pull(second, first, &shard).await,
+                }
+            }
+            let live = |delta: Option<Delta>| -> Vec<_> {
+                delta.into_iter().flat_map(|delta| delta.entries).filter(|entry| entry.value.is_some()).collect()
+            };
+            for other in &mut others {
+                pull(other, &mut owner, &shard).await;
+                assert_eq!(live(other.delta(&scope(), &node(1), 0).await), live(owner.delta(&scope(), &node(1), 0).await));
+            }
+        };
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run);
+    }
+}
+
+#[test]
+fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
+    let (pace, now) = (Pace { timing: Timing::default(), nodes: 200 }, Instant::now());
+    let (mut outbox, members): (_, Vec<_>) = (Outbox::default(), (0..200).map(node).collect());
+    outbox.post(&scope(), 1, 2, members.clone(), pace, now);
+    outbox.send_by(now, pace);
+    let relays = |outbox: &mut Outbox| -> BTreeSet<NodeId> {
+        outbox.due(pace, outbox.next().unwrap()).pushes.into_keys().map(|route| route.to).collect()
+    };
+    let [first, second, third] = [(); 3].map(|()| relays(&mut outbox));
+    assert!(first.len() == 16 && first == second && third.len() == 16 && first.is_disjoint(&third));
+    members[3..].iter().for_each(|member| outbox.acked(&scope(), member, 2, pace, now));
+    assert_eq!(relays(&mut outbox), members[..3].iter().cloned().collect());
+    assert_eq!(outbox.due(pace, now + pace.timing.give_up).given_up.len(), 3);
+    assert_eq!(outbox.next(), None);
+}
+
+#[test]
+fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
+    let (pace, now) = (Pace { timing: Timing::default(), nodes: 2 }, Instant::now());
+    let mut outbox = Outbox::default();
+    let post = |outbox: &mut Outbox, version| {
+        let (missing, handle) = tokio::sync::watch::channel(BTreeSet::from([node(1)]));
+        outbox.post(&scope(), version - 1, version, vec![node(1)], pace, now);
+        outbox.send_by(now, pace);
+        outbox.watch(&scope(), missing, now + pace.timing.give_up);
+        outbox.due(pace, now + Duration::from_millis(version));
+        handle.borrow().len()
+    };
+    assert_eq!(post(&mut outbox, 1), 1);
+    outbox.due(pace, now + pace.timing.give_up);
+    assert_eq!(post(&mut outbox, 2), 0);
+    outbox.acked(&scope(), &node(1), 1, pace, now);
+    assert_eq!(post(&mut outbox, 3), 1);
+}
+
+#[test]
+fn relay_merges_owners_and_repeats_only_for_who_is_missing() {
+    let (pace, now) = (Pace { timing: Timing::default(), nodes: 200 }, Instant::now());
+    let (mut relay, members, addr) =
+        (Relay::default(), [node(0), node(1), node(2)], ([192, 0, 2, 1], 1).into());
+    let deltas: Vec<_> = (10..60).map(|owner| delta(owner, Base::Version(1), 2, "k", None)).collect();
+    let batches = |relay: &mut Relay| -> Vec<_> {
+        let due = relay.due(&node(0), relay.next().unwrap());
+        due.into_iter().map(|batch| (batch.deltas.len(), batch.receivers)).collect()
+    };
+    deltas.iter().for_each(|delta| relay.accept(delta.clone(), &members, addr, pace, now));
+    assert_eq!(batches(&mut relay), [(50, vec![node(1), node(2)])]);
+    members[..2].iter().for_each(|member| relay.acked(&deltas[0].to, member, 7));
+    assert!(relay.take_reports().is_empty());
+    relay.accept(deltas[0].clone(), &members, addr, pace, now);
+    assert_eq!((relay.take_reports().len(), relay.next()), (1, Some(now + pace.relay_pause())));
+    assert_eq!(batches(&mut relay), [(1, vec![node(2)])]);
+    relay.acked(&deltas[0].to, &node(2), 7);
+    let by = members.map(|member| (member, 7)).into();
+    assert_eq!(relay.take_reports(), [(addr, Message::Report { applied: deltas[0].to.clone(), by })]);
+}
