@@ -2,7 +2,7 @@
 //! restart of all daemons and the end of its leader.
 //!
 //! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out,
-//! and `FAULTS=0` the loss of packets, of the leader and of a worker.
+//! and `FAULTS=0` the loss of packets, of the leader and of a worker. `OVERLAYS=50` gives each node of the small cluster a task on so many.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -17,12 +17,12 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Host,
     bench::{
-        self, cores,
+        self, cores, memory,
         table::{Aim, Samples, Table, Unit},
     },
     doctor::shell,
     host::timed,
-    wait,
+    kernel_limits, wait,
 };
 use nix::sys::signal::Signal;
 
@@ -35,40 +35,21 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 /// What a daemon logs when it takes another node's tasks out of its balancers.
 const DEATH: &str = "node does not answer: no new connections";
 
-/// A setting of the kernel that all namespaces share, raised until this is dropped.
-struct Raised(String, String);
-
-impl Raised {
-    fn to(name: &str, value: usize) -> Result<Self> {
-        let path = format!("/proc/sys/net/{name}");
-        let before = fs::read_to_string(&path)?;
-        fs::write(&path, value.max(before.trim().parse()?).to_string())?;
-        Ok(Self(path, before))
-    }
-}
-
-impl Drop for Raised {
-    fn drop(&mut self) {
-        let _ = fs::write(&self.0, &self.1);
-    }
-}
-
 fn main() -> ExitCode {
     bench::run("Nodes", run)
 }
 
 fn run() -> Result<()> {
     let most = bench::size("NODES", 150);
-    // One neighbour table and one queue of packets serve all hosts here.
-    let tables =
-        ["ipv4", "ipv6"].map(|family| [1, 2, 3].map(|n| format!("{family}/neigh/default/gc_thresh{n}")));
-    let names = tables.as_flattened().iter().map(String::as_str).chain(["core/netdev_max_backlog"]);
-    let _raised = names.map(|name| Raised::to(name, 4 * most * most)).collect::<Result<Vec<_>>>()?;
+    let _raised = kernel_limits::make_room_for(most)?;
     let mut table = Table::new();
     for nodes in [bench::size("FEW", 5), most].into_iter().filter(|nodes| *nodes > 0) {
         let mut trial =
             Trial { cluster: Cluster::without_swarm(nodes)?, table: &mut table, packets_at_rest: 0.0 };
         trial.form()?;
+        if nodes != most {
+            trial.add_overlays(bench::size("OVERLAYS", 0))?;
+        }
         trial.rest(Duration::from_secs(if nodes == most { bench::size("CALM", 600) as u64 } else { 0 }))?;
         trial.change()?;
         trial.restart_all()?;
@@ -180,6 +161,19 @@ impl Trial<'_> {
         Ok(())
     }
 
+    fn add_overlays(&mut self, count: usize) -> Result<()> {
+        let mut times = Samples::new(Unit::Time);
+        for name in (0..count).map(|n| format!("overlay{n}")) {
+            self.cluster.manager().rnctl(&["network", "create", "-d", "overlay", &name])?;
+            let create = || self.cluster.service(&["--name", &name, "--mode", "global", "--network", &name]);
+            times.push_time(timed(|| create().and_then(|_| self.converge()))?.0);
+        }
+        if count > 0 {
+            self.show("a global service on a new overlay -> converged", &times, Aim::None);
+        }
+        Ok(())
+    }
+
     fn rest(&mut self, calm: Duration) -> Result<()> {
         self.unharmed(
             &format!("{} s at rest", calm.max(SETTLING + IDLE_TIME).as_secs()),
@@ -207,6 +201,11 @@ impl Trial<'_> {
                         trial.packets_at_rest = workers.median();
                     }
                 }
+                let mut resident = Samples::new(Unit::Bytes);
+                for host in &trial.cluster.hosts[MANAGERS..] {
+                    resident.push(memory::of(host.pid().context("a daemon")?)?.rss as f64);
+                }
+                trial.show("a worker's memory", &resident, Aim::None);
                 thread::sleep(calm.saturating_sub(SETTLING + IDLE_TIME));
                 trial.cluster.wait_answers(8080)
             },

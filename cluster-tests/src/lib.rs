@@ -8,7 +8,7 @@
 //! * [`host`]: one host with its daemon: start, stop, kill, `rnctl`. [`cluster`]: several hosts that form a swarm.
 //! * [`vm`]: the same hosts as virtual machines with their own kernel and disk. Only `make test-vm` boots them.
 //! * [`cgroup`]: limits the CPU time of hosts. [`unprivileged`]: hosts in user namespaces.
-//!   [`encrypted`]: an encrypted overlay between hosts.
+//!   [`encrypted`]: an encrypted overlay between hosts. [`kernel_limits`]: room for many hosts.
 //! * [`image`]: the images that tasks run, made from Debian packages and this build's own test server.
 //! * [`repository`]: scripts and data in the clone.
 //!
@@ -61,6 +61,7 @@ pub mod image;
 pub mod interrupt;
 pub mod intruder;
 pub mod inventory;
+pub mod kernel_limits;
 pub mod lan;
 pub mod leaderships;
 pub mod podman;

@@ -122,6 +122,8 @@ pub struct Inner {
     pub trace: Trace,
     /// Bytes a second that each host's link carries in each direction; `None` = any number.
     pub bandwidth: Option<u64>,
+    /// So many of the first hosts have links without that limit.
+    pub wide_links: usize,
     /// Pairs of hosts (from, to) between which nothing is delivered.
     cut: BTreeSet<(usize, usize)>,
     /// The fraction of messages that is lost.
@@ -156,8 +158,16 @@ impl Inner {
     pub fn transmit(&mut self, from: usize, to: usize, bytes: usize) -> u64 {
         let now = self.now;
         let Some(bandwidth) = self.bandwidth.filter(|_| from != to) else { return now };
-        let sent = self.hosts.get_mut(from).map_or(now, |p| p.uplink.pass(now, bytes, bandwidth));
-        self.hosts.get_mut(to).map_or(now, |p| p.downlink.pass(now, bytes, bandwidth)).max(sent)
+        let sent = self
+            .hosts
+            .get_mut(from)
+            .filter(|_| from >= self.wide_links)
+            .map_or(now, |p| p.uplink.pass(now, bytes, bandwidth));
+        self.hosts
+            .get_mut(to)
+            .filter(|_| to >= self.wide_links)
+            .map_or(now, |p| p.downlink.pass(now, bytes, bandwidth))
+            .max(sent)
     }
 
     /// Draws whether a message is lost.
@@ -249,6 +259,7 @@ impl Net {
             envelopes: Vec::new(),
             trace,
             bandwidth,
+            wide_links: 0,
             cut: BTreeSet::new(),
             loss: 0.0,
             stragglers: (0.0, 0),

@@ -6,6 +6,7 @@ mod changing_host;
 mod chaos;
 mod damage;
 mod docker_paths;
+mod gossip;
 mod input_limits;
 mod kind;
 mod leaks;

@@ -116,7 +116,7 @@ pub struct Timing {
     pub forget_after: Duration,
     /// The least delay before a push is repeated, and before a pull is.
     pub retry: (Duration, Duration),
-    /// A push is repeated for this long. Also how long a drain waits.
+    /// A member that has not acknowledged a push after this time has to pull. Also how long a drain waits.
     pub give_up: Duration,
     /// Up to so many nodes are a small swarm, whose probes get less time. It also limits the number of relays. Only tests lower it.
     pub threshold: usize,

@@ -269,6 +269,7 @@ impl DatagramOpener {
         }
         if let Some(key) = fresh {
             known.keys.retain(|(l, _)| ring.accepts(*l));
+            known.keys.reserve_exact(1);
             known.keys.push((lamport, key));
         }
         known.window.mark(counter);

@@ -67,6 +67,11 @@ impl State {
         self.seq
     }
 
+    /// False for an unknown node.
+    pub(crate) fn is_alive(&self, node: &NodeId) -> bool {
+        self.peers.fact_of(node).is_some_and(|fact| fact.alive && !fact.left)
+    }
+
     /// The address that a node advertises, or else the one that the managers know.
     pub(crate) fn addr_of(&self, node: &NodeId) -> Option<SocketAddr> {
         let listed = || self.peers.roster()?.members.get(node).copied();

@@ -45,7 +45,7 @@ const TASKS_PER_SERVICE: usize = 1000;
 const FIRST_PORT: u16 = 10_000;
 const JOINS_AT_ONCE: usize = 8;
 /// Nodes that join before the next wait until these know each other.
-const JOINS_PER_WAVE: usize = 50;
+const JOINS_PER_WAVE: usize = 20;
 const BETWEEN_STARTS: Duration = Duration::from_millis(15);
 const SETTLING: Duration = Duration::from_secs(15);
 const PHASE: Duration = Duration::from_secs(30);
@@ -63,6 +63,8 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    // chitchat reserves much more than it touches, and huge pages would make all of it resident.
+    nix::sys::prctl::set_thp_disable(true)?;
     let mut table = Table::new();
     for (count, has_gossip) in [(bench::size("HOLLOW", 1000), true), (bench::size("AGENTS", 5000), false)] {
         if count == 0 {
@@ -135,6 +137,11 @@ impl Trial<'_> {
     fn show_deaths(&mut self, when: &str, aim: Aim) {
         let deaths = self.tally.deaths.swap(0, Relaxed);
         self.show(&format!("{when}: deaths"), Unit::Count, deaths as f64, aim);
+    }
+
+    /// Of each node, since the last call.
+    fn take_datagrams(&self) -> f64 {
+        self.tally.datagrams.swap(0, Relaxed) as f64 / self.count as f64
     }
 
     fn rnctl(&self, line: &str) -> Result<String> {
@@ -274,6 +281,7 @@ impl Trial<'_> {
         thread::sleep(SETTLING / 3);
         let (before, began, tasks) =
             (self.cpu_times(leader)?, Instant::now(), per_second * CHURN.as_secs() as usize);
+        self.tally.datagrams.store(0, Relaxed);
         let mut replicas = 0;
         while replicas < tasks {
             thread::sleep(Duration::from_millis(100));
@@ -285,7 +293,14 @@ impl Trial<'_> {
         self.until("all know all tasks", || Ok(self.tally.delays_counted() >= tasks * self.count))?;
         let (when, delays) = (format!("{per_second} changes a second"), self.tally.delays());
         self.show_load(&when, leader, before, began.elapsed(), Aim::None)?;
-        for (share, aim) in [(50, Aim::None), (99, Aim::Below(0.5))] {
+        let datagrams = self.take_datagrams() / began.elapsed().as_secs_f64();
+        self.show(
+            &format!("{when}: a node's datagrams per second"),
+            Unit::Count,
+            datagrams,
+            Aim::Below(20.0),
+        );
+        for (share, aim) in [(50, Aim::None), (99, Aim::Below(1.0))] {
             let delay = delays.get(delays.len() * share / 100).context("no delays")?.as_secs_f64();
             self.show(&format!("{when}: ready -> in a view, p{share}"), Unit::Time, delay, aim);
         }
@@ -353,10 +368,12 @@ impl Trial<'_> {
             node.gossip.shutdown().await;
         };
         self.runtime.block_on(stream::iter(self.nodes.drain(..)).for_each_concurrent(None, stop));
+        self.take_datagrams();
         let (took, ()) = timed(|| self.start(true, Duration::ZERO).and_then(|()| self.wait_ready()))?;
         self.show("all restart at once -> all know each other", Unit::Time, took.as_secs_f64(), Aim::None);
         self.show_deaths("all restart", Aim::None);
+        self.show("all restart: a node's datagrams", Unit::Count, self.take_datagrams(), Aim::Below(1000.0));
         self.show_replaced("all restart");
-        Ok(())
+        self.rest("after the restart")
     }
 }

@@ -167,7 +167,8 @@ impl World {
             operator: Operator::default(),
             failures,
             gossip,
-            holds_level: plan.seed % 8 >= 6,
+            // Below the newest level, managers do not know who is behind NAT.
+            holds_level: plan.seed % 8 >= 6 && site != Site::Homes,
             now: 0,
             named: Named::default(),
             rng,

@@ -92,16 +92,15 @@ impl World {
         }
         self.finish_change()?;
         self.finish_change()?;
-        // Regular heartbeats are counted too, and storing a file takes two syncs.
-        let limit = Work { views: 2, datagrams: 4, messages: 2, heartbeats: 3, fsyncs: 4 };
+        // Regular heartbeats and pulls are counted too, and storing a file takes two syncs.
+        let limit = Work { views: 2, datagrams: 8, messages: 2, heartbeats: 3, fsyncs: 4 };
         self.costs("a join", limit, |world| world.admit(last + 1))?;
-        let limit = Work { views: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
+        let limit = Work { views: 0, datagrams: 6, messages: 0, heartbeats: 1, fsyncs: 0 };
         self.costs("3 replicas", limit, |world| world.request(service("private", 3, None)))?;
-        // A simulated task is announced three times, and each is answered.
-        let limit = Work { views: 7, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
+        let limit = Work { views: 4, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
         self.costs("3 replicas with a port", limit, |world| world.request(service("few", 3, Some(8001))))?;
         let nodes = self.hosts.len() as u64;
-        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        let limit = Work { views: 10, datagrams: 60, messages: 14, heartbeats: 5, fsyncs: 4 };
         self.costs("a task on each node", limit, |world| world.request(service("all", nodes, Some(8002))))?;
         self.restart_at_once()?;
         self.restart_slowly()?;
@@ -111,7 +110,8 @@ impl World {
 
     fn restart_at_once(&mut self) -> Result<()> {
         self.hosts.iter_mut().for_each(|host| host.kill(&self.net));
-        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        // A host's syncs are counted across its restarts, but only read while it runs.
+        let limit = Work { views: 10, datagrams: 250, messages: 3, heartbeats: 5, fsyncs: u64::MAX };
         self.costs("all restart", limit, |world| {
             (0..world.hosts.len()).try_for_each(|n| world.start(n))?;
             world.until("all nodes are in session", Self::all_in_session)?;
@@ -119,12 +119,13 @@ impl World {
         })
     }
 
-    /// Two tasks for each node, with 5% loss on thin lines.
+    /// Two tasks for each node, with 5% loss, and thin lines to the workers.
     fn change_on_bad_lines(&mut self) -> Result<()> {
         let nodes = self.hosts.len() as u64;
         self.net.set_loss(0.05);
         self.net.inner().bandwidth = Some(THIN_LINE);
-        let limit = Work { views: 999, datagrams: 9999, messages: 999, heartbeats: 999, fsyncs: 999 };
+        self.net.inner().wide_links = self.managers;
+        let limit = Work { views: 40, datagrams: 250, messages: 20, heartbeats: 8, fsyncs: 8 };
         self.costs("two tasks on each node, on bad lines", limit, |world| {
             world.request(service("lossy", 2 * nodes, Some(8003)))?;
             world.finish_change()?;

@@ -27,30 +27,35 @@ const GREETINGS_PER_ROUND: usize = 4;
 pub(super) struct Discovery {
     /// After a start, strangers get this node's changes as if they were known, until they have failed to answer.
     presumed: BTreeSet<NodeId>,
+    /// Two nodes that join at once may be in neither's roster. Each pulls again when all have its fact, so one finds the other.
+    second_look: Option<Instant>,
     /// There may be strangers.
     pub(super) is_outdated: bool,
 }
 
 impl Default for Discovery {
     fn default() -> Self {
-        Self { presumed: BTreeSet::new(), is_outdated: true }
+        Self { presumed: BTreeSet::new(), second_look: None, is_outdated: true }
     }
 }
 
 impl Discovery {
+    /// The nodes that the roster has in a scope, although no fact says so yet. Nodes often join an overlay at the same moment.
     pub(super) fn presumed_in(&self, state: &State, scope: &Scope) -> Vec<NodeId> {
-        let Some(roster) = state.peers.roster().filter(|_| !self.presumed.is_empty()) else {
-            return Vec::new();
-        };
+        let Some(roster) = state.peers.roster() else { return Vec::new() };
         let Some(overlay) = scope.network().filter(|network| roster.ingress.as_ref() != Some(network)) else {
             return self.presumed.iter().cloned().collect();
         };
-        let nodes = roster.holders(overlay).values().map(|holder| &holder.node);
-        nodes.filter(|node| self.presumed.contains(*node)).cloned().collect()
+        let is_presumed = |node: &&NodeId| match state.peers.fact_of(node) {
+            Some(fact) => state.is_alive(node) && !fact.networks.contains(overlay),
+            None => self.presumed.contains(*node),
+        };
+        let nodes: BTreeSet<&NodeId> = roster.holders(overlay).values().map(|holder| &holder.node).collect();
+        nodes.into_iter().filter(is_presumed).cloned().collect()
     }
 
-    pub(super) fn give_up(&mut self, nodes: &BTreeSet<NodeId>) {
-        self.presumed.retain(|node| !nodes.contains(node));
+    pub(super) fn give_up(&mut self, node: &NodeId) {
+        self.presumed.remove(node);
     }
 }
 
@@ -72,6 +77,9 @@ impl Cells {
                 self.discovery.presumed.insert(node.clone());
             }
         }
+        if !self.discovery.presumed.is_empty() {
+            self.discovery.second_look = Some(Instant::now() + state.config.timing.give_up);
+        }
         for scope in state.fact.networks.iter().cloned().map(Scope::Network).chain([Scope::Cluster]) {
             self.push_whole(state, &scope, self.discovery.presumed_in(state, &scope));
         }
@@ -80,7 +88,7 @@ impl Cells {
     fn push_whole(&mut self, state: &State, scope: &Scope, nodes: Vec<NodeId>) {
         if !nodes.is_empty() {
             let (pace, now) = (pace(state), Instant::now());
-            self.outbox.post(scope, 0, self.store.version(scope, state.me()), nodes, pace, now);
+            self.outbox.post(scope, 0, self.store.version(scope, state.me()), nodes, now);
             // More of them, and more changes, usually follow at once.
             self.outbox.send_by(now + pace.owner_pause(), pace);
         }
@@ -88,8 +96,7 @@ impl Cells {
 
     /// A node that only a pull has told of may never have heard of this one.
     pub(super) fn meet(&mut self, state: &State, node: &NodeId, source: Source) {
-        let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(node));
-        if !self.discovery.presumed.remove(node) && source == Source::Pull && !is_listed {
+        if !self.discovery.presumed.remove(node) && source == Source::Pull {
             self.push_whole(state, &Scope::Cluster, vec![node.clone()]);
         }
     }
@@ -98,10 +105,25 @@ impl Cells {
     pub(super) fn meet_seed(&mut self, state: &State, origin: &Origin) {
         let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(&origin.node));
         if !is_listed && state.config.seeds.contains(&origin.addr) {
-            for cell in 0..CELLS {
-                let want = Want::any(origin.addr, Instant::now());
-                self.pulls.want(Shard { scope: Scope::Cluster, cell }, origin.node.clone(), want);
-            }
+            self.want_all_facts(&origin.node, origin.addr);
+        }
+    }
+
+    fn want_all_facts(&mut self, source: &NodeId, addr: SocketAddr) {
+        for cell in 0..CELLS {
+            self.pulls.want(
+                Shard { scope: Scope::Cluster, cell },
+                source.clone(),
+                Want::any(addr, Instant::now()),
+            );
+        }
+    }
+
+    pub(super) fn look_again(&mut self, state: &State, now: Instant) {
+        if self.discovery.second_look.take_if(|at| *at <= now).is_some()
+            && let Some(fact) = state.peers.others().filter(|fact| fact.alive).choose(&mut rand::rng())
+        {
+            self.want_all_facts(&fact.node, fact.gossip_addr);
         }
     }
 

@@ -200,7 +200,9 @@ impl Protocol for Cells {
                 }
             }
             Some(piece @ Message::Piece { .. }) => {
-                if let Some((shard, reply)) = self.pulls.receive(origin, piece, pace(state), now) {
+                if let Some((shard, reply)) =
+                    self.pulls.receive(origin, piece, |node| state.is_alive(node), pace(state), now)
+                {
                     self.absorb(state, &shard, &reply).await;
                 }
             }
@@ -271,6 +273,7 @@ impl Protocol for Cells {
         self.relay.expire(now);
         self.replies.expire(now);
         self.greet_strangers(state).await;
+        self.look_again(state, now);
         if now >= self.next_sync {
             self.next_sync = now + state.config.timing.round;
             self.want_any(state);

@@ -1,7 +1,7 @@
 //! Who has yet to acknowledge this node's changes, and by which way they go next. Pure.
 //!
 //! It keeps versions, not messages: a push has all that its receivers have not acknowledged. Only the owner repeats, and relays
-//! never do.
+//! never do. A member that has not answered in time is from then on only told the version, so that it pulls.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,8 @@ pub(super) struct Route {
 pub(super) struct Due {
     /// With the version from which each scope's delta has to begin.
     pub(super) pushes: BTreeMap<Route, BTreeMap<Scope, Seq>>,
-    pub(super) given_up: BTreeSet<NodeId>,
+    /// Members that have just run out of time.
+    pub(super) overdue: BTreeSet<NodeId>,
 }
 
 impl Due {
@@ -45,7 +46,8 @@ struct Lag {
     misses: u32,
     /// None until the first push.
     retry_at: Option<Instant>,
-    end: Instant,
+    since: Instant,
+    is_overdue: bool,
 }
 
 struct Waiter {
@@ -67,8 +69,9 @@ struct Delivery {
     stalled: BTreeSet<NodeId>,
     waiters: Vec<Waiter>,
     has_news: bool,
-    /// The time for an answer to the last push.
+    /// The time for an answer to the last new change, and when it is over.
     timeout: Duration,
+    first_retry: Option<Instant>,
     next: Option<Instant>,
 }
 
@@ -91,12 +94,11 @@ impl Outbox {
         from: Seq,
         version: Seq,
         members: Vec<NodeId>,
-        pace: Pace,
         now: Instant,
     ) {
         let delivery = self.deliveries.entry(scope.clone()).or_default();
         for node in members {
-            let lag = Lag { from, misses: 0, retry_at: None, end: now + pace.timing.give_up };
+            let lag = Lag { from, misses: 0, retry_at: None, since: now, is_overdue: false };
             delivery.lagging.entry(node.clone()).or_insert(lag);
             delivery.members.insert(node);
         }
@@ -123,12 +125,15 @@ impl Outbox {
     }
 
     /// A member has acknowledged a version, itself or through a relay.
-    pub(super) fn acked(&mut self, scope: &Scope, node: &NodeId, version: Seq, pace: Pace, now: Instant) {
+    pub(super) fn acked(&mut self, scope: &Scope, node: &NodeId, version: Seq, now: Instant) {
         let Some(delivery) = self.deliveries.get_mut(scope) else { return };
         delivery.stalled.remove(node);
-        if let Some(lag) = delivery.lagging.get_mut(node).filter(|lag| lag.from < version) {
-            let retry_at = Some(now + delivery.timeout);
-            *lag = Lag { from: version, misses: 0, retry_at, end: now + pace.timing.give_up };
+        let is_progress = |lag: &&mut Lag| version > lag.from || version >= delivery.version;
+        if let Some(lag) = delivery.lagging.get_mut(node).filter(is_progress) {
+            // Members share their times, so that they share a repetition.
+            let retry_at = delivery.first_retry.filter(|_| !delivery.has_news);
+            *lag = Lag { from: version, misses: 0, retry_at, since: now, is_overdue: false };
+            delivery.next = delivery.next.into_iter().chain(retry_at).min();
             if version >= delivery.version {
                 delivery.lagging.remove(node);
             }
@@ -173,7 +178,7 @@ impl Outbox {
                 delivery.schedule();
             }
         }
-        if !due.given_up.is_empty() {
+        if !due.overdue.is_empty() {
             self.asked_at = None;
         }
         if sends_news {
@@ -217,8 +222,9 @@ impl Delivery {
     fn send_news(&mut self, scope: &Scope, round_trip: Duration, pace: Pace, now: Instant, due: &mut Due) {
         let transit = if self.lagging.len() > pace.fanout() { pace.transit() } else { Duration::ZERO };
         self.timeout = pace.backoff(pace.timing.retry.0 + round_trip * 2 + transit, 0);
+        self.first_retry = Some(now + self.timeout);
         for lag in self.lagging.values_mut() {
-            lag.retry_at.get_or_insert(now + self.timeout);
+            lag.retry_at = lag.retry_at.into_iter().chain(self.first_retry).min();
         }
         self.route(scope, self.lagging.keys().collect(), |_| 0, pace, due);
         for (to, from) in mem::take(&mut self.silent) {
@@ -230,12 +236,22 @@ impl Delivery {
         for waiter in self.waiters.extract_if(.., |waiter| waiter.end <= now) {
             self.stalled.extend(waiter.missing.borrow().iter().cloned());
         }
-        due.given_up.extend(self.lagging.extract_if(.., |_, lag| lag.end <= now).map(|(node, _)| node));
         let mut late = Vec::new();
         for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| lag.retry_at.is_some_and(|at| at <= now))
         {
             lag.misses += 1;
-            lag.retry_at = Some(lag.end.min(now + pace.backoff(self.timeout, lag.misses)));
+            let waited = now - lag.since;
+            let pause = if waited < pace.timing.give_up {
+                pace.backoff(self.timeout, lag.misses)
+            } else {
+                lag.from = self.version;
+                if !mem::replace(&mut lag.is_overdue, true) {
+                    due.overdue.insert(node.clone());
+                }
+                // In whole seconds, so that members still share a repetition.
+                Duration::from_secs(waited.as_secs()).min(pace.timing.round).max(self.timeout)
+            };
+            lag.retry_at = Some(now + pause);
             late.push(node.clone());
         }
         // A relay gets a second chance, since it knows who has answered. Then it is the turn of the next.

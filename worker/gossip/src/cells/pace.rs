@@ -39,6 +39,11 @@ impl Pace {
         self.relay_pause() * 2
     }
 
+    /// How long it may take with all its repetitions. A pull before that would add to the load that delays it.
+    pub(super) fn patience(self) -> Duration {
+        self.transit() * 6
+    }
+
     /// The pause after so many vain tries. It doubles with every second one.
     pub(super) fn backoff(self, first: Duration, misses: u32) -> Duration {
         first.saturating_mul(2_u32.saturating_pow(misses / 2)).min(self.timing.give_up / 4)

@@ -111,12 +111,21 @@ impl Pulls {
         self.next
     }
 
-    pub(super) fn due(&mut self, pace: Pace, now: Instant) -> Vec<Request> {
+    /// A live node is asked until it answers.
+    pub(super) fn due(
+        &mut self,
+        is_alive: impl Fn(&NodeId) -> bool,
+        pace: Pace,
+        now: Instant,
+    ) -> Vec<Request> {
         if self.next.is_none_or(|at| at > now) {
             return Vec::new();
         }
         for (shard, pull) in self.open.extract_if(.., |_, pull| pull.tries >= TRIES && pull.retry_at <= now) {
-            self.wanted.entry(shard).or_default().retain(|_, want| want.due > pull.began);
+            self.wanted
+                .entry(shard)
+                .or_default()
+                .retain(|node, want| want.due > pull.began || is_alive(node));
         }
         self.wanted.retain(|_, wants| !wants.is_empty());
         self.open.retain(|shard, pull| pull.reply.is_some() || self.wanted.contains_key(shard));
@@ -132,6 +141,7 @@ impl Pulls {
                 );
             }
         }
+        let timeout = pace.timing.retry.1 + pace.transit() + self.round_trip * 2;
         let mut requests = Vec::new();
         for (shard, pull) in self.open.iter_mut().filter(|(_, pull)| pull.retry_at <= now) {
             let id = pull.id;
@@ -144,7 +154,7 @@ impl Pulls {
                 let prefers_other = pull.tries % 2 == 1;
                 requests.push(Request::Begin { id, shard: shard.clone(), owner: want.addr, prefers_other });
             }
-            pull.retry_at = now + pace.backoff(pace.timing.retry.1 + self.round_trip * 2, pull.tries);
+            pull.retry_at = now + timeout.max(pace.backoff(timeout, pull.tries));
             pull.tries += 1;
         }
         let waiting = self
@@ -161,6 +171,7 @@ impl Pulls {
         &mut self,
         origin: &Origin,
         piece: Message,
+        is_alive: impl Fn(&NodeId) -> bool,
         pace: Pace,
         now: Instant,
     ) -> Option<(Shard, Vec<u8>)> {
@@ -194,10 +205,10 @@ impl Pulls {
         let pull = self.open.remove(&shard)?;
         let wants = self.wanted.entry(shard.clone()).or_default();
         if wants.remove(&origin.node).is_none() {
-            // No owner has answered, and what another member has is all that there is.
-            wants.retain(|_, want| want.due > pull.began);
+            // Of an owner that does not answer, what another member has is all that there is.
+            wants.retain(|node, want| want.due > pull.began || is_alive(node));
         }
-        let again = now + pace.transit() + self.round_trip * 2;
+        let again = now + pace.patience() + self.round_trip * 2;
         wants.values_mut().for_each(|want| want.due = want.due.max(again));
         // chitchat does not say whether it has left something out.
         if total > REPLY_BYTES / 2 {

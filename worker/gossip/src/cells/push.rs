@@ -96,7 +96,7 @@ impl Cells {
         let awaited = audience.awaited.iter().chain([state.me()]).cloned();
         let (missing, handle) = watch::channel(awaited.collect::<BTreeSet<_>>());
         let members = [audience.awaited, self.discovery.presumed_in(state, scope)].concat();
-        self.outbox.post(scope, from, to.version, members, pace, now);
+        self.outbox.post(scope, from, to.version, members, now);
         self.outbox.post_to_dead(scope, from, audience.silent.into_iter().take(pace.fanout()));
         self.outbox.watch(scope, missing, now + pace.timing.give_up);
         self.outbox.send_by(now + delay, pace);
@@ -155,15 +155,11 @@ impl Cells {
         if stamp.owner != *state.me() {
             return self.relay.acked(stamp, node, own_version);
         }
-        let pace = pace(state);
-        self.outbox.acked(&stamp.scope, node, stamp.version, pace, Instant::now());
-        // If this node has an earlier version, a push with that one is probably on its way.
-        let patience =
-            if self.store.version(&stamp.scope, node) == 0 { pace.transit() } else { pace.timing.give_up };
+        self.outbox.acked(&stamp.scope, node, stamp.version, Instant::now());
         self.want(
             state,
             &Stamp { scope: stamp.scope.clone(), owner: node.clone(), version: own_version },
-            patience,
+            pace(state).patience(),
         );
     }
 
@@ -173,9 +169,12 @@ impl Cells {
             return;
         }
         let due = self.outbox.due(pace(state), now);
-        // A probe finds out whether they are dead, and its summary makes them pull.
-        state.liveness.doubt_some(&due.given_up, now);
-        self.discovery.give_up(&due.given_up);
+        // That finds a link that has failed between just two nodes.
+        state.liveness.doubt_some(&due.overdue, now);
+        for stranger in due.overdue.iter().filter(|node| state.peers.fact_of(node).is_none()) {
+            self.outbox.drop_node(stranger);
+            self.discovery.give_up(stranger);
+        }
         for (route, scopes) in due.pushes {
             let Some(addr) = state.addr_of(&route.to) else { continue };
             let mut deltas = Vec::new();

@@ -61,7 +61,7 @@ impl Cells {
         source: Source,
     ) {
         let version = first_seq(fact.generation).saturating_add(1);
-        let patience = if source == Source::Push { pace(state).transit() } else { Duration::ZERO };
+        let patience = if source == Source::Push { pace(state).patience() } else { Duration::ZERO };
         self.want(
             state,
             &Stamp { scope: Scope::Network(network.clone()), owner: fact.node.clone(), version },
@@ -116,7 +116,7 @@ impl Cells {
             let want = Want {
                 addr: origin.addr,
                 version: summary.fact,
-                due: Instant::now() + pace(state).transit(),
+                due: Instant::now() + pace(state).patience(),
             };
             self.pulls.want(Shard::of(&Scope::Cluster, node), node.clone(), want);
             self.meet_seed(state, origin);
@@ -126,7 +126,7 @@ impl Cells {
     }
 
     pub(super) async fn send_pulls(&mut self, state: &mut State) {
-        for request in self.pulls.due(pace(state), Instant::now()) {
+        for request in self.pulls.due(|node| state.is_alive(node), pace(state), Instant::now()) {
             match request {
                 Request::More { at, from } => send(state, from, &Message::More { at }).await,
                 Request::Begin { id, shard, owner, prefers_other } => {
@@ -209,17 +209,14 @@ impl Cells {
     fn is_of_use(&self, state: &State, stamp: &Stamp) -> bool {
         let Some(fact) = state.peers.fact_of(&stamp.owner) else { return false };
         let Some(network) = stamp.scope.network() else { return true };
-        let is_newer_than_fact = stamp.version > self.store.version(&Scope::Cluster, &stamp.owner);
-        !fact.left && (!fact.settled || fact.networks.contains(network) || is_newer_than_fact)
+        let is_newer_than_fact = || stamp.version > self.store.version(&Scope::Cluster, &stamp.owner);
+        !fact.left && (!fact.settled || fact.networks.contains(network) || is_newer_than_fact())
     }
 
     /// Removes the states that are of no use from a shard, or its digest would grow with every node that ever was.
     pub(super) async fn tidy(&mut self, state: &mut State, shard: &Shard) {
-        let useless = self
-            .store
-            .owners(shard)
-            .filter(|owner| !self.is_of_use(state, &self.store.stamp(&shard.scope, owner)));
-        let useless: BTreeSet<NodeId> = useless.cloned().collect();
+        let useless = self.store.stamps_in(shard).filter(|stamp| !self.is_of_use(state, stamp));
+        let useless: BTreeSet<NodeId> = useless.map(|stamp| stamp.owner).collect();
         for owner in &useless {
             match shard.scope.network() {
                 Some(network) if state.peers.fact_of(owner).is_some() => {

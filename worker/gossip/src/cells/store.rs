@@ -58,13 +58,16 @@ impl Store {
     }
 
     pub(super) fn stamps(&self) -> impl Iterator<Item = Stamp> {
-        self.versions
-            .iter()
-            .flat_map(|(shard, owners)| owners.keys().map(|owner| self.stamp(&shard.scope, owner)))
+        self.versions.keys().flat_map(|shard| self.stamps_in(shard))
     }
 
-    pub(super) fn owners<'a>(&'a self, shard: &'a Shard) -> impl Iterator<Item = &'a NodeId> {
-        self.versions.get(shard).into_iter().flat_map(BTreeMap::keys)
+    pub(super) fn stamps_in<'a>(&'a self, shard: &'a Shard) -> impl Iterator<Item = Stamp> {
+        let owners = self.versions.get(shard).into_iter().flatten();
+        owners.map(|(owner, version)| Stamp {
+            scope: shard.scope.clone(),
+            owner: owner.clone(),
+            version: *version,
+        })
     }
 
     async fn instance(&mut self, shard: &Shard) -> Option<&mut Instance> {

@@ -104,16 +104,19 @@ proptest! {
 fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
     let (pace, now) = (Pace { timing: Timing::default(), nodes: 200 }, Instant::now());
     let (mut outbox, members): (_, Vec<_>) = (Outbox::default(), (0..200).map(node).collect());
-    outbox.post(&scope(), 1, 2, members.clone(), pace, now);
+    outbox.post(&scope(), 1, 2, members.clone(), now);
     outbox.send_by(now, pace);
     let relays = |outbox: &mut Outbox| -> BTreeSet<NodeId> {
         outbox.due(pace, outbox.next().unwrap()).pushes.into_keys().map(|route| route.to).collect()
     };
     let [first, second, third] = [(); 3].map(|()| relays(&mut outbox));
     assert!(first.len() == 16 && first == second && third.len() == 16 && first.is_disjoint(&third));
-    members[3..].iter().for_each(|member| outbox.acked(&scope(), member, 2, pace, now));
+    members[3..].iter().for_each(|member| outbox.acked(&scope(), member, 2, now));
     assert_eq!(relays(&mut outbox), members[..3].iter().cloned().collect());
-    assert_eq!(outbox.due(pace, now + pace.timing.give_up).given_up.len(), 3);
+    let due = outbox.due(pace, now + pace.timing.give_up);
+    assert_eq!(due.overdue.len(), 3);
+    assert!(due.pushes.values().all(|from| from[&scope()] == 2), "only the version is told");
+    members[..3].iter().for_each(|member| outbox.acked(&scope(), member, 2, now));
     assert_eq!(outbox.next(), None);
 }
 
@@ -123,7 +126,7 @@ fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
     let mut outbox = Outbox::default();
     let post = |outbox: &mut Outbox, version| {
         let (missing, handle) = tokio::sync::watch::channel(BTreeSet::from([node(1)]));
-        outbox.post(&scope(), version - 1, version, vec![node(1)], pace, now);
+        outbox.post(&scope(), version - 1, version, vec![node(1)], now);
         outbox.send_by(now, pace);
         outbox.watch(&scope(), missing, now + pace.timing.give_up);
         outbox.due(pace, now + Duration::from_millis(version));
@@ -132,7 +135,7 @@ fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
     assert_eq!(post(&mut outbox, 1), 1);
     outbox.due(pace, now + pace.timing.give_up);
     assert_eq!(post(&mut outbox, 2), 0);
-    outbox.acked(&scope(), &node(1), 1, pace, now);
+    outbox.acked(&scope(), &node(1), 1, now);
     assert_eq!(post(&mut outbox, 3), 1);
 }
 
