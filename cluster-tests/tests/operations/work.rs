@@ -20,10 +20,10 @@ const REPLICAS: usize = 3;
 const UNCONCERNED: Work =
     Work { passes: 1, full_passes: 0, elements: 0, datagrams: 0, messages: 0, heartbeats: 1, fsyncs: 0 };
 const JOIN: Work =
-    Work { passes: 8, full_passes: 0, elements: 8, datagrams: 18, messages: 3, heartbeats: 6, fsyncs: 10 };
+    Work { passes: 8, full_passes: 0, elements: 8, datagrams: 14, messages: 3, heartbeats: 6, fsyncs: 10 };
 /// The service takes a pass. So does each task when it starts and when it is ready, unless these come together.
 const PUBLISHED: Work =
-    Work { passes: 11, full_passes: 0, elements: 40, datagrams: 18, messages: 5, heartbeats: 6, fsyncs: 4 };
+    Work { passes: 11, full_passes: 0, elements: 40, datagrams: 14, messages: 5, heartbeats: 6, fsyncs: 4 };
 
 fn converge(cluster: &Cluster) -> Result<()> {
     cluster.manager().rnctl(&["wait", "--converged", "--quiet", "--timeout", "120s"]).map(drop)

@@ -176,13 +176,22 @@ impl Gossip {
     ///
     /// It gets a thread of its own, which comes before others, so that a node whose processors are busy still answers.
     pub async fn start(config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Result<Self, GossipError> {
+        Self::start_with(|udp| Arc::new(udp), config, keys).await
+    }
+
+    /// The same with something around its socket.
+    pub async fn start_with(
+        wrap: impl FnOnce(wire::Udp) -> Arc<dyn wire::Wire> + Send + 'static,
+        config: GossipConfig,
+        keys: watch::Receiver<KeyRing>,
+    ) -> Result<Self, GossipError> {
         let failed = |error: &dyn std::error::Error| GossipError::Start(error.to_string());
         let (reply, started) = oneshot::channel();
         let serve = async move {
             let addr = config.bind;
             match wire::Udp::bind(addr) {
                 Ok(udp) => {
-                    let (gossip, actor) = Self::with_actor(Arc::new(udp), config, keys);
+                    let (gossip, actor) = Self::with_actor(wrap(udp), config, keys);
                     let _ = reply.send(Ok(gossip));
                     actor.await;
                 }
@@ -193,7 +202,7 @@ impl Gossip {
         started.await.map_err(|error| failed(&error))?
     }
 
-    /// The same on any wire, and on the caller's runtime.
+    /// Starts gossip on any wire, and on the caller's runtime.
     pub fn start_on(wire: Arc<dyn wire::Wire>, config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Self {
         let (gossip, actor) = Self::with_actor(wire, config, keys);
         tokio::spawn(actor);

@@ -254,6 +254,13 @@ impl Liveness {
         self.slow.get(node).copied().max(of_all).unwrap_or_default()
     }
 
+    /// The median of the last probes. It grows with the queues of this node's line and of its processors.
+    pub fn round_trip(&self) -> Duration {
+        let mut recent = self.recent;
+        recent.sort();
+        recent[RECENT / 2]
+    }
+
     /// The answer to a probe took this long. [`Self::answered`] has to follow.
     pub fn timed(&mut self, node: &NodeId, took: Duration) {
         self.recent.rotate_right(1);

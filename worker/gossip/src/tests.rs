@@ -384,6 +384,7 @@ impl wire::Wire for Lossy {
 struct Swarm {
     nodes: Vec<TestNode>,
     wires: Vec<Arc<Lossy>>,
+    roster: Roster,
 }
 
 impl Swarm {
@@ -397,7 +398,7 @@ impl Swarm {
         let networks = [(net(), holders)].into();
         let roster =
             Roster { members: Arc::new(members.iter().cloned().collect()), networks, ..Roster::default() };
-        let mut swarm = Self { nodes: Vec::new(), wires: Vec::new() };
+        let mut swarm = Self { nodes: Vec::new(), wires: Vec::new(), roster: roster.clone() };
         for (id, addr) in members {
             let wire = Arc::new(Lossy { udp: wire::Udp::bind(addr).unwrap(), percent: loss.into() });
             let (keys, ring) = watch::channel(keys(&[(1, 1)]));
@@ -479,8 +480,9 @@ async fn nodes_without_managers_follow_the_level_of_their_peers_and_keep_their_v
     swarm.agrees_on(7).await;
     // As after a restore from an older backup.
     for node in &swarm.nodes {
-        node.gossip.set_roster(None);
         node.gossip.set_level(Level::PREVIOUS);
+        node.gossip
+            .set_roster(Some(Roster { as_of: Fence { epoch: 1, generation: 0 }, ..swarm.roster.clone() }));
     }
     swarm.publish(7..8, EndpointState::Ready).await;
     swarm.agrees_on(8).await;

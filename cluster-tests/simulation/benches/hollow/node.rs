@@ -157,13 +157,13 @@ impl Machine {
             level: agent.level(),
             timing: Timing::default(),
         };
-        let gossip = match self.has_gossip {
-            true => Gossip::start_on(
-                Arc::new(CountedUdp(Udp::bind(self.addr)?, tally.clone())),
-                config,
-                agent.keys(),
-            ),
-            false => Gossip::silent(),
+        let gossip = if self.has_gossip {
+            // On a thread of its own, as in a daemon.
+            let tally = tally.clone();
+            let started = Gossip::start_with(|udp| Arc::new(CountedUdp(udp, tally)), config, agent.keys());
+            futures::executor::block_on(started)?
+        } else {
+            Gossip::silent()
         };
         gossip.set_roster(assigned.borrow().roster.clone());
         let (reached, progress) = watch::channel(Progress::default());

@@ -17,6 +17,13 @@ pub(super) async fn start_protocol(
 }
 
 impl Actor {
+    /// The same level again says nothing: a peer may have told of a higher one meanwhile.
+    pub(super) async fn set_level(&mut self, level: Level) {
+        if std::mem::replace(&mut self.state.config.level, level) != level {
+            self.follow_managers().await;
+        }
+    }
+
     /// The level falls if a swarm is restored from an older backup.
     pub(super) async fn follow_managers(&mut self) {
         self.switch(self.state.config.level >= Level::GOSSIP_CELLS).await;

@@ -201,13 +201,9 @@ impl Actor {
                 self.state.config.seeds = seeds;
                 self.protocol.seeds_changed(&mut self.state);
             }
-            Command::Level(level) => {
-                self.state.config.level = level;
-                self.follow_managers().await;
-            }
+            Command::Level(level) => self.set_level(level).await,
             Command::Roster(roster) => self.set_roster(roster).await,
             Command::RosterConfirmed => {
-                self.follow_managers().await;
                 let is_superseded = self.state.peers.others().any(|other| self.state.fact.is_behind(other));
                 self.change_fact(|fact| fact.superseded = is_superseded).await;
             }

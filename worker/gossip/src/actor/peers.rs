@@ -80,6 +80,7 @@ impl Actor {
         }
         if epoch != self.state.fact.epoch {
             self.change_fact(|fact| (fact.epoch, fact.superseded) = (epoch, false)).await;
+            self.follow_managers().await;
         }
         // In case nobody has told of them. Nodes without endpoints get no traffic, and can wait for their turn.
         for node in down.difference(&before.down).filter(|node| self.state.peers.has_records(node)) {

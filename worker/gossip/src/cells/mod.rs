@@ -109,7 +109,10 @@ impl Cells {
 }
 
 fn pace(state: &State) -> Pace {
-    Pace { timing: state.config.timing, nodes: state.peers.members_listed() }
+    let timing = state.config.timing;
+    // After a pause of this process, answers seem to have taken that long. A relay must not outwait a drain because of them.
+    let round_trip = state.liveness.round_trip().min(timing.give_up / 3);
+    Pace { timing, nodes: state.peers.members_listed(), round_trip }
 }
 
 fn is_in(state: &State, scope: &Scope) -> bool {

@@ -44,10 +44,23 @@ struct Lag {
     /// The version that it is taken to have.
     from: Seq,
     misses: u32,
-    /// None until the first push.
-    retry_at: Option<Instant>,
+    /// None until the next new change goes out. Members share these times, and so their repetitions.
+    asked_at: Option<Instant>,
+    /// Its last progress.
     since: Instant,
     is_overdue: bool,
+}
+
+impl Lag {
+    fn retry_at(&self, timeout: Duration, pace: Pace) -> Option<Instant> {
+        let asked_at = self.asked_at?;
+        let pause = pace.backoff(timeout, self.misses);
+        if !self.is_overdue {
+            return Some(asked_at + pause);
+        }
+        let waited = Duration::from_secs(asked_at.saturating_duration_since(self.since).as_secs());
+        Some(asked_at + waited.min(pace.timing.round).max(pause))
+    }
 }
 
 struct Waiter {
@@ -69,9 +82,9 @@ struct Delivery {
     stalled: BTreeSet<NodeId>,
     waiters: Vec<Waiter>,
     has_news: bool,
-    /// The time for an answer to the last new change, and when it is over.
-    timeout: Duration,
-    first_retry: Option<Instant>,
+    is_relayed: bool,
+    /// When the last new change went out.
+    sent_at: Option<Instant>,
     next: Option<Instant>,
 }
 
@@ -81,9 +94,6 @@ pub(super) struct Outbox {
     /// When new changes go out, if there are any.
     news_at: Option<Instant>,
     sent_at: Option<Instant>,
-    /// Since when the first answer to a push is awaited, and how long the last one took.
-    asked_at: Option<Instant>,
-    round_trip: Duration,
 }
 
 impl Outbox {
@@ -98,7 +108,7 @@ impl Outbox {
     ) {
         let delivery = self.deliveries.entry(scope.clone()).or_default();
         for node in members {
-            let lag = Lag { from, misses: 0, retry_at: None, since: now, is_overdue: false };
+            let lag = Lag { from, misses: 0, asked_at: None, since: now, is_overdue: false };
             delivery.lagging.entry(node.clone()).or_insert(lag);
             delivery.members.insert(node);
         }
@@ -130,15 +140,10 @@ impl Outbox {
         delivery.stalled.remove(node);
         let is_progress = |lag: &&mut Lag| version > lag.from || version >= delivery.version;
         if let Some(lag) = delivery.lagging.get_mut(node).filter(is_progress) {
-            // Members share their times, so that they share a repetition.
-            let retry_at = delivery.first_retry.filter(|_| !delivery.has_news);
-            *lag = Lag { from: version, misses: 0, retry_at, since: now, is_overdue: false };
-            delivery.next = delivery.next.into_iter().chain(retry_at).min();
+            let asked_at = delivery.sent_at.filter(|_| !delivery.has_news);
+            *lag = Lag { from: version, misses: 0, asked_at, since: now, is_overdue: false };
             if version >= delivery.version {
                 delivery.lagging.remove(node);
-            }
-            if let Some(asked) = self.asked_at.take() {
-                self.round_trip = now - asked;
             }
         }
         delivery.settle(node, version);
@@ -172,20 +177,14 @@ impl Outbox {
             }
             let is_new = sends_news && mem::take(&mut delivery.has_news);
             if is_new {
-                delivery.send_news(scope, self.round_trip, pace, now, &mut due);
+                delivery.send_news(scope, pace, now, &mut due);
             }
             if is_late || is_new {
-                delivery.schedule();
+                delivery.schedule(pace);
             }
-        }
-        if !due.overdue.is_empty() {
-            self.asked_at = None;
         }
         if sends_news {
             self.sent_at = Some(now);
-            if self.deliveries.values().any(|delivery| !delivery.lagging.is_empty()) {
-                self.asked_at.get_or_insert(now);
-            }
         }
         // A record is of no use without the address and the key of its node.
         let facts = self.deliveries.get(&Scope::Cluster).map(|delivery| &delivery.lagging);
@@ -207,24 +206,22 @@ impl Delivery {
         }
         self.waiters.retain(|waiter| !waiter.missing.borrow().is_empty());
         if self.lagging.is_empty() {
-            self.schedule();
-        }
-    }
-
-    fn schedule(&mut self) {
-        let retries = self.lagging.values().filter_map(|lag| lag.retry_at);
-        self.next = retries.chain(self.waiters.iter().map(|waiter| waiter.end)).min();
-        if self.lagging.is_empty() {
             self.members.clear();
+            self.next = self.waiters.first().map(|waiter| waiter.end);
         }
     }
 
-    fn send_news(&mut self, scope: &Scope, round_trip: Duration, pace: Pace, now: Instant, due: &mut Due) {
-        let transit = if self.lagging.len() > pace.fanout() { pace.transit() } else { Duration::ZERO };
-        self.timeout = pace.backoff(pace.timing.retry.0 + round_trip * 2 + transit, 0);
-        self.first_retry = Some(now + self.timeout);
+    fn schedule(&mut self, pace: Pace) {
+        let timeout = pace.push_timeout(self.is_relayed);
+        let retries = self.lagging.values().filter_map(|lag| lag.retry_at(timeout, pace));
+        self.next = retries.chain(self.waiters.iter().map(|waiter| waiter.end)).min();
+    }
+
+    fn send_news(&mut self, scope: &Scope, pace: Pace, now: Instant, due: &mut Due) {
+        self.is_relayed = self.lagging.len() > pace.fanout();
+        self.sent_at = Some(now);
         for lag in self.lagging.values_mut() {
-            lag.retry_at = lag.retry_at.into_iter().chain(self.first_retry).min();
+            lag.asked_at.get_or_insert(now);
         }
         self.route(scope, self.lagging.keys().collect(), |_| 0, pace, due);
         for (to, from) in mem::take(&mut self.silent) {
@@ -236,22 +233,17 @@ impl Delivery {
         for waiter in self.waiters.extract_if(.., |waiter| waiter.end <= now) {
             self.stalled.extend(waiter.missing.borrow().iter().cloned());
         }
-        let mut late = Vec::new();
-        for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| lag.retry_at.is_some_and(|at| at <= now))
-        {
+        let (timeout, mut late) = (pace.push_timeout(self.is_relayed), Vec::new());
+        let is_late = |lag: &Lag| lag.retry_at(timeout, pace).is_some_and(|at| at <= now);
+        for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| is_late(lag)) {
             lag.misses += 1;
-            let waited = now - lag.since;
-            let pause = if waited < pace.timing.give_up {
-                pace.backoff(self.timeout, lag.misses)
-            } else {
+            lag.asked_at = Some(now);
+            if now - lag.since >= pace.timing.give_up.max(timeout * 5) {
                 lag.from = self.version;
                 if !mem::replace(&mut lag.is_overdue, true) {
                     due.overdue.insert(node.clone());
                 }
-                // In whole seconds, so that members still share a repetition.
-                Duration::from_secs(waited.as_secs()).min(pace.timing.round).max(self.timeout)
-            };
-            lag.retry_at = Some(now + pause);
+            }
             late.push(node.clone());
         }
         // A relay gets a second chance, since it knows who has answered. Then it is the turn of the next.

@@ -1,4 +1,6 @@
 //! How long changes are collected, and how long an answer is waited for. Pure.
+//!
+//! All times grow with the round trip of the failure detector's probes. So under overload, less is sent.
 
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ pub(super) struct Pace {
     pub(super) timing: Timing,
     /// The size of the swarm.
     pub(super) nodes: usize,
+    pub(super) round_trip: Duration,
 }
 
 impl Pace {
@@ -27,11 +30,11 @@ impl Pace {
     }
 
     pub(super) fn owner_pause(self) -> Duration {
-        OWNER_PAUSE.among(self.nodes)
+        OWNER_PAUSE.among(self.nodes).max(self.round_trip / 2)
     }
 
     pub(super) fn relay_pause(self) -> Duration {
-        RELAY_PAUSE.among(self.nodes)
+        RELAY_PAUSE.among(self.nodes).max(self.round_trip * 2)
     }
 
     /// How long a push may wait on its way through a relay.
@@ -44,8 +47,19 @@ impl Pace {
         self.transit() * 6
     }
 
-    /// The pause after so many vain tries. It doubles with every second one.
+    /// The time for the answer to a push, or to one that is relayed.
+    pub(super) fn push_timeout(self, is_relayed: bool) -> Duration {
+        let direct = self.timing.retry.0 + self.round_trip * 2;
+        if is_relayed { direct + self.transit() } else { direct }
+    }
+
+    pub(super) fn pull_timeout(self) -> Duration {
+        self.timing.retry.1 + self.transit()
+    }
+
+    /// The pause after so many vain tries. It doubles with every second one, as long as a drain still gets four.
     pub(super) fn backoff(self, first: Duration, misses: u32) -> Duration {
-        first.saturating_mul(2_u32.saturating_pow(misses / 2)).min(self.timing.give_up / 4)
+        let longest = (self.timing.give_up / 4).max(first + self.round_trip * 16);
+        first.saturating_mul(2_u32.saturating_pow(misses / 2)).min(longest)
     }
 }

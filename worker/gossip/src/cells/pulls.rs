@@ -3,11 +3,7 @@
 //! A reply has up to 65 kB, and would seldom cross a lossy path whole. So the puller asks for it piece by piece, which also keeps
 //! the queue of a thin line short.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Instant};
 
 use proto::model::NodeId;
 use rand::seq::IteratorRandom;
@@ -47,8 +43,15 @@ struct Pull {
     id: u64,
     tries: u32,
     began: Instant,
-    retry_at: Instant,
+    /// None while the next request is due.
+    asked_at: Option<Instant>,
     reply: Option<Reply>,
+}
+
+impl Pull {
+    fn retry_at(&self, pace: Pace) -> Instant {
+        self.asked_at.map_or(self.began, |at| at + pace.backoff(pace.pull_timeout(), self.tries - 1))
+    }
 }
 
 /// What has arrived of a reply.
@@ -78,8 +81,6 @@ pub(super) struct Pulls {
     wanted: BTreeMap<Shard, BTreeMap<NodeId, Want>>,
     open: BTreeMap<Shard, Pull>,
     last_id: u64,
-    /// How long the first piece of the last reply took.
-    round_trip: Duration,
     next: Option<Instant>,
 }
 
@@ -121,7 +122,9 @@ impl Pulls {
         if self.next.is_none_or(|at| at > now) {
             return Vec::new();
         }
-        for (shard, pull) in self.open.extract_if(.., |_, pull| pull.tries >= TRIES && pull.retry_at <= now) {
+        for (shard, pull) in
+            self.open.extract_if(.., |_, pull| pull.tries >= TRIES && pull.retry_at(pace) <= now)
+        {
             self.wanted
                 .entry(shard)
                 .or_default()
@@ -137,13 +140,12 @@ impl Pulls {
                 self.last_id += 1;
                 self.open.insert(
                     shard.clone(),
-                    Pull { id: self.last_id, tries: 0, began: now, retry_at: now, reply: None },
+                    Pull { id: self.last_id, tries: 0, began: now, asked_at: None, reply: None },
                 );
             }
         }
-        let timeout = pace.timing.retry.1 + pace.transit() + self.round_trip * 2;
         let mut requests = Vec::new();
-        for (shard, pull) in self.open.iter_mut().filter(|(_, pull)| pull.retry_at <= now) {
+        for (shard, pull) in self.open.iter_mut().filter(|(_, pull)| pull.retry_at(pace) <= now) {
             let id = pull.id;
             let wants =
                 self.wanted.get(shard).into_iter().flat_map(BTreeMap::values).filter(|want| want.due <= now);
@@ -154,7 +156,7 @@ impl Pulls {
                 let prefers_other = pull.tries % 2 == 1;
                 requests.push(Request::Begin { id, shard: shard.clone(), owner: want.addr, prefers_other });
             }
-            pull.retry_at = now + timeout.max(pace.backoff(timeout, pull.tries));
+            pull.asked_at = Some(now);
             pull.tries += 1;
         }
         let waiting = self
@@ -162,7 +164,7 @@ impl Pulls {
             .iter()
             .filter(|(shard, _)| self.open.len() < WINDOW && !self.open.contains_key(shard));
         let due = waiting.flat_map(|(_, wants)| wants.values()).map(|want| want.due);
-        self.next = due.chain(self.open.values().map(|pull| pull.retry_at)).min();
+        self.next = due.chain(self.open.values().map(|pull| pull.retry_at(pace))).min();
         requests
     }
 
@@ -178,12 +180,6 @@ impl Pulls {
         let Message::Piece { at, total, bytes } = piece else { return None };
         let (shard, pull) = self.open.iter_mut().find(|(_, pull)| pull.id == at.pull)?;
         if pull.reply.is_none() && at.offset == 0 {
-            // After a second request, it is not known which one is answered.
-            self.round_trip = if pull.tries == 1 {
-                now - pull.began
-            } else {
-                self.round_trip.max((now - pull.began) / pull.tries)
-            };
             pull.reply = Some(Reply {
                 source: origin.node.clone(),
                 addr: origin.addr,
@@ -197,7 +193,8 @@ impl Pulls {
         let reply = pull.reply.as_mut().filter(is_next)?;
         let is_last = bytes.is_empty() || at.offset + bytes.len() >= total.min(REPLY_BYTES);
         reply.bytes.extend(bytes);
-        (pull.tries, pull.retry_at, self.next) = (0, now, Some(now));
+        (pull.tries, pull.asked_at) = (0, None);
+        self.next = Some(now);
         if !is_last {
             return None;
         }
@@ -208,7 +205,7 @@ impl Pulls {
             // Of an owner that does not answer, what another member has is all that there is.
             wants.retain(|node, want| want.due > pull.began || is_alive(node));
         }
-        let again = now + pace.patience() + self.round_trip * 2;
+        let again = now + pace.patience();
         wants.values_mut().for_each(|want| want.due = want.due.max(again));
         // chitchat does not say whether it has left something out.
         if total > REPLY_BYTES / 2 {

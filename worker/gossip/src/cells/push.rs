@@ -171,9 +171,9 @@ impl Cells {
         let due = self.outbox.due(pace(state), now);
         // That finds a link that has failed between just two nodes.
         state.liveness.doubt_some(&due.overdue, now);
-        for stranger in due.overdue.iter().filter(|node| state.peers.fact_of(node).is_none()) {
-            self.outbox.drop_node(stranger);
-            self.discovery.give_up(stranger);
+        for silent in due.overdue.iter().filter(|node| !state.is_alive(node)) {
+            self.outbox.drop_node(silent);
+            self.discovery.give_up(silent);
         }
         for (route, scopes) in due.pushes {
             let Some(addr) = state.addr_of(&route.to) else { continue };

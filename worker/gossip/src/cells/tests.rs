@@ -102,7 +102,8 @@ proptest! {
 
 #[test]
 fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
-    let (pace, now) = (Pace { timing: Timing::default(), nodes: 200 }, Instant::now());
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 200, round_trip: Duration::ZERO }, Instant::now());
     let (mut outbox, members): (_, Vec<_>) = (Outbox::default(), (0..200).map(node).collect());
     outbox.post(&scope(), 1, 2, members.clone(), now);
     outbox.send_by(now, pace);
@@ -122,7 +123,8 @@ fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
 
 #[test]
 fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
-    let (pace, now) = (Pace { timing: Timing::default(), nodes: 2 }, Instant::now());
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 2, round_trip: Duration::ZERO }, Instant::now());
     let mut outbox = Outbox::default();
     let post = |outbox: &mut Outbox, version| {
         let (missing, handle) = tokio::sync::watch::channel(BTreeSet::from([node(1)]));
@@ -141,7 +143,8 @@ fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
 
 #[test]
 fn relay_merges_owners_and_repeats_only_for_who_is_missing() {
-    let (pace, now) = (Pace { timing: Timing::default(), nodes: 200 }, Instant::now());
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 200, round_trip: Duration::ZERO }, Instant::now());
     let (mut relay, members, addr) =
         (Relay::default(), [node(0), node(1), node(2)], ([192, 0, 2, 1], 1).into());
     let deltas: Vec<_> = (10..60).map(|owner| delta(owner, Base::Version(1), 2, "k", None)).collect();
