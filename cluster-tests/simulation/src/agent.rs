@@ -35,10 +35,17 @@ pub type Containers = Arc<Mutex<BTreeMap<TaskId, TaskState>>>;
 const LOOK: Duration = Duration::from_secs(1);
 
 /// What the trace counts for each change of an endpoint, by whether a drain would have seen it in all kernels.
-pub const CONFIRMED: &str = "changes that all members have confirmed";
+const CONFIRMED: &str = "changes that all members have confirmed";
 pub const UNCONFIRMED: &str = "changes that a member has not confirmed in time";
 
 static CALM: AtomicBool = AtomicBool::new(false);
+
+static MISSING: Mutex<BTreeSet<NodeId>> = Mutex::new(BTreeSet::new());
+
+/// The members that have not confirmed a change in time, since the last call.
+pub fn take_missing() -> BTreeSet<NodeId> {
+    std::mem::take(&mut MISSING.lock())
+}
 
 /// From now on, no container fails by itself.
 pub fn calm() {
@@ -217,8 +224,9 @@ impl Supervisor {
         for change in self.gossip.publish_all(records.clone()).await {
             let trace = self.trace.clone();
             tokio::spawn(async move {
-                let is_confirmed = change.acknowledged(Timing::default().give_up).await.all;
-                trace.count(if is_confirmed { CONFIRMED } else { UNCONFIRMED }, 1);
+                let report = change.acknowledged(Timing::default().give_up).await;
+                trace.count(if report.all { CONFIRMED } else { UNCONFIRMED }, 1);
+                MISSING.lock().extend(report.missing);
             });
         }
         Some(records)

@@ -58,7 +58,7 @@ pub struct Setting {
     pub seconds: u64,
     /// Whether disks lose synced data, which the simulation must detect.
     pub lying_disks: bool,
-    /// Instead of faults, a swarm of this size has its work counted.
+    /// A swarm of this size has its work counted instead; with no `seconds`, not under faults.
     pub nodes: Option<usize>,
 }
 

@@ -181,7 +181,7 @@ impl World {
     /// An invariant was violated, or the cluster did not start or settle in time.
     pub fn run(&mut self, plan: &Plan) -> Result<()> {
         if plan.nodes.is_some() {
-            return self.count_work();
+            return self.count_work(plan.chaos > 0);
         }
         self.come_up()?;
         let end = self.now + plan.chaos * 1_000_000;

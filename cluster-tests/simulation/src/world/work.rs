@@ -1,4 +1,5 @@
-//! What a change costs a node of a large swarm without faults. The limits are the same at every size.
+//! What a change costs a node of a large swarm, and whether it arrives on bad lines and while relays die.
+//! The limits are the same at every size.
 
 use std::sync::atomic::Ordering;
 
@@ -6,7 +7,12 @@ use anyhow::{Result, ensure};
 use gossip::DatagramKind;
 
 use super::{STEP, World, served};
-use crate::{agent::UNCONFIRMED, daemon::Member, host::Host, users::Op};
+use crate::{
+    agent::{self, UNCONFIRMED},
+    daemon::Member,
+    host::Host,
+    users::Op,
+};
 
 /// So many machines join at a time.
 const WAVE: usize = 25;
@@ -82,7 +88,7 @@ fn service(name: &str, replicas: u64, port: Option<u32>) -> Op {
 
 impl World {
     /// Lets the swarm grow, and counts the work of its median node for each kind of change.
-    pub(super) fn count_work(&mut self) -> Result<()> {
+    pub(super) fn count_work(&mut self, has_faults: bool) -> Result<()> {
         self.found(proto::model::ClusterSpec::default())?;
         self.joiners = self.managers;
         self.hosts[0].ask(service("web", 3, Some(8000)));
@@ -99,18 +105,21 @@ impl World {
         self.costs("3 replicas", limit, |world| world.request(service("private", 3, None)))?;
         let limit = Work { views: 4, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
         self.costs("3 replicas with a port", limit, |world| world.request(service("few", 3, Some(8001))))?;
+        self.restart_slowly()?;
         let nodes = self.hosts.len() as u64;
         let limit = Work { views: 10, datagrams: 60, messages: 14, heartbeats: 5, fsyncs: 4 };
         self.costs("a task on each node", limit, |world| world.request(service("all", nodes, Some(8002))))?;
         self.restart_at_once()?;
-        self.restart_slowly()?;
+        if !has_faults {
+            return Ok(());
+        }
         self.change_on_bad_lines()?;
         self.change_while_relays_die()
     }
 
     fn restart_at_once(&mut self) -> Result<()> {
         self.hosts.iter_mut().for_each(|host| host.kill(&self.net));
-        // A host's syncs are counted across its restarts, but only read while it runs.
+        // A dead host has no counts to begin with, so its syncs are those of its whole life.
         let limit = Work { views: 10, datagrams: 250, messages: 3, heartbeats: 5, fsyncs: u64::MAX };
         self.costs("all restart", limit, |world| {
             (0..world.hosts.len()).try_for_each(|n| world.start(n))?;
@@ -136,7 +145,7 @@ impl World {
         self.converge()
     }
 
-    /// The workers with the lowest ids are relays. No change may be given up because of them.
+    /// The workers with the lowest ids are relays. No other member may miss a change because they are dead.
     fn change_while_relays_die(&mut self) -> Result<()> {
         let id = |host: &Host| {
             host.member(|member| member.links.assigned.borrow().node.as_ref().map(|n| n.id.clone()))
@@ -144,13 +153,13 @@ impl World {
         let mut relays: Vec<usize> = (self.managers..self.hosts.len()).collect();
         relays.sort_by_key(|n| id(&self.hosts[*n]));
         relays.truncate(3);
-        let before = self.trace.counted(UNCONFIRMED);
+        let dead: Vec<_> = relays.iter().filter_map(|n| id(&self.hosts[*n])?).collect();
+        agent::take_missing();
         relays.iter().for_each(|n| self.hosts[*n].kill(&self.net));
-        (0..AFTERMATH / 4 / STEP).try_for_each(|_| self.step())?;
         self.request(service("orphans", 20, Some(8004)))?;
         (0..2 * AFTERMATH / STEP).try_for_each(|_| self.step())?;
-        let given_up = self.trace.counted(UNCONFIRMED) - before;
-        ensure!(given_up == 0, "{given_up} changes were not confirmed while relays were dead");
+        let missing: Vec<_> = agent::take_missing().into_iter().filter(|node| !dead.contains(node)).collect();
+        ensure!(missing.is_empty(), "while relays were dead, {missing:?} have not confirmed changes");
         Ok(())
     }
 
