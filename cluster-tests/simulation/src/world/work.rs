@@ -109,10 +109,10 @@ impl World {
         let nodes = self.hosts.len() as u64;
         let limit = Work { views: 10, datagrams: 60, messages: 14, heartbeats: 5, fsyncs: 4 };
         self.costs("a task on each node", limit, |world| world.request(service("all", nodes, Some(8002))))?;
-        self.restart_at_once()?;
         if !has_faults {
             return Ok(());
         }
+        self.restart_at_once()?;
         self.change_on_bad_lines()?;
         self.change_while_relays_die()
     }
