@@ -40,7 +40,7 @@ pub(super) struct Origin {
 pub(super) struct Incoming {
     pub(super) origin: Origin,
     pub(super) channel: Channel,
-    pub(super) message: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
 }
 
 /// The socket and its channels. The receiving task ends with the last handle.
@@ -171,7 +171,7 @@ impl Reader {
             if let Some(Received { node, generation, channel, message }) = received {
                 let origin = Origin { addr: from, node, generation };
                 // If the queue is full it is dropped, and the sender repeats it.
-                let _ = self.incoming.try_send(Incoming { origin, channel, message });
+                let _ = self.incoming.try_send(Incoming { origin, channel, bytes: message });
             }
         }
     }

@@ -17,10 +17,10 @@ impl Actor {
             return self.protocol.answer_removed(&mut self.state, &incoming).await;
         }
         let is_direct = incoming.channel == Channel::DirectMessage;
-        if is_direct && incoming.message == OUTDATED {
+        if is_direct && incoming.bytes == OUTDATED {
             return self.state.send(origin.addr, &Control::Outranked { generation: origin.generation }).await;
         }
-        match is_direct.then(|| serde_json::from_slice(&incoming.message)) {
+        match is_direct.then(|| serde_json::from_slice(&incoming.bytes)) {
             None | Some(Err(_) | Ok(Control::Ack { id: 1..PROBES, .. })) => {
                 self.protocol.receive(&mut self.state, &incoming).await;
             }

@@ -175,7 +175,7 @@ impl Protocol for Cells {
         }
         self.forgotten.remove(&origin.node);
         let end = now + state.config.timing.give_up;
-        match Message::decode(&incoming.message) {
+        match Message::decode(&incoming.bytes) {
             Some(Message::Push { deltas, onward }) => self.receive_push(state, origin, deltas, onward).await,
             Some(Message::Ack { applied, own }) => {
                 state.answered(&origin.node);
@@ -214,8 +214,7 @@ impl Protocol for Cells {
     }
 
     async fn answer_removed(&mut self, state: &mut State, incoming: &Incoming) {
-        let summary =
-            serde_json::from_slice(&incoming.message).ok().and_then(|probe: Control| probe.summary());
+        let summary = serde_json::from_slice(&incoming.bytes).ok().and_then(|probe: Control| probe.summary());
         if summary.is_some_and(|theirs| Some(theirs.epoch) < state.fact.epoch) {
             let deltas = self.store.delta(&Scope::Cluster, state.me(), 0).await.into_iter().collect();
             send(state, incoming.origin.addr, &Message::Push { deltas, onward: Vec::new() }).await;

@@ -39,8 +39,8 @@ impl Channels {
     pub(super) async fn deliver(&self, incoming: &Incoming) {
         // Without a receiver, it is for a network that this node is not on.
         let Some(target) = self.receivers.lock().get(&incoming.channel).cloned() else { return };
-        if let Some(envelope) = self.serialiser.lock().await.decode(&incoming.message).await {
-            let (from_addr, num_bytes_received) = (incoming.origin.addr, incoming.message.len());
+        if let Some(envelope) = self.serialiser.lock().await.decode(&incoming.bytes).await {
+            let (from_addr, num_bytes_received) = (incoming.origin.addr, incoming.bytes.len());
             let _ = target.try_send(RecvOutcome { from_addr, envelope, num_bytes_received });
         }
     }

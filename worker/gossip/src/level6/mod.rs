@@ -114,14 +114,14 @@ impl Protocol for Level6 {
         if incoming.channel != Channel::DirectMessage {
             return self.background.channels.deliver(incoming).await;
         }
-        match Message::decode(&incoming.message) {
+        match Message::decode(&incoming.bytes) {
             Ok(message) => self.receive_message(state, &incoming.origin, message).await,
             Err(_) => tracing::debug!(node = %incoming.origin.node, "direct message of an unknown kind"),
         }
     }
 
     async fn answer_removed(&mut self, state: &mut State, incoming: &Incoming) {
-        if let Ok(Message::Notice(notice)) = Message::decode(&incoming.message)
+        if let Ok(Message::Notice(notice)) = Message::decode(&incoming.bytes)
             && notice.fact.is_behind(&state.fact)
         {
             Message::from(Notice::of(&state.fact)).send(state, incoming.origin.addr).await;
