@@ -3,6 +3,7 @@
 //!
 //! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out,
 //! and `FAULTS=0` the loss of packets, of the leader and of a worker. `OVERLAYS=50` gives each node of the small cluster a task on so many.
+//! `WIREGUARD=1` puts the swarms into WireGuard.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -146,7 +147,8 @@ impl Trial<'_> {
 
     fn form(&mut self) -> Result<()> {
         let (first, mut joins) = (self.cluster.manager(), Samples::new(Unit::Time));
-        first.rnctl(&["swarm", "init", "--advertise-addr", &first.v4().to_string()])?;
+        let flags: &[&str] = if bench::size("WIREGUARD", 0) > 0 { &["--wireguard"] } else { &[] };
+        first.rnctl(&[&["swarm", "init", "--advertise-addr", &first.v4().to_string()], flags].concat())?;
         for (n, host) in self.cluster.hosts.iter().enumerate().skip(1) {
             joins.push_time(
                 timed(|| self.cluster.join(host, if n < MANAGERS { "manager" } else { "worker" }))?.0,

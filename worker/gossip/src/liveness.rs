@@ -7,8 +7,8 @@
 //! Each round probes the next nodes by id, so that every node is watched, and others in turn. Whoever misses an answer tells all
 //! nodes, and they probe for themselves. So a wrong suspicion costs one probe each, and kills nobody.
 //!
-//! Overload must not feed itself. A node whose answers come late gets more time and fewer tries. So do all, if no
-//! answer at all is quick. And after several suspicions that were wrong, nobody tells more for a while.
+//! Overload must not feed itself. A node whose answers come late gets more time and fewer tries. So do all, if most answers are
+//! late. And no suspicion is told while most answers take longer than it does, or after several that were wrong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ const PER_ROUND: usize = 4;
 const SUSPICION_BROADCASTS: u8 = 2;
 /// After so many wrong suspicions, none is told. Each round forgives one.
 const FALSE_ALARMS: u8 = 4;
-/// If so many answers in a row are late, the cause is this node or all.
+/// If most of so many answers are late, the cause is this node or all.
 const RECENT: usize = 6;
 /// Many probes are under way after a start, and their answers queue up. Each time that there are so many more, a new probe gets its
 /// usual time once more.
@@ -73,6 +73,11 @@ impl Limits {
     /// From the suspicion to the verdict: 1.25 s.
     fn doubt(self) -> Duration {
         self.dead_after * 5 / 12
+    }
+
+    /// From the first try to the suspicion: 0.75 s.
+    fn suspicion(self) -> Duration {
+        self.probe_timeout() - self.doubt()
     }
 
     /// The most time that lateness adds: 15 s.
@@ -250,15 +255,18 @@ impl Liveness {
 
     /// How long an answer of this node has to be expected to take, if that is long.
     fn lateness(&self, node: &NodeId) -> Duration {
-        let of_all = self.recent.into_iter().min().filter(|took| *took > self.limits.retry());
-        self.slow.get(node).copied().max(of_all).unwrap_or_default()
+        self.slow.get(node).copied().max(self.lateness_of_all()).unwrap_or_default()
+    }
+
+    fn lateness_of_all(&self) -> Option<Duration> {
+        Some(self.round_trip()).filter(|took| *took > self.limits.retry())
     }
 
     /// The median of the last probes. It grows with the queues of this node's line and of its processors.
     pub fn round_trip(&self) -> Duration {
         let mut recent = self.recent;
         recent.sort();
-        recent[RECENT / 2]
+        recent[(RECENT - 1) / 2]
     }
 
     /// The answer to a probe took this long. [`Self::answered`] has to follow.
@@ -336,12 +344,13 @@ impl Liveness {
             self.dead.insert(node.clone(), Dead { heard: now, heard_directly: None, returning: None });
             verdicts.died.push(node);
         }
+        let is_credible = self.false_alarms < FALSE_ALARMS && self.round_trip() < self.limits.suspicion();
         for (node, probe) in self.probes.iter_mut().filter(|(_, probe)| probe.next_try <= now) {
             probe.next_try = now + probe.pause;
             verdicts.ask.push(node.clone());
             // A node that has heard no answer at all suspects itself.
             let is_suspect = now + self.limits.doubt() >= probe.deadline && self.last_answer >= probe.since;
-            if is_suspect && probe.broadcasts > 0 && self.false_alarms < FALSE_ALARMS {
+            if is_suspect && probe.broadcasts > 0 && is_credible {
                 (probe.broadcasts, probe.is_told_of) = (probe.broadcasts - 1, true);
                 verdicts.suspects.push(node.clone());
             }
@@ -354,9 +363,7 @@ impl Liveness {
 
     /// If all answers have become late, the probes under way get more time too.
     fn extend_all_if_late(&mut self) {
-        let Some(lateness) = self.recent.into_iter().min().filter(|took| *took > self.limits.retry()) else {
-            return;
-        };
+        let Some(lateness) = self.lateness_of_all() else { return };
         let extra_time = (lateness * LATE_ROUND_TRIPS).min(self.limits.max_extra_time());
         let timeout = self.limits.probe_timeout() + extra_time;
         let pause = lateness.min(self.limits.longest_pause());
@@ -392,12 +399,12 @@ impl Liveness {
         let broadcasts = if self.nodes.len() > PER_ROUND { SUSPICION_BROADCASTS } else { 0 };
         for (n, node) in chosen.iter().enumerate() {
             let is_seldom = n >= WATCHED && self.nodes.len() > self.limits.small_cluster_nodes;
-            self.probe(
-                node,
-                now,
-                if is_seldom { self.limits.first_contact() } else { self.limits.probe_timeout() },
-                broadcasts,
-            );
+            if is_seldom {
+                // Those who watch it know better how late it usually is, and tell of it sooner.
+                self.probe(node, now, self.limits.first_contact(), 0);
+            } else {
+                self.probe(node, now, self.limits.probe_timeout(), broadcasts);
+            }
         }
         let dead = self.next_dead(PER_ROUND);
         self.urgent.extend(dead);
@@ -538,8 +545,9 @@ mod tests {
     }
 
     #[test]
-    fn late_answers_earn_time_for_their_node_or_if_all_are_late_for_all() {
-        for (late, is_spared) in [(&[1][..], true), (&[9], false), (&[4, 5, 6, 7, 8, 9], true)] {
+    fn late_answers_earn_time_for_their_node_or_if_most_are_late_for_all() {
+        for (late, is_spared) in [(&[1][..], true), (&[9], false), (&[4, 5, 6], false), (&[4, 5, 6, 7], true)]
+        {
             let mut watcher = Watcher::among(100);
             late.iter().for_each(|n| watcher.liveness.timed(&node(*n), 2000 * MS));
             watcher.run(7000, |asked| *asked != node(1));
@@ -547,6 +555,14 @@ mod tests {
             watcher.run(2000, |asked| *asked != node(1));
             assert_eq!(watcher.died.len(), 1);
         }
+    }
+
+    #[test]
+    fn a_detector_whose_answers_outlast_a_suspicion_tells_nobody() {
+        let mut watcher = Watcher::among(100);
+        (4..8).for_each(|n| watcher.liveness.timed(&node(n), 800 * MS));
+        watcher.run(6000, |asked| *asked != node(1));
+        assert_eq!((watcher.died.len(), watcher.suspects), (1, vec![]));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use certs::{Identity, SharedIdentity};
 use futures::stream::BoxStream;
 use gossip::{
-    EndpointState, Gossip, GossipConfig, PeerView, Timing,
+    EndpointState, Gossip, GossipConfig, Nodes, PeerView, Timing,
     wire::{Serialiser, Udp, Wire},
 };
 use network::assigned::Assigned;
@@ -220,7 +220,7 @@ async fn supervise(
 
 /// Acknowledges each view at once, and counts what it has.
 async fn observe(gossip: Gossip, tally: Arc<Tally>) {
-    let (mut views, mut dead) = (gossip.view(), 0);
+    let (mut views, mut nodes) = (gossip.view(), Nodes::default());
     let (mut next, mut awaited) = (tally.ready.lock().len(), Vec::new());
     while views.changed().await.is_ok() {
         let view: Arc<PeerView> = views.borrow_and_update().clone();
@@ -231,7 +231,10 @@ async fn observe(gossip: Gossip, tally: Arc<Tally>) {
         let arrived = awaited.extract_if(.., |(key, _)| view.endpoints.on(&key.0).get(&key.1).is_some());
         let delays: Vec<Duration> = arrived.map(|(_, since)| since.elapsed()).collect();
         tally.delays.lock().extend(delays);
-        let before = std::mem::replace(&mut dead, view.nodes.values().filter(|fact| !fact.alive).count());
-        tally.deaths.fetch_add(dead.saturating_sub(before) as u64, Relaxed);
+        let deaths = persistent::changes(&nodes, &view.nodes).filter(|change| {
+            change.old.is_none_or(|fact| fact.alive) && change.new.is_some_and(|fact| !fact.alive)
+        });
+        tally.deaths.fetch_add(deaths.count() as u64, Relaxed);
+        nodes = view.nodes.clone();
     }
 }

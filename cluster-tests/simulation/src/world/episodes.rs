@@ -8,6 +8,7 @@ use rand::{Rng, seq::IteratorRandom};
 use super::{STEP, World};
 use crate::{
     commands::SwarmCommand,
+    daemon::Member,
     faults::{self, Fault},
     front,
     site::Site,
@@ -93,6 +94,11 @@ impl World {
         self.hosts[leader].ask(Op::Sequence(ops));
         let lan = |w: &Self| (0..3).find(|lan| w.net.inner().entry_of(*lan, addr).is_some());
         self.until("the address is served", |w| lan(w).is_some_and(|lan| w.is_answered(lan)))?;
+        // Until they have heard of the first holder, the nodes on another LAN with this subnet have the same right to the address.
+        let knows_holder = |member: &Member| member.links.gossip.view().borrow().holder(addr).is_some();
+        self.until("all know its holder", |w| {
+            w.hosts.iter().all(|host| host.member(knows_holder) == Some(true))
+        })?;
         lan(self).context("a LAN")
     }
 

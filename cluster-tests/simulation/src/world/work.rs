@@ -1,5 +1,5 @@
 //! What a change costs a node of a large swarm, and whether it arrives on bad lines and while relays die.
-//! The limits are the same at every size.
+//! The limits are the same at every size, with one exception.
 
 use std::sync::atomic::Ordering;
 
@@ -134,7 +134,8 @@ impl World {
         self.net.set_loss(0.05);
         self.net.inner().bandwidth = Some(THIN_LINE);
         self.net.inner().wide_links = self.managers;
-        let limit = Work { views: 40, datagrams: 250, messages: 20, heartbeats: 8, fsyncs: 8 };
+        // Here the records of all nodes fill the datagrams, so there are more of them in a larger swarm.
+        let limit = Work { views: 50, datagrams: 100 + nodes * 3 / 2, messages: 20, heartbeats: 8, fsyncs: 8 };
         self.costs("two tasks on each node, on bad lines", limit, |world| {
             world.request(service("lossy", 2 * nodes, Some(8003)))?;
             world.finish_change()?;

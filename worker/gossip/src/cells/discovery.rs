@@ -11,9 +11,10 @@ use rand::seq::IteratorRandom;
 
 use super::{
     Cells, pace,
-    pulls::Want,
+    pulls::ANY_VERSION,
     repair::Source,
     shard::{CELLS, Scope, Shard},
+    shared_scopes,
 };
 use crate::{
     control::{Control, UNNUMBERED},
@@ -27,15 +28,22 @@ const GREETINGS_PER_ROUND: usize = 4;
 pub(super) struct Discovery {
     /// After a start, strangers get this node's changes as if they were known, until they have failed to answer.
     presumed: BTreeSet<NodeId>,
+    /// Those that have failed, and so may lack some.
+    given_up: BTreeSet<NodeId>,
     /// Two nodes that join at once may be in neither's roster. Each pulls again when all have its fact, so one finds the other.
-    second_look: Option<Instant>,
+    owes_second_look: bool,
     /// There may be strangers.
     pub(super) is_outdated: bool,
 }
 
 impl Default for Discovery {
     fn default() -> Self {
-        Self { presumed: BTreeSet::new(), second_look: None, is_outdated: true }
+        Self {
+            presumed: BTreeSet::new(),
+            given_up: BTreeSet::new(),
+            owes_second_look: false,
+            is_outdated: true,
+        }
     }
 }
 
@@ -55,7 +63,7 @@ impl Discovery {
     }
 
     pub(super) fn give_up(&mut self, node: &NodeId) {
-        self.presumed.remove(node);
+        self.given_up.extend(self.presumed.take(node));
     }
 }
 
@@ -77,9 +85,7 @@ impl Cells {
                 self.discovery.presumed.insert(node.clone());
             }
         }
-        if !self.discovery.presumed.is_empty() {
-            self.discovery.second_look = Some(Instant::now() + state.config.timing.give_up);
-        }
+        self.discovery.owes_second_look |= !self.discovery.presumed.is_empty();
         for scope in state.fact.networks.iter().cloned().map(Scope::Network).chain([Scope::Cluster]) {
             self.push_whole(state, &scope, self.discovery.presumed_in(state, &scope));
         }
@@ -94,10 +100,13 @@ impl Cells {
         }
     }
 
-    /// A node that only a pull has told of may never have heard of this one.
+    /// A node that only a pull has told of may never have heard of this one. One that pushes learns from the acknowledgement what it lacks.
     pub(super) fn meet(&mut self, state: &State, node: &NodeId, source: Source) {
-        if !self.discovery.presumed.remove(node) && source == Source::Pull {
-            self.push_whole(state, &Scope::Cluster, vec![node.clone()]);
+        let was_presumed = self.discovery.presumed.remove(node);
+        if self.discovery.given_up.remove(node) || (!was_presumed && source == Source::Pull) {
+            for scope in shared_scopes(state, node) {
+                self.push_whole(state, &scope, vec![node.clone()]);
+            }
         }
     }
 
@@ -111,18 +120,16 @@ impl Cells {
 
     fn want_all_facts(&mut self, source: &NodeId, addr: SocketAddr) {
         for cell in 0..CELLS {
-            self.pulls.want(
-                Shard { scope: Scope::Cluster, cell },
-                source.clone(),
-                Want::any(addr, Instant::now()),
-            );
+            self.pulls.want(Shard { scope: Scope::Cluster, cell }, source, addr, ANY_VERSION, Instant::now());
         }
     }
 
-    pub(super) fn look_again(&mut self, state: &State, now: Instant) {
-        if self.discovery.second_look.take_if(|at| *at <= now).is_some()
+    pub(super) fn look_again(&mut self, state: &State) {
+        if self.discovery.owes_second_look
+            && self.outbox.has_delivered(&Scope::Cluster)
             && let Some(fact) = state.peers.others().filter(|fact| fact.alive).choose(&mut rand::rng())
         {
+            self.discovery.owes_second_look = false;
             self.want_all_facts(&fact.node, fact.gossip_addr);
         }
     }

@@ -109,10 +109,8 @@ impl Cells {
 }
 
 fn pace(state: &State) -> Pace {
-    let timing = state.config.timing;
-    // After a pause of this process, answers seem to have taken that long. A relay must not outwait a drain because of them.
-    let round_trip = state.liveness.round_trip().min(timing.give_up / 3);
-    Pace { timing, nodes: state.peers.members_listed(), round_trip }
+    let round_trip = state.liveness.round_trip();
+    Pace { timing: state.config.timing, nodes: state.peers.members_listed(), round_trip }
 }
 
 fn is_in(state: &State, scope: &Scope) -> bool {
@@ -272,10 +270,13 @@ impl Protocol for Cells {
 
     async fn round(&mut self, state: &mut State) {
         let now = Instant::now();
+        // The timeouts that are running follow the round trip.
+        self.outbox.schedule(pace(state));
+        self.pulls.schedule(pace(state));
         self.relay.expire(now);
         self.replies.expire(now);
         self.greet_strangers(state).await;
-        self.look_again(state, now);
+        self.look_again(state);
         if now >= self.next_sync {
             self.next_sync = now + state.config.timing.round;
             self.want_any(state);

@@ -24,6 +24,12 @@ pub(super) struct Route {
     pub(super) onward: Vec<NodeId>,
 }
 
+impl Route {
+    fn direct(node: &NodeId) -> Self {
+        Self { to: node.clone(), onward: Vec::new() }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Due {
     /// With the version from which each scope's delta has to begin.
@@ -83,8 +89,9 @@ struct Delivery {
     waiters: Vec<Waiter>,
     has_news: bool,
     is_relayed: bool,
-    /// When the last new change went out.
+    /// When the last new change went out, and its version.
     sent_at: Option<Instant>,
+    sent_version: Seq,
     next: Option<Instant>,
 }
 
@@ -167,6 +174,15 @@ impl Outbox {
         self.deliveries.values().filter_map(|delivery| delivery.next).chain(self.news_at).min()
     }
 
+    pub(super) fn schedule(&mut self, pace: Pace) {
+        self.deliveries.values_mut().for_each(|delivery| delivery.schedule(pace));
+    }
+
+    /// Whether every member has the latest version, or has run out of time.
+    pub(super) fn has_delivered(&self, scope: &Scope) -> bool {
+        self.deliveries.get(scope).is_none_or(|delivery| delivery.lagging.values().all(|lag| lag.is_overdue))
+    }
+
     pub(super) fn due(&mut self, pace: Pace, now: Instant) -> Due {
         let mut due = Due::default();
         let sends_news = self.news_at.take_if(|at| *at <= now).is_some();
@@ -220,12 +236,15 @@ impl Delivery {
     fn send_news(&mut self, scope: &Scope, pace: Pace, now: Instant, due: &mut Due) {
         self.is_relayed = self.lagging.len() > pace.fanout();
         self.sent_at = Some(now);
-        for lag in self.lagging.values_mut() {
+        let is_changed = mem::replace(&mut self.sent_version, self.version) != self.version;
+        let mut receivers = Vec::new();
+        for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| is_changed || lag.asked_at.is_none()) {
             lag.asked_at.get_or_insert(now);
+            receivers.push(node.clone());
         }
-        self.route(scope, self.lagging.keys().collect(), |_| 0, pace, due);
+        self.route(scope, &receivers, |_| 0, pace, due);
         for (to, from) in mem::take(&mut self.silent) {
-            due.add(Route { to, onward: Vec::new() }, scope, from);
+            due.add(Route::direct(&to), scope, from);
         }
     }
 
@@ -247,14 +266,14 @@ impl Delivery {
             late.push(node.clone());
         }
         // A relay gets a second chance, since it knows who has answered. Then it is the turn of the next.
-        self.route(scope, late.iter().collect(), |lag| lag.misses as usize / 2, pace, due);
+        self.route(scope, &late, |lag| lag.misses as usize / 2, pace, due);
     }
 
     /// Few receivers get a push directly. Others get it through a member of their cell, which is the same for all owners.
     fn route(
         &self,
         scope: &Scope,
-        nodes: Vec<&NodeId>,
+        nodes: &[NodeId],
         turn: impl Fn(&Lag) -> usize,
         pace: Pace,
         due: &mut Due,
@@ -262,9 +281,9 @@ impl Delivery {
         let group = |node: &NodeId| usize::from(cell_of(node)) % pace.fanout();
         let is_direct = nodes.len() <= pace.fanout();
         let mut groups: BTreeMap<usize, Vec<(&NodeId, &Lag)>> = BTreeMap::new();
-        for (node, lag) in nodes.into_iter().filter_map(|node| self.lagging.get_key_value(node)) {
+        for (node, lag) in nodes.iter().filter_map(|node| self.lagging.get_key_value(node)) {
             if is_direct {
-                due.add(Route { to: node.clone(), onward: Vec::new() }, scope, lag.from);
+                due.add(Route::direct(node), scope, lag.from);
             } else {
                 groups.entry(group(node)).or_default().push((node, lag));
             }
@@ -272,12 +291,18 @@ impl Delivery {
         for (number, receivers) in groups {
             let turn = receivers.iter().map(|(_, lag)| turn(lag)).max().unwrap_or_default();
             let from = receivers.iter().map(|(_, lag)| lag.from).min().unwrap_or_default();
-            let Some(relay) = self.members.iter().filter(|node| group(node) == number).cycle().nth(turn)
-            else {
-                continue;
-            };
-            let onward =
-                receivers.into_iter().map(|(node, _)| node).filter(|node| *node != relay).cloned().collect();
+            let mut candidates = self.members.iter().filter(|node| group(node) == number).cycle();
+            // A relay reports when all have answered, and those that were silent as relays are probably dead.
+            let passed_over: Vec<&NodeId> = candidates.by_ref().take(turn).collect();
+            let Some(relay) = candidates.next() else { continue };
+            let mut onward = Vec::new();
+            for (node, lag) in receivers.into_iter().filter(|(node, _)| *node != relay) {
+                if passed_over.contains(&node) {
+                    due.add(Route::direct(node), scope, lag.from);
+                } else {
+                    onward.push(node.clone());
+                }
+            }
             due.add(Route { to: relay.clone(), onward }, scope, from);
         }
     }

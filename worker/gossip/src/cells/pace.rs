@@ -29,12 +29,17 @@ impl Pace {
         self.timing.threshold.clamp(1, usize::from(CELLS))
     }
 
+    /// After a pause of this process, answers seem to have taken that long. No change may outwait a drain because of them.
+    fn limited_round_trip(self) -> Duration {
+        self.round_trip.min(self.timing.give_up / 3)
+    }
+
     pub(super) fn owner_pause(self) -> Duration {
-        OWNER_PAUSE.among(self.nodes).max(self.round_trip / 2)
+        OWNER_PAUSE.among(self.nodes).max(self.limited_round_trip() / 2)
     }
 
     pub(super) fn relay_pause(self) -> Duration {
-        RELAY_PAUSE.among(self.nodes).max(self.round_trip * 2)
+        RELAY_PAUSE.among(self.nodes).max(self.limited_round_trip() * 2)
     }
 
     /// How long a push may wait on its way through a relay.
@@ -50,11 +55,11 @@ impl Pace {
     /// The time for the answer to a push, or to one that is relayed.
     pub(super) fn push_timeout(self, is_relayed: bool) -> Duration {
         let direct = self.timing.retry.0 + self.round_trip * 2;
-        if is_relayed { direct + self.transit() } else { direct }
+        if is_relayed { direct + self.transit() + self.round_trip * 2 } else { direct }
     }
 
     pub(super) fn pull_timeout(self) -> Duration {
-        self.timing.retry.1 + self.transit()
+        self.timing.retry.1 + self.transit() + self.round_trip * 2
     }
 
     /// The pause after so many vain tries. It doubles with every second one, as long as a drain still gets four.

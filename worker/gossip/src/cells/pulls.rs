@@ -24,19 +24,17 @@ const PIECE_BYTES: usize = 7800;
 /// chitchat's largest message.
 const REPLY_BYTES: usize = 65_507;
 
-/// A node has a version that this one lacks.
-pub(super) struct Want {
-    pub(super) addr: SocketAddr,
-    pub(super) version: Seq,
-    /// Until then a push may bring it.
-    pub(super) due: Instant,
-}
+/// Stands for whatever a node has of a shard.
+pub(super) const ANY_VERSION: Seq = Seq::MAX;
 
-impl Want {
-    /// Whatever the node has of a shard.
-    pub(super) fn any(addr: SocketAddr, due: Instant) -> Self {
-        Self { addr, version: Seq::MAX, due }
-    }
+/// A node has a version that this one lacks.
+struct Want {
+    addr: SocketAddr,
+    version: Seq,
+    /// Until then a push may bring it.
+    due: Instant,
+    /// The last pull that began before this was known, whose reply may be too old.
+    after: u64,
 }
 
 struct Pull {
@@ -85,14 +83,22 @@ pub(super) struct Pulls {
 }
 
 impl Pulls {
-    pub(super) fn want(&mut self, shard: Shard, node: NodeId, mut want: Want) {
-        self.next = self.next.into_iter().chain([want.due]).min();
+    /// Pulls a shard from `due` on, until the node's state has this version or the node itself has replied.
+    pub(super) fn want(&mut self, shard: Shard, node: &NodeId, addr: SocketAddr, version: Seq, due: Instant) {
+        self.next = self.next.into_iter().chain([due]).min();
         let wants = self.wanted.entry(shard).or_default();
-        if let Some(earlier) = wants.get(&node) {
-            want =
-                Want { version: want.version.max(earlier.version), due: want.due.min(earlier.due), ..want };
+        let mut want = Want { addr, version, due, after: self.last_id };
+        if let Some(earlier) = wants.get(node) {
+            want.due = due.min(earlier.due);
+            if earlier.version >= version {
+                (want.version, want.after) = (earlier.version, earlier.after);
+            }
         }
-        wants.insert(node, want);
+        wants.insert(node.clone(), want);
+    }
+
+    pub(super) fn is_wanted(&self, scope: &Scope, owner: &NodeId) -> bool {
+        self.wanted.get(&Shard::of(scope, owner)).is_some_and(|wants| wants.contains_key(owner))
     }
 
     pub(super) fn arrived(&mut self, stamp: &Stamp) {
@@ -159,13 +165,17 @@ impl Pulls {
             pull.asked_at = Some(now);
             pull.tries += 1;
         }
+        self.schedule(pace);
+        requests
+    }
+
+    pub(super) fn schedule(&mut self, pace: Pace) {
         let waiting = self
             .wanted
             .iter()
             .filter(|(shard, _)| self.open.len() < WINDOW && !self.open.contains_key(shard));
         let due = waiting.flat_map(|(_, wants)| wants.values()).map(|want| want.due);
         self.next = due.chain(self.open.values().map(|pull| pull.retry_at(pace))).min();
-        requests
     }
 
     /// Returns the reply if this was its last piece.
@@ -201,7 +211,9 @@ impl Pulls {
         let shard = shard.clone();
         let pull = self.open.remove(&shard)?;
         let wants = self.wanted.entry(shard.clone()).or_default();
-        if wants.remove(&origin.node).is_none() {
+        if wants.contains_key(&origin.node) {
+            wants.retain(|node, want| *node != origin.node || want.after >= pull.id);
+        } else {
             // Of an owner that does not answer, what another member has is all that there is.
             wants.retain(|node, want| want.due > pull.began || is_alive(node));
         }
@@ -209,7 +221,7 @@ impl Pulls {
         wants.values_mut().for_each(|want| want.due = want.due.max(again));
         // chitchat does not say whether it has left something out.
         if total > REPLY_BYTES / 2 {
-            wants.insert(origin.node.clone(), Want::any(origin.addr, now));
+            self.want(shard.clone(), &origin.node, origin.addr, ANY_VERSION, now);
         }
         Some((shard, pull.reply?.bytes))
     }

@@ -98,7 +98,7 @@ impl Cells {
         let members = [audience.awaited, self.discovery.presumed_in(state, scope)].concat();
         self.outbox.post(scope, from, to.version, members, now);
         self.outbox.post_to_dead(scope, from, audience.silent.into_iter().take(pace.fanout()));
-        self.outbox.watch(scope, missing, now + pace.timing.give_up);
+        self.outbox.watch(scope, missing, now + delay + pace.timing.give_up);
         self.outbox.send_by(now + delay, pace);
         self.owe(state, Owed { to: None, stamp: to });
         ChangeHandle { missing: handle }

@@ -57,7 +57,8 @@ impl Relay {
         let job = self.jobs.entry(stamp.clone()).or_insert(new);
         job.missing.extend(receivers.iter().filter(|node| !job.done.contains_key(*node)).cloned());
         job.queued = Some(delta);
-        job.end = now + pace.timing.give_up;
+        // An owner asks again within a round. Under overload, the acknowledgements may take as long.
+        job.end = now + pace.timing.round * 2;
         if !job.done.is_empty() {
             self.reports.insert(stamp);
         }

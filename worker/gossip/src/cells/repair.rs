@@ -13,7 +13,7 @@ use super::{
     Cells, is_in,
     message::{Entry, Message, Stamp},
     pace,
-    pulls::{Request, Want},
+    pulls::{ANY_VERSION, Request},
     send,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
@@ -42,8 +42,8 @@ impl Cells {
             && !self.store.has(stamp)
             && let Some(addr) = state.addr_of(&stamp.owner)
         {
-            let want = Want { addr, version: stamp.version, due: Instant::now() + patience };
-            self.pulls.want(Shard::of(&stamp.scope, &stamp.owner), stamp.owner.clone(), want);
+            let shard = Shard::of(&stamp.scope, &stamp.owner);
+            self.pulls.want(shard, &stamp.owner, addr, stamp.version, Instant::now() + patience);
         }
     }
 
@@ -98,7 +98,7 @@ impl Cells {
         let network = shared_scopes(state, &fact.node).skip(1).choose(rng);
         let shards = network.into_iter().chain([Scope::Cluster]).map(|scope| Shard::of(&scope, &fact.node));
         for shard in shards.chain([Shard { scope: Scope::Cluster, cell: self.sync_cell }]) {
-            self.pulls.want(shard, fact.node.clone(), Want::any(fact.gossip_addr, Instant::now()));
+            self.pulls.want(shard, &fact.node, fact.gossip_addr, ANY_VERSION, Instant::now());
         }
     }
 
@@ -113,14 +113,12 @@ impl Cells {
     pub(super) async fn compare(&mut self, state: &State, origin: &Origin, summary: Summary) {
         let node = &origin.node;
         if self.store.version(&Scope::Cluster, node) < summary.fact {
-            let want = Want {
-                addr: origin.addr,
-                version: summary.fact,
-                due: Instant::now() + pace(state).patience(),
-            };
-            self.pulls.want(Shard::of(&Scope::Cluster, node), node.clone(), want);
+            let due = Instant::now() + pace(state).patience();
+            self.pulls.want(Shard::of(&Scope::Cluster, node), node, origin.addr, summary.fact, due);
             self.meet_seed(state, origin);
-        } else if self.checksum(state, node, node) != summary.networks {
+        } else if self.checksum(state, node, node) != summary.networks
+            && !shared_scopes(state, node).any(|scope| self.pulls.is_wanted(&scope, node))
+        {
             send(state, origin.addr, &Message::Poll).await;
         }
     }

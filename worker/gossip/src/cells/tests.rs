@@ -111,7 +111,7 @@ fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
         outbox.due(pace, outbox.next().unwrap()).pushes.into_keys().map(|route| route.to).collect()
     };
     let [first, second, third] = [(); 3].map(|()| relays(&mut outbox));
-    assert!(first.len() == 16 && first == second && third.len() == 16 && first.is_disjoint(&third));
+    assert!(first.len() == 16 && first == second && third.len() == 32 && first.is_subset(&third));
     members[3..].iter().for_each(|member| outbox.acked(&scope(), member, 2, now));
     assert_eq!(relays(&mut outbox), members[..3].iter().cloned().collect());
     let due = outbox.due(pace, now + pace.timing.give_up);
@@ -142,6 +142,36 @@ fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
 }
 
 #[test]
+fn outbox_sends_an_unchanged_state_only_to_a_new_member() {
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
+    let mut outbox = Outbox::default();
+    let mut post = |version, member| -> Vec<NodeId> {
+        outbox.post(&scope(), 0, version, vec![node(member)], now);
+        outbox.send_by(now, pace);
+        outbox.due(pace, outbox.next().unwrap()).pushes.into_keys().map(|route| route.to).collect()
+    };
+    assert_eq!([post(1, 1), post(1, 2)], [[node(1)], [node(2)]]);
+    assert_eq!(post(2, 1), [node(1), node(2)]);
+}
+
+#[test]
+fn pull_is_repeated_for_a_version_that_is_newer_than_its_request() {
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
+    let origin = Origin { addr: ([192, 0, 2, 1], 1).into(), node: node(1), generation: 1 };
+    let (mut pulls, shard) = (Pulls::default(), Shard::of(&scope(), &node(1)));
+    pulls.want(shard.clone(), &origin.node, origin.addr, 1, now);
+    for id in [1, 2] {
+        let now = pulls.next().unwrap() + pace.patience();
+        assert_eq!(pulls.due(|_| true, pace, now).len(), 1);
+        pulls.want(shard.clone(), &origin.node, origin.addr, 2, now);
+        pulls.receive(&origin, Replies::default().add(id, Vec::new(), now), |_| true, pace, now).unwrap();
+        assert_eq!(pulls.is_wanted(&scope(), &origin.node), id == 1);
+    }
+}
+
+#[test]
 fn relay_merges_owners_and_repeats_only_for_who_is_missing() {
     let (pace, now) =
         (Pace { timing: Timing::default(), nodes: 200, round_trip: Duration::ZERO }, Instant::now());
@@ -156,6 +186,7 @@ fn relay_merges_owners_and_repeats_only_for_who_is_missing() {
     assert_eq!(batches(&mut relay), [(50, vec![node(1), node(2)])]);
     members[..2].iter().for_each(|member| relay.acked(&deltas[0].to, member, 7));
     assert!(relay.take_reports().is_empty());
+    relay.expire(now + pace.timing.round);
     relay.accept(deltas[0].clone(), &members, addr, pace, now);
     assert_eq!((relay.take_reports().len(), relay.next()), (1, Some(now + pace.relay_pause())));
     assert_eq!(batches(&mut relay), [(1, vec![node(2)])]);
