@@ -1,7 +1,7 @@
 //! Netlink sockets. The kernel answers within the system call, so a request never waits for anything but the kernel's own
 //! work.
 
-use std::{io, os::fd::AsRawFd, time::Duration};
+use std::{cell::Cell, io, os::fd::AsRawFd, time::Duration};
 
 use netlink_sys::{Socket as Raw, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -21,6 +21,11 @@ const DUMP_TRIES: u32 = 20;
 /// The pause between the tries grows by this, so that they outlast a burst of changes.
 const DUMP_PAUSE: Duration = Duration::from_millis(1);
 
+thread_local! {
+    /// A node has two sockets for each namespace, and nearly all of them are idle.
+    static RECEIVE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// Repeats a dump until it is not torn. A torn one may lack any object, which a planner would then create again or give away.
 fn until_whole<T>(mut dump: impl FnMut() -> Result<Option<T>, Cause>) -> Result<T, Cause> {
     for tried in 0..DUMP_TRIES {
@@ -38,7 +43,6 @@ fn until_whole<T>(mut dump: impl FnMut() -> Result<Option<T>, Cause>) -> Result<
 pub(crate) struct Socket {
     raw: Raw,
     seq: u32,
-    room: Vec<u8>,
     /// Its address, by which notifications name it.
     pub(crate) port: u32,
     /// How many nftables transactions were committed by this socket, or on its behalf. Wraps around.
@@ -59,7 +63,7 @@ impl Socket {
         // In a user namespace, the machine's `wmem_max` is the limit.
         let _ = setsockopt(&raw, sockopt::SndBufForce, &SEND_BUFFER)
             .or_else(|_| setsockopt(&raw, sockopt::SndBuf, &SEND_BUFFER));
-        Ok(Self { raw, seq: 0, room: Vec::with_capacity(ROOM), port, commits: 0 })
+        Ok(Self { raw, seq: 0, port, commits: 0 })
     }
 
     /// Sends a request and waits for the acknowledgement.
@@ -123,20 +127,17 @@ impl Socket {
         // The kernel answers each refused change in order, then acknowledges the last one even if nothing was committed. If
         // it refuses the whole batch, the only answer has the number of the first message.
         let mut refused = None;
-        loop {
-            self.receive()?;
-            for m in messages(&self.room)
-                .filter(|m| m.kind == NLMSG_ERROR && m.seq.wrapping_sub(first) <= end - first)
-            {
-                if let Err(cause) = acknowledgement(m) {
-                    refused.get_or_insert(cause);
-                }
-                if m.seq == last || m.seq == first {
-                    self.commits = self.commits.wrapping_add(refused.is_none().into());
-                    return refused.map_or(Ok(()), Err);
-                }
+        self.receive(|m| {
+            if m.kind != NLMSG_ERROR || m.seq.wrapping_sub(first) > end - first {
+                return false;
             }
-        }
+            if let Err(cause) = acknowledgement(m) {
+                refused.get_or_insert(cause);
+            }
+            m.seq == last || m.seq == first
+        })?;
+        self.commits = self.commits.wrapping_add(refused.is_none().into());
+        refused.map_or(Ok(()), Err)
     }
 
     fn next(&mut self) -> u32 {
@@ -148,15 +149,21 @@ impl Socket {
         self.raw.send(bytes, 0).map_err(Cause::system("netlink send")).map(drop)
     }
 
-    fn receive(&mut self) -> Result<(), Cause> {
-        loop {
-            self.room.clear();
-            match self.raw.recv(&mut self.room, 0) {
-                Ok(_) => return Ok(()),
+    /// Passes messages to `is_last` until it returns true.
+    fn receive(&self, mut is_last: impl FnMut(Received<'_>) -> bool) -> Result<(), Cause> {
+        let mut buffer = RECEIVE_BUFFER.take();
+        let outcome = loop {
+            buffer.clear();
+            buffer.reserve_exact(ROOM);
+            match self.raw.recv(&mut buffer, 0) {
+                Ok(_) if messages(&buffer).any(&mut is_last) => break Ok(()),
+                Ok(_) => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(Cause::system("netlink receive")(e)),
+                Err(e) => break Err(Cause::system("netlink receive")(e)),
             }
-        }
+        };
+        RECEIVE_BUFFER.set(buffer);
+        outcome
     }
 
     /// Passes each answer to `seq` to `each`, up to the last. Late answers to an earlier, abandoned request are skipped.
@@ -166,26 +173,24 @@ impl Socket {
         mut each: impl FnMut(Received<'_>) -> Result<(), Cause>,
     ) -> Result<(), Cause> {
         let mut outcome = Ok(());
-        loop {
-            self.receive()?;
-            for m in messages(&self.room).filter(|m| m.seq == seq) {
-                match m.kind {
-                    NLMSG_ERROR => return outcome.and(acknowledgement(m)),
-                    NLMSG_DONE => {
-                        // If a dump fails midway, the error is here.
-                        let code = u32_at(m.payload, 0) as i32;
-                        if code < 0 && outcome.is_ok() {
-                            outcome = Err(refusal(code, None));
-                        }
-                        return outcome.and_then(|()| each(m));
-                    }
-                    // After an error, read the remaining answers too, or they would be taken for answers to the next
-                    // request.
-                    _ if outcome.is_ok() => outcome = each(m),
-                    _ => {}
-                }
+        self.receive(|m| {
+            if m.seq != seq {
+                return false;
             }
-        }
+            // After an error, read the remaining answers too, or they would be taken for answers to the next request.
+            if outcome.is_ok() {
+                outcome = match m.kind {
+                    NLMSG_ERROR => acknowledgement(m),
+                    // If a dump fails midway, the error is here.
+                    NLMSG_DONE if (u32_at(m.payload, 0) as i32) < 0 => {
+                        Err(refusal(u32_at(m.payload, 0) as i32, None))
+                    }
+                    _ => each(m),
+                };
+            }
+            matches!(m.kind, NLMSG_ERROR | NLMSG_DONE)
+        })?;
+        outcome
     }
 }
 
