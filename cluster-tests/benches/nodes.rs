@@ -203,11 +203,14 @@ impl Trial<'_> {
                         trial.packets_at_rest = workers.median();
                     }
                 }
-                let mut resident = Samples::new(Unit::Bytes);
+                let [mut resident, mut anonymous] = [Unit::Bytes; 2].map(Samples::new);
                 for host in &trial.cluster.hosts[MANAGERS..] {
-                    resident.push(memory::of(host.pid().context("a daemon")?)?.rss as f64);
+                    let memory = memory::of(host.pid().context("a daemon")?)?;
+                    resident.push(memory.rss as f64);
+                    anonymous.push(memory.anonymous as f64);
                 }
                 trial.show("a worker's memory", &resident, Aim::None);
+                trial.show("of that, heap and stacks", &anonymous, Aim::None);
                 thread::sleep(calm.saturating_sub(SETTLING + IDLE_TIME));
                 trial.cluster.wait_answers(8080)
             },

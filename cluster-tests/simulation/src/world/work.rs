@@ -135,7 +135,8 @@ impl World {
         self.net.inner().bandwidth = Some(THIN_LINE);
         self.net.inner().wide_links = self.managers;
         // Here the records of all nodes fill the datagrams, so there are more of them in a larger swarm.
-        let limit = Work { views: 50, datagrams: 100 + nodes * 3 / 2, messages: 20, heartbeats: 8, fsyncs: 8 };
+        let limit =
+            Work { views: 50, datagrams: 100 + nodes * 3 / 2, messages: 20, heartbeats: 8, fsyncs: 8 };
         self.costs("two tasks on each node, on bad lines", limit, |world| {
             world.request(service("lossy", 2 * nodes, Some(8003)))?;
             world.finish_change()?;

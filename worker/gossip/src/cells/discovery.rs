@@ -10,7 +10,7 @@ use proto::model::NodeId;
 use rand::seq::IteratorRandom;
 
 use super::{
-    Cells, pace,
+    Cells, own_scopes, pace,
     pulls::ANY_VERSION,
     repair::Source,
     shard::{CELLS, Scope, Shard},
@@ -86,7 +86,7 @@ impl Cells {
             }
         }
         self.discovery.owes_second_look |= !self.discovery.presumed.is_empty();
-        for scope in state.fact.networks.iter().cloned().map(Scope::Network).chain([Scope::Cluster]) {
+        for scope in own_scopes(state) {
             self.push_whole(state, &scope, self.discovery.presumed_in(state, &scope));
         }
     }

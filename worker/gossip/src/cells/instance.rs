@@ -11,8 +11,8 @@ use std::{
 use anyhow::Context;
 use async_trait::async_trait;
 use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatEnvelope, ChitchatHandle, ChitchatId, FailureDetectorConfig,
-    ProtocolVersion, spawn_chitchat,
+    Chitchat, ChitchatConfig, ChitchatEnvelope, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState,
+    ProtocolVersion, VersionedValue, spawn_chitchat,
     transport::{RecvOutcome, SendOutcome, Socket, Transport},
 };
 use parking_lot::Mutex;
@@ -32,8 +32,23 @@ pub(super) fn member(node: &NodeId) -> ChitchatId {
     ChitchatId::new(node.as_str(), 0, NOWHERE)
 }
 
-pub(super) fn is_reader(id: &ChitchatId) -> bool {
-    *id.node_id == *READER
+/// None for [`READER`], and for whatever else a peer's digest has named.
+pub(super) fn owner_of(state: &NodeState) -> Option<NodeId> {
+    let owner = state.chitchat_id().node_id.parse().ok()?;
+    (member(&owner) == *state.chitchat_id()).then_some(owner)
+}
+
+pub(super) fn values(state: &NodeState) -> impl Iterator<Item = (String, VersionedValue)> {
+    state.key_values_including_deleted().map(|(key, stored)| (key.to_owned(), stored.clone()))
+}
+
+/// Takes a state of another instance, if it is newer.
+pub(super) fn adopt(chitchat: &mut Chitchat, state: &NodeState) {
+    let (collected, version) = state.monotonic_property();
+    let held = chitchat.node_state(state.chitchat_id()).map(NodeState::monotonic_property);
+    if held < Some((collected, version)) {
+        chitchat.reset_node_state_if_update(state.chitchat_id(), values(state), version, collected);
+    }
 }
 
 /// Its task ends when it is dropped.
@@ -43,7 +58,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) async fn open() -> anyhow::Result<Self> {
+    pub(super) async fn open(states: &[NodeState]) -> Option<Self> {
         let config = ChitchatConfig {
             chitchat_id: ChitchatId::new(READER, 0, NOWHERE),
             cluster_id: String::new(),
@@ -64,17 +79,24 @@ impl Instance {
         let (requests, their_receiver) = mpsc::unbounded_channel();
         let (their_sender, replies) = mpsc::unbounded_channel();
         let theirs = OnePipe(Mutex::new(Some(Pipe { sender: their_sender, receiver: their_receiver })));
-        let handle = spawn_chitchat(config, Vec::new(), &theirs).await?;
-        Ok(Self { handle, pipe: Pipe { sender: requests, receiver: replies } })
+        let spawned = spawn_chitchat(config, Vec::new(), &theirs).await;
+        let handle = spawned.inspect_err(|error| tracing::error!(%error, "cannot start chitchat")).ok()?;
+        let instance = Self { handle, pipe: Pipe { sender: requests, receiver: replies } };
+        instance.with(|chitchat| states.iter().for_each(|state| adopt(chitchat, state))).await;
+        Some(instance)
     }
 
     pub(super) async fn with<T>(&self, work: impl FnOnce(&mut Chitchat) -> T) -> T {
         work(&mut *self.handle.chitchat().lock().await)
     }
 
-    /// chitchat asserts things about its peers' messages, so a peer can end its task.
-    pub(super) fn has_failed(&self) -> bool {
-        self.pipe.sender.is_closed()
+    /// Copies of the states that are not empty, and whose owners are chosen.
+    pub(super) async fn states(&self, is_chosen: impl Fn(&NodeId, &NodeState) -> bool) -> Vec<NodeState> {
+        let is_copied = |state: &&NodeState| {
+            state.monotonic_property() > (0, 0)
+                && owner_of(state).is_some_and(|owner| is_chosen(&owner, state))
+        };
+        self.with(|chitchat| chitchat.node_states().values().filter(is_copied).cloned().collect()).await
     }
 
     pub(super) async fn syn(&mut self) -> Option<ChitchatEnvelope> {
@@ -82,14 +104,14 @@ impl Instance {
         self.pipe.receiver.recv().await.map(|reply| *reply)
     }
 
-    /// Only a `Syn` and a `SynAck` have replies.
+    /// Only a `Syn` and a `SynAck` have replies. chitchat asserts things about them, so a peer can end the instance's task.
     pub(super) async fn call(&mut self, request: ChitchatEnvelope) -> Option<ChitchatEnvelope> {
         self.pipe.sender.send(Box::new(request)).ok()?;
         self.pipe.receiver.recv().await.map(|reply| *reply)
     }
 }
 
-/// The messages are boxed because an empty channel has room for 32, and a node may have hundreds of instances.
+/// The messages are boxed because an empty channel has room for 32, and a node has an instance for each network.
 struct Pipe {
     sender: mpsc::UnboundedSender<Box<ChitchatEnvelope>>,
     receiver: mpsc::UnboundedReceiver<Box<ChitchatEnvelope>>,

@@ -1,6 +1,6 @@
 //! The protocol from cluster level 7 on: chitchat holds the state, a push is a hint, and a pull is the only repair.
 //!
-//! * `store`: an `instance` of chitchat for each `shard`. `message`: what travels. `pace`: how often.
+//! * `store`: an `instance` of chitchat for each scope, which is pulled by `shard`. `message`: what travels. `pace`: how often.
 //! * `push`: an owner's `outbox` sends changes, a `relay` merges them, and members acknowledge them.
 //! * `repair`: finds what this node lacks, for its `pulls`. `discovery`: finds the nodes that it does not know.
 
@@ -115,6 +115,10 @@ fn pace(state: &State) -> Pace {
 
 fn is_in(state: &State, scope: &Scope) -> bool {
     scope.network().is_none_or(|network| state.fact.networks.contains(network))
+}
+
+fn own_scopes(state: &State) -> Vec<Scope> {
+    [Scope::Cluster].into_iter().chain(state.fact.networks.iter().cloned().map(Scope::Network)).collect()
 }
 
 /// The cluster first, then the networks that both nodes are on.

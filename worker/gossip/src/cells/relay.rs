@@ -53,6 +53,12 @@ impl Relay {
         let stamp = delta.to.clone();
         // The owner begins each delta early enough for all who lack an earlier one.
         self.up_to(&stamp).for_each(|(_, earlier)| earlier.queued = None);
+        // It also asks only about its latest.
+        let is_reported =
+            |earlier: &Stamp, job: &mut Job| job.missing.is_empty() && !self.reports.contains(earlier);
+        self.jobs
+            .extract_if(Stamp { version: 0, ..stamp.clone() }..stamp.clone(), is_reported)
+            .for_each(drop);
         let new = Job { owner_addr, missing: BTreeSet::new(), done: BTreeMap::new(), queued: None, end: now };
         let job = self.jobs.entry(stamp.clone()).or_insert(new);
         job.missing.extend(receivers.iter().filter(|node| !job.done.contains_key(*node)).cloned());

@@ -12,12 +12,12 @@ use rand::seq::IteratorRandom;
 use super::{
     Cells, is_in,
     message::{Entry, Message, Stamp},
-    pace,
+    own_scopes, pace,
     pulls::{ANY_VERSION, Request},
     send,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
-    store::Update,
+    store::{Store, Update},
 };
 use crate::{
     EndpointState, Roster,
@@ -134,8 +134,6 @@ impl Cells {
                     let others =
                         others.filter(|fact| fact.alive && fact.gossip_addr != owner && is_member(fact));
                     let source = others.choose(&mut rand::rng()).map_or(owner, |fact| fact.gossip_addr);
-                    // The digests in others' requests have made members of all whom those know.
-                    self.tidy(state, &shard).await;
                     if let Some(bytes) = self.store.request(&shard).await {
                         send(state, source, &Message::Pull { id, shard, bytes }).await;
                     }
@@ -145,21 +143,28 @@ impl Cells {
     }
 
     pub(super) async fn absorb(&mut self, state: &mut State, shard: &Shard, reply: &[u8]) {
-        for update in self.store.absorb(shard, reply).await {
-            if shard.scope == Scope::Cluster || self.is_of_use(state, &update.to) {
-                self.apply(state, update, Source::Pull);
-            }
+        // The sender has no such shard, or could not read the request.
+        if reply.is_empty() {
+            return;
         }
-        self.tidy(state, shard).await;
+        let is_wanted = |store: &Store, stamp: &Stamp| match stamp.scope {
+            Scope::Cluster => {
+                !state.peers.is_removed(&stamp.owner)
+                    && self.forgotten.get(&stamp.owner).is_none_or(|last| *last < stamp.version)
+            }
+            Scope::Network(_) => is_of_use(state, store, stamp),
+        };
+        for update in self.store.absorb(shard, reply, is_wanted).await.unwrap_or_default() {
+            self.apply(state, update, Source::Pull);
+        }
     }
 
     pub(super) fn apply(&mut self, state: &mut State, update: Update, source: Source) {
         self.pulls.arrived(&update.to);
-        let Stamp { scope, owner, version } = &update.to;
+        let Stamp { scope, owner, .. } = &update.to;
         let Some(network) = scope.network() else {
-            if self.forgotten.get(owner).is_none_or(|last| last < version)
-                && let Some(fact) =
-                    update.entries.iter().find(|entry| entry.key == FACT_KEY).and_then(decode::<NodeFact>)
+            if let Some(fact) =
+                update.entries.iter().find(|entry| entry.key == FACT_KEY).and_then(decode::<NodeFact>)
                 && fact.node == *owner
             {
                 self.learn(state, fact, source);
@@ -203,35 +208,33 @@ impl Cells {
         }
     }
 
-    /// Not if its owner is unknown, or has left the scope since.
-    fn is_of_use(&self, state: &State, stamp: &Stamp) -> bool {
-        let Some(fact) = state.peers.fact_of(&stamp.owner) else { return false };
-        let Some(network) = stamp.scope.network() else { return true };
-        let is_newer_than_fact = || stamp.version > self.store.version(&Scope::Cluster, &stamp.owner);
-        !fact.left && (!fact.settled || fact.networks.contains(network) || is_newer_than_fact())
-    }
-
-    /// Removes the states that are of no use from a shard, or its digest would grow with every node that ever was.
-    pub(super) async fn tidy(&mut self, state: &mut State, shard: &Shard) {
-        let useless = self.store.stamps_in(shard).filter(|stamp| !self.is_of_use(state, stamp));
-        let useless: BTreeSet<NodeId> = useless.map(|stamp| stamp.owner).collect();
-        for owner in &useless {
-            match shard.scope.network() {
-                Some(network) if state.peers.fact_of(owner).is_some() => {
-                    state.peers.retain(owner, network, |_| false)
+    /// Removes the states that are of no use, or digests would grow with every node that ever was.
+    pub(super) async fn purge(&mut self, state: &mut State) {
+        for scope in own_scopes(state) {
+            let is_useless =
+                |owner: &&NodeId| !is_of_use(state, &self.store, &self.store.stamp(&scope, owner));
+            let useless: BTreeSet<NodeId> = self.store.owners(&scope).filter(is_useless).cloned().collect();
+            for owner in &useless {
+                match scope.network() {
+                    Some(network) if state.peers.fact_of(owner).is_some() => {
+                        state.peers.retain(owner, network, |_| false)
+                    }
+                    _ => state.peers.forget(owner),
                 }
-                _ => state.peers.forget(owner),
+            }
+            if !useless.is_empty() {
+                self.store.remove(&scope, &useless).await;
             }
         }
-        self.store.retain(shard, |owner| !useless.contains(owner)).await;
     }
+}
 
-    pub(super) async fn purge(&mut self, state: &mut State) {
-        let useless = self.store.stamps().filter(|stamp| !self.is_of_use(state, stamp));
-        for shard in useless.map(|stamp| Shard::of(&stamp.scope, &stamp.owner)).collect::<BTreeSet<_>>() {
-            self.tidy(state, &shard).await;
-        }
-    }
+/// Not if its owner is unknown, or has left the scope since.
+fn is_of_use(state: &State, store: &Store, stamp: &Stamp) -> bool {
+    let Some(fact) = state.peers.fact_of(&stamp.owner) else { return false };
+    let Some(network) = stamp.scope.network() else { return true };
+    let is_newer_than_fact = || stamp.version > store.version(&Scope::Cluster, &stamp.owner);
+    !fact.left && (!fact.settled || fact.networks.contains(network) || is_newer_than_fact())
 }
 
 /// None for a deletion, too.

@@ -1,12 +1,14 @@
-//! All facts and records, in one chitchat instance for each shard that has any.
+//! All facts and records, in one chitchat instance for each scope.
+//!
+//! chitchat's exchange always covers a whole instance, and adds the peer's members to it. So each runs on a copy of one shard.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use chitchat::{ChitchatMessage, DeletionStatus, NodeState, VersionedValue};
+use chitchat::{Chitchat, ChitchatMessage, DeletionStatus, NodeState, VersionedValue};
 use proto::model::{NodeId, TaskId};
 
 use super::{
-    instance::{Instance, is_reader, member},
+    instance::{Instance, adopt, member, owner_of, values},
     message::{Base, Delta, Entry, Stamp},
     shard::{Scope, Shard, cell_of},
 };
@@ -29,9 +31,9 @@ pub(super) struct Update {
 }
 
 pub(super) struct Store {
-    instances: BTreeMap<Shard, Instance>,
+    instances: BTreeMap<Scope, Instance>,
     /// The version of each state's last [`Update`].
-    versions: BTreeMap<Shard, BTreeMap<NodeId, Seq>>,
+    versions: BTreeMap<Scope, BTreeMap<NodeId, Seq>>,
     serialiser: Box<dyn Serialiser>,
 }
 
@@ -42,11 +44,7 @@ impl Store {
 
     /// Zero if there is no such state.
     pub(super) fn version(&self, scope: &Scope, owner: &NodeId) -> Seq {
-        self.versions
-            .get(&Shard::of(scope, owner))
-            .and_then(|owners| owners.get(owner))
-            .copied()
-            .unwrap_or_default()
+        self.versions.get(scope).and_then(|owners| owners.get(owner)).copied().unwrap_or_default()
     }
 
     pub(super) fn stamp(&self, scope: &Scope, owner: &NodeId) -> Stamp {
@@ -57,29 +55,29 @@ impl Store {
         self.version(&stamp.scope, &stamp.owner) >= stamp.version
     }
 
-    pub(super) fn stamps(&self) -> impl Iterator<Item = Stamp> {
-        self.versions.keys().flat_map(|shard| self.stamps_in(shard))
+    pub(super) fn owners(&self, scope: &Scope) -> impl Iterator<Item = &NodeId> + use<'_> {
+        self.versions.get(scope).into_iter().flat_map(BTreeMap::keys)
     }
 
-    pub(super) fn stamps_in<'a>(&'a self, shard: &'a Shard) -> impl Iterator<Item = Stamp> {
-        let owners = self.versions.get(shard).into_iter().flatten();
-        owners.map(|(owner, version)| Stamp {
-            scope: shard.scope.clone(),
-            owner: owner.clone(),
-            version: *version,
-        })
-    }
-
-    async fn instance(&mut self, shard: &Shard) -> Option<&mut Instance> {
-        match self.instances.entry(shard.clone()) {
-            btree_map::Entry::Occupied(open) => Some(open.into_mut()),
-            btree_map::Entry::Vacant(place) => {
-                let opened = Instance::open().await;
-                Some(place.insert(
-                    opened.inspect_err(|error| tracing::error!(%error, "cannot start chitchat")).ok()?,
-                ))
-            }
-        }
+    /// Changes an owner's state.
+    async fn change(
+        &mut self,
+        scope: &Scope,
+        owner: &NodeId,
+        change: impl FnOnce(&mut Chitchat),
+    ) -> Option<Update> {
+        let known = self.version(scope, owner);
+        let instance = match self.instances.entry(scope.clone()) {
+            btree_map::Entry::Occupied(open) => open.into_mut(),
+            btree_map::Entry::Vacant(place) => place.insert(Instance::open(&[]).await?),
+        };
+        let changed = |chitchat: &mut Chitchat| {
+            change(chitchat);
+            update(scope, owner, chitchat.node_state(&member(owner))?, known)
+        };
+        let update = instance.with(changed).await?;
+        self.versions.entry(scope.clone()).or_default().insert(owner.clone(), update.to.version);
+        Some(update)
     }
 
     /// None if the delta is old, or begins behind what is here.
@@ -90,8 +88,8 @@ impl Store {
         if known >= *version || has_gap || delta.entries.iter().any(|entry| entry.version > *version) {
             return None;
         }
-        let (id, instance) = (member(owner), self.instance(&Shard::of(scope, owner)).await?);
-        let import = |chitchat: &mut chitchat::Chitchat| {
+        let import = |chitchat: &mut Chitchat| {
+            let id = member(owner);
             let state = chitchat.node_state(&id);
             let (collected, held) = state.map(NodeState::monotonic_property).unwrap_or_default();
             let (kept, collected) = match delta.base {
@@ -99,28 +97,18 @@ impl Store {
                     (state.into_iter().flat_map(values).collect(), collected)
                 }
                 // A pull has begun to replace the state.
-                Base::Version(_) => return None,
+                Base::Version(_) => return,
                 Base::Reset(reset) => (Vec::new(), collected.max(reset)),
             };
             let values = kept.into_iter().chain(delta.entries.iter().map(value));
             chitchat.reset_node_state_if_update(&id, values, *version, collected);
-            update(scope, owner, chitchat.node_state(&id)?, known)
         };
-        let update = instance.with(import).await?;
-        self.note(&update.to);
-        Some(update)
-    }
-
-    fn note(&mut self, stamp: &Stamp) {
-        self.versions
-            .entry(Shard::of(&stamp.scope, &stamp.owner))
-            .or_default()
-            .insert(stamp.owner.clone(), stamp.version);
+        self.change(scope, owner, import).await
     }
 
     /// What a node needs that has version `from` of a state.
     pub(super) async fn delta(&self, scope: &Scope, owner: &NodeId, from: Seq) -> Option<Delta> {
-        let read = |chitchat: &mut chitchat::Chitchat| {
+        let read = |chitchat: &mut Chitchat| {
             let state = chitchat.node_state(&member(owner))?;
             let (collected, version) = state.monotonic_property();
             // A fact is one key, so each of its deltas is whole, and leaves no gap.
@@ -132,89 +120,66 @@ impl Store {
             let to = Stamp { scope: scope.clone(), owner: owner.clone(), version };
             Some(Delta { to, base, entries: entries_after(state, from) }.fitted())
         };
-        self.instances.get(&Shard::of(scope, owner))?.with(read).await
+        self.instances.get(scope)?.with(read).await
+    }
+
+    async fn copy(&self, shard: &Shard) -> Option<Instance> {
+        let Some(instance) = self.instances.get(&shard.scope) else { return Instance::open(&[]).await };
+        Instance::open(&instance.states(|owner, _| cell_of(owner) == shard.cell).await).await
     }
 
     /// The first half of chitchat's exchange: what this node has of a shard.
     pub(super) async fn request(&mut self, shard: &Shard) -> Option<Vec<u8>> {
-        let syn = self.instance(shard).await?.syn().await?;
+        let syn = self.copy(shard).await?.syn().await?;
         self.serialiser.encode(syn).await
     }
 
     /// The second half: what the sender of the request lacks.
     pub(super) async fn reply(&mut self, shard: &Shard, request: &[u8]) -> Option<Vec<u8>> {
-        let instance = self.instances.get_mut(shard)?;
-        let syn = self
-            .serialiser
-            .decode(request)
-            .await
-            .filter(|e| matches!(e.message, ChitchatMessage::Syn { .. }))?;
-        self.serialiser.encode(instance.call(syn).await?).await
+        let syn = self.serialiser.decode(request).await;
+        let syn = syn.filter(|syn| matches!(syn.message, ChitchatMessage::Syn { .. }))?;
+        let syn_ack = self.copy(shard).await?.call(syn).await?;
+        self.serialiser.encode(syn_ack).await
     }
 
-    pub(super) async fn absorb(&mut self, shard: &Shard, reply: &[u8]) -> Vec<Update> {
-        let Some(instance) = self.instances.get_mut(shard).filter(|_| !reply.is_empty()) else {
-            return Vec::new();
-        };
+    /// Takes the new states in a reply that are wanted.
+    pub(super) async fn absorb(
+        &mut self,
+        shard: &Shard,
+        reply: &[u8],
+        is_wanted: impl Fn(&Self, &Stamp) -> bool,
+    ) -> Option<Vec<Update>> {
         let syn_ack = self.serialiser.decode(reply).await;
-        let Some(syn_ack) = syn_ack.filter(|e| matches!(e.message, ChitchatMessage::SynAck { .. })) else {
-            return Vec::new();
-        };
+        let syn_ack = syn_ack.filter(|syn_ack| matches!(syn_ack.message, ChitchatMessage::SynAck { .. }))?;
+        let mut copy = self.copy(shard).await?;
         // The third message would push what the source lacks. That is for its own pulls.
-        instance.call(syn_ack).await;
-        let versions = self.versions.get(shard);
-        let read = |chitchat: &mut chitchat::Chitchat| -> Vec<Update> {
-            let changed = chitchat.node_states().values().filter_map(|state| {
-                let owner = owner_of(state, shard)?;
-                let known = versions.and_then(|owners| owners.get(&owner)).copied().unwrap_or_default();
-                update(&shard.scope, &owner, state, known)
-            });
-            changed.collect()
+        copy.call(syn_ack).await?;
+        let is_new = |owner: &NodeId, state: &NodeState| {
+            let version = state.max_version().max(state.last_gc_version());
+            let stamp = Stamp { scope: shard.scope.clone(), owner: owner.clone(), version };
+            cell_of(owner) == shard.cell && !self.has(&stamp) && is_wanted(self, &stamp)
         };
-        let updates = instance.with(read).await;
-        updates.iter().for_each(|update| self.note(&update.to));
-        updates
+        let mut updates = Vec::new();
+        for state in copy.states(is_new).await {
+            updates.extend(
+                self.change(&shard.scope, &owner_of(&state)?, |chitchat| adopt(chitchat, &state)).await,
+            );
+        }
+        Some(updates)
     }
 
-    /// Removes the other states of a shard. chitchat cannot do that, so those that stay move into a new instance.
-    pub(super) async fn retain(&mut self, shard: &Shard, keeps: impl Fn(&NodeId) -> bool) {
-        let Some(old) = self.instances.remove(shard) else { return };
-        let stays =
-            |state: &&NodeState| state.max_version() > 0 && owner_of(state, shard).is_some_and(|o| keeps(&o));
-        let read = |chitchat: &mut chitchat::Chitchat| {
-            let mut members =
-                chitchat.node_states().values().filter(|state| !is_reader(state.chitchat_id())).peekable();
-            let is_tidy =
-                members.peek().is_some() && members.clone().all(|state| stays(&state)) && !old.has_failed();
-            (!is_tidy).then(|| members.filter(stays).cloned().collect::<Vec<_>>())
-        };
-        let Some(staying) = old.with(read).await else {
-            self.instances.insert(shard.clone(), old);
-            return;
-        };
-        if let Some(owners) = self.versions.get_mut(shard) {
-            owners.retain(|owner, _| keeps(owner));
-        }
-        for state in staying {
-            let Some(instance) = self.instance(shard).await else { return };
-            let (collected, version) = state.monotonic_property();
-            let import = |chitchat: &mut chitchat::Chitchat| {
-                chitchat.reset_node_state_if_update(state.chitchat_id(), values(&state), version, collected);
-            };
-            instance.with(import).await;
-        }
+    /// chitchat cannot remove a state, so those that stay move into a new instance.
+    pub(super) async fn remove(&mut self, scope: &Scope, owners: &BTreeSet<NodeId>) -> Option<()> {
+        let instance = self.instances.get_mut(scope)?;
+        *instance = Instance::open(&instance.states(|owner, _| !owners.contains(owner)).await).await?;
+        self.versions.get_mut(scope)?.retain(|owner, _| !owners.contains(owner));
+        Some(())
     }
 
     pub(super) fn close(&mut self, scope: &Scope) {
-        self.instances.retain(|shard, _| shard.scope != *scope);
-        self.versions.retain(|shard, _| shard.scope != *scope);
+        self.instances.remove(scope);
+        self.versions.remove(scope);
     }
-}
-
-/// None for a member that does not belong in this shard.
-fn owner_of(state: &NodeState, shard: &Shard) -> Option<NodeId> {
-    let owner = state.chitchat_id().node_id.parse().ok()?;
-    (cell_of(&owner) == shard.cell && member(&owner) == *state.chitchat_id()).then_some(owner)
 }
 
 /// None if the state is no newer than `known`, or has only arrived in part.
@@ -238,10 +203,6 @@ fn entries_after(state: &NodeState, version: Seq) -> Vec<Entry> {
         value: (!stored.is_deleted()).then(|| stored.value.clone()),
     };
     state.key_values_including_deleted().filter(|(_, stored)| stored.version > version).map(entry).collect()
-}
-
-fn values(state: &NodeState) -> impl Iterator<Item = (String, VersionedValue)> {
-    state.key_values_including_deleted().map(|(key, stored)| (key.to_owned(), stored.clone()))
 }
 
 fn value(entry: &Entry) -> (String, VersionedValue) {

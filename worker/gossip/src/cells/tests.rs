@@ -26,8 +26,8 @@ fn delta(owner: usize, base: Base, version: Seq, key: &str, value: Option<&str>)
 
 async fn pull(into: &mut Store, from: &mut Store, shard: &Shard) -> usize {
     let request = into.request(shard).await.unwrap();
-    let reply = from.reply(shard, &request).await.unwrap_or_default();
-    into.absorb(shard, &reply).await.len()
+    let reply = from.reply(shard, &request).await.unwrap();
+    into.absorb(shard, &reply, |_, _| true).await.unwrap().len()
 }
 
 fn store() -> Store {
@@ -57,9 +57,25 @@ async fn store_passes_on_what_it_has_pulled_and_loses_a_removed_member() {
     }
     assert_eq!(pull(&mut second, &mut owner, &shard).await, 2);
     assert_eq!(pull(&mut second, &mut owner, &shard).await, 0);
-    second.retain(&shard, |owner| *owner == node(1)).await;
+    second.remove(&scope(), &[node(neighbour)].into()).await.unwrap();
     assert_eq!(pull(&mut third, &mut second, &shard).await, 1);
     assert_eq!(third.delta(&scope(), &node(1), 0).await, owner.delta(&scope(), &node(1), 0).await);
+}
+
+#[tokio::test]
+async fn store_takes_a_state_that_needs_several_replies() {
+    let (mut owner, mut other, shard) = (store(), store(), Shard::of(&scope(), &node(1)));
+    other.import(&delta(1, Base::Reset(1), 1, "earlier", Some("v"))).await.unwrap();
+    let noise = || Some((0..40).map(|_| NodeId::random().to_string()).collect());
+    let entries =
+        (2..302).map(|version| Entry { key: version.to_string(), version, value: noise() }).collect();
+    owner.import(&Delta { entries, ..delta(1, Base::Reset(301), 301, "", None) }).await.unwrap();
+    let mut pulls = 1;
+    while pull(&mut other, &mut owner, &shard).await == 0 {
+        pulls += 1;
+        assert!(pulls < 10 && other.version(&scope(), &node(1)) == 1);
+    }
+    assert!(pulls > 2 && other.version(&scope(), &node(1)) == 301);
 }
 
 proptest! {
