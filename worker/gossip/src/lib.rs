@@ -176,22 +176,13 @@ impl Gossip {
     ///
     /// It gets a thread of its own, which comes before others, so that a node whose processors are busy still answers.
     pub async fn start(config: GossipConfig, keys: watch::Receiver<KeyRing>) -> Result<Self, GossipError> {
-        Self::start_with(|udp| Arc::new(udp), config, keys).await
-    }
-
-    /// The same with something around its socket.
-    pub async fn start_with(
-        wrap: impl FnOnce(wire::Udp) -> Arc<dyn wire::Wire> + Send + 'static,
-        config: GossipConfig,
-        keys: watch::Receiver<KeyRing>,
-    ) -> Result<Self, GossipError> {
         let failed = |error: &dyn std::error::Error| GossipError::Start(error.to_string());
         let (reply, started) = oneshot::channel();
         let serve = async move {
             let addr = config.bind;
             match wire::Udp::bind(addr) {
                 Ok(udp) => {
-                    let (gossip, actor) = Self::with_actor(wrap(udp), config, keys);
+                    let (gossip, actor) = Self::with_actor(Arc::new(udp), config, keys);
                     let _ = reply.send(Ok(gossip));
                     actor.await;
                 }

@@ -63,7 +63,7 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    // chitchat reserves much more than it touches, and huge pages would make all of it resident.
+    // Each thread's heap reserves much more than it touches, and huge pages would make all of it resident.
     nix::sys::prctl::set_thp_disable(true)?;
     let mut table = Table::new();
     for (count, has_gossip) in [(bench::size("HOLLOW", 1000), true), (bench::size("AGENTS", 5000), false)] {
@@ -363,11 +363,7 @@ impl Trial<'_> {
     }
 
     fn restart_all(&mut self) -> Result<()> {
-        let stop = async |mut node: Hollow| {
-            node.tasks.shutdown().await;
-            node.gossip.shutdown().await;
-        };
-        self.runtime.block_on(stream::iter(self.nodes.drain(..)).for_each_concurrent(None, stop));
+        Hollow::stop_all(std::mem::take(&mut self.nodes));
         self.take_datagrams();
         let (took, ()) = timed(|| self.start(true, Duration::ZERO).and_then(|()| self.wait_ready()))?;
         self.show("all restart at once -> all know each other", Unit::Time, took.as_secs_f64(), Aim::None);

@@ -9,6 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -31,7 +32,11 @@ use proto::{
     pb,
 };
 use rand::Rng;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::{oneshot, watch},
+    task::JoinSet,
+};
 use worker::agent::{Agent, AgentConfig, Progress, WorkerDir};
 
 /// The headers of Ethernet, IPv4 and UDP.
@@ -122,11 +127,47 @@ pub struct Machine {
 /// A running node.
 pub struct Hollow {
     pub gossip: Gossip,
-    pub tasks: JoinSet<()>,
+    /// Its agent and its gossip end when this is dropped.
+    _stop: oneshot::Sender<()>,
+    /// Only nodes with gossip have one.
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl Hollow {
+    /// Stops all at once, and waits until their ports are free.
+    pub fn stop_all(nodes: Vec<Self>) {
+        let threads: Vec<_> = nodes.into_iter().filter_map(|node| node.thread).collect();
+        threads.into_iter().for_each(|thread| _ = thread.join());
+    }
 }
 
 impl Machine {
+    /// A node with gossip gets a thread, and so the same share of the processors as every other, as if it had a slow machine of its
+    /// own. The others run on the caller's runtime.
     pub fn start(&self, tally: &Arc<Tally>) -> Result<Hollow> {
+        let own = self.has_gossip.then(|| Builder::new_current_thread().enable_all().build()).transpose()?;
+        let handle = own.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
+        let _inside = handle.enter();
+        let (gossip, tasks) = self.spawn_tasks(tally)?;
+        let (stop, stopped) = oneshot::channel();
+        let run = async move {
+            let _tasks = tasks;
+            let _ = stopped.await;
+        };
+        let Some(own) = own else {
+            tokio::spawn(run);
+            return Ok(Hollow { gossip, _stop: stop, thread: None });
+        };
+        let thread = thread::spawn(move || {
+            // Otherwise a thousand busy threads would leave nothing to the managers.
+            // SAFETY: The call takes no pointer. On Linux it affects only this thread.
+            unsafe { libc::nice(19) };
+            own.block_on(run);
+        });
+        Ok(Hollow { gossip, _stop: stop, thread: Some(thread) })
+    }
+
+    fn spawn_tasks(&self, tally: &Arc<Tally>) -> Result<(Gossip, JoinSet<()>)> {
         let description = NodeDescription {
             hostname: self.name.clone(),
             os: "linux".into(),
@@ -158,10 +199,7 @@ impl Machine {
             timing: Timing::default(),
         };
         let gossip = if self.has_gossip {
-            // On a thread of its own, as in a daemon.
-            let tally = tally.clone();
-            let started = Gossip::start_with(|udp| Arc::new(CountedUdp(udp, tally)), config, agent.keys());
-            futures::executor::block_on(started)?
+            Gossip::start_on(Arc::new(CountedUdp(Udp::bind(self.addr)?, tally.clone())), config, agent.keys())
         } else {
             Gossip::silent()
         };
@@ -172,7 +210,7 @@ impl Machine {
         if self.has_gossip {
             tasks.spawn(observe(gossip.clone(), tally.clone()));
         }
-        Ok(Hollow { gossip, tasks })
+        Ok((gossip, tasks))
     }
 }
 
