@@ -113,7 +113,7 @@ pub(crate) enum Message {
         #[serde(skip)]
         bytes: Vec<u8>,
     },
-    /// A part of its `SynAck`, which has `total` bytes; none if the sender has no such shard.
+    /// A part of its `SynAck`, which has `total` bytes; none if the sender could not read the `Syn`.
     Piece {
         at: Cursor,
         total: usize,

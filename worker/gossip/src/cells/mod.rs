@@ -208,7 +208,7 @@ impl Protocol for Cells {
                 if let Some((shard, reply)) =
                     self.pulls.receive(origin, piece, |node| state.is_alive(node), pace(state), now)
                 {
-                    self.absorb(state, &shard, &reply).await;
+                    self.absorb(state, origin, shard, &reply).await;
                 }
             }
             None => tracing::debug!(node = %origin.node, "message of an unknown kind"),

@@ -22,7 +22,7 @@ const TRIES: u32 = 8;
 /// Seven datagrams.
 const PIECE_BYTES: usize = 7800;
 /// chitchat's largest message.
-const REPLY_BYTES: usize = 65_507;
+pub(super) const REPLY_BYTES: usize = 65_507;
 
 /// Stands for whatever a node has of a shard.
 pub(super) const ANY_VERSION: Seq = Seq::MAX;
@@ -219,10 +219,6 @@ impl Pulls {
         }
         let again = now + pace.patience();
         wants.values_mut().for_each(|want| want.due = want.due.max(again));
-        // chitchat does not say whether it has left something out.
-        if total > REPLY_BYTES / 2 {
-            self.want(shard.clone(), &origin.node, origin.addr, ANY_VERSION, now);
-        }
         Some((shard, pull.reply?.bytes))
     }
 }

@@ -13,7 +13,7 @@ use super::{
     Cells, is_in,
     message::{Entry, Message, Stamp},
     own_scopes, pace,
-    pulls::{ANY_VERSION, Request},
+    pulls::{ANY_VERSION, REPLY_BYTES, Request},
     send,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
@@ -142,8 +142,8 @@ impl Cells {
         }
     }
 
-    pub(super) async fn absorb(&mut self, state: &mut State, shard: &Shard, reply: &[u8]) {
-        // The sender has no such shard, or could not read the request.
+    pub(super) async fn absorb(&mut self, state: &mut State, origin: &Origin, shard: Shard, reply: &[u8]) {
+        // The sender could not read the request.
         if reply.is_empty() {
             return;
         }
@@ -154,7 +154,12 @@ impl Cells {
             }
             Scope::Network(_) => is_of_use(state, store, stamp),
         };
-        for update in self.store.absorb(shard, reply, is_wanted).await.unwrap_or_default() {
+        let updates = self.store.absorb(&shard, reply, is_wanted).await.unwrap_or_default();
+        // chitchat does not say whether it has left something out. If nothing was taken, the next reply would be the same.
+        if reply.len() > REPLY_BYTES / 2 && !updates.is_empty() {
+            self.pulls.want(shard, &origin.node, origin.addr, ANY_VERSION, Instant::now());
+        }
+        for update in updates.into_iter().flatten() {
             self.apply(state, update, Source::Pull);
         }
     }

@@ -142,13 +142,13 @@ impl Store {
         self.serialiser.encode(syn_ack).await
     }
 
-    /// Takes the new states in a reply that are wanted.
+    /// Takes the new states in a reply that are wanted. There is no update for one that has only arrived in part.
     pub(super) async fn absorb(
         &mut self,
         shard: &Shard,
         reply: &[u8],
         is_wanted: impl Fn(&Self, &Stamp) -> bool,
-    ) -> Option<Vec<Update>> {
+    ) -> Option<Vec<Option<Update>>> {
         let syn_ack = self.serialiser.decode(reply).await;
         let syn_ack = syn_ack.filter(|syn_ack| matches!(syn_ack.message, ChitchatMessage::SynAck { .. }))?;
         let mut copy = self.copy(shard).await?;
@@ -161,9 +161,8 @@ impl Store {
         };
         let mut updates = Vec::new();
         for state in copy.states(is_new).await {
-            updates.extend(
-                self.change(&shard.scope, &owner_of(&state)?, |chitchat| adopt(chitchat, &state)).await,
-            );
+            let owner = owner_of(&state)?;
+            updates.push(self.change(&shard.scope, &owner, |chitchat| adopt(chitchat, &state)).await);
         }
         Some(updates)
     }

@@ -27,7 +27,7 @@ fn delta(owner: usize, base: Base, version: Seq, key: &str, value: Option<&str>)
 async fn pull(into: &mut Store, from: &mut Store, shard: &Shard) -> usize {
     let request = into.request(shard).await.unwrap();
     let reply = from.reply(shard, &request).await.unwrap();
-    into.absorb(shard, &reply, |_, _| true).await.unwrap().len()
+    into.absorb(shard, &reply, |_, _| true).await.unwrap().iter().flatten().count()
 }
 
 fn store() -> Store {
