@@ -118,6 +118,16 @@ impl Actor {
             address.reacquire(&rivals, now);
             address.identify_lan(lan.filter(|_| !has_hook), &rivals);
             let of_lan = (address.claim().is_elsewhere() && !is_chosen).then_some(Inability::NoSubnet);
+            // Only the managers know which ports each node has. Without them, any is better than none.
+            let better_nodes = if !mesh.has_session && !is_chosen && address.claim().host_ports == 0 {
+                rivals
+                    .iter()
+                    .filter(|rival| rival.claim.host_ports > 0)
+                    .map(|rival| rival.node.clone())
+                    .collect()
+            } else {
+                offer.map(|offer| offer.better_nodes.clone()).unwrap_or_default()
+            };
             let situation = Situation {
                 now,
                 me,
@@ -128,7 +138,7 @@ impl Actor {
                     .or(of_lan)
                     .or(address.inability(lan, has_hook, has_rivals, now)),
                 last_move,
-                better_nodes: offer.map_or(&[], |offer| &offer.better_nodes),
+                better_nodes: &better_nodes,
                 is_fittest: address.is_fittest(),
                 is_in_minority,
                 has_hook,
