@@ -8,7 +8,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     api::membership,
-    backup::stragglers,
     dispatcher::{Dispatcher, Nodes},
     logs::LogBroker,
     loops::{self, LoopSettings},
@@ -92,11 +91,8 @@ async fn lead(
         token.run_until_cancelled(streams.wake_streams()).await;
         "waking the nodes' streams: it has ended".to_owned()
     });
-    let (arrived, token) = (stragglers::arrived(store.clone()), stop.clone());
-    work.spawn(async move {
-        token.run_until_cancelled(arrived).await;
-        named("node watch", nodes.watch(token).await)
-    });
+    let token = stop.clone();
+    work.spawn(async move { named("node watch", nodes.watch(token).await) });
     let (members, token) = (store.clone(), stop.clone());
     work.spawn(async move { named("demotion", membership::demote(members, token).await) });
     let mut loops = loops::spawn(store, settings, &stop);

@@ -1,6 +1,6 @@
 //! Declares silent nodes down. Nothing else causes their tasks to be replaced.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use concurrency::Pacer;
 use proto::model::{Level, Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
@@ -11,7 +11,10 @@ use super::{
     BATCH, GRACE_PERIODS, GRACE_PERIODS_NEW_LEADER, Nodes, clock::ClockOffset, faults, grace,
     leader_pause::PauseDetector, sessions::Presence, silence,
 };
-use crate::store::{ProposeError, command::Command, state::State};
+use crate::{
+    backup::stragglers,
+    store::{ProposeError, command::Command, state::State},
+};
 
 /// Tasks of a node that has been down this long become orphaned (swarmkit `defaultNodeDownPeriod`).
 const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -27,6 +30,12 @@ impl Nodes {
     /// An error of the store itself.
     pub(crate) async fn watch(&self, shutdown: CancellationToken) -> Result<(), ProposeError> {
         let store = &self.store;
+        tokio::select! {
+            biased;
+            () = stragglers::arrived(store.clone()) => {}
+            () = shutdown.cancelled() => return Ok(()),
+            never = self.store_reports() => match never {},
+        }
         let state = store.read();
         let deadline = Instant::now() + grace(&state, GRACE_PERIODS_NEW_LEADER);
         {
@@ -41,6 +50,7 @@ impl Nodes {
             changed.mark_unchanged();
             let began = Instant::now();
             let mut commands = self.verdicts();
+            commands.extend(self.reports());
             let rest = PACER.pause_after(began.elapsed()).filter(|rest| *rest >= BATCH);
             let (now, state) = (Instant::now(), store.read());
             down_since.retain(|id, _| is_down(&state, id));
@@ -87,6 +97,20 @@ impl Nodes {
         }
     }
 
+    /// While a restored manager waits for its workers, none is declared down. Those that are back get tasks, however, and the
+    /// scheduler must not go by the backup's lists of their volumes.
+    async fn store_reports(&self) -> Infallible {
+        loop {
+            let commands = self.reports();
+            if !commands.is_empty()
+                && let Err(error) = self.store.propose(commands).await
+            {
+                tracing::debug!(%error, "cannot store what nodes report yet");
+            }
+            let _ = tokio::time::timeout(RETRY, self.deadlines.notified()).await;
+        }
+    }
+
     /// Declares nodes down whose deadline has passed, unless this manager was not listening, and returns the necessary
     /// updates.
     fn verdicts(&self) -> Vec<Command> {
@@ -117,14 +141,20 @@ impl Nodes {
             clock: sessions.clock_of(id).unwrap_or_default(),
             remark: sessions.remark_of(id).map(str::to_owned),
         };
-        let mut commands = plan(&state, known);
+        plan(&state, known)
+    }
+
+    /// The updates for the faults and volumes that nodes have reported.
+    fn reports(&self) -> Vec<Command> {
+        let state = self.store.read();
+        let sessions = self.sessions();
         let blocked = silence::faults(&state, |id| sessions.progress_of(id).map(|p| &p.silent));
         let said = |id: &NodeId| {
             let own = sessions.progress_of(id)?.faults.as_ref()?.iter();
             let cloned = state.nodes.get(id).and_then(|node| sessions.clones.fault(node));
             Some(own.chain(blocked.get(id)).cloned().chain(cloned).collect())
         };
-        commands.extend(faults::plan(&state, said, Timestamp::now()));
+        let mut commands = faults::plan(&state, said, Timestamp::now());
         let changed = |node: &Node| {
             let volumes = sessions
                 .progress_of(&node.id)?
