@@ -18,7 +18,8 @@ use certs::{Identity, Subject, UnlockKey, new_csr, possession};
 use proto::{
     error::ApiError,
     model::{
-        Availability, Node, NodeDescription, NodeId, NodeState, Revision, Role, Task, TaskState, Timestamp,
+        Availability, Meta, Network, Node, NodeDescription, NodeId, NodeState, Revision, Role, Task,
+        TaskState, Timestamp,
     },
 };
 
@@ -133,6 +134,17 @@ fn is_starting(task: &Task) -> bool {
         && task.status.state < TaskState::Running
 }
 
+/// The allocator tells the backup's networks and tasks by their age, and a leader whose clock was ahead may have created them.
+fn backdate(state: &mut State, latest: Timestamp) {
+    let before = state.clone();
+    for network in before.networks.values().filter(|network| network.meta.created_at > latest) {
+        state.put(Network { meta: Meta { created_at: latest, ..network.meta }, ..Network::clone(network) });
+    }
+    for task in before.tasks.values().filter(|task| task.meta.created_at > latest) {
+        state.put(Task { meta: Meta { created_at: latest, ..task.meta }, ..Task::clone(task) });
+    }
+}
+
 /// The backup's state one revision later, with `heir` as the only manager. Pure.
 fn inherited(backup: &Backup, heir: &Node, now: Timestamp) -> Result<State, CommandError> {
     let Backup { state: before, cluster, .. } = backup;
@@ -155,6 +167,7 @@ fn inherited(backup: &Backup, heir: &Node, now: Timestamp) -> Result<State, Comm
         state.put(node);
     }
     let epoch = next_epoch(cluster.epoch, now);
+    backdate(&mut state, Timestamp(epoch.saturating_mul(1000) - 1));
     // Nodes tell network keys apart by this clock, and may know later ones than the backup does.
     let clock = epoch.max(cluster.key_clock.saturating_add(1));
     let mut commands = vec![

@@ -112,6 +112,21 @@ async fn restore_leaves_one_manager_in_a_later_epoch_at_any_level() {
     }
 }
 
+#[tokio::test]
+async fn restore_dates_what_a_fast_clock_has_created_before_the_epoch() {
+    let mut backup = sample(Level::NEWEST, false);
+    let (mut network, mut task) = (fixtures::network(1), fixtures::task(1, 1));
+    network.meta.created_at = Timestamp(4_000_000_000_000);
+    task.meta.created_at = network.meta.created_at;
+    let state = Arc::make_mut(&mut backup.state);
+    state.put(network.clone());
+    state.put(task.clone());
+    let (_, state) = restored(&backup).await;
+    let epoch = super::stragglers::epoch_start(&state);
+    assert!(state.networks.get(&network.id).unwrap().meta.created_at < epoch);
+    assert!(state.tasks.get(&task.id).unwrap().meta.created_at < epoch);
+}
+
 #[test]
 fn backup_of_a_higher_level_is_refused() {
     let file = sample(Level(Level::NEWEST.0 + 1), false).seal(None).unwrap();
