@@ -14,6 +14,11 @@ use crate::{
     udp,
 };
 
+/// The counter of the trace for the probes of paths, and their answers.
+pub const PROBES: &str = "WireGuard probes";
+/// Each packet counts as a full one, so that none is taken for the device's upkeep.
+const PACKET_BYTES: u64 = 1500;
+
 pub struct Wireguard {
     pub own: VpnNumber,
     /// The nodes for which it relays.
@@ -25,6 +30,10 @@ impl Inner {
     /// The way of a packet to an inner address, or to the port of a relay.
     pub fn carry_inside(&mut self, from: usize, port: Port, to: SocketAddr) -> Option<Arrival> {
         let (own, number) = (self.hosts[from].wireguard.as_ref()?.own, VpnNumber::of(to.ip())?);
+        let peers = &mut self.hosts[from].wireguard.as_mut()?.device.peers;
+        if let Some(peer) = peers.values_mut().find(|peer| peer.addrs.contains(&number.host())) {
+            peer.sent += PACKET_BYTES;
+        }
         if to.ip() == number.host() {
             let host = if number == own { from } else { self.tunnel(from, number, true)? };
             return Some(Arrival { host, source: SocketAddr::new(own.host(), port) });
@@ -145,6 +154,7 @@ impl vpn::Device for Device {
     }
 
     fn send(&self, Datagram { remote, payload, .. }: &Datagram) {
+        self.net.inner().trace.count(PROBES, 1);
         self.net.send_datagram(self.host, WIREGUARD_PORT, *remote, payload.clone());
     }
 

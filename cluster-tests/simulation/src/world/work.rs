@@ -5,13 +5,15 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Result, ensure};
 use gossip::DatagramKind;
+use proto::model::{Vpn, VpnStage};
 
 use super::{STEP, World, served};
 use crate::{
     agent::{self, UNCONFIRMED},
     daemon::Member,
     host::Host,
-    users::Op,
+    users::{Op, SwarmChange},
+    wireguard,
 };
 
 /// So many machines join at a time.
@@ -23,6 +25,10 @@ const SLOW_RESTART: u64 = 70_000_000;
 const CHANGES: [DatagramKind; 3] = [DatagramKind::Notice, DatagramKind::Answer, DatagramKind::Background];
 /// Bytes a second.
 const THIN_LINE: u64 = 250_000;
+/// The time over which rest is counted, in microseconds. In a swarm of 200, each idle peer has its turn within it.
+const REST: u64 = 60_000_000;
+/// A second, with the answers. Four peers have their turn, and gossip sends to up to eight, which are then not idle.
+const MAX_WIREGUARD_PROBES: u64 = 24;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Work {
@@ -114,7 +120,8 @@ impl World {
         }
         self.restart_at_once()?;
         self.change_on_bad_lines()?;
-        self.change_while_relays_die()
+        self.change_while_relays_die()?;
+        self.rest_inside_wireguard()
     }
 
     fn restart_at_once(&mut self) -> Result<()> {
@@ -162,6 +169,30 @@ impl World {
         (0..2 * AFTERMATH / STEP).try_for_each(|_| self.step())?;
         let missing: Vec<_> = agent::take_missing().into_iter().filter(|node| !dead.contains(node)).collect();
         ensure!(missing.is_empty(), "while relays were dead, {missing:?} have not confirmed changes");
+        relays.into_iter().try_for_each(|n| self.start(n))?;
+        self.until("all nodes are in session", Self::all_in_session)
+    }
+
+    fn rest_inside_wireguard(&mut self) -> Result<()> {
+        self.request(Op::Swarm(SwarmChange::Wireguard(true)))?;
+        let has_vpn = |world: &Self, is_so: &dyn Fn(&Vpn) -> bool| {
+            world.stores().iter().all(|store| store.read().cluster.iter().flat_map(|c| &c.vpn).any(is_so))
+        };
+        // The nodes move one after the other.
+        for moved in 1..=self.hosts.len() {
+            let have_moved =
+                |vpn: &Vpn| vpn.members.values().filter(|member| member.is_inside).count() >= moved;
+            self.until("another node moves into WireGuard", |world| has_vpn(world, &have_moved))?;
+        }
+        let is_complete = |vpn: &Vpn| vpn.stage == VpnStage::Complete;
+        self.until("the swarm is inside WireGuard", |world| has_vpn(world, &is_complete))?;
+        self.converge()?;
+        let before = self.trace.counted(wireguard::PROBES);
+        (0..REST / STEP).try_for_each(|_| self.step())?;
+        let nodes = self.hosts.len() as u64;
+        let probes = (self.trace.counted(wireguard::PROBES) - before) / nodes / (REST / 1_000_000);
+        println!("{nodes} nodes, at rest inside WireGuard: {probes} probes and answers a second");
+        ensure!(probes <= MAX_WIREGUARD_PROBES, "inside WireGuard, a node sends {probes} probes a second");
         Ok(())
     }
 
