@@ -128,11 +128,10 @@ impl Released {
             let overlaid = format!("{overlaid} --ip 10.6.0.{}", 200 + host.port.v4.octets()[3]);
             let script = format!("{MARK}; {PATIENT_RESOLVER}; {}", asking("web"));
             rnctl_with(host, &format!("{overlaid} {IMAGE} sh -c"), &script)?;
-            rnctl_with(
-                host,
-                &format!("run -d --name ended --network host {IMAGE} sh -c"),
-                "echo last; exit 3",
-            )?;
+            // Release 0.1 answers with an error if the container ends before its start is reported.
+            let ended = format!("run -d --name ended --network host {IMAGE} sh -c");
+            let started = rnctl_with(host, &ended, "echo last; exit 3");
+            ensure!(rnctl(host, "wait ended")? == "3", "{started:?}");
             if release.format > 1 {
                 rnctl(host, "network create --subnet 10.8.0.0/24 --label e=f lan")?;
                 rnctl(host, "volume create --label g=h second")?;
