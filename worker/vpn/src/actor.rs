@@ -245,7 +245,10 @@ impl<D: Device> Actor<D> {
         }
         let asked_at = probe.endpoint.ip();
         let is_own = self.input.own_addrs.contains(&asked_at) || self.former_addrs.contains(&asked_at);
-        self.is_translated |= VpnNumber::of(asked_at).is_none() && !is_own;
+        if !self.is_translated && !is_own && VpnNumber::of(asked_at).is_none() {
+            tracing::info!(addr = %asked_at, "a probe has come for another address: this node is behind NAT");
+            self.is_translated = true;
+        }
         let needs_proof = peer.paths.was_probed(*remote, *local, probe.sender_key, now);
         // The answer goes first, so that the other node does not ask back in its turn.
         self.send(number, *remote, *local, Some(&probe));
