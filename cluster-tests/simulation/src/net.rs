@@ -66,8 +66,8 @@ pub enum Event {
     Connected { flow: Flow, end: std::io::Result<End>, dialled: Dialled },
     /// Data of a connection may have arrived at this side.
     Pump { conn: u64, side: usize },
-    /// A datagram for this port of a host.
-    Datagram { to: usize, port: Port, source: SocketAddr, bytes: Vec<u8> },
+    /// A datagram for this port of a host, which had `addr` when it was sent.
+    Datagram { to: usize, addr: IpAddr, port: Port, source: SocketAddr, bytes: Vec<u8> },
     /// A message that was lost. The reply channel is kept open, so that the sender does not notice at once.
     Nothing { reply: oneshot::Sender<Answer> },
 }
@@ -410,7 +410,9 @@ impl Net {
                 drop(inner);
                 let _ = dialled.send(end);
             }
-            Event::Datagram { to, port, source, bytes } => self.datagram(to, port, (source, bytes)),
+            Event::Datagram { to, addr, port, source, bytes } => {
+                self.datagram(to, addr, port, (source, bytes))
+            }
             Event::Pump { conn, side } => self.pump(conn, side),
         }
     }

@@ -1,6 +1,9 @@
 //! Datagrams, which may be lost or overtake each other.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
 
 use async_trait::async_trait;
 use chitchat::{ChitchatEnvelope, ChitchatMessage, Serializable};
@@ -46,14 +49,18 @@ impl Net {
     pub fn send_datagram(&self, from: usize, port: Port, to: SocketAddr, bytes: Vec<u8>) {
         let mut inner = self.inner();
         if let Some(Arrival { host, source }) = inner.carry(from, port, to) {
+            let addr = inner.hosts[host].place.addr.into();
             // Whatever NAT has made of the destination port, each protocol has the same one on all hosts.
-            inner.send(from, host, Event::Datagram { to: host, port, source, bytes });
+            inner.send(from, host, Event::Datagram { to: host, addr, port, source, bytes });
         }
     }
 
-    /// A datagram has crossed the network.
-    pub(crate) fn datagram(&self, to: usize, port: Port, datagram: Datagram) {
+    /// A datagram has crossed the network. A kernel drops it if it has lost the address meanwhile.
+    pub(crate) fn datagram(&self, to: usize, addr: IpAddr, port: Port, datagram: Datagram) {
         let inner = self.inner();
+        if inner.hosts[to].place.addr != addr {
+            return;
+        }
         if inner.hosts[to].udp.get(&port).is_some_and(|socket| socket.try_send(datagram).is_ok()) {
             inner.trace.count("datagrams delivered", 1);
         }
