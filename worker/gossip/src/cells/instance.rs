@@ -58,7 +58,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) async fn open(states: &[NodeState]) -> Option<Self> {
+    pub(super) async fn open() -> Option<Self> {
         let config = ChitchatConfig {
             chitchat_id: ChitchatId::new(READER, 0, NOWHERE),
             cluster_id: String::new(),
@@ -81,9 +81,18 @@ impl Instance {
         let theirs = OnePipe(Mutex::new(Some(Pipe { sender: their_sender, receiver: their_receiver })));
         let spawned = spawn_chitchat(config, Vec::new(), &theirs).await;
         let handle = spawned.inspect_err(|error| tracing::error!(%error, "cannot start chitchat")).ok()?;
-        let instance = Self { handle, pipe: Pipe { sender: requests, receiver: replies } };
-        instance.with(|chitchat| states.iter().for_each(|state| adopt(chitchat, state))).await;
-        Some(instance)
+        Some(Self { handle, pipe: Pipe { sender: requests, receiver: replies } })
+    }
+
+    /// A new instance with the states of these owners.
+    pub(super) async fn copy(&self, owners: impl Iterator<Item = &NodeId>) -> Option<Self> {
+        let copy = Self::open().await?;
+        let source = self.handle.chitchat().lock_owned().await;
+        let mut target = copy.handle.chitchat().lock_owned().await;
+        for state in owners.filter_map(|owner| source.node_state(&member(owner))) {
+            adopt(&mut target, state);
+        }
+        Some(copy)
     }
 
     pub(super) async fn with<T>(&self, work: impl FnOnce(&mut Chitchat) -> T) -> T {

@@ -1,5 +1,7 @@
 //! How the state is split: by what it is about, and by who writes it.
 
+use std::ops::Range;
+
 use proto::model::{NetworkId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +49,10 @@ pub(crate) struct Shard {
 impl Shard {
     pub(super) fn of(scope: &Scope, owner: &NodeId) -> Self {
         Self { scope: scope.clone(), cell: cell_of(owner) }
+    }
+
+    pub(super) fn all_of(scope: &Scope) -> Range<Self> {
+        Self { scope: scope.clone(), cell: 0 }..Self { scope: scope.clone(), cell: CELLS }
     }
 }
 

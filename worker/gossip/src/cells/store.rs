@@ -32,8 +32,8 @@ pub(super) struct Update {
 
 pub(super) struct Store {
     instances: BTreeMap<Scope, Instance>,
-    /// The version of each state's last [`Update`].
-    versions: BTreeMap<Scope, BTreeMap<NodeId, Seq>>,
+    /// The version of each state's last [`Update`]; zero for one that has only arrived in part.
+    versions: BTreeMap<Shard, BTreeMap<NodeId, Seq>>,
     serialiser: Box<dyn Serialiser>,
 }
 
@@ -44,7 +44,8 @@ impl Store {
 
     /// Zero if there is no such state.
     pub(super) fn version(&self, scope: &Scope, owner: &NodeId) -> Seq {
-        self.versions.get(scope).and_then(|owners| owners.get(owner)).copied().unwrap_or_default()
+        let owners = self.versions.get(&Shard::of(scope, owner));
+        owners.and_then(|owners| owners.get(owner)).copied().unwrap_or_default()
     }
 
     pub(super) fn stamp(&self, scope: &Scope, owner: &NodeId) -> Stamp {
@@ -56,7 +57,7 @@ impl Store {
     }
 
     pub(super) fn owners(&self, scope: &Scope) -> impl Iterator<Item = &NodeId> + use<'_> {
-        self.versions.get(scope).into_iter().flat_map(BTreeMap::keys)
+        self.versions.range(Shard::all_of(scope)).flat_map(|(_, owners)| owners.keys())
     }
 
     /// Changes an owner's state.
@@ -66,17 +67,18 @@ impl Store {
         owner: &NodeId,
         change: impl FnOnce(&mut Chitchat),
     ) -> Option<Update> {
-        let known = self.version(scope, owner);
+        let known =
+            self.versions.entry(Shard::of(scope, owner)).or_default().entry(owner.clone()).or_default();
         let instance = match self.instances.entry(scope.clone()) {
             btree_map::Entry::Occupied(open) => open.into_mut(),
-            btree_map::Entry::Vacant(place) => place.insert(Instance::open(&[]).await?),
+            btree_map::Entry::Vacant(place) => place.insert(Instance::open().await?),
         };
         let changed = |chitchat: &mut Chitchat| {
             change(chitchat);
-            update(scope, owner, chitchat.node_state(&member(owner))?, known)
+            update(scope, owner, chitchat.node_state(&member(owner))?, *known)
         };
         let update = instance.with(changed).await?;
-        self.versions.entry(scope.clone()).or_default().insert(owner.clone(), update.to.version);
+        *known = update.to.version;
         Some(update)
     }
 
@@ -124,8 +126,8 @@ impl Store {
     }
 
     async fn copy(&self, shard: &Shard) -> Option<Instance> {
-        let Some(instance) = self.instances.get(&shard.scope) else { return Instance::open(&[]).await };
-        Instance::open(&instance.states(|owner, _| cell_of(owner) == shard.cell).await).await
+        let Some(instance) = self.instances.get(&shard.scope) else { return Instance::open().await };
+        instance.copy(self.versions.get(shard).into_iter().flat_map(BTreeMap::keys)).await
     }
 
     /// The first half of chitchat's exchange: what this node has of a shard.
@@ -169,15 +171,18 @@ impl Store {
 
     /// chitchat cannot remove a state, so those that stay move into a new instance.
     pub(super) async fn remove(&mut self, scope: &Scope, owners: &BTreeSet<NodeId>) -> Option<()> {
-        let instance = self.instances.get_mut(scope)?;
-        *instance = Instance::open(&instance.states(|owner, _| !owners.contains(owner)).await).await?;
-        self.versions.get_mut(scope)?.retain(|owner, _| !owners.contains(owner));
+        let staying = self.owners(scope).filter(|owner| !owners.contains(*owner));
+        let instance = self.instances.get(scope)?.copy(staying).await?;
+        self.instances.insert(scope.clone(), instance);
+        for (_, versions) in self.versions.range_mut(Shard::all_of(scope)) {
+            versions.retain(|owner, _| !owners.contains(owner));
+        }
         Some(())
     }
 
     pub(super) fn close(&mut self, scope: &Scope) {
         self.instances.remove(scope);
-        self.versions.remove(scope);
+        self.versions.retain(|shard, _| shard.scope != *scope);
     }
 }
 
