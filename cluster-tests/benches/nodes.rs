@@ -3,7 +3,7 @@
 //!
 //! `make bench BENCHES=nodes`; `FEW=5`, `NODES=150` and `CALM=600` (seconds) are the defaults. 0 leaves a cluster out,
 //! and `FAULTS=0` the loss of packets, of the leader and of a worker. `OVERLAYS=50` gives each node of the small cluster a task on so many.
-//! `WIREGUARD=1` puts the swarms into WireGuard.
+//! `WIREGUARD=1` puts the swarms into WireGuard. `RESTARTS=5` restarts all daemons so many times.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -53,7 +53,9 @@ fn run() -> Result<()> {
         }
         trial.rest(Duration::from_secs(if nodes == most { bench::size("CALM", 600) as u64 } else { 0 }))?;
         trial.change()?;
-        trial.restart_all()?;
+        for _ in 0..bench::size("RESTARTS", 1) {
+            trial.restart_all()?;
+        }
         if bench::size("FAULTS", 1) > 0 {
             trial.lose_leader()?;
             trial.lose_packets()?;

@@ -5,6 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     sync::Arc,
+    time::Duration,
 };
 
 use floating::{Floating, MeshHealth};
@@ -51,7 +52,7 @@ use crate::{
 };
 
 /// How long a worker that leaves tries to tell the managers.
-const LAST_WORDS: std::time::Duration = std::time::Duration::from_secs(2);
+const LAST_WORDS: Duration = Duration::from_secs(2);
 
 pub type Swarm = member::Swarm<Daemon>;
 pub type Member = member::Member<Worker>;
@@ -70,6 +71,8 @@ pub struct Daemon {
     pub ledger: Ledger,
     pub timing: Timing,
     pub tenure: Tenure,
+    /// The time from a worker's start to its first pass.
+    pub warm_up: Duration,
 }
 
 pub struct Worker {
@@ -263,7 +266,14 @@ impl member::Host for Daemon {
         });
         let agent = agent.with_tenure(self.tenure.clone()).with_mover(volumes.clone());
         let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress.clone());
-        tasks.spawn(agent::reconcile(links.clone(), node.clone(), reached, self.net.clone(), self.host));
+        let passes = agent::reconcile(links.clone(), node.clone(), reached, self.net.clone(), self.host);
+        let warm_up = self.warm_up;
+        tasks.spawn(async move {
+            if !warm_up.is_zero() {
+                tokio::time::sleep(warm_up).await;
+            }
+            passes.await;
+        });
         tasks.spawn(self.over.clone().watch(
             self.host,
             links.assigned.clone(),

@@ -132,7 +132,7 @@ impl Nodes {
         }
         if silence.is_overload_new {
             tracing::warn!(
-                "many heartbeats are late, so silent nodes get more time: the swarm is overloaded"
+                "many heartbeats are late, or many daemons are starting, so silent nodes get more time"
             );
         }
         sessions.retain(|id| state.nodes.get(id).is_some());

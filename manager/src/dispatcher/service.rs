@@ -88,6 +88,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             let mut sessions = term.sessions();
             sessions.hear(node, now, grace);
             sessions.beat(node, &request.session_id, now + grace)?;
+            if request.starting {
+                sessions.note_starting(node, now + grace);
+            }
             sessions.answer(node, request.challenge);
             // Generations of an earlier epoch are not comparable.
             let epoch = state.cluster.as_ref().map_or(0, |c| c.epoch);

@@ -22,7 +22,7 @@ use super::{
     overload::Overload,
 };
 
-/// While many nodes are heard late, a silent one gets so many grace periods more, at most.
+/// While many nodes are busy, a silent one gets so many grace periods more, at most.
 const OVERLOAD_GRACE_PERIODS: u32 = 8;
 
 /// The sessions during one term of leadership.
@@ -191,6 +191,11 @@ impl Sessions {
         if is_late || self.silent.contains(node) {
             self.overload.note(node, now + grace);
         }
+    }
+
+    /// Counts `node` as busy. Daemons that start together may take the processors from others, while their own heartbeats are on time.
+    pub fn note_starting(&mut self, node: &NodeId, until: Instant) {
+        self.overload.note(node, until);
     }
 
     /// Extends the deadline of a node after a heartbeat.

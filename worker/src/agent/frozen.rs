@@ -52,6 +52,11 @@ fn claims_and_challenges_keep_their_form() {
 }
 
 #[test]
+fn heartbeat_of_a_starting_daemon_keeps_its_form() {
+    assert_eq!(pb::HeartbeatRequest { starting: true, ..Default::default() }.encode_to_vec(), b"\x58\x01");
+}
+
+#[test]
 fn changed_description_keeps_its_form() {
     let request = pb::DescribeRequest { session_id: "s".into(), description: Some(Default::default()) };
     assert_eq!(request.encode_to_vec(), b"\x0a\x01s\x12\x00");

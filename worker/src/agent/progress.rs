@@ -64,6 +64,11 @@ impl fmt::Display for Lag {
 }
 
 impl Progress {
+    /// A node that cannot configure its network does not count, because that may last for ever.
+    pub(super) fn is_starting(&self) -> bool {
+        self.applied == Fence::default() && !matches!(self.lag, Some(Lag::Unit(_)))
+    }
+
     /// Whether it is worth a heartbeat of its own. That gossip is ahead of the roster is not: it is so after every change.
     pub(super) fn is_news_after(&self, told: &Self) -> bool {
         if matches!((&told.lag, &self.lag), (None, Some(Lag::Endpoints(_)))) {
@@ -112,6 +117,20 @@ mod tests {
     use proto::model::{NetworkId, Protocol, endpoint_digest};
 
     use super::*;
+
+    #[test]
+    fn start_ends_with_the_first_applied_assignments_or_a_failure() {
+        let mut world = World::new();
+        world.assigned.generation = 7;
+        let warming_up = Progress::default().warming_up(None, Vec::new());
+        assert!(warming_up.is_starting());
+        let obstacle = Obstacle::Link { name: "rn_gwbridge".into(), alias: None };
+        let failure = UnitFailure { key: UnitKey::Gateway, error: obstacle.into() };
+        for failed in [None, Some(failure)] {
+            let after = warming_up.clone().after(&world.assigned, &world.view, failed, Vec::new());
+            assert!(!after.is_starting());
+        }
+    }
 
     #[test]
     fn applied_is_what_is_in_the_kernel_with_all_its_endpoints() {

@@ -495,6 +495,7 @@ impl Sessions {
                 silent_peers: silent_peers.iter().map(ToString::to_string).collect(),
                 volumes: volumes.clone().filter(|_| volumes != told).map(Into::into),
                 challenge,
+                starting: reported.is_starting(),
             };
             told = volumes;
             self.counts.heartbeats.fetch_add(1, Ordering::Relaxed);

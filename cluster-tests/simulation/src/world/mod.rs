@@ -16,6 +16,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -403,6 +404,10 @@ impl World {
 
     /// Starts a host's daemon.
     fn start(&mut self, n: usize) -> Result<()> {
+        self.start_with_warm_up(n, Duration::ZERO)
+    }
+
+    fn start_with_warm_up(&mut self, n: usize, warm_up: Duration) -> Result<()> {
         let host = self.hosts.get_mut(n).unwrap_or(&mut self.spare);
         let daemon = Daemon {
             host: n,
@@ -416,6 +421,7 @@ impl World {
             timing: self.gossip,
             ledger: self.ledger.clone(),
             tenure: Default::default(),
+            warm_up,
         };
         Ok(host.start(&self.net, self.now, |window, commands| daemon::run(daemon, window, commands))?)
     }

@@ -1,7 +1,7 @@
 //! What a change costs a node of a large swarm, and whether it arrives on bad lines and while relays die.
 //! The limits are the same at every size, with one exception.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use anyhow::{Result, ensure};
 use gossip::DatagramKind;
@@ -111,7 +111,7 @@ impl World {
         self.costs("3 replicas", limit, |world| world.request(service("private", 3, None)))?;
         let limit = Work { views: 4, datagrams: 9, messages: 4, heartbeats: 4, fsyncs: 4 };
         self.costs("3 replicas with a port", limit, |world| world.request(service("few", 3, Some(8001))))?;
-        self.restart_slowly()?;
+        self.restart_without_replacements(Self::start_one_by_one)?;
         let nodes = self.hosts.len() as u64;
         let limit = Work { views: 10, datagrams: 60, messages: 14, heartbeats: 5, fsyncs: 4 };
         self.costs("a task on each node", limit, |world| world.request(service("all", nodes, Some(8002))))?;
@@ -119,6 +119,7 @@ impl World {
             return Ok(());
         }
         self.restart_at_once()?;
+        self.restart_without_replacements(Self::start_starved)?;
         self.change_on_bad_lines()?;
         self.change_while_relays_die()?;
         self.rest_inside_wireguard()
@@ -196,8 +197,8 @@ impl World {
         Ok(())
     }
 
-    /// All daemons are killed. The manager's starts at once, and the others one by one.
-    fn restart_slowly(&mut self) -> Result<()> {
+    /// Kills all daemons, and lets `start` bring them back.
+    fn restart_without_replacements(&mut self, start: fn(&mut Self) -> Result<()>) -> Result<()> {
         let tasks = |world: &Self| {
             world
                 .stores()
@@ -206,15 +207,34 @@ impl World {
         };
         let before = tasks(self);
         self.hosts.iter_mut().for_each(|host| host.kill(&self.net));
+        start(self)?;
+        self.until("all nodes are in session", Self::all_in_session)?;
+        self.converge()?;
+        ensure!(tasks(self) == before, "a restart of all daemons has replaced tasks");
+        Ok(())
+    }
+
+    /// The manager's daemon is the first.
+    fn start_one_by_one(&mut self) -> Result<()> {
         let steps_between_starts = SLOW_RESTART / STEP / self.hosts.len() as u64;
         for n in 0..self.hosts.len() {
             self.start(n)?;
             (0..steps_between_starts).try_for_each(|_| self.step())?;
         }
-        self.until("all nodes are in session", Self::all_in_session)?;
-        self.converge()?;
-        ensure!(tasks(self) == before, "a restart of all daemons has replaced tasks");
         Ok(())
+    }
+
+    /// The daemons are busy with their start for long. Meanwhile one does not get to connect, and another stalls after it has.
+    fn start_starved(&mut self) -> Result<()> {
+        let late = self.hosts.len() - 1;
+        let stalled = late - 1;
+        let warm_up = Duration::from_micros(SLOW_RESTART);
+        (0..late).try_for_each(|n| self.start_with_warm_up(n, warm_up))?;
+        self.until("the others are in session", |world| world.hosts[..late].iter().all(Host::is_in_session))?;
+        self.hosts[stalled].freeze();
+        (0..SLOW_RESTART / STEP).try_for_each(|_| self.step())?;
+        self.hosts[stalled].thaw();
+        self.start(late)
     }
 
     /// Lets machines join until the swarm has so many.
