@@ -318,6 +318,24 @@ impl Liveness {
         }
     }
 
+    /// There is a reason to think that a dead node would answer.
+    pub fn ask_again(&mut self, node: &NodeId, now: Instant) {
+        if self.is_dead(node) {
+            self.urgent.push(node.clone());
+            self.next = self.next.min(now);
+        }
+    }
+
+    /// A dead node has answered, and is to be asked again before that counts.
+    pub fn expect_return(&mut self, node: &NodeId, now: Instant) {
+        let until = now + self.limits.probe_timeout();
+        self.dead.entry(node.clone()).and_modify(|dead| dead.returning = Some(until));
+    }
+
+    pub fn is_dead(&self, node: &NodeId) -> bool {
+        self.dead.contains_key(node)
+    }
+
     /// Others say that the node lives.
     pub fn heard_of(&mut self, node: &NodeId, now: Instant) {
         self.dead.entry(node.clone()).and_modify(|dead| dead.heard = now);

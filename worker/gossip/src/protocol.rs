@@ -31,6 +31,10 @@ pub(crate) trait Protocol: Send + Sync {
     async fn probe(&mut self, state: &mut State, node: &NodeId, id: u64);
     /// What goes with the answer to one.
     fn summary(&self, state: &State, node: &NodeId) -> Option<Summary>;
+    /// Whether the node has a newer fact than the one that is known here.
+    fn lacks_fact(&self, _node: &NodeId, _summary: Summary) -> bool {
+        false
+    }
     /// Such a question has arrived, or its answer.
     async fn probed(&mut self, state: &mut State, origin: &Origin, probe: &Control);
 

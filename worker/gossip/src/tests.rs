@@ -459,6 +459,24 @@ async fn large_swarm_repairs_what_a_deaf_node_has_missed() {
 }
 
 #[tokio::test]
+async fn returning_node_is_not_alive_with_the_fact_that_it_had_before() {
+    let swarm = Swarm::start(3, Level::NEWEST, 0).await;
+    let (watcher, away) = (&swarm.nodes[0], &swarm.nodes[1]);
+    let set_loss =
+        |percent| swarm.wires.iter().for_each(|wire| wire.percent.store(percent, Ordering::Relaxed));
+    set_loss(100);
+    until(watcher, "the death", |v| !v.is_alive(&away.id)).await;
+    until(away, "the deaths", |v| v.nodes.values().filter(|f| f.alive).count() == 1).await;
+    away.gossip.set_zone("moved".into());
+    until(away, "its own change", |v| v.nodes[&away.id].zone == "moved").await;
+    // Until nothing is repeated any more.
+    tokio::time::sleep(Timing::default().give_up).await;
+    set_loss(0);
+    let view = until(watcher, "the return", |v| v.is_alive(&away.id)).await;
+    assert_eq!(view.nodes[&away.id].zone, "moved");
+}
+
+#[tokio::test]
 async fn state_of_several_replies_crosses_a_lossy_path() {
     let swarm = Swarm::start(3, Level::NEWEST, 5).await;
     swarm.publish(0..2000, EndpointState::Ready).await;

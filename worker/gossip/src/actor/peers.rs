@@ -45,12 +45,18 @@ impl Actor {
                 self.state.send(origin.addr, &Control::Ack { id, summary }).await;
                 self.protocol.probed(&mut self.state, origin, &control).await;
             }
-            Control::Ack { id, .. } => {
+            Control::Ack { id, summary } => {
                 if id != UNNUMBERED {
                     let sent = Duration::from_millis(id.saturating_sub(PROBES));
                     self.state.liveness.timed(node, self.started.elapsed().saturating_sub(sent));
                 }
-                self.state.answered(node);
+                // What a node has said before it fell silent must not count again: it may have given an address up since.
+                let is_outdated = summary.is_some_and(|summary| self.protocol.lacks_fact(node, summary));
+                if is_outdated && self.state.liveness.is_dead(node) {
+                    self.state.liveness.expect_return(node, Instant::now());
+                } else {
+                    self.state.answered(node);
+                }
                 self.protocol.probed(&mut self.state, origin, &control).await;
             }
             Control::Suspects { nodes } => {

@@ -132,6 +132,15 @@ async fn send(state: &State, to: SocketAddr, message: &Message) {
     state.mux.send(to, &Channel::Cells, message.kind(), &message.encode()).await;
 }
 
+/// The node has answered a push. A dead one has to answer a probe, since only that tells whether its fact is still the same.
+fn note_answer(state: &mut State, node: &NodeId) {
+    if state.liveness.is_dead(node) {
+        state.liveness.ask_again(node, Instant::now());
+    } else {
+        state.answered(node);
+    }
+}
+
 #[async_trait]
 impl Protocol for Cells {
     async fn publish_fact(&mut self, state: &mut State) -> ChangeHandle {
@@ -180,11 +189,11 @@ impl Protocol for Cells {
         match Message::decode(&incoming.bytes) {
             Some(Message::Push { deltas, onward }) => self.receive_push(state, origin, deltas, onward).await,
             Some(Message::Ack { applied, own }) => {
-                state.answered(&origin.node);
+                note_answer(state, &origin.node);
                 self.receive_ack(state, &origin.node, &applied, &own);
             }
             Some(Message::Report { applied, by }) => {
-                state.answered(&origin.node);
+                note_answer(state, &origin.node);
                 by.iter().for_each(|(node, own)| self.acked(state, &applied, node, *own));
             }
             Some(Message::Poll) => {
@@ -234,6 +243,10 @@ impl Protocol for Cells {
             fact: self.store.version(&Scope::Cluster, state.me()),
             networks: self.checksum(state, state.me(), node),
         })
+    }
+
+    fn lacks_fact(&self, node: &NodeId, summary: Summary) -> bool {
+        self.store.version(&Scope::Cluster, node) < summary.fact
     }
 
     async fn probed(&mut self, state: &mut State, origin: &Origin, probe: &Control) {

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     EndpointState, Roster,
     control::Summary,
+    protocol::Protocol,
     record::{self, EndpointRecord, FACT_KEY, NodeFact, first_seq, task_of_key},
     state::State,
     transport::Origin,
@@ -112,7 +113,7 @@ impl Cells {
 
     pub(super) async fn compare(&mut self, state: &State, origin: &Origin, summary: Summary) {
         let node = &origin.node;
-        if self.store.version(&Scope::Cluster, node) < summary.fact {
+        if self.lacks_fact(node, summary) {
             let due = Instant::now() + pace(state).patience();
             self.pulls.want(Shard::of(&Scope::Cluster, node), node, origin.addr, summary.fact, due);
             self.meet_seed(state, origin);
@@ -208,6 +209,7 @@ impl Cells {
             }
             self.meet(state, &node, source);
         }
+        state.liveness.ask_again(&node, now);
         for network in &changes.joined {
             self.want_network(state, network, &fact, source);
         }
