@@ -202,7 +202,7 @@ impl Protocol for Cells {
                 send(state, origin.addr, &Message::Versions { own: own.collect() }).await;
             }
             Some(Message::Versions { own }) => {
-                own.iter().for_each(|stamp| self.want(state, stamp, pace(state).transit()))
+                own.iter().for_each(|stamp| self.want(state, stamp, pace(state).patience()))
             }
             Some(Message::Pull { id, shard, bytes }) => {
                 let reply = self.store.reply(&shard, &bytes).await.unwrap_or_default();

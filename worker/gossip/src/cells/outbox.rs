@@ -1,7 +1,7 @@
 //! Who has yet to acknowledge this node's changes, and by which way they go next. Pure.
 //!
 //! It keeps versions, not messages: a push has all that its receivers have not acknowledged. Only the owner repeats, and relays
-//! never do. A member that has not answered in time is from then on only told the version, so that it pulls.
+//! never do. Repetitions carry the change itself, however late: it may be the owner that is slow, and pulls would make it slower.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,6 +45,16 @@ impl Due {
     }
 }
 
+/// Why a push goes out.
+#[derive(Clone, Copy)]
+enum Occasion {
+    /// The push before it had the version `after`.
+    News {
+        after: Seq,
+    },
+    Repetition,
+}
+
 /// A member that has not acknowledged the latest version.
 struct Lag {
     /// The version that it is taken to have.
@@ -58,6 +68,22 @@ struct Lag {
 }
 
 impl Lag {
+    /// The version behind which its delta begins. What an overdue member lacks must not enlarge each new change of its cell.
+    fn base(&self, occasion: Occasion) -> Seq {
+        match occasion {
+            Occasion::News { after } if self.is_overdue => after.max(self.from),
+            _ => self.from,
+        }
+    }
+
+    /// How many relays are passed over. Each gets a second chance, since it knows who has answered.
+    fn turn(&self, occasion: Occasion) -> usize {
+        match occasion {
+            Occasion::News { .. } => 0,
+            Occasion::Repetition => self.misses as usize / 2,
+        }
+    }
+
     fn retry_at(&self, timeout: Duration, pace: Pace) -> Option<Instant> {
         let asked_at = self.asked_at?;
         let pause = pace.backoff(timeout, self.misses);
@@ -236,13 +262,14 @@ impl Delivery {
     fn send_news(&mut self, scope: &Scope, pace: Pace, now: Instant, due: &mut Due) {
         self.is_relayed = self.lagging.len() > pace.fanout();
         self.sent_at = Some(now);
-        let is_changed = mem::replace(&mut self.sent_version, self.version) != self.version;
+        let after = mem::replace(&mut self.sent_version, self.version);
+        let is_changed = after != self.version;
         let mut receivers = Vec::new();
         for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| is_changed || lag.asked_at.is_none()) {
             lag.asked_at.get_or_insert(now);
             receivers.push(node.clone());
         }
-        self.route(scope, &receivers, |_| 0, pace, due);
+        self.route(scope, &receivers, Occasion::News { after }, pace, due);
         for (to, from) in mem::take(&mut self.silent) {
             due.add(Route::direct(&to), scope, from);
         }
@@ -257,40 +284,30 @@ impl Delivery {
         for (node, lag) in self.lagging.iter_mut().filter(|(_, lag)| is_late(lag)) {
             lag.misses += 1;
             lag.asked_at = Some(now);
-            if now - lag.since >= pace.timing.give_up.max(timeout * 5) {
-                lag.from = self.version;
-                if !mem::replace(&mut lag.is_overdue, true) {
-                    due.overdue.insert(node.clone());
-                }
+            if !lag.is_overdue && now - lag.since >= pace.timing.give_up.max(timeout * 5) {
+                lag.is_overdue = true;
+                due.overdue.insert(node.clone());
             }
             late.push(node.clone());
         }
-        // A relay gets a second chance, since it knows who has answered. Then it is the turn of the next.
-        self.route(scope, &late, |lag| lag.misses as usize / 2, pace, due);
+        self.route(scope, &late, Occasion::Repetition, pace, due);
     }
 
     /// Few receivers get a push directly. Others get it through a member of their cell, which is the same for all owners.
-    fn route(
-        &self,
-        scope: &Scope,
-        nodes: &[NodeId],
-        turn: impl Fn(&Lag) -> usize,
-        pace: Pace,
-        due: &mut Due,
-    ) {
+    fn route(&self, scope: &Scope, nodes: &[NodeId], occasion: Occasion, pace: Pace, due: &mut Due) {
         let group = |node: &NodeId| usize::from(cell_of(node)) % pace.fanout();
         let is_direct = nodes.len() <= pace.fanout();
         let mut groups: BTreeMap<usize, Vec<(&NodeId, &Lag)>> = BTreeMap::new();
         for (node, lag) in nodes.iter().filter_map(|node| self.lagging.get_key_value(node)) {
             if is_direct {
-                due.add(Route::direct(node), scope, lag.from);
+                due.add(Route::direct(node), scope, lag.base(occasion));
             } else {
                 groups.entry(group(node)).or_default().push((node, lag));
             }
         }
         for (number, receivers) in groups {
-            let turn = receivers.iter().map(|(_, lag)| turn(lag)).max().unwrap_or_default();
-            let from = receivers.iter().map(|(_, lag)| lag.from).min().unwrap_or_default();
+            let turn = receivers.iter().map(|(_, lag)| lag.turn(occasion)).max().unwrap_or_default();
+            let from = receivers.iter().map(|(_, lag)| lag.base(occasion)).min().unwrap_or_default();
             let mut candidates = self.members.iter().filter(|node| group(node) == number).cycle();
             // A relay reports when all have answered, and those that were silent as relays are probably dead.
             let passed_over: Vec<&NodeId> = candidates.by_ref().take(turn).collect();
@@ -298,7 +315,7 @@ impl Delivery {
             let mut onward = Vec::new();
             for (node, lag) in receivers.into_iter().filter(|(node, _)| *node != relay) {
                 if passed_over.contains(&node) {
-                    due.add(Route::direct(node), scope, lag.from);
+                    due.add(Route::direct(node), scope, lag.base(occasion));
                 } else {
                     onward.push(node.clone());
                 }

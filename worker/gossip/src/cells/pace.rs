@@ -43,7 +43,7 @@ impl Pace {
     }
 
     /// How long a push may wait on its way through a relay.
-    pub(super) fn transit(self) -> Duration {
+    fn transit(self) -> Duration {
         self.relay_pause() * 2
     }
 

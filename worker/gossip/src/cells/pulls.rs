@@ -37,6 +37,13 @@ struct Want {
     after: u64,
 }
 
+impl Want {
+    /// Only its owner's reply ends it, and only if that was asked for late enough.
+    fn outlasts(&self, owner: &NodeId, source: &Origin, pull: u64) -> bool {
+        *owner != source.node || self.after >= pull
+    }
+}
+
 struct Pull {
     id: u64,
     tries: u32,
@@ -78,6 +85,9 @@ pub(super) enum Request {
 pub(super) struct Pulls {
     wanted: BTreeMap<Shard, BTreeMap<NodeId, Want>>,
     open: BTreeMap<Shard, Pull>,
+    /// All pulls of the shards that are still wanted. A slow owner answers when others have long ended them, and may be the only
+    /// one who has the version.
+    begun: BTreeMap<u64, Shard>,
     last_id: u64,
     next: Option<Instant>,
 }
@@ -112,6 +122,7 @@ impl Pulls {
     pub(super) fn close(&mut self, scope: &Scope) {
         self.wanted.retain(|shard, _| shard.scope != *scope);
         self.open.retain(|shard, _| shard.scope != *scope);
+        self.begun.retain(|_, shard| shard.scope != *scope);
     }
 
     pub(super) fn next(&self) -> Option<Instant> {
@@ -138,12 +149,14 @@ impl Pulls {
         }
         self.wanted.retain(|_, wants| !wants.is_empty());
         self.open.retain(|shard, pull| pull.reply.is_some() || self.wanted.contains_key(shard));
+        self.begun.retain(|_, shard| self.wanted.contains_key(shard));
         for (shard, wants) in &self.wanted {
             if self.open.len() < WINDOW
                 && !self.open.contains_key(shard)
                 && wants.values().any(|w| w.due <= now)
             {
                 self.last_id += 1;
+                self.begun.insert(self.last_id, shard.clone());
                 self.open.insert(
                     shard.clone(),
                     Pull { id: self.last_id, tries: 0, began: now, asked_at: None, reply: None },
@@ -188,7 +201,12 @@ impl Pulls {
         now: Instant,
     ) -> Option<(Shard, Vec<u8>)> {
         let Message::Piece { at, total, bytes } = piece else { return None };
-        let (shard, pull) = self.open.iter_mut().find(|(_, pull)| pull.id == at.pull)?;
+        let Some((shard, pull)) = self.open.iter_mut().find(|(_, pull)| pull.id == at.pull) else {
+            let is_whole = at.offset == 0 && bytes.len() >= total;
+            let shard = self.begun.get(&at.pull).filter(|_| is_whole)?.clone();
+            self.wanted.get_mut(&shard)?.retain(|node, want| want.outlasts(node, origin, at.pull));
+            return Some((shard, bytes));
+        };
         if pull.reply.is_none() && at.offset == 0 {
             pull.reply = Some(Reply {
                 source: origin.node.clone(),
@@ -212,7 +230,7 @@ impl Pulls {
         let pull = self.open.remove(&shard)?;
         let wants = self.wanted.entry(shard.clone()).or_default();
         if wants.contains_key(&origin.node) {
-            wants.retain(|node, want| *node != origin.node || want.after >= pull.id);
+            wants.retain(|node, want| want.outlasts(node, origin, pull.id));
         } else {
             // Of an owner that does not answer, what another member has is all that there is.
             wants.retain(|node, want| want.due > pull.began || is_alive(node));

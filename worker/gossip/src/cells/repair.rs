@@ -80,7 +80,7 @@ impl Cells {
                         state,
                         &Scope::Network(network.clone()),
                         &holder.node,
-                        pace(state).transit(),
+                        pace(state).patience(),
                     );
                 }
             }

@@ -132,8 +132,12 @@ fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
     assert_eq!(relays(&mut outbox), members[..3].iter().cloned().collect());
     let due = outbox.due(pace, now + pace.timing.give_up);
     assert_eq!(due.overdue.len(), 3);
-    assert!(due.pushes.values().all(|from| from[&scope()] == 2), "only the version is told");
-    members[..3].iter().for_each(|member| outbox.acked(&scope(), member, 2, now));
+    assert!(due.pushes.values().all(|from| from[&scope()] == 1), "the change itself is repeated");
+    outbox.post(&scope(), 2, 3, members[..3].to_vec(), now);
+    outbox.send_by(now, pace);
+    let news = outbox.due(pace, now + pace.timing.give_up).pushes;
+    assert_eq!(Vec::from_iter(news.values().map(|from| from[&scope()])), [2; 3], "a new one goes alone");
+    members[..3].iter().for_each(|member| outbox.acked(&scope(), member, 3, now));
     assert_eq!(outbox.next(), None);
 }
 
@@ -185,6 +189,23 @@ fn pull_is_repeated_for_a_version_that_is_newer_than_its_request() {
         pulls.receive(&origin, Replies::default().add(id, Vec::new(), now), |_| true, pace, now).unwrap();
         assert_eq!(pulls.is_wanted(&scope(), &origin.node), id == 1);
     }
+}
+
+#[test]
+fn pull_takes_the_owners_reply_after_another_has_ended_it() {
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
+    let [owner, other] =
+        [1, 2].map(|n| Origin { addr: ([192, 0, 2, 1], 1).into(), node: node(n), generation: 1 });
+    let (mut pulls, shard) = (Pulls::default(), Shard::of(&scope(), &owner.node));
+    pulls.want(shard.clone(), &owner.node, owner.addr, 1, now);
+    assert_eq!(pulls.due(|_| true, pace, now).len(), 1);
+    pulls.receive(&other, Replies::default().add(1, Vec::new(), now), |_| true, pace, now).unwrap();
+    let later = now + pace.patience();
+    assert_eq!(pulls.due(|_| true, pace, later).len(), 1);
+    let reply = pulls.receive(&owner, Replies::default().add(1, vec![7], later), |_| true, pace, later);
+    assert_eq!(reply, Some((shard, vec![7])));
+    assert!(!pulls.is_wanted(&scope(), &owner.node));
 }
 
 #[test]
