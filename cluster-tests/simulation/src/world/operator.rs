@@ -147,6 +147,9 @@ impl World {
         let follow = follow.map(|advised| *self.operator.followed.get_or_insert(advised));
         // That advice names its nodes by a condition, since the managers may never have heard their names.
         let is_for_stranded = follow.is_some() && text.contains("knows only former addresses");
+        // A node that has never had a session is in no manager's findings, and its own cannot name an address.
+        let has_placeholder = text.contains("of the managers: rnctl swarm follow MANAGER");
+        let follow = follow.or_else(|| self.leaders_join_addr().filter(|_| has_placeholder));
         let is_meant = |host: &&Host| {
             let is_stranded =
                 host.member(|member| member.links.status.borrow().manager.is_none()) == Some(true);
@@ -169,6 +172,10 @@ impl World {
             self.trace.count("advice followed", 1);
             host.command(command);
         }
+    }
+
+    fn leaders_join_addr(&self) -> Option<SocketAddr> {
+        self.hosts.get(self.leader()?)?.member(|member| member.join_addr())
     }
 
     /// Invariant 31: a machine anywhere can join at the address that a manager prints, and so at those in `info` that are outer ones.
