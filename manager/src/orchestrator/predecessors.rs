@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use proto::model::{Level, Millis, Mount, MountKind, Service, ServiceId, Task, TaskState, UpdateOrder};
+use proto::model::{Millis, Mount, MountKind, Service, ServiceId, Task, TaskState, UpdateOrder};
 
 use super::{
     is_present, rolling,
@@ -94,13 +94,13 @@ pub(crate) fn has_returned(state: &State) -> impl FnMut(&Task) -> bool {
 pub(crate) fn unknown_stop_time(state: &State, task: &Task) -> Option<Millis> {
     let service = state.services.get(&task.service_id)?;
     let container = &task.spec.container;
-    // A volume may have moved since the backup, and only its new node can say so.
-    let is_tied = service.spec.follows_volumes() == Some(true) && state.level() < Level::VOLUME_MOVES;
-    let stays_on_its_node = service.spec.mode.is_global() || is_tied;
+    // A volume may have moved since the backup, and only its new node can say so. The level may have been raised since, too.
+    let follows_volumes = service.spec.follows_volumes() == Some(true);
     let writes_alone =
         container.mounts.iter().any(is_written) && rolling::order(service) == UpdateOrder::StopFirst;
     // A successor replaces a task that runs, so the slot has no newer one.
-    if stays_on_its_node || task.is_successor() || !(task.job || writes_alone) {
+    if service.spec.mode.is_global() || task.is_successor() || !(task.job || writes_alone || follows_volumes)
+    {
         return None;
     }
     let grace_period =

@@ -1,8 +1,8 @@
 //! Tests of what a new task waits for.
 
 use proto::model::{
-    Availability, Millis, Mount, NodeState, NodeStatus, ReplicatedJob, ServiceId, ServiceMode, ServiceSpec,
-    TaskState,
+    Availability, FOLLOW_VOLUMES, Millis, Mount, NodeState, NodeStatus, ReplicatedJob, ServiceId,
+    ServiceMode, ServiceSpec, TaskState,
 };
 
 use super::{
@@ -139,6 +139,18 @@ fn writer_waits_after_a_restore_until_all_nodes_have_had_its_grace_period() {
     world.now = due;
     world.run();
     assert_eq!(world.serving(&id), 1);
+}
+
+#[test]
+fn follower_of_a_volume_waits_after_a_restore_even_if_it_only_reads() {
+    let mut world = World::new(&["n1", "n2"]);
+    let id = world.run_web(1, |spec| {
+        with_volume(spec);
+        spec.task.container.mounts[0].read_only = true;
+        spec.labels.insert(FOLLOW_VOLUMES.into(), "true".into());
+    });
+    restore_without_n2(&mut world, &id);
+    assert!(world.newest(&id).reason().starts_with("waiting for all nodes to follow"));
 }
 
 #[test]
