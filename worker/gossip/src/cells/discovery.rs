@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use proto::model::NodeId;
@@ -11,7 +11,7 @@ use rand::seq::IteratorRandom;
 
 use super::{
     Cells, own_scopes, pace,
-    pulls::ANY_VERSION,
+    pulls::Urgency,
     repair::Source,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
@@ -80,7 +80,7 @@ impl Cells {
     pub(super) fn introduce(&mut self, state: &State) {
         let Some(roster) = state.peers.roster() else { return };
         for node in strangers(state).into_keys() {
-            self.want_newer(state, &Scope::Cluster, node, Duration::ZERO);
+            self.want_newer(state, &Scope::Cluster, node, Urgency::AtOnce);
             if !roster.down.contains(node) {
                 self.discovery.presumed.insert(node.clone());
             }
@@ -114,13 +114,13 @@ impl Cells {
     pub(super) fn meet_seed(&mut self, state: &State, origin: &Origin) {
         let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(&origin.node));
         if !is_listed && state.config.seeds.contains(&origin.addr) {
-            self.want_all_facts(&origin.node, origin.addr);
+            self.want_all_facts(state, &origin.node, origin.addr);
         }
     }
 
-    fn want_all_facts(&mut self, source: &NodeId, addr: SocketAddr) {
+    fn want_all_facts(&mut self, state: &State, source: &NodeId, addr: SocketAddr) {
         for cell in 0..CELLS {
-            self.pulls.want(Shard { scope: Scope::Cluster, cell }, source, addr, ANY_VERSION, Instant::now());
+            self.want_shard(state, Shard { scope: Scope::Cluster, cell }, source, addr);
         }
     }
 
@@ -130,7 +130,7 @@ impl Cells {
             && let Some(fact) = state.peers.others().filter(|fact| fact.alive).choose(&mut rand::rng())
         {
             self.discovery.owes_second_look = false;
-            self.want_all_facts(&fact.node, fact.gossip_addr);
+            self.want_all_facts(state, &fact.node, fact.gossip_addr);
         }
     }
 

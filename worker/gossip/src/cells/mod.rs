@@ -32,7 +32,7 @@ use self::{
     discovery::Discovery,
     outbox::Outbox,
     pace::Pace,
-    pulls::{Pulls, Replies},
+    pulls::{Pulls, Replies, Urgency},
     push::Owed,
     relay::Relay,
     repair::Source,
@@ -101,7 +101,7 @@ impl Cells {
         // Nodes that follow the level a moment later push their states, and those that have done so before are asked.
         for fact in state.peers.others() {
             for scope in shared_scopes(state, &fact.node) {
-                this.want_newer(state, &scope, &fact.node, pace(state).timing.retry.1);
+                this.want_newer(state, &scope, &fact.node, Urgency::AfterPush);
             }
         }
         this
@@ -202,7 +202,7 @@ impl Protocol for Cells {
                 send(state, origin.addr, &Message::Versions { own: own.collect() }).await;
             }
             Some(Message::Versions { own }) => {
-                own.iter().for_each(|stamp| self.want(state, stamp, pace(state).patience()))
+                own.iter().for_each(|stamp| self.want(state, stamp, Urgency::AfterPush))
             }
             Some(Message::Pull { id, shard, bytes }) => {
                 let reply = self.store.reply(&shard, &bytes).await.unwrap_or_default();

@@ -47,9 +47,10 @@ impl Pace {
         self.relay_pause() * 2
     }
 
-    /// How long it may take with all its repetitions. A pull before that would add to the load that delays it.
+    /// How long it may take with all its repetitions. A pull before that would add to the load that delays it. No drain waits for
+    /// a pull, so this grows with the round trip without a limit.
     pub(super) fn patience(self) -> Duration {
-        self.transit() * 6
+        RELAY_PAUSE.among(self.nodes).max(self.round_trip * 2) * 12
     }
 
     /// The time for the answer to a push, or to one that is relayed.

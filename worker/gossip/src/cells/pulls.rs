@@ -27,17 +27,41 @@ pub(super) const REPLY_BYTES: usize = 65_507;
 /// Stands for whatever a node has of a shard.
 pub(super) const ANY_VERSION: Seq = Seq::MAX;
 
+/// When a version is pulled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    AtOnce,
+    /// When a push has had the time to bring it.
+    AfterPush,
+}
+
 /// A node has a version that this one lacks.
+pub(super) struct Missing {
+    pub(super) shard: Shard,
+    pub(super) owner: NodeId,
+    pub(super) addr: SocketAddr,
+    pub(super) version: Seq,
+    pub(super) urgency: Urgency,
+}
+
+/// What is kept of a [`Missing`] until it has arrived.
 struct Want {
     addr: SocketAddr,
     version: Seq,
-    /// Until then a push may bring it.
-    due: Instant,
+    urgency: Urgency,
+    since: Instant,
     /// The last pull that began before this was known, whose reply may be too old.
     after: u64,
 }
 
 impl Want {
+    fn due(&self, pace: Pace) -> Instant {
+        match self.urgency {
+            Urgency::AtOnce => self.since,
+            Urgency::AfterPush => self.since + pace.patience(),
+        }
+    }
+
     /// Only its owner's reply ends it, and only if that was asked for late enough.
     fn outlasts(&self, owner: &NodeId, source: &Origin, pull: u64) -> bool {
         *owner != source.node || self.after >= pull
@@ -93,18 +117,21 @@ pub(super) struct Pulls {
 }
 
 impl Pulls {
-    /// Pulls a shard from `due` on, until the node's state has this version or the node itself has replied.
-    pub(super) fn want(&mut self, shard: Shard, node: &NodeId, addr: SocketAddr, version: Seq, due: Instant) {
-        self.next = self.next.into_iter().chain([due]).min();
+    /// Pulls a shard until the node's state has this version, or the node itself has replied.
+    pub(super) fn want(&mut self, missing: Missing, pace: Pace, now: Instant) {
+        let Missing { shard, owner, addr, version, urgency } = missing;
         let wants = self.wanted.entry(shard).or_default();
-        let mut want = Want { addr, version, due, after: self.last_id };
-        if let Some(earlier) = wants.get(node) {
-            want.due = due.min(earlier.due);
+        let mut want = Want { addr, version, urgency, since: now, after: self.last_id };
+        if let Some(earlier) = wants.get(&owner) {
+            if earlier.urgency <= urgency {
+                (want.urgency, want.since) = (earlier.urgency, earlier.since);
+            }
             if earlier.version >= version {
                 (want.version, want.after) = (earlier.version, earlier.after);
             }
         }
-        wants.insert(node.clone(), want);
+        self.next = self.next.into_iter().chain([want.due(pace)]).min();
+        wants.insert(owner, want);
     }
 
     pub(super) fn is_wanted(&self, scope: &Scope, owner: &NodeId) -> bool {
@@ -145,7 +172,7 @@ impl Pulls {
             self.wanted
                 .entry(shard)
                 .or_default()
-                .retain(|node, want| want.due > pull.began || is_alive(node));
+                .retain(|node, want| want.due(pace) > pull.began || is_alive(node));
         }
         self.wanted.retain(|_, wants| !wants.is_empty());
         self.open.retain(|shard, pull| pull.reply.is_some() || self.wanted.contains_key(shard));
@@ -153,7 +180,7 @@ impl Pulls {
         for (shard, wants) in &self.wanted {
             if self.open.len() < WINDOW
                 && !self.open.contains_key(shard)
-                && wants.values().any(|w| w.due <= now)
+                && wants.values().any(|want| want.due(pace) <= now)
             {
                 self.last_id += 1;
                 self.begun.insert(self.last_id, shard.clone());
@@ -166,8 +193,12 @@ impl Pulls {
         let mut requests = Vec::new();
         for (shard, pull) in self.open.iter_mut().filter(|(_, pull)| pull.retry_at(pace) <= now) {
             let id = pull.id;
-            let wants =
-                self.wanted.get(shard).into_iter().flat_map(BTreeMap::values).filter(|want| want.due <= now);
+            let wants = self
+                .wanted
+                .get(shard)
+                .into_iter()
+                .flat_map(BTreeMap::values)
+                .filter(|want| want.due(pace) <= now);
             if let Some(reply) = &pull.reply {
                 let at = Cursor { pull: id, reply: reply.id, offset: reply.bytes.len() };
                 requests.push(Request::More { at, from: reply.addr });
@@ -187,7 +218,7 @@ impl Pulls {
             .wanted
             .iter()
             .filter(|(shard, _)| self.open.len() < WINDOW && !self.open.contains_key(shard));
-        let due = waiting.flat_map(|(_, wants)| wants.values()).map(|want| want.due);
+        let due = waiting.flat_map(|(_, wants)| wants.values()).map(|want| want.due(pace));
         self.next = due.chain(self.open.values().map(|pull| pull.retry_at(pace))).min();
     }
 
@@ -233,10 +264,11 @@ impl Pulls {
             wants.retain(|node, want| want.outlasts(node, origin, pull.id));
         } else {
             // Of an owner that does not answer, what another member has is all that there is.
-            wants.retain(|node, want| want.due > pull.began || is_alive(node));
+            wants.retain(|node, want| want.due(pace) > pull.began || is_alive(node));
         }
-        let again = now + pace.patience();
-        wants.values_mut().for_each(|want| want.due = want.due.max(again));
+        for want in wants.values_mut() {
+            (want.urgency, want.since) = (Urgency::AfterPush, now);
+        }
         Some((shard, pull.reply?.bytes))
     }
 }

@@ -14,6 +14,7 @@ use super::{
     Cells, is_in,
     message::{Base, Delta, Entry, Message, Stamp, pushes},
     pace,
+    pulls::Urgency,
     repair::Source,
     send,
     shard::Scope,
@@ -136,7 +137,7 @@ impl Cells {
             }
             if is_concerned && !self.store.has(&stamp) {
                 // The owner's next try is acknowledged.
-                self.want(state, &stamp, Duration::ZERO);
+                self.want(state, &stamp, Urgency::AtOnce);
             } else {
                 self.owe(state, Owed { to: (!is_relay).then_some(origin.addr), stamp });
             }
@@ -159,7 +160,7 @@ impl Cells {
         self.want(
             state,
             &Stamp { scope: stamp.scope.clone(), owner: node.clone(), version: own_version },
-            pace(state).patience(),
+            Urgency::AfterPush,
         );
     }
 

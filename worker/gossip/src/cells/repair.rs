@@ -1,10 +1,6 @@
 //! Finds the versions that this node lacks, pulls them, and hands what is new to the peer table.
 
-use std::{
-    collections::BTreeSet,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Instant};
 
 use proto::model::{NetworkId, NodeId};
 use rand::seq::IteratorRandom;
@@ -13,7 +9,7 @@ use super::{
     Cells, is_in,
     message::{Entry, Message, Stamp},
     own_scopes, pace,
-    pulls::{ANY_VERSION, REPLY_BYTES, Request},
+    pulls::{ANY_VERSION, Missing, REPLY_BYTES, Request, Urgency},
     send,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
@@ -36,21 +32,29 @@ pub(super) enum Source {
 }
 
 impl Cells {
-    /// Pulls a version unless it arrives within `patience`.
-    pub(super) fn want(&mut self, state: &State, stamp: &Stamp, patience: Duration) {
+    pub(super) fn want(&mut self, state: &State, stamp: &Stamp, urgency: Urgency) {
         if stamp.owner != *state.me()
             && is_in(state, &stamp.scope)
             && !self.store.has(stamp)
             && let Some(addr) = state.addr_of(&stamp.owner)
         {
             let shard = Shard::of(&stamp.scope, &stamp.owner);
-            self.pulls.want(shard, &stamp.owner, addr, stamp.version, Instant::now() + patience);
+            let missing =
+                Missing { shard, owner: stamp.owner.clone(), addr, version: stamp.version, urgency };
+            self.pulls.want(missing, pace(state), Instant::now());
         }
     }
 
-    pub(super) fn want_newer(&mut self, state: &State, scope: &Scope, owner: &NodeId, patience: Duration) {
+    /// Pulls whatever `source` has of a shard.
+    pub(super) fn want_shard(&mut self, state: &State, shard: Shard, source: &NodeId, addr: SocketAddr) {
+        let missing =
+            Missing { shard, owner: source.clone(), addr, version: ANY_VERSION, urgency: Urgency::AtOnce };
+        self.pulls.want(missing, pace(state), Instant::now());
+    }
+
+    pub(super) fn want_newer(&mut self, state: &State, scope: &Scope, owner: &NodeId, urgency: Urgency) {
         let held = self.store.stamp(scope, owner);
-        self.want(state, &Stamp { version: held.version.saturating_add(1), ..held }, patience);
+        self.want(state, &Stamp { version: held.version.saturating_add(1), ..held }, urgency);
     }
 
     /// Each member of a network has a state there. It is pushed with the fact, unless its owner did not know that this node is a member.
@@ -62,11 +66,11 @@ impl Cells {
         source: Source,
     ) {
         let version = first_seq(fact.generation).saturating_add(1);
-        let patience = if source == Source::Push { pace(state).patience() } else { Duration::ZERO };
+        let urgency = if source == Source::Push { Urgency::AfterPush } else { Urgency::AtOnce };
         self.want(
             state,
             &Stamp { scope: Scope::Network(network.clone()), owner: fact.node.clone(), version },
-            patience,
+            urgency,
         );
     }
 
@@ -80,7 +84,7 @@ impl Cells {
                         state,
                         &Scope::Network(network.clone()),
                         &holder.node,
-                        pace(state).patience(),
+                        Urgency::AfterPush,
                     );
                 }
             }
@@ -99,7 +103,7 @@ impl Cells {
         let network = shared_scopes(state, &fact.node).skip(1).choose(rng);
         let shards = network.into_iter().chain([Scope::Cluster]).map(|scope| Shard::of(&scope, &fact.node));
         for shard in shards.chain([Shard { scope: Scope::Cluster, cell: self.sync_cell }]) {
-            self.pulls.want(shard, &fact.node, fact.gossip_addr, ANY_VERSION, Instant::now());
+            self.want_shard(state, shard, &fact.node, fact.gossip_addr);
         }
     }
 
@@ -114,8 +118,15 @@ impl Cells {
     pub(super) async fn compare(&mut self, state: &State, origin: &Origin, summary: Summary) {
         let node = &origin.node;
         if self.lacks_fact(node, summary) {
-            let due = Instant::now() + pace(state).patience();
-            self.pulls.want(Shard::of(&Scope::Cluster, node), node, origin.addr, summary.fact, due);
+            let shard = Shard::of(&Scope::Cluster, node);
+            let missing = Missing {
+                shard,
+                owner: node.clone(),
+                addr: origin.addr,
+                version: summary.fact,
+                urgency: Urgency::AfterPush,
+            };
+            self.pulls.want(missing, pace(state), Instant::now());
             self.meet_seed(state, origin);
         } else if self.checksum(state, node, node) != summary.networks
             && !shared_scopes(state, node).any(|scope| self.pulls.is_wanted(&scope, node))
@@ -158,7 +169,7 @@ impl Cells {
         let updates = self.store.absorb(&shard, reply, is_wanted).await.unwrap_or_default();
         // chitchat does not say whether it has left something out. If nothing was taken, the next reply would be the same.
         if reply.len() > REPLY_BYTES / 2 && !updates.is_empty() {
-            self.pulls.want(shard, &origin.node, origin.addr, ANY_VERSION, Instant::now());
+            self.want_shard(state, shard, &origin.node, origin.addr);
         }
         for update in updates.into_iter().flatten() {
             self.apply(state, update, Source::Pull);

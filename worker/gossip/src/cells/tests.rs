@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::{
     message::{Base, Delta, Entry, Stamp},
+    pulls::Missing,
     shard::{Shard, cell_of},
     *,
 };
@@ -175,17 +176,36 @@ fn outbox_sends_an_unchanged_state_only_to_a_new_member() {
     assert_eq!(post(2, 1), [node(1), node(2)]);
 }
 
+fn missing(owner: &Origin, version: Seq, urgency: Urgency) -> Missing {
+    let shard = Shard::of(&scope(), &owner.node);
+    Missing { shard, owner: owner.node.clone(), addr: owner.addr, version, urgency }
+}
+
+#[test]
+fn pull_waits_as_long_as_the_round_trip_says_now() {
+    let (calm, now) =
+        (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
+    let overloaded = Pace { round_trip: Duration::from_secs(10), ..calm };
+    let owner = Origin { addr: ([192, 0, 2, 1], 1).into(), node: node(1), generation: 1 };
+    let mut pulls = Pulls::default();
+    pulls.want(missing(&owner, 1, Urgency::AfterPush), calm, now);
+    let later = now + Duration::from_secs(60);
+    assert!(pulls.due(|_| true, overloaded, later).is_empty());
+    pulls.schedule(calm);
+    assert_eq!(pulls.due(|_| true, calm, later).len(), 1);
+}
+
 #[test]
 fn pull_is_repeated_for_a_version_that_is_newer_than_its_request() {
     let (pace, now) =
         (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
     let origin = Origin { addr: ([192, 0, 2, 1], 1).into(), node: node(1), generation: 1 };
-    let (mut pulls, shard) = (Pulls::default(), Shard::of(&scope(), &node(1)));
-    pulls.want(shard.clone(), &origin.node, origin.addr, 1, now);
+    let mut pulls = Pulls::default();
+    pulls.want(missing(&origin, 1, Urgency::AtOnce), pace, now);
     for id in [1, 2] {
         let now = pulls.next().unwrap() + pace.patience();
         assert_eq!(pulls.due(|_| true, pace, now).len(), 1);
-        pulls.want(shard.clone(), &origin.node, origin.addr, 2, now);
+        pulls.want(missing(&origin, 2, Urgency::AtOnce), pace, now);
         pulls.receive(&origin, Replies::default().add(id, Vec::new(), now), |_| true, pace, now).unwrap();
         assert_eq!(pulls.is_wanted(&scope(), &origin.node), id == 1);
     }
@@ -198,7 +218,7 @@ fn pull_takes_the_owners_reply_after_another_has_ended_it() {
     let [owner, other] =
         [1, 2].map(|n| Origin { addr: ([192, 0, 2, 1], 1).into(), node: node(n), generation: 1 });
     let (mut pulls, shard) = (Pulls::default(), Shard::of(&scope(), &owner.node));
-    pulls.want(shard.clone(), &owner.node, owner.addr, 1, now);
+    pulls.want(missing(&owner, 1, Urgency::AtOnce), pace, now);
     assert_eq!(pulls.due(|_| true, pace, now).len(), 1);
     pulls.receive(&other, Replies::default().add(1, Vec::new(), now), |_| true, pace, now).unwrap();
     let later = now + pace.patience();
