@@ -276,7 +276,7 @@ impl Trial<'_> {
         self.rnctl(&format!(
             "service create -d --no-resolve-image --name {name} --replicas 0 --publish 80 image"
         ))?;
-        self.tally.forget_delays();
+        self.nodes.iter().for_each(|node| node.delays.lock().clear());
         let leader = self.leader()?;
         thread::sleep(SETTLING / 3);
         let (before, began, tasks) =
@@ -290,8 +290,12 @@ impl Trial<'_> {
                 self.rnctl(&format!("service scale -d {name}={replicas}"))?;
             }
         }
-        self.until("all know all tasks", || Ok(self.tally.delays_counted() >= tasks * self.count))?;
-        let (when, delays) = (format!("{per_second} changes a second"), self.tally.delays());
+        self.until("all know all tasks", || {
+            Ok(self.nodes.iter().all(|node| node.delays.lock().len() >= tasks))
+        })?;
+        let when = format!("{per_second} changes a second");
+        let mut delays = Vec::from_iter(self.nodes.iter().flat_map(|node| node.delays.lock().clone()));
+        delays.sort();
         self.show_load(&when, leader, before, began.elapsed(), Aim::None)?;
         let datagrams = self.take_datagrams() / began.elapsed().as_secs_f64();
         self.show(

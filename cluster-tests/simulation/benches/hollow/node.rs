@@ -6,8 +6,8 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     thread,
     time::{Duration, Instant},
@@ -42,7 +42,10 @@ use worker::agent::{Agent, AgentConfig, Progress, WorkerDir};
 /// The headers of Ethernet, IPv4 and UDP.
 const HEADERS: u64 = 42;
 
-/// What all hollow nodes count together.
+/// The most endpoints whose delays are measured.
+const MAX_ENDPOINTS: usize = 1 << 16;
+
+/// What all hollow nodes count together. It has no lock: a holder that has lost the processor would stop all nodes.
 #[derive(Default)]
 pub struct Tally {
     /// Every hundredth datagram is lost.
@@ -53,28 +56,41 @@ pub struct Tally {
     pub deaths: AtomicU64,
     pub started: AtomicU64,
     pub stopped: AtomicU64,
-    /// The endpoints in the order in which they became ready.
-    ready: Mutex<Vec<((NetworkId, TaskId), Instant)>>,
-    /// For each of them and each node, the time until it was in that node's view.
-    delays: Mutex<Vec<Duration>>,
+    ready: ReadyEndpoints,
 }
 
-impl Tally {
-    /// The delays so far, the shortest first.
-    pub fn delays(&self) -> Vec<Duration> {
-        let mut delays = self.delays.lock().clone();
-        delays.sort();
-        delays
-    }
+struct ReadyEndpoint {
+    network: NetworkId,
+    task: TaskId,
+    since: Instant,
+}
 
-    pub fn forget_delays(&self) {
-        self.delays.lock().clear();
-    }
+/// In the order in which they became ready.
+struct ReadyEndpoints {
+    slots: Vec<OnceLock<ReadyEndpoint>>,
+    taken: AtomicUsize,
+}
 
-    pub fn delays_counted(&self) -> usize {
-        self.delays.lock().len()
+impl Default for ReadyEndpoints {
+    fn default() -> Self {
+        Self { slots: (0..MAX_ENDPOINTS).map(|_| OnceLock::new()).collect(), taken: AtomicUsize::new(0) }
     }
 }
+
+impl ReadyEndpoints {
+    fn push(&self, endpoint: ReadyEndpoint) {
+        if let Some(slot) = self.slots.get(self.taken.fetch_add(1, Relaxed)) {
+            slot.get_or_init(|| endpoint);
+        }
+    }
+
+    fn from(&self, first: usize) -> impl Iterator<Item = &ReadyEndpoint> {
+        self.slots.iter().skip(first).map_while(OnceLock::get)
+    }
+}
+
+/// For each endpoint, the time until it was in one node's view.
+pub type Delays = Arc<Mutex<Vec<Duration>>>;
 
 struct CountedUdp(Udp, Arc<Tally>);
 
@@ -127,6 +143,7 @@ pub struct Machine {
 /// A running node.
 pub struct Hollow {
     pub gossip: Gossip,
+    pub delays: Delays,
     /// Its agent and its gossip end when this is dropped.
     _stop: oneshot::Sender<()>,
     /// Only nodes with gossip have one.
@@ -148,7 +165,8 @@ impl Machine {
         let own = self.has_gossip.then(|| Builder::new_current_thread().enable_all().build()).transpose()?;
         let handle = own.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
         let _inside = handle.enter();
-        let (gossip, tasks) = self.spawn_tasks(tally)?;
+        let delays = Delays::default();
+        let (gossip, tasks) = self.spawn_tasks(tally, &delays)?;
         let (stop, stopped) = oneshot::channel();
         let run = async move {
             let _tasks = tasks;
@@ -156,7 +174,7 @@ impl Machine {
         };
         let Some(own) = own else {
             tokio::spawn(run);
-            return Ok(Hollow { gossip, _stop: stop, thread: None });
+            return Ok(Hollow { gossip, delays, _stop: stop, thread: None });
         };
         let thread = thread::spawn(move || {
             // Otherwise a thousand busy threads would leave nothing to the managers.
@@ -164,10 +182,10 @@ impl Machine {
             unsafe { libc::nice(19) };
             own.block_on(run);
         });
-        Ok(Hollow { gossip, _stop: stop, thread: Some(thread) })
+        Ok(Hollow { gossip, delays, _stop: stop, thread: Some(thread) })
     }
 
-    fn spawn_tasks(&self, tally: &Arc<Tally>) -> Result<(Gossip, JoinSet<()>)> {
+    fn spawn_tasks(&self, tally: &Arc<Tally>, delays: &Delays) -> Result<(Gossip, JoinSet<()>)> {
         let description = NodeDescription {
             hostname: self.name.clone(),
             os: "linux".into(),
@@ -208,7 +226,7 @@ impl Machine {
         let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress);
         tasks.spawn(supervise(node, assigned, gossip.clone(), reports, reached, tally.clone()));
         if self.has_gossip {
-            tasks.spawn(observe(gossip.clone(), tally.clone()));
+            tasks.spawn(observe(gossip.clone(), tally.clone(), delays.clone()));
         }
         Ok((gossip, tasks))
     }
@@ -235,7 +253,11 @@ async fn supervise(
             }
             for record in records(&Workload::of_task(task), &node, &now, &[], EndpointState::Ready) {
                 if state == TaskState::Running {
-                    tally.ready.lock().push(((record.network.clone(), task.id.clone()), Instant::now()));
+                    tally.ready.push(ReadyEndpoint {
+                        network: record.network.clone(),
+                        task: task.id.clone(),
+                        since: Instant::now(),
+                    });
                     gossip.publish(record).await;
                 } else {
                     gossip.withdraw(record.network, record.task).await;
@@ -257,18 +279,18 @@ async fn supervise(
 }
 
 /// Acknowledges each view at once, and counts what it has.
-async fn observe(gossip: Gossip, tally: Arc<Tally>) {
+async fn observe(gossip: Gossip, tally: Arc<Tally>, delays: Delays) {
     let (mut views, mut nodes) = (gossip.view(), Nodes::default());
-    let (mut next, mut awaited) = (tally.ready.lock().len(), Vec::new());
+    let (mut next, mut awaited) = (tally.ready.from(0).count(), Vec::new());
     while views.changed().await.is_ok() {
         let view: Arc<PeerView> = views.borrow_and_update().clone();
         gossip.applied(view.revision, BTreeSet::new());
         let known = awaited.len();
-        awaited.extend_from_slice(&tally.ready.lock()[next..]);
+        awaited.extend(tally.ready.from(next));
         next += awaited.len() - known;
-        let arrived = awaited.extract_if(.., |(key, _)| view.endpoints.on(&key.0).get(&key.1).is_some());
-        let delays: Vec<Duration> = arrived.map(|(_, since)| since.elapsed()).collect();
-        tally.delays.lock().extend(delays);
+        let arrived =
+            awaited.extract_if(.., |ready| view.endpoints.on(&ready.network).get(&ready.task).is_some());
+        delays.lock().extend(arrived.map(|ready| ready.since.elapsed()));
         let deaths = persistent::changes(&nodes, &view.nodes).filter(|change| {
             change.old.is_none_or(|fact| fact.alive) && change.new.is_some_and(|fact| !fact.alive)
         });
