@@ -65,11 +65,11 @@ fn ten_seeds_keep_the_rules() {
     ];
     let report = passed(0, 10);
     unseen.retain(|event| !report.contains(event));
-    for seed in 10..100 {
+    for first in (10..100).step_by(2) {
         if unseen.is_empty() {
             break;
         }
-        let report = passed(seed, 1);
+        let report = passed(first, 2);
         unseen.retain(|event| !report.contains(event));
     }
     assert!(unseen.is_empty(), "no seed had {unseen:?}");

@@ -25,15 +25,15 @@ const PARTITION: u64 = 2_500_000;
 const MOVE_STEPS: u64 = 512;
 
 impl World {
-    pub(super) fn run_episodes(&mut self) -> Result<()> {
+    pub(super) fn run_episodes(&mut self, begins_with_clone: bool) -> Result<()> {
         // An address stays on its LAN, also if the task of a host-mode port is on another.
         let is_host_mode = self.site != Site::Homes && self.rng.random_bool(0.3);
         let lan = self.open_front(is_host_mode)?;
-        for _ in 0..2 {
+        for episode in 0..2 {
             let holder = self.net.inner().entry_of(lan, self.site.floating_address()).context("no holder")?;
             let victim =
                 if self.rng.random_bool(0.5) { holder } else { self.rng.random_range(0..self.hosts.len()) };
-            let kind = self.rng.random_range(0..6);
+            let kind = if begins_with_clone && episode == 0 { 0 } else { self.rng.random_range(0..6) };
             // A user who moves the address away from a host-mode port's task is obeyed.
             if kind > 0 && !is_host_mode && self.rng.random_bool(0.4) {
                 self.begin_move(lan, holder, victim)?;

@@ -205,7 +205,8 @@ impl World {
         match plan.seed % 6 {
             2 | 5 => self.restore(),
             4 => self.force_new_cluster(),
-            _ => self.run_episodes(),
+            // The dice choose a clone too rarely for a few seeds to have one.
+            rest => self.run_episodes(rest == 1),
         }
     }
 
