@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::store::State;
+use manager::{backup::stragglers, store::State};
 use proto::model::{MovePhase, Node, Task, TaskId, TaskState, VolumeMove};
 
 use crate::invariants::Broken;
@@ -63,6 +63,12 @@ impl Placements {
             |node: &Node| node.volumes.as_ref().is_some_and(|all| all.contains(&task.service_name));
         let is_restored = state.cluster.as_ref()?.epoch != 0;
         if is_restored && !has_data(node) && has_data(state.nodes.get(task.node_id.as_ref()?)?) {
+            return None;
+        }
+        // Nor of the nodes that have joined since, one of which may have got the volume.
+        let is_elsewhere = node.volumes.is_some()
+            && !state.nodes.values().any(|node| has_data(node) || stragglers::is_awaited(node));
+        if is_restored && is_elsewhere {
             return None;
         }
         // A successor only gets its image on the target of a move, until the volume has arrived.

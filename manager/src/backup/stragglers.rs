@@ -33,7 +33,9 @@ pub(crate) fn last_arrival(state: &State, now: Timestamp) -> Option<Timestamp> {
     if state.nodes.values().any(|node| is_awaited(node)) {
         return Some(now);
     }
-    let first_minutes = start..=start.after(RETURN_TIMEOUT.into()).min(now);
+    // A backup whose clock was ahead gives an epoch that has not begun by this one.
+    let first = if start <= now { start } else { Timestamp::default() };
+    let first_minutes = first..=start.after(RETURN_TIMEOUT.into()).min(now);
     state.nodes.values().map(|node| node.meta.updated_at).filter(|at| first_minutes.contains(at)).max()
 }
 

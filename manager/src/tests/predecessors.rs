@@ -108,8 +108,12 @@ fn replacement_without_a_node_waits_when_the_old_tasks_node_returns() {
 
 /// A restore a second from now, which `n2` has not followed. The service's task turns out to have ended since the backup.
 fn restore_without_n2(world: &mut World, id: &ServiceId) {
+    restore_ahead_without_n2(world, id, 0);
+}
+
+fn restore_ahead_without_n2(world: &mut World, id: &ServiceId, seconds_ahead: u64) {
     world.pass(Millis::secs(1));
-    fixture::must(&mut world.state, vec![Command::BeginEpoch(world.now.0 / 1000)], world.now);
+    fixture::must(&mut world.state, vec![Command::BeginEpoch(world.now.0 / 1000 + seconds_ahead)], world.now);
     report_n2(world, NodeState::Unknown, stragglers::AWAITED);
     world.end(&world.newest(id), TaskState::Shutdown);
     world.run();
@@ -134,6 +138,19 @@ fn writer_waits_after_a_restore_until_all_nodes_have_had_its_grace_period() {
     assert!(world.newest(&id).reason().starts_with("waiting for all nodes to follow"));
     report_n2(&mut world, NodeState::Ready, "");
     world.pass(Millis::secs(80));
+    let due = world.run().unwrap();
+    assert_eq!(world.serving(&id), 0);
+    world.now = due;
+    world.run();
+    assert_eq!(world.serving(&id), 1);
+}
+
+#[test]
+fn writer_waits_after_a_restore_whose_epoch_is_ahead_of_the_clock() {
+    let mut world = World::new(&["n1", "n2"]);
+    let id = world.run_web(1, with_volume);
+    restore_ahead_without_n2(&mut world, &id, 3600);
+    report_n2(&mut world, NodeState::Ready, "");
     let due = world.run().unwrap();
     assert_eq!(world.serving(&id), 0);
     world.now = due;
