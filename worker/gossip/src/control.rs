@@ -42,6 +42,8 @@ pub(crate) enum Control {
     },
     /// These nodes do not answer the sender.
     Suspects { nodes: Vec<NodeId> },
+    /// These nodes were dead to the sender, and answer again.
+    Returned { nodes: Vec<NodeId> },
     /// The sender drops the receiver's datagrams, because it has heard this later start of that node.
     Outranked { generation: Generation },
     /// Asks for two [`Control::Mapped`]: a reply, and one from another port to the advertised address.
@@ -55,9 +57,10 @@ pub(crate) enum Control {
 impl Control {
     pub(crate) fn kind(&self) -> DatagramKind {
         match self {
-            Self::Ack { id: PROBES.., .. } | Self::Ping { .. } | Self::Suspects { .. } => {
-                DatagramKind::Liveness
-            }
+            Self::Ack { id: PROBES.., .. }
+            | Self::Ping { .. }
+            | Self::Suspects { .. }
+            | Self::Returned { .. } => DatagramKind::Liveness,
             Self::Ack { .. } | Self::Outranked { .. } => DatagramKind::Answer,
             Self::Binding { .. } | Self::Mapped { .. } | Self::Probe { .. } => DatagramKind::Other,
         }

@@ -12,6 +12,7 @@ fn probes_and_suspicions_keep_their_form() {
             r#"{"k":"ack","id":7,"summary":{"epoch":1,"fact":2,"networks":3}}"#,
         ),
         (Control::Suspects { nodes: vec!["a".parse().unwrap()] }, r#"{"k":"suspects","nodes":["a"]}"#),
+        (Control::Returned { nodes: vec!["a".parse().unwrap()] }, r#"{"k":"returned","nodes":["a"]}"#),
         (Control::Outranked { generation: 7 }, r#"{"k":"outranked","generation":7}"#),
         (Control::Binding { id: 7 }, r#"{"k":"binding","id":7}"#),
         (

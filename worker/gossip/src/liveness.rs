@@ -5,7 +5,8 @@
 //! verdict is the whole cluster's, and chitchat's detector, which believes relayed heartbeats.
 //!
 //! Each round probes the next nodes by id, so that every node is watched, and others in turn. Whoever misses an answer tells all
-//! nodes, and they probe for themselves. So a wrong suspicion costs one probe each, and kills nobody.
+//! nodes, and they probe for themselves. So a wrong suspicion costs one probe each, and kills nobody. A watcher tells of a return
+//! in the same way, so the others ask a dead node ever more seldom: it may only be slow, and must not get a probe a second from each.
 //!
 //! Overload must not feed itself. A node whose answers come late gets more time and fewer tries. So do all, if most answers are
 //! late. And no suspicion is told while most answers take longer than it does, or after several that were wrong.
@@ -23,9 +24,11 @@ use proto::model::NodeId;
 const WATCHED: usize = 2;
 /// Live nodes that a round probes in all, and dead ones.
 const PER_ROUND: usize = 4;
+/// The most tries of a probe that is not a watcher's, unless it gets extra time.
+const TRIES: u32 = 6;
 /// How often a suspicion is told, since it is not acknowledged.
 const SUSPICION_BROADCASTS: u8 = 2;
-/// After so many wrong suspicions, none is told. Each round forgives one.
+/// After so many wrong suspicions, none is told. One is forgiven in each [`Liveness::pause_of_all`].
 const FALSE_ALARMS: u8 = 4;
 /// If most of so many answers are late, the cause is this node or all.
 const RECENT: usize = 6;
@@ -61,7 +64,7 @@ impl From<crate::Timing> for Limits {
 
 impl Limits {
     /// Between rounds: 1 s.
-    fn round(self) -> Duration {
+    pub fn round(self) -> Duration {
         self.dead_after / 3
     }
 
@@ -110,6 +113,8 @@ pub struct Verdicts {
     pub ask: Vec<NodeId>,
     /// Nodes that all others should probe.
     pub suspects: Vec<NodeId>,
+    /// Nodes that answer again, of which all others should hear.
+    pub returned: Vec<NodeId>,
     /// Nodes that have not answered in time.
     pub died: Vec<NodeId>,
     /// Dead nodes of which nothing was heard for long.
@@ -129,6 +134,12 @@ struct Probe {
     is_told_of: bool,
 }
 
+impl Probe {
+    fn is_suspect(&self, limits: Limits, now: Instant) -> bool {
+        now + limits.doubt() >= self.deadline
+    }
+}
+
 #[derive(Debug)]
 struct Dead {
     /// Its last sign of life, direct or not.
@@ -136,6 +147,9 @@ struct Dead {
     heard_directly: Option<Instant>,
     /// It was silent and is heard again: until then its answer is expected.
     returning: Option<Instant>,
+    since: Instant,
+    /// It has no turn before then.
+    next_try: Instant,
 }
 
 /// The detector. It keeps nothing for a node that answers, beside its id.
@@ -151,6 +165,8 @@ pub struct Liveness {
     dead_turn: NodeId,
     /// Dead nodes to probe at once.
     urgent: Vec<NodeId>,
+    /// Watched nodes that were dead, of which the others are still to be told.
+    returned: Vec<NodeId>,
     next_round: Instant,
     /// When the next tick is due.
     next: Instant,
@@ -160,6 +176,7 @@ pub struct Liveness {
     /// The same for each node whose last answer was late.
     slow: BTreeMap<NodeId, Duration>,
     false_alarms: u8,
+    forgiven_at: Instant,
 }
 
 impl Liveness {
@@ -176,12 +193,14 @@ impl Liveness {
             turn,
             dead_turn,
             urgent,
+            returned: Vec::new(),
             next_round: now,
             next: now,
             last_answer: now,
             recent,
             slow,
             false_alarms,
+            forgiven_at: now,
         }
     }
 
@@ -229,9 +248,10 @@ impl Liveness {
         let lateness = self.lateness(node);
         let extensions = (self.probes.len() / PROBES_PER_EXTENSION).min(MAX_EXTENSIONS) as u32;
 
-        // Thousands may ask at once if somebody else has missed the first tries, so these probes repeat half as often.
+        // Any of thousands may begin the other probes, and a slow node has to answer all their tries.
         let is_regular = broadcasts > 0 || self.nodes.len() <= PER_ROUND;
-        let usual_pause = if is_regular { self.limits.retry() } else { self.limits.retry() * 2 };
+        let usual_pause =
+            if is_regular { self.limits.retry() } else { (self.limits.retry() * 2).max(timeout / TRIES) };
         let pause = (usual_pause * (1 + extensions) + lateness).min(self.limits.longest_pause());
 
         let time_for_late_answers = lateness * LATE_ROUND_TRIPS;
@@ -271,8 +291,11 @@ impl Liveness {
 
     /// The answer to a probe took this long. [`Self::answered`] has to follow.
     pub fn timed(&mut self, node: &NodeId, took: Duration) {
-        self.recent.rotate_right(1);
-        self.recent[0] = took;
+        // A slow node answers every try, and would pass for the majority.
+        if self.probes.contains_key(node) || self.is_dead(node) {
+            self.recent.rotate_right(1);
+            self.recent[0] = took;
+        }
         if took > self.limits.retry() && self.nodes.contains(node) {
             self.slow.insert(node.clone(), took);
         } else {
@@ -290,20 +313,33 @@ impl Liveness {
     pub fn answered(&mut self, node: &NodeId, now: Instant) -> bool {
         self.last_answer = now;
         let probe = self.probes.remove(node);
-        if probe.as_ref().is_some_and(|probe| probe.is_told_of) {
-            self.false_alarms = (self.false_alarms + 1).min(FALSE_ALARMS * 4);
+        // The late answer of a dead node shows that it was only slow.
+        let was_slow = self.is_dead(node) && self.slow.contains_key(node);
+        if was_slow || probe.as_ref().is_some_and(|probe| probe.is_told_of) {
+            self.false_alarms = (self.false_alarms + 1).min(FALSE_ALARMS * 2);
         }
         if self.dead.remove(node).is_some() {
-            // What has brought one back may have brought back thousands.
-            let others = self.next_dead(2);
-            self.urgent.extend(others);
-            self.next = self.next.min(now);
+            // A late answer only says that one of the two nodes has a long queue, which more probes would lengthen.
+            if !self.slow.contains_key(node) {
+                self.follow_up_return(node, now);
+            }
             return true;
         }
         if probe.is_some() && self.probes.is_empty() && self.urgent.is_empty() {
             self.next = self.next_round;
         }
         false
+    }
+
+    fn follow_up_return(&mut self, node: &NodeId, now: Instant) {
+        let is_watched = self.successors().any(|next| next == node);
+        if is_watched && self.nodes.len() > self.limits.small_cluster_nodes {
+            self.returned.push(node.clone());
+        }
+        // What has brought one back may have brought back thousands.
+        let others = self.next_dead(2, |_| true);
+        self.urgent.extend(others);
+        self.next = self.next.min(now);
     }
 
     /// A datagram of the node has arrived. That does not prove that it hears this one.
@@ -328,8 +364,10 @@ impl Liveness {
 
     /// A dead node has answered, and is to be asked again before that counts.
     pub fn expect_return(&mut self, node: &NodeId, now: Instant) {
-        let until = now + self.limits.probe_timeout();
-        self.dead.entry(node.clone()).and_modify(|dead| dead.returning = Some(until));
+        let Some(dead) = self.dead.get_mut(node) else { return };
+        dead.returning = Some(now + self.limits.probe_timeout());
+        // The answer is no reason for another probe.
+        dead.heard_directly = Some(now);
     }
 
     pub fn is_dead(&self, node: &NodeId) -> bool {
@@ -352,14 +390,18 @@ impl Liveness {
         let mut verdicts = Verdicts { is_round: now >= self.next_round, ..Verdicts::default() };
         if verdicts.is_round {
             self.next_round = now + self.limits.round();
-            self.false_alarms = self.false_alarms.saturating_sub(1);
+            if now >= self.forgiven_at + self.pause_of_all() {
+                self.forgiven_at = now;
+                self.false_alarms = self.false_alarms.saturating_sub(1);
+            }
             self.begin_round(now);
             let expired = self.dead.iter().filter(|(_, dead)| now - dead.heard >= self.limits.forget_after);
             verdicts.expired = expired.map(|(node, _)| node.clone()).collect();
         }
         self.extend_all_if_late();
         for (node, _) in self.probes.extract_if(.., |_, probe| probe.deadline <= now) {
-            self.dead.insert(node.clone(), Dead { heard: now, heard_directly: None, returning: None });
+            let dead = Dead { heard: now, heard_directly: None, returning: None, since: now, next_try: now };
+            self.dead.insert(node.clone(), dead);
             verdicts.died.push(node);
         }
         let is_credible = self.false_alarms < FALSE_ALARMS && self.round_trip() < self.limits.suspicion();
@@ -367,12 +409,15 @@ impl Liveness {
             probe.next_try = now + probe.pause;
             verdicts.ask.push(node.clone());
             // A node that has heard no answer at all suspects itself.
-            let is_suspect = now + self.limits.doubt() >= probe.deadline && self.last_answer >= probe.since;
-            if is_suspect && probe.broadcasts > 0 && is_credible {
+            let is_suspect = probe.is_suspect(self.limits, now) && self.last_answer >= probe.since;
+            // It has been given up before, and answered in the end. The probes of all nodes would only lengthen its queue.
+            let is_backlogged = self.slow.get(node).is_some_and(|took| *took > self.limits.max_extra_time());
+            if is_suspect && probe.broadcasts > 0 && is_credible && !is_backlogged {
                 (probe.broadcasts, probe.is_told_of) = (probe.broadcasts - 1, true);
                 verdicts.suspects.push(node.clone());
             }
         }
+        verdicts.returned.append(&mut self.returned);
         verdicts.ask.append(&mut self.urgent);
         let due = self.probes.values().map(|probe| probe.next_try.min(probe.deadline));
         self.next = due.fold(self.next_round, Instant::min);
@@ -403,19 +448,30 @@ impl Liveness {
         }
     }
 
+    /// A probe whose answer may still come keeps its place, so a node asks no faster than it is answered.
     fn begin_round(&mut self, now: Instant) {
-        let is_free = |node: &&NodeId| {
-            **node != self.me && !self.dead.contains_key(*node) && !self.probes.contains_key(*node)
+        let is_awaited = |probe: &Probe| !probe.is_suspect(self.limits, now);
+        let is_watchers = |probe: &Probe| probe.broadcasts > 0 && is_awaited(probe);
+        let is_candidate = |node: &&NodeId| {
+            **node != self.me
+                && !self.dead.contains_key(*node)
+                && self.probes.get(*node).is_none_or(is_watchers)
         };
         let mut chosen: Vec<NodeId> =
-            ring(&self.nodes, &self.me).filter(is_free).take(WATCHED).cloned().collect();
-        let others = ring(&self.nodes, &self.turn).filter(is_free).filter(|node| !chosen.contains(node));
-        let others: Vec<NodeId> = others.take(PER_ROUND - WATCHED).cloned().collect();
+            ring(&self.nodes, &self.me).filter(is_candidate).take(WATCHED).cloned().collect();
+        let awaited = self.probes.iter().filter(|(node, probe)| is_awaited(probe) && !chosen.contains(node));
+        let room = (PER_ROUND - WATCHED).saturating_sub(awaited.count());
+        let is_free = |node: &&NodeId| !chosen.contains(node) && !self.probes.contains_key(*node);
+        let others = ring(&self.nodes, &self.turn).filter(is_candidate).filter(is_free);
+        let others: Vec<NodeId> = others.take(room).cloned().collect();
         self.turn = others.last().unwrap_or(&self.turn).clone();
         chosen.extend(others);
         // In a small cluster, all probe all.
         let broadcasts = if self.nodes.len() > PER_ROUND { SUSPICION_BROADCASTS } else { 0 };
         for (n, node) in chosen.iter().enumerate() {
+            if self.probes.contains_key(node) {
+                continue;
+            }
             let is_seldom = n >= WATCHED && self.nodes.len() > self.limits.small_cluster_nodes;
             if is_seldom {
                 // Those who watch it know better how late it usually is, and tell of it sooner.
@@ -424,15 +480,38 @@ impl Liveness {
                 self.probe(node, now, self.limits.probe_timeout(), broadcasts);
             }
         }
-        let dead = self.next_dead(PER_ROUND);
-        self.urgent.extend(dead);
+        self.probe_dead(now);
+    }
+
+    fn successors(&self) -> impl Iterator<Item = &NodeId> {
+        ring(&self.nodes, &self.me).take(WATCHED)
+    }
+
+    /// If all nodes probe one at this pace, it gets as many probes as it would in a small cluster.
+    fn pause_of_all(&self) -> Duration {
+        let rounds = self.nodes.len() / self.limits.small_cluster_nodes.max(1);
+        self.limits.round().saturating_mul(u32::try_from(rounds).unwrap_or(u32::MAX))
+    }
+
+    /// The pause for a dead node doubles with each probe, except for those who watch it.
+    fn probe_dead(&mut self, now: Instant) {
+        let mut chosen = BTreeSet::from_iter(self.next_dead(PER_ROUND, |dead| dead.next_try <= now));
+        chosen.extend(self.successors().filter(|node| self.is_dead(node)).cloned());
+        let longest_pause = self.pause_of_all();
+        for node in &chosen {
+            if let Some(dead) = self.dead.get_mut(node) {
+                dead.next_try = now + (now - dead.since).min(longest_pause);
+            }
+        }
+        self.urgent.extend(chosen);
     }
 
     /// The dead nodes whose turn it is.
-    fn next_dead(&mut self, most: usize) -> Vec<NodeId> {
+    fn next_dead(&mut self, most: usize, is_due: impl Fn(&Dead) -> bool) -> Vec<NodeId> {
         let later = self.dead.range::<NodeId, _>((Excluded(&self.dead_turn), Unbounded));
         let all = later.chain(self.dead.range::<NodeId, _>(..=&self.dead_turn));
-        let next: Vec<NodeId> = all.take(most).map(|(node, _)| node.clone()).collect();
+        let due = all.filter(|(_, dead)| is_due(dead));
+        let next: Vec<NodeId> = due.take(most).map(|(node, _)| node.clone()).collect();
         self.dead_turn = next.last().unwrap_or(&self.dead_turn).clone();
         next
     }
@@ -461,6 +540,7 @@ mod tests {
         now: Instant,
         asked: Vec<NodeId>,
         suspects: Vec<(u128, NodeId)>,
+        returned: Vec<NodeId>,
         died: Vec<(u128, NodeId)>,
         expired: Vec<u128>,
     }
@@ -472,8 +552,8 @@ mod tests {
                 Limits { dead_after: 3000 * MS, forget_after: 60_000 * MS, small_cluster_nodes: 32 },
             );
             let liveness = Liveness::new(node(0), Arc::new((1..nodes).map(node).collect()), limits, now);
-            let (asked, suspects, died, expired) = Default::default();
-            Self { liveness, began: now, now, asked, suspects, died, expired }
+            let (asked, suspects, returned, died, expired) = Default::default();
+            Self { liveness, began: now, now, asked, suspects, returned, died, expired }
         }
 
         fn run(&mut self, ms: u32, answers: impl Fn(&NodeId) -> bool) {
@@ -487,11 +567,23 @@ mod tests {
                     .filter(|node| answers(node))
                     .for_each(|node| _ = self.liveness.answered(node, self.now));
                 self.asked.extend(verdicts.ask);
+                self.returned.extend(verdicts.returned);
                 self.suspects.extend(verdicts.suspects.into_iter().map(|node| (at, node)));
                 self.died.extend(verdicts.died.into_iter().map(|node| (at, node)));
                 self.expired.extend(verdicts.expired.iter().map(|_| at));
             }
             self.now = end;
+        }
+
+        /// The node is probed, and its answer takes this long.
+        fn answer_late(&mut self, n: usize, ms: u32) {
+            self.liveness.doubt(&node(n), self.now);
+            self.liveness.timed(&node(n), ms * MS);
+            self.liveness.answered(&node(n), self.now);
+        }
+
+        fn times_asked(&self, n: usize) -> usize {
+            self.asked.iter().filter(|asked| **asked == node(n)).count()
         }
     }
 
@@ -567,7 +659,7 @@ mod tests {
         for (late, is_spared) in [(&[1][..], true), (&[9], false), (&[4, 5, 6], false), (&[4, 5, 6, 7], true)]
         {
             let mut watcher = Watcher::among(100);
-            late.iter().for_each(|n| watcher.liveness.timed(&node(*n), 2000 * MS));
+            late.iter().for_each(|n| watcher.answer_late(*n, 2000));
             watcher.run(7000, |asked| *asked != node(1));
             assert_eq!([watcher.died.is_empty(), watcher.suspects.is_empty()], [is_spared; 2], "{late:?}");
             watcher.run(2000, |asked| *asked != node(1));
@@ -578,7 +670,7 @@ mod tests {
     #[test]
     fn a_detector_whose_answers_outlast_a_suspicion_tells_nobody() {
         let mut watcher = Watcher::among(100);
-        (4..8).for_each(|n| watcher.liveness.timed(&node(n), 800 * MS));
+        (4..8).for_each(|n| watcher.answer_late(n, 800));
         watcher.run(6000, |asked| *asked != node(1));
         assert_eq!((watcher.died.len(), watcher.suspects), (1, vec![]));
     }
@@ -589,6 +681,45 @@ mod tests {
         (50..57).for_each(|n| watcher.liveness.suspected(&node(n), watcher.now));
         watcher.run(3000, |asked| *asked != node(1));
         assert_eq!((watcher.died.len(), watcher.suspects), (1, vec![]));
+    }
+
+    #[test]
+    fn a_dead_node_is_asked_each_round_by_its_watchers_and_seldom_by_others() {
+        let mut watcher = Watcher::among(1000);
+        let is_alive = |asked: &NodeId| ![node(1), node(900)].contains(asked);
+        watcher.liveness.suspected(&node(900), watcher.now);
+        watcher.run(10_000, is_alive);
+        watcher.asked.clear();
+        watcher.run(50_000, is_alive);
+        assert_eq!([1, 900].map(|n| watcher.times_asked(n)), [50, 2]);
+        watcher.run(1000, |_| true);
+        assert!(watcher.liveness.dead.is_empty());
+        assert_eq!(watcher.returned, [node(1)]);
+    }
+
+    #[test]
+    fn a_late_answer_of_a_dead_node_causes_no_further_probes() {
+        let mut watcher = Watcher::among(100);
+        watcher.run(20_500, |_| false);
+        watcher.answer_late(1, 20_000);
+        assert!(!watcher.liveness.is_dead(&node(1)));
+        assert!(watcher.liveness.urgent.is_empty() && watcher.liveness.returned.is_empty());
+    }
+
+    #[test]
+    fn probes_that_await_late_answers_keep_their_places() {
+        let mut watcher = Watcher::among(100);
+        (4..8).for_each(|n| watcher.answer_late(n, 5000));
+        watcher.run(15_000, |_| false);
+        assert_eq!(watcher.asked.iter().collect::<BTreeSet<_>>().len(), PER_ROUND);
+    }
+
+    #[test]
+    fn the_many_answers_of_one_slow_node_do_not_make_all_late() {
+        let mut watcher = Watcher::among(100);
+        watcher.answer_late(9, 5000);
+        (0..RECENT).for_each(|_| watcher.liveness.timed(&node(9), 5000 * MS));
+        assert_eq!(watcher.liveness.round_trip(), Duration::ZERO);
     }
 
     #[test]

@@ -62,6 +62,9 @@ impl Actor {
             Control::Suspects { nodes } => {
                 nodes.iter().for_each(|node| self.state.liveness.suspected(node, Instant::now()));
             }
+            Control::Returned { nodes } => {
+                nodes.iter().for_each(|node| self.state.liveness.ask_again(node, Instant::now()));
+            }
             Control::Outranked { generation } => self.state.note_own_start(generation),
             Control::Binding { id } => self.answer_binding(node, origin.addr, id).await,
             Control::Mapped { id, source, reply } => {

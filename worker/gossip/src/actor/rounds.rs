@@ -29,16 +29,22 @@ impl Actor {
             self.protocol.probe(&mut self.state, node, id).await;
         }
         if !verdicts.suspects.is_empty() {
-            let message = Control::Suspects { nodes: verdicts.suspects };
-            for fact in self.state.peers.others().filter(|fact| fact.alive) {
-                self.state.send(fact.gossip_addr, &message).await;
-            }
+            self.tell_all(&Control::Suspects { nodes: verdicts.suspects }).await;
+        }
+        if !verdicts.returned.is_empty() {
+            self.tell_all(&Control::Returned { nodes: verdicts.returned }).await;
         }
         for node in &verdicts.expired {
             self.expire(node).await;
         }
         if verdicts.is_round {
             self.protocol.round(&mut self.state).await;
+        }
+    }
+
+    async fn tell_all(&self, message: &Control) {
+        for fact in self.state.peers.others().filter(|fact| fact.alive) {
+            self.state.send(fact.gossip_addr, message).await;
         }
     }
 
