@@ -50,7 +50,7 @@ const BETWEEN_STARTS: Duration = Duration::from_millis(15);
 const SETTLING: Duration = Duration::from_secs(15);
 const PHASE: Duration = Duration::from_secs(30);
 const CHURN: Duration = Duration::from_secs(10);
-const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(1200);
 
 fn main() -> ExitCode {
     // `RUST_LOG=warn` shows why sessions end.

@@ -32,6 +32,7 @@ pub(super) struct Discovery {
     given_up: BTreeSet<NodeId>,
     /// Two nodes that join at once may be in neither's roster. Each pulls again when all have its fact, so one finds the other.
     owes_second_look: bool,
+    greeted_at: Option<Instant>,
     /// There may be strangers.
     pub(super) is_outdated: bool,
 }
@@ -42,6 +43,7 @@ impl Default for Discovery {
             presumed: BTreeSet::new(),
             given_up: BTreeSet::new(),
             owes_second_look: false,
+            greeted_at: None,
             is_outdated: true,
         }
     }
@@ -73,6 +75,10 @@ fn strangers(state: &State) -> BTreeMap<&NodeId, SocketAddr> {
     let is_stranger =
         |node, addr| state.peers.fact_of(node).is_none_or(|f| !f.alive && f.gossip_addr != addr);
     members.map(|(node, addr)| (node, *addr)).filter(|(node, addr)| is_stranger(node, *addr)).collect()
+}
+
+fn shards_of_facts() -> impl Iterator<Item = Shard> {
+    (0..CELLS).map(|cell| Shard { scope: Scope::Cluster, cell })
 }
 
 impl Cells {
@@ -114,13 +120,9 @@ impl Cells {
     pub(super) fn meet_seed(&mut self, state: &State, origin: &Origin) {
         let is_listed = state.peers.roster().is_some_and(|roster| roster.members.contains_key(&origin.node));
         if !is_listed && state.config.seeds.contains(&origin.addr) {
-            self.want_all_facts(state, &origin.node, origin.addr);
-        }
-    }
-
-    fn want_all_facts(&mut self, state: &State, source: &NodeId, addr: SocketAddr) {
-        for cell in 0..CELLS {
-            self.want_shard(state, Shard { scope: Scope::Cluster, cell }, source, addr);
+            for shard in shards_of_facts() {
+                self.want_shard(state, shard, &origin.node, origin.addr);
+            }
         }
     }
 
@@ -130,22 +132,30 @@ impl Cells {
             && let Some(fact) = state.peers.others().filter(|fact| fact.alive).choose(&mut rand::rng())
         {
             self.discovery.owes_second_look = false;
-            self.want_all_facts(state, &fact.node, fact.gossip_addr);
+            for shard in shards_of_facts() {
+                self.want_sample(state, shard, fact.gossip_addr);
+            }
         }
     }
 
     /// The summaries in the probe and in its answer make both sides pull.
     pub(super) async fn greet_strangers(&mut self, state: &State) {
+        let (pace, now) = (pace(state), Instant::now());
+        if self.discovery.greeted_at.is_some_and(|at| now < at + pace.greeting_pause()) {
+            return;
+        }
+        // The turns go on without strangers, or all nodes would greet a new one in the same second.
+        self.discovery.greeted_at = Some(now);
         if !self.discovery.is_outdated {
             return;
         }
+        let most = GREETINGS_PER_ROUND * pace.greeting_rounds().max(1);
         let is_known = |seed: &SocketAddr| {
             *seed == state.fact.gossip_addr || state.peers.others().any(|f| f.gossip_addr == *seed)
         };
         let seeds = state.config.seeds.iter().copied().filter(|seed| !is_known(seed));
-        let mut chosen: BTreeSet<_> =
-            seeds.choose_multiple(&mut rand::rng(), GREETINGS_PER_ROUND).into_iter().collect();
-        chosen.extend(strangers(state).into_values().choose_multiple(&mut rand::rng(), GREETINGS_PER_ROUND));
+        let mut chosen: BTreeSet<_> = seeds.choose_multiple(&mut rand::rng(), most).into_iter().collect();
+        chosen.extend(strangers(state).into_values().choose_multiple(&mut rand::rng(), most));
         self.discovery.is_outdated = !chosen.is_empty();
         let greeting = Control::Ping { id: UNNUMBERED, summary: self.summary(state, state.me()) };
         for addr in chosen {

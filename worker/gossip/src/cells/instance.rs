@@ -4,6 +4,7 @@
 //! and a node's own state is a member like any other. Members have no heartbeats, and no address to which anything is sent.
 
 use std::{
+    iter,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     time::Duration,
 };
@@ -51,6 +52,14 @@ pub(super) fn adopt(chitchat: &mut Chitchat, state: &NodeState) {
     }
 }
 
+/// What a copy has of each state.
+#[derive(Clone, Copy)]
+pub(super) enum Depth {
+    /// Enough for a digest.
+    Versions,
+    Values,
+}
+
 /// Its task ends when it is dropped.
 pub(super) struct Instance {
     handle: ChitchatHandle,
@@ -85,12 +94,18 @@ impl Instance {
     }
 
     /// A new instance with the states of these owners.
-    pub(super) async fn copy(&self, owners: impl Iterator<Item = &NodeId>) -> Option<Self> {
+    pub(super) async fn copy(&self, owners: impl Iterator<Item = &NodeId>, depth: Depth) -> Option<Self> {
         let copy = Self::open().await?;
         let source = self.handle.chitchat().lock_owned().await;
         let mut target = copy.handle.chitchat().lock_owned().await;
         for state in owners.filter_map(|owner| source.node_state(&member(owner))) {
-            adopt(&mut target, state);
+            let (collected, version) = state.monotonic_property();
+            match depth {
+                Depth::Versions => {
+                    target.reset_node_state_if_update(state.chitchat_id(), iter::empty(), version, collected)
+                }
+                Depth::Values => adopt(&mut target, state),
+            }
         }
         Some(copy)
     }

@@ -106,14 +106,15 @@ pub(crate) enum Message {
     Poll,
     /// The sender's versions on the networks that it shares with the receiver.
     Versions { own: Vec<Stamp> },
-    /// chitchat's `Syn`.
+    /// chitchat's `Syn`, and a checksum of the versions in it.
     Pull {
         id: u64,
         shard: Shard,
+        checksum: u64,
         #[serde(skip)]
         bytes: Vec<u8>,
     },
-    /// A part of its `SynAck`, which has `total` bytes; none if the sender could not read the `Syn`.
+    /// A part of its `SynAck`, which has `total` bytes; none if the sender has the same versions, or could not read the `Syn`.
     Piece {
         at: Cursor,
         total: usize,

@@ -35,7 +35,7 @@ use self::{
     pulls::{Pulls, Replies, Urgency},
     push::Owed,
     relay::Relay,
-    repair::Source,
+    repair::{Source, is_live_peer},
     shard::Scope,
     store::Store,
 };
@@ -65,16 +65,20 @@ pub(crate) struct Cells {
     forgotten: BTreeMap<NodeId, Seq>,
     /// What this node's states on its networks say.
     is_settled: bool,
-    /// When the next pull without a reason is due, and the cell of the last.
-    next_sync: Instant,
+    /// Who was last asked in an owner's place.
+    last_source: NodeId,
+    /// The time and the cell of the last pull without a reason.
+    synced_at: Instant,
     sync_cell: u8,
+    /// The peer table's revision at the last purge.
+    purged_revision: u64,
 }
 
 impl Cells {
     pub(crate) async fn start(state: &mut State, open: Vec<OpenChange>) -> Self {
         let mut this = Self {
             store: Store::new(state.mux.serialiser()),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(state.me()),
             relay: Relay::default(),
             inbox: Inbox::new(),
             acks: BTreeSet::new(),
@@ -83,8 +87,10 @@ impl Cells {
             discovery: Discovery::default(),
             forgotten: BTreeMap::new(),
             is_settled: state.fact.settled,
-            next_sync: Instant::now() + state.config.timing.round,
+            last_source: state.me().clone(),
+            synced_at: Instant::now(),
             sync_cell: 0,
+            purged_revision: 0,
         };
         this.write_fact(state).await;
         for network in state.fact.networks.clone() {
@@ -204,9 +210,10 @@ impl Protocol for Cells {
             Some(Message::Versions { own }) => {
                 own.iter().for_each(|stamp| self.want(state, stamp, Urgency::AfterPush))
             }
-            Some(Message::Pull { id, shard, bytes }) => {
-                let reply = self.store.reply(&shard, &bytes).await.unwrap_or_default();
-                send(state, origin.addr, &self.replies.add(id, reply, end)).await;
+            Some(Message::Pull { id, shard, checksum, bytes }) => {
+                let is_same = checksum == self.store.checksum(&shard);
+                let reply = if is_same { None } else { self.store.reply(&shard, &bytes).await };
+                send(state, origin.addr, &self.replies.add(id, reply.unwrap_or_default(), end)).await;
             }
             Some(Message::More { at }) => {
                 if let Some(piece) = self.replies.more(at, end) {
@@ -215,7 +222,7 @@ impl Protocol for Cells {
             }
             Some(piece @ Message::Piece { .. }) => {
                 if let Some((shard, reply)) =
-                    self.pulls.receive(origin, piece, |node| state.is_alive(node), pace(state), now)
+                    self.pulls.receive(origin, piece, |node| is_live_peer(state, node), pace(state), now)
                 {
                     self.absorb(state, origin, shard, &reply).await;
                 }
@@ -290,14 +297,18 @@ impl Protocol for Cells {
         // The timeouts that are running follow the round trip.
         self.outbox.schedule(pace(state));
         self.pulls.schedule(pace(state));
-        self.relay.expire(now);
+        for (owner, report) in self.relay.expire(now) {
+            send(state, owner, &report).await;
+        }
         self.replies.expire(now);
         self.greet_strangers(state).await;
         self.look_again(state);
-        if now >= self.next_sync {
-            self.next_sync = now + state.config.timing.round;
+        if now >= self.synced_at + pace(state).sync_pause() {
+            self.synced_at = now;
             self.want_any(state);
-            self.purge(state).await;
+            if self.purged_revision != state.peers.revision() {
+                self.purge(state).await;
+            }
         }
     }
 

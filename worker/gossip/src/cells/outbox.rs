@@ -13,7 +13,7 @@ use proto::model::NodeId;
 
 use super::{
     pace::Pace,
-    shard::{Scope, cell_of},
+    shard::{CELLS, Scope, cell_of},
 };
 use crate::{change::Missing, record::Seq};
 
@@ -42,6 +42,27 @@ impl Due {
     fn add(&mut self, route: Route, scope: &Scope, from: Seq) {
         let earliest = self.pushes.entry(route).or_default().entry(scope.clone()).or_insert(from);
         *earliest = from.min(*earliest);
+    }
+}
+
+/// Which member of a cell is asked first to be its relay.
+#[derive(Clone, Copy, Default)]
+enum Relays {
+    /// The same for all owners, so that it can merge the most.
+    #[default]
+    Common,
+    /// If the cell has a member for each cell of owners, the one for this. A single relay would be buried if all owners send at once.
+    OfCell(u8),
+}
+
+impl Relays {
+    fn rank_among(self, members: usize) -> usize {
+        match self {
+            Self::OfCell(cell) if members >= usize::from(CELLS) => {
+                usize::from(cell) * members / usize::from(CELLS)
+            }
+            _ => 0,
+        }
     }
 }
 
@@ -115,14 +136,16 @@ struct Delivery {
     waiters: Vec<Waiter>,
     has_news: bool,
     is_relayed: bool,
+    /// Those of the last new change.
+    relays: Relays,
     /// When the last new change went out, and its version.
     sent_at: Option<Instant>,
     sent_version: Seq,
     next: Option<Instant>,
 }
 
-#[derive(Default)]
 pub(super) struct Outbox {
+    own_cell: u8,
     deliveries: BTreeMap<Scope, Delivery>,
     /// When new changes go out, if there are any.
     news_at: Option<Instant>,
@@ -130,6 +153,10 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
+    pub(super) fn new(me: &NodeId) -> Self {
+        Self { own_cell: cell_of(me), deliveries: BTreeMap::new(), news_at: None, sent_at: None }
+    }
+
     /// These members have version `from` at best, and need `version`.
     pub(super) fn post(
         &mut self,
@@ -212,6 +239,9 @@ impl Outbox {
     pub(super) fn due(&mut self, pace: Pace, now: Instant) -> Due {
         let mut due = Due::default();
         let sends_news = self.news_at.take_if(|at| *at <= now).is_some();
+        // Nodes seldom change their facts alone, and after a restart all do.
+        let first_choice =
+            if self.has_delivered(&Scope::Cluster) { Relays::Common } else { Relays::OfCell(self.own_cell) };
         for (scope, delivery) in &mut self.deliveries {
             let is_late = delivery.next.is_some_and(|at| at <= now);
             if is_late {
@@ -219,6 +249,7 @@ impl Outbox {
             }
             let is_new = sends_news && mem::take(&mut delivery.has_news);
             if is_new {
+                delivery.relays = first_choice;
                 delivery.send_news(scope, pace, now, &mut due);
             }
             if is_late || is_new {
@@ -308,7 +339,8 @@ impl Delivery {
         for (number, receivers) in groups {
             let turn = receivers.iter().map(|(_, lag)| lag.turn(occasion)).max().unwrap_or_default();
             let from = receivers.iter().map(|(_, lag)| lag.base(occasion)).min().unwrap_or_default();
-            let mut candidates = self.members.iter().filter(|node| group(node) == number).cycle();
+            let members: Vec<&NodeId> = self.members.iter().filter(|node| group(node) == number).collect();
+            let mut candidates = members.iter().copied().cycle().skip(self.relays.rank_among(members.len()));
             // A relay reports when all have answered, and those that were silent as relays are probably dead.
             let passed_over: Vec<&NodeId> = candidates.by_ref().take(turn).collect();
             let Some(relay) = candidates.next() else { continue };

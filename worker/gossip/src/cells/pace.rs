@@ -7,7 +7,7 @@ use std::time::Duration;
 use concurrency::ScaledPause;
 
 use super::shard::CELLS;
-use crate::Timing;
+use crate::{Timing, liveness::Limits};
 
 /// After a calm, an owner or a relay sends at once. What comes within such a pause shares the next message.
 const OWNER_PAUSE: ScaledPause =
@@ -51,6 +51,21 @@ impl Pace {
     /// a pull, so this grows with the round trip without a limit.
     pub(super) fn patience(self) -> Duration {
         RELAY_PAUSE.among(self.nodes).max(self.round_trip * 2) * 12
+    }
+
+    /// The rounds whose greetings go out together. So a stranger gets no more from all nodes than it would in a small swarm.
+    pub(super) fn greeting_rounds(self) -> usize {
+        self.nodes / self.timing.threshold.max(1)
+    }
+
+    pub(super) fn greeting_pause(self) -> Duration {
+        let round = Limits::from(self.timing).round().max(self.round_trip * 2);
+        round.saturating_mul(u32::try_from(self.greeting_rounds()).unwrap_or(u32::MAX))
+    }
+
+    /// Between the pulls that have no reason.
+    pub(super) fn sync_pause(self) -> Duration {
+        self.timing.round.max(self.round_trip * 4)
     }
 
     /// The time for the answer to a push, or to one that is relayed.

@@ -123,8 +123,11 @@ impl Relay {
         alike.into_iter().map(batch).collect()
     }
 
-    /// Forgets the deltas that their owners no longer ask about.
-    pub(super) fn expire(&mut self, now: Instant) {
-        self.jobs.retain(|_, job| job.end > now);
+    /// Forgets the deltas that their owners have not asked about for long, and reports those that a member still lacks. A slow
+    /// owner would otherwise begin anew with all members each time.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<(SocketAddr, Message)> {
+        let expired = self.jobs.extract_if(.., |_, job| job.end <= now);
+        let unreported = expired.filter(|(_, job)| !job.missing.is_empty() && !job.done.is_empty());
+        unreported.map(|(applied, job)| (job.owner_addr, Message::Report { applied, by: job.done })).collect()
     }
 }

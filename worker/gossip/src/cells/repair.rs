@@ -103,8 +103,15 @@ impl Cells {
         let network = shared_scopes(state, &fact.node).skip(1).choose(rng);
         let shards = network.into_iter().chain([Scope::Cluster]).map(|scope| Shard::of(&scope, &fact.node));
         for shard in shards.chain([Shard { scope: Scope::Cluster, cell: self.sync_cell }]) {
-            self.want_shard(state, shard, &fact.node, fact.gossip_addr);
+            // All nodes choose the same few dead ones, which may only be slow.
+            let other = if fact.alive { None } else { self.next_source(state, &shard, fact.gossip_addr) };
+            self.want_sample(state, shard, other.unwrap_or(fact).gossip_addr);
         }
+    }
+
+    /// Pulls a shard once, from `first_source` or whoever answers. The want is in this node's own name, so no owner has to reply.
+    pub(super) fn want_sample(&mut self, state: &State, shard: Shard, first_source: SocketAddr) {
+        self.want_shard(state, shard, state.me(), first_source);
     }
 
     /// [`Summary::networks`] of an owner, as this node holds its states.
@@ -136,26 +143,36 @@ impl Cells {
     }
 
     pub(super) async fn send_pulls(&mut self, state: &mut State) {
-        for request in self.pulls.due(|node| state.is_alive(node), pace(state), Instant::now()) {
+        for request in self.pulls.due(|node| is_live_peer(state, node), pace(state), Instant::now()) {
             match request {
                 Request::More { at, from } => send(state, from, &Message::More { at }).await,
                 Request::Begin { id, shard, owner, prefers_other } => {
-                    let is_member =
-                        |fact: &NodeFact| shard.scope.network().is_none_or(|id| fact.networks.contains(id));
-                    let others = state.peers.others().take_while(|_| prefers_other);
-                    let others =
-                        others.filter(|fact| fact.alive && fact.gossip_addr != owner && is_member(fact));
-                    let source = others.choose(&mut rand::rng()).map_or(owner, |fact| fact.gossip_addr);
+                    let other = prefers_other.then(|| self.next_source(state, &shard, owner)).flatten();
+                    let source = other.map_or(owner, |fact| fact.gossip_addr);
                     if let Some(bytes) = self.store.request(&shard).await {
-                        send(state, source, &Message::Pull { id, shard, bytes }).await;
+                        let checksum = self.store.checksum(&shard);
+                        send(state, source, &Message::Pull { id, shard, checksum, bytes }).await;
                     }
                 }
             }
         }
     }
 
+    /// The member whose turn it is to be asked in an owner's place.
+    fn next_source<'a>(
+        &mut self,
+        state: &'a State,
+        shard: &Shard,
+        owner: SocketAddr,
+    ) -> Option<&'a Arc<NodeFact>> {
+        let is_member = |fact: &NodeFact| shard.scope.network().is_none_or(|id| fact.networks.contains(id));
+        let mut others = state.peers.others_after(&self.last_source);
+        let fact = others.find(|fact| fact.alive && fact.gossip_addr != owner && is_member(fact))?;
+        self.last_source = fact.node.clone();
+        Some(fact)
+    }
+
     pub(super) async fn absorb(&mut self, state: &mut State, origin: &Origin, shard: Shard, reply: &[u8]) {
-        // The sender could not read the request.
         if reply.is_empty() {
             return;
         }
@@ -244,7 +261,12 @@ impl Cells {
                 self.store.remove(&scope, &useless).await;
             }
         }
+        self.purged_revision = state.peers.revision();
     }
+}
+
+pub(super) fn is_live_peer(state: &State, node: &NodeId) -> bool {
+    node != state.me() && state.is_alive(node)
 }
 
 /// Not if its owner is unknown, or has left the scope since.

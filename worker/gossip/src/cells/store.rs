@@ -8,7 +8,7 @@ use chitchat::{Chitchat, ChitchatMessage, DeletionStatus, NodeState, VersionedVa
 use proto::model::{NodeId, TaskId};
 
 use super::{
-    instance::{Instance, adopt, member, owner_of, values},
+    instance::{Depth, Instance, adopt, member, owner_of, values},
     message::{Base, Delta, Entry, Stamp},
     shard::{Scope, Shard, cell_of},
 };
@@ -58,6 +58,14 @@ impl Store {
 
     pub(super) fn owners(&self, scope: &Scope) -> impl Iterator<Item = &NodeId> + use<'_> {
         self.versions.range(Shard::all_of(scope)).flat_map(|(_, owners)| owners.keys())
+    }
+
+    /// FNV-1a of a shard's owners and their versions.
+    pub(super) fn checksum(&self, shard: &Shard) -> u64 {
+        let versions = self.versions.get(shard).into_iter().flatten();
+        let bytes = versions.flat_map(|(owner, version)| owner.as_str().bytes().chain(version.to_le_bytes()));
+        bytes
+            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
     }
 
     /// Changes an owner's state.
@@ -125,14 +133,14 @@ impl Store {
         self.instances.get(scope)?.with(read).await
     }
 
-    async fn copy(&self, shard: &Shard) -> Option<Instance> {
+    async fn copy(&self, shard: &Shard, depth: Depth) -> Option<Instance> {
         let Some(instance) = self.instances.get(&shard.scope) else { return Instance::open().await };
-        instance.copy(self.versions.get(shard).into_iter().flat_map(BTreeMap::keys)).await
+        instance.copy(self.versions.get(shard).into_iter().flat_map(BTreeMap::keys), depth).await
     }
 
     /// The first half of chitchat's exchange: what this node has of a shard.
     pub(super) async fn request(&mut self, shard: &Shard) -> Option<Vec<u8>> {
-        let syn = self.copy(shard).await?.syn().await?;
+        let syn = self.copy(shard, Depth::Versions).await?.syn().await?;
         self.serialiser.encode(syn).await
     }
 
@@ -140,7 +148,7 @@ impl Store {
     pub(super) async fn reply(&mut self, shard: &Shard, request: &[u8]) -> Option<Vec<u8>> {
         let syn = self.serialiser.decode(request).await;
         let syn = syn.filter(|syn| matches!(syn.message, ChitchatMessage::Syn { .. }))?;
-        let syn_ack = self.copy(shard).await?.call(syn).await?;
+        let syn_ack = self.copy(shard, Depth::Values).await?.call(syn).await?;
         self.serialiser.encode(syn_ack).await
     }
 
@@ -153,7 +161,7 @@ impl Store {
     ) -> Option<Vec<Option<Update>>> {
         let syn_ack = self.serialiser.decode(reply).await;
         let syn_ack = syn_ack.filter(|syn_ack| matches!(syn_ack.message, ChitchatMessage::SynAck { .. }))?;
-        let mut copy = self.copy(shard).await?;
+        let mut copy = self.copy(shard, Depth::Values).await?;
         // The third message would push what the source lacks. That is for its own pulls.
         copy.call(syn_ack).await?;
         let is_new = |owner: &NodeId, state: &NodeState| {
@@ -172,7 +180,7 @@ impl Store {
     /// chitchat cannot remove a state, so those that stay move into a new instance.
     pub(super) async fn remove(&mut self, scope: &Scope, owners: &BTreeSet<NodeId>) -> Option<()> {
         let staying = self.owners(scope).filter(|owner| !owners.contains(*owner));
-        let instance = self.instances.get(scope)?.copy(staying).await?;
+        let instance = self.instances.get(scope)?.copy(staying, Depth::Values).await?;
         self.instances.insert(scope.clone(), instance);
         for (_, versions) in self.versions.range_mut(Shard::all_of(scope)) {
             versions.retain(|owner, _| !owners.contains(owner));

@@ -56,7 +56,9 @@ async fn store_passes_on_what_it_has_pulled_and_loses_a_removed_member() {
     for n in [1, neighbour] {
         owner.import(&delta(n, Base::Reset(5), 5, "k", Some("v"))).await.unwrap();
     }
+    assert_ne!(second.checksum(&shard), owner.checksum(&shard));
     assert_eq!(pull(&mut second, &mut owner, &shard).await, 2);
+    assert_eq!(second.checksum(&shard), owner.checksum(&shard));
     assert_eq!(pull(&mut second, &mut owner, &shard).await, 0);
     second.remove(&scope(), &[node(neighbour)].into()).await.unwrap();
     assert_eq!(pull(&mut third, &mut second, &shard).await, 1);
@@ -121,7 +123,7 @@ proptest! {
 fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
     let (pace, now) =
         (Pace { timing: Timing::default(), nodes: 200, round_trip: Duration::ZERO }, Instant::now());
-    let (mut outbox, members): (_, Vec<_>) = (Outbox::default(), (0..200).map(node).collect());
+    let (mut outbox, members): (_, Vec<_>) = (Outbox::new(&node(1000)), (0..200).map(node).collect());
     outbox.post(&scope(), 1, 2, members.clone(), now);
     outbox.send_by(now, pace);
     let relays = |outbox: &mut Outbox| -> BTreeSet<NodeId> {
@@ -143,10 +145,28 @@ fn outbox_asks_a_silent_relay_again_then_the_next_and_few_members_directly() {
 }
 
 #[test]
+fn outbox_spreads_facts_over_the_relays_of_a_large_cell_and_records_not() {
+    let relays = |scope: &Scope, nodes: usize| {
+        let pace = Pace { timing: Timing::default(), nodes, round_trip: Duration::ZERO };
+        let (now, mut relays) = (Instant::now(), BTreeSet::new());
+        for owner in 0..100 {
+            let mut outbox = Outbox::new(&node(owner));
+            outbox.post(scope, 1, 2, (0..nodes).map(node).collect(), now);
+            outbox.send_by(now, pace);
+            relays.extend(outbox.due(pace, now).pushes.into_keys().map(|route| route.to));
+        }
+        relays.len()
+    };
+    assert_eq!(relays(&Scope::Cluster, 100), 16);
+    assert_eq!(relays(&Scope::Cluster, 1000), 256);
+    assert_eq!(relays(&scope(), 1000), 16);
+}
+
+#[test]
 fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
     let (pace, now) =
         (Pace { timing: Timing::default(), nodes: 2, round_trip: Duration::ZERO }, Instant::now());
-    let mut outbox = Outbox::default();
+    let mut outbox = Outbox::new(&node(1000));
     let post = |outbox: &mut Outbox, version| {
         let (missing, handle) = tokio::sync::watch::channel(BTreeSet::from([node(1)]));
         outbox.post(&scope(), version - 1, version, vec![node(1)], now);
@@ -166,7 +186,7 @@ fn outbox_waits_for_a_stalled_member_once_and_again_when_it_has_answered() {
 fn outbox_sends_an_unchanged_state_only_to_a_new_member() {
     let (pace, now) =
         (Pace { timing: Timing::default(), nodes: 3, round_trip: Duration::ZERO }, Instant::now());
-    let mut outbox = Outbox::default();
+    let mut outbox = Outbox::new(&node(1000));
     let mut post = |version, member| -> Vec<NodeId> {
         outbox.post(&scope(), 0, version, vec![node(member)], now);
         outbox.send_by(now, pace);
@@ -250,4 +270,16 @@ fn relay_merges_owners_and_repeats_only_for_who_is_missing() {
     relay.acked(&deltas[0].to, &node(2), 7);
     let by = members.map(|member| (member, 7)).into();
     assert_eq!(relay.take_reports(), [(addr, Message::Report { applied: deltas[0].to.clone(), by })]);
+}
+
+#[test]
+fn relay_reports_what_it_has_when_it_gives_up_on_a_member() {
+    let (pace, now) =
+        (Pace { timing: Timing::default(), nodes: 200, round_trip: Duration::ZERO }, Instant::now());
+    let (mut relay, addr) = (Relay::default(), ([192, 0, 2, 1], 1).into());
+    let change = delta(9, Base::Version(1), 2, "k", None);
+    relay.accept(change.clone(), &[node(1), node(2)], addr, pace, now);
+    relay.acked(&change.to, &node(1), 7);
+    let report = Message::Report { applied: change.to, by: [(node(1), 7)].into() };
+    assert_eq!(relay.expire(now + pace.timing.round * 2), [(addr, report)]);
 }

@@ -8,6 +8,7 @@ mod selection;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    ops::Bound::{Excluded, Unbounded},
     sync::Arc,
 };
 
@@ -240,14 +241,14 @@ impl PeerTable {
         }
         match (&before, &self.roster) {
             (None, None) => {}
-            (Some(old), Some(new)) if old.down == new.down && old.as_of <= new.as_of => {
+            (Some(old), Some(new)) if old.as_of <= new.as_of => {
                 let changes =
                     self.joined.iter().flat_map(|id| persistent::changes(old.holders(id), new.holders(id)));
                 let holders = changes.flat_map(|change| change.values()).map(|holder| &holder.node);
                 let listed = self.listed.values().flat_map(BTreeMap::keys);
-                self.selection
-                    .stale
-                    .extend(holders.chain(self.selection.ahead.keys()).chain(listed).cloned());
+                let flipped = old.down.symmetric_difference(&new.down);
+                let concerned = holders.chain(self.selection.ahead.keys()).chain(listed).chain(flipped);
+                self.selection.stale.extend(concerned.cloned());
             }
             _ => self.reconsider_all(),
         }
@@ -352,7 +353,18 @@ impl PeerTable {
 
     /// All other nodes that have not left the cluster.
     pub(super) fn others(&self) -> impl Iterator<Item = &Arc<NodeFact>> {
-        self.peers.values().filter_map(|p| p.fact.as_ref()).filter(|f| f.node != self.me && !f.left)
+        self.peers.values().filter_map(|peer| self.fact_of_other(peer))
+    }
+
+    /// [`Self::others`], beginning with the one that follows `node` by id.
+    pub(super) fn others_after(&self, node: &NodeId) -> impl Iterator<Item = &Arc<NodeFact>> + use<'_> {
+        let later = self.peers.range::<NodeId, _>((Excluded(node), Unbounded));
+        let ring = later.chain(self.peers.range::<NodeId, _>(..=node));
+        ring.filter_map(|(_, peer)| self.fact_of_other(peer))
+    }
+
+    fn fact_of_other<'a>(&self, peer: &'a Peer) -> Option<&'a Arc<NodeFact>> {
+        peer.fact.as_ref().filter(|fact| fact.node != self.me && !fact.left)
     }
 
     pub(super) fn record(
