@@ -3,6 +3,7 @@
 //! `make bench BENCHES=hollow`; `HOLLOW=1000` with `CHANGES=20` a second, and `AGENTS=5000` are the defaults. 0 leaves a part out.
 
 mod node;
+mod slow_thread;
 
 use std::{
     env,

@@ -9,7 +9,6 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
-    thread,
     time::{Duration, Instant},
 };
 
@@ -32,12 +31,10 @@ use proto::{
     pb,
 };
 use rand::Rng;
-use tokio::{
-    runtime::{Builder, Handle},
-    sync::{oneshot, watch},
-    task::JoinSet,
-};
+use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 use worker::agent::{Agent, AgentConfig, Progress, WorkerDir};
+
+use crate::slow_thread::SlowThread;
 
 /// The headers of Ethernet, IPv4 and UDP.
 const HEADERS: u64 = 42;
@@ -144,48 +141,39 @@ pub struct Machine {
 pub struct Hollow {
     pub gossip: Gossip,
     pub delays: Delays,
-    /// Its agent and its gossip end when this is dropped.
-    _stop: oneshot::Sender<()>,
-    /// Only nodes with gossip have one.
-    thread: Option<thread::JoinHandle<()>>,
+    _tasks: JoinSet<()>,
+    /// Only nodes with gossip have their own.
+    threads: Vec<SlowThread>,
 }
 
 impl Hollow {
     /// Stops all at once, and waits until their ports are free.
     pub fn stop_all(nodes: Vec<Self>) {
-        let threads: Vec<_> = nodes.into_iter().filter_map(|node| node.thread).collect();
+        let threads: Vec<_> = nodes.into_iter().flat_map(|node| node.threads).map(SlowThread::stop).collect();
         threads.into_iter().for_each(|thread| _ = thread.join());
     }
 }
 
 impl Machine {
-    /// A node with gossip gets a thread, and so the same share of the processors as every other, as if it had a slow machine of its
-    /// own. The others run on the caller's runtime.
+    /// As in the daemon, gossip has a thread apart from the agent, whose heartbeats must not wait for it. Nodes without gossip run on
+    /// the caller's runtime.
     pub fn start(&self, tally: &Arc<Tally>) -> Result<Hollow> {
-        let own = self.has_gossip.then(|| Builder::new_current_thread().enable_all().build()).transpose()?;
-        let handle = own.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
-        let _inside = handle.enter();
+        let threads =
+            if self.has_gossip { vec![SlowThread::start()?, SlowThread::start()?] } else { Vec::new() };
+        let [for_agent, for_gossip] =
+            [0, 1].map(|n| threads.get(n).map_or_else(Handle::current, |thread| thread.runtime.clone()));
+        let _inside = for_agent.enter();
         let delays = Delays::default();
-        let (gossip, tasks) = self.spawn_tasks(tally, &delays)?;
-        let (stop, stopped) = oneshot::channel();
-        let run = async move {
-            let _tasks = tasks;
-            let _ = stopped.await;
-        };
-        let Some(own) = own else {
-            tokio::spawn(run);
-            return Ok(Hollow { gossip, delays, _stop: stop, thread: None });
-        };
-        let thread = thread::spawn(move || {
-            // Otherwise a thousand busy threads would leave nothing to the managers.
-            // SAFETY: The call takes no pointer. On Linux it affects only this thread.
-            unsafe { libc::nice(19) };
-            own.block_on(run);
-        });
-        Ok(Hollow { gossip, delays, _stop: stop, thread: Some(thread) })
+        let (gossip, tasks) = self.spawn_tasks(tally, &delays, &for_gossip)?;
+        Ok(Hollow { gossip, delays, _tasks: tasks, threads })
     }
 
-    fn spawn_tasks(&self, tally: &Arc<Tally>, delays: &Delays) -> Result<(Gossip, JoinSet<()>)> {
+    fn spawn_tasks(
+        &self,
+        tally: &Arc<Tally>,
+        delays: &Delays,
+        for_gossip: &Handle,
+    ) -> Result<(Gossip, JoinSet<()>)> {
         let description = NodeDescription {
             hostname: self.name.clone(),
             os: "linux".into(),
@@ -217,6 +205,7 @@ impl Machine {
             timing: Timing::default(),
         };
         let gossip = if self.has_gossip {
+            let _inside = for_gossip.enter();
             Gossip::start_on(Arc::new(CountedUdp(Udp::bind(self.addr)?, tally.clone())), config, agent.keys())
         } else {
             Gossip::silent()
@@ -226,7 +215,7 @@ impl Machine {
         let mut tasks = agent.start(gossip.clone(), Arc::new(NoLogs), progress);
         tasks.spawn(supervise(node, assigned, gossip.clone(), reports, reached, tally.clone()));
         if self.has_gossip {
-            tasks.spawn(observe(gossip.clone(), tally.clone(), delays.clone()));
+            tasks.spawn_on(observe(gossip.clone(), tally.clone(), delays.clone()), for_gossip);
         }
         Ok((gossip, tasks))
     }
