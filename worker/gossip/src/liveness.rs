@@ -68,6 +68,11 @@ impl Limits {
         self.dead_after / 3
     }
 
+    /// If so many nodes all ask one with this many rounds in between, it is asked as often as in a small cluster.
+    pub fn rounds_among(self, nodes: usize) -> u32 {
+        u32::try_from(nodes / self.small_cluster_nodes.max(1)).unwrap_or(u32::MAX)
+    }
+
     /// Between the tries of a probe: 150 ms.
     fn retry(self) -> Duration {
         self.dead_after / 20
@@ -487,10 +492,8 @@ impl Liveness {
         ring(&self.nodes, &self.me).take(WATCHED)
     }
 
-    /// If all nodes probe one at this pace, it gets as many probes as it would in a small cluster.
     fn pause_of_all(&self) -> Duration {
-        let rounds = self.nodes.len() / self.limits.small_cluster_nodes.max(1);
-        self.limits.round().saturating_mul(u32::try_from(rounds).unwrap_or(u32::MAX))
+        self.limits.round().saturating_mul(self.limits.rounds_among(self.nodes.len()))
     }
 
     /// The pause for a dead node doubles with each probe, except for those who watch it.

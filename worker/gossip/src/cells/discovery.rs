@@ -149,7 +149,7 @@ impl Cells {
         if !self.discovery.is_outdated {
             return;
         }
-        let most = GREETINGS_PER_ROUND * pace.greeting_rounds().max(1);
+        let most = GREETINGS_PER_ROUND * pace.greeting_rounds().max(1) as usize;
         let is_known = |seed: &SocketAddr| {
             *seed == state.fact.gossip_addr || state.peers.others().any(|f| f.gossip_addr == *seed)
         };

@@ -54,13 +54,13 @@ impl Pace {
     }
 
     /// The rounds whose greetings go out together. So a stranger gets no more from all nodes than it would in a small swarm.
-    pub(super) fn greeting_rounds(self) -> usize {
-        self.nodes / self.timing.threshold.max(1)
+    pub(super) fn greeting_rounds(self) -> u32 {
+        Limits::from(self.timing).rounds_among(self.nodes)
     }
 
     pub(super) fn greeting_pause(self) -> Duration {
         let round = Limits::from(self.timing).round().max(self.round_trip * 2);
-        round.saturating_mul(u32::try_from(self.greeting_rounds()).unwrap_or(u32::MAX))
+        round.saturating_mul(self.greeting_rounds())
     }
 
     /// Between the pulls that have no reason.
