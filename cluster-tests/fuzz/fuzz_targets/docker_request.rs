@@ -5,5 +5,4 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     docker_api::fuzzing::request(bytes);
-    node::builds::fuzz(bytes);
 });

@@ -82,6 +82,51 @@ fn build_sends_what_is_not_ignored_and_reuses_its_stages() -> Result<()> {
 }
 
 #[test]
+fn cache_from_reuses_the_steps_of_a_loaded_image() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let (dir, archive) = (host.dir().join("context"), host.dir().join("app.tar"));
+    let dockerfile = format!(
+        "FROM {IMAGE}\nARG A=1\nWORKDIR /app\nCOPY file .\nRUN cat /proc/sys/kernel/random/uuid >made"
+    );
+    write(&dir, &[("Dockerfile", &dockerfile), ("file", "")])?;
+    let (path, archive) = (dir.to_str().unwrap(), archive.to_str().unwrap());
+    let id = build(host, &[path])?;
+    ensure!(host.rnctl(&["history", "--no-trunc", "app"])?.contains("|1 A=1 /bin/sh -c cat"));
+    host.rnctl(&["save", "-o", archive, "app"])?;
+    host.rnctl(&["rmi", "app"])?;
+    host.rnctl(&["load", "-i", archive])?;
+    host.rnctl(&["tag", "app", "loaded"])?;
+    ensure!(build(host, &[path])? != id, "an image from elsewhere is no cache unless it is named");
+    ensure!(build(host, &["--cache-from", "loaded", path])? == id);
+    let said = host.rnctl(&["build", "--network=none", "--build-arg", "TYPO=1", path])?;
+    ensure!(said.contains("build-args [TYPO] were not consumed"), "{said}");
+    Ok(())
+}
+
+/// Debian's BuildKit is too old to judge these.
+#[test]
+fn copy_keeps_parents_and_leaves_out_what_is_excluded() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let dir = host.dir().join("context");
+    let steps = "COPY --parents **/*.json /t/a/\nCOPY --parents web/./src/x /t/b/\nCOPY --exclude=**/*.json --chmod=go= web /t/c";
+    write(
+        &dir,
+        &[
+            ("Dockerfile", &format!("FROM {IMAGE}\n{steps}")),
+            ("top.json", ""),
+            ("web/src/p.json", ""),
+            ("web/src/x", ""),
+        ],
+    )?;
+    build(host, &[dir.to_str().unwrap()])?;
+    let files = shell(host, "cd /t; echo $(busybox find . -type f | sort) $(stat -c %a c/src/x)")?;
+    ensure!(files == "./a/top.json ./a/web/src/p.json ./b/src/x ./c/src/x 600", "{files}");
+    Ok(())
+}
+
+#[test]
 fn files_contexts_and_archives_come_from_web_servers() -> Result<()> {
     let tools = [("git", "git"), ("xz", "xz-utils"), ("bzip2", "bzip2")];
     if skip::unless(&tools.map(|(program, package)| Need::Tool { program, package })) {

@@ -1,4 +1,4 @@
-//! `.dockerignore`: which files are left out of a build context.
+//! `.dockerignore`: which files are left out of a build context. `COPY` has the same patterns.
 
 use std::str::FromStr;
 
@@ -46,38 +46,61 @@ impl Patterns {
     }
 }
 
+/// A pattern for one name: Go's `filepath.Match`.
+pub struct Glob(Regex);
+
+impl Glob {
+    /// Whether a text has wildcards.
+    pub fn is_in(text: &str) -> bool {
+        text.contains(['*', '?', '['])
+    }
+
+    pub fn parse(pattern: &str) -> Option<Self> {
+        Regex::new(&format!("(?s)^{}$", translated(pattern)?)).ok().map(Self)
+    }
+
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.is_match(name)
+    }
+}
+
 impl Pattern {
-    /// Go's `filepath.Match`, and `**` for any number of directories.
     fn parse(line: &str) -> Option<Self> {
         let (is_exception, line) = line.strip_prefix('!').map_or((false, line), |rest| (true, rest.trim()));
         let pattern = Some(line).filter(|line| !line.is_empty()).map(clean)?;
-        let (mut regex, mut chars) = (String::new(), pattern.chars().peekable());
-        while let Some(c) = chars.next() {
-            match c {
-                '*' if chars.next_if_eq(&'*').is_some() => {
-                    chars.next_if_eq(&'/');
-                    regex += if chars.peek().is_none() { ".*" } else { "(.*/)?" };
-                }
-                '*' => regex += "[^/]*",
-                '?' => regex += "[^/]",
-                '\\' => regex += &literal(chars.next()?),
-                '[' => {
-                    regex += if chars.next_if_eq(&'^').is_some() { "[^" } else { "[" };
-                    loop {
-                        match chars.next()? {
-                            ']' => break regex += "]",
-                            '-' => regex += "-",
-                            '\\' => regex += &literal(chars.next()?),
-                            c => regex += &literal(c),
-                        }
-                    }
-                }
-                c => regex += &literal(c),
-            }
-        }
+        let regex = translated(&pattern)?;
         let prefix = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default().to_owned();
         Some(Self { regex: Regex::new(&format!("(?s)^{regex}(/.*)?$")).ok()?, prefix, is_exception })
     }
+}
+
+/// Go's `filepath.Match`, and `**` for any number of directories, as a regular expression.
+fn translated(pattern: &str) -> Option<String> {
+    let (mut regex, mut chars) = (String::new(), pattern.chars().peekable());
+    while let Some(c) = chars.next() {
+        match c {
+            '*' if chars.next_if_eq(&'*').is_some() => {
+                chars.next_if_eq(&'/');
+                regex += if chars.peek().is_none() { ".*" } else { "(.*/)?" };
+            }
+            '*' => regex += "[^/]*",
+            '?' => regex += "[^/]",
+            '\\' => regex += &literal(chars.next()?),
+            '[' => {
+                regex += if chars.next_if_eq(&'^').is_some() { "[^" } else { "[" };
+                loop {
+                    match chars.next()? {
+                        ']' => break regex += "]",
+                        '-' => regex += "-",
+                        '\\' => regex += &literal(chars.next()?),
+                        c => regex += &literal(c),
+                    }
+                }
+            }
+            c => regex += &literal(c),
+        }
+    }
+    Some(regex)
 }
 
 fn literal(c: char) -> String {

@@ -76,7 +76,7 @@ pub struct BuildOptions {
     pub remote: String,
     /// Path of the Dockerfile in the context; empty for `Dockerfile`.
     pub dockerfile: String,
-    /// The last stage to build; empty for all.
+    /// The stage to build; empty for the last.
     pub target: String,
     /// Values for `ARG`; `None` for the instruction's default.
     pub args: BTreeMap<String, Option<String>>,

@@ -1,149 +1,104 @@
-//! `docker import --change`: applies Dockerfile instructions to an image's configuration. Pure.
+//! Applies Dockerfile instructions to an image's configuration: for a build, and for `--change` of `import` and `commit`. Pure.
 
-use std::path::Path;
+use dockerfile::{Command, Expander, Healthcheck, Instruction, Setting, Variables};
 
-use proto::parse::{duration, signal};
+use crate::{
+    ImageConfig, ImageDocument, ImageError, ImageHealthcheck, Result, config::Empty, tree::TreePath,
+};
 
-use crate::{ImageConfig, ImageError, ImageHealthcheck, Result, config::Empty};
+/// Applies the settings of one stage, or the changes of one command.
+#[derive(Debug, Default)]
+pub struct ConfigEditor {
+    /// The command is not the base image's, so a new entry point keeps it.
+    has_command: bool,
+}
 
-/// Applies one instruction.
-pub fn apply(config: &mut ImageConfig, change: &str) -> Result<()> {
-    let change = change.trim();
-    let (word, rest) = change.split_once(char::is_whitespace).unwrap_or((change, ""));
-    let rest = rest.trim();
-    let invalid = |why: &str| ImageError::Invalid(format!("invalid change {change:?}: {why}"));
-    if rest.is_empty() {
-        return Err(invalid("the instruction needs an argument"));
-    }
-    match word.to_ascii_uppercase().as_str() {
-        "CMD" => config.cmd = command(rest),
-        "ENTRYPOINT" => config.entrypoint = command(rest),
-        "ENV" => {
-            for (name, value) in pairs(rest).ok_or_else(|| invalid("expected NAME=value"))? {
-                let prefix = format!("{name}=");
-                config.env.retain(|entry| !entry.starts_with(&prefix));
-                config.env.push(format!("{prefix}{value}"));
+impl ConfigEditor {
+    /// The setting has been expanded.
+    pub fn apply(&mut self, document: &mut ImageDocument, setting: Setting) {
+        let config = &mut document.config;
+        match setting {
+            Setting::Cmd(line) => {
+                config.cmd = line.words(&config.shell);
+                self.has_command = true;
             }
-        }
-        "LABEL" => config.labels.extend(pairs(rest).ok_or_else(|| invalid("expected NAME=value"))?),
-        "EXPOSE" => {
-            for word in rest.split_whitespace() {
-                let (port, protocol) = word.split_once('/').unwrap_or((word, "tcp"));
-                let protocol = protocol.to_ascii_lowercase();
-                if port.parse::<u16>().is_err() || !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
-                    return Err(invalid("expected PORT[/tcp|udp|sctp]"));
+            Setting::Entrypoint(line) => {
+                config.entrypoint = line.words(&config.shell);
+                if !self.has_command {
+                    config.cmd.clear();
                 }
-                config.exposed_ports.insert(format!("{port}/{protocol}"), Empty {});
+            }
+            Setting::Env(pairs) => pairs.iter().for_each(|(name, value)| config.set_variable(name, value)),
+            Setting::Expose(ports) => {
+                config.exposed_ports.extend(ports.into_iter().map(|port| (port, Empty {})))
+            }
+            Setting::Healthcheck(Healthcheck {
+                test,
+                interval,
+                timeout,
+                start_period,
+                start_interval,
+                retries,
+            }) => {
+                let test = Some(test);
+                config.healthcheck =
+                    Some(ImageHealthcheck { test, interval, timeout, start_period, start_interval, retries });
+            }
+            Setting::Label(pairs) => config.labels.extend(pairs),
+            Setting::Maintainer(author) => document.author = author,
+            Setting::OnBuild(trigger) => config.on_build.push(trigger),
+            Setting::Shell(words) => config.shell = words,
+            Setting::StopSignal(name) => config.stop_signal = name,
+            Setting::User(name) => config.user = name,
+            Setting::Volume(paths) => config.volumes.extend(paths.into_iter().map(|path| (path, Empty {}))),
+            Setting::Workdir(path) => {
+                config.working_dir = TreePath::of(&config.absolute(&path)).path.display().to_string()
             }
         }
-        "VOLUME" => {
-            for path in list(rest).unwrap_or_else(|| rest.split_whitespace().map(str::to_owned).collect()) {
-                config.volumes.insert(path, Empty {});
+    }
+}
+
+impl ImageDocument {
+    /// Applies the instructions of `--change`. Clients may put several into one, a line each.
+    pub fn apply_changes(&mut self, changes: &[String]) -> Result<()> {
+        let mut editor = ConfigEditor::default();
+        for change in changes {
+            let invalid = |why: &dyn ToString| {
+                ImageError::Invalid(format!("invalid change {change:?}: {}", why.to_string()))
+            };
+            for instruction in Instruction::parse_all(change).map_err(|error| invalid(&error))? {
+                let Command::Set(setting) = instruction.command else {
+                    return Err(invalid(&"only instructions that change the configuration can be applied"));
+                };
+                let expanded = setting.expanded(&Expander::new('\\', &self.config.variables()));
+                editor.apply(self, expanded.map_err(|error| invalid(&error))?);
             }
         }
-        "USER" => config.user = rest.to_owned(),
-        "WORKDIR" => {
-            let base = if config.working_dir.is_empty() { "/" } else { &config.working_dir };
-            config.working_dir = Path::new(base).join(rest).to_string_lossy().into_owned();
+        Ok(())
+    }
+}
+
+impl ImageConfig {
+    pub fn variables(&self) -> Variables {
+        let pairs = self.env.iter().map(|entry| entry.split_once('=').unwrap_or((entry, "")));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// Puts the working directory before a relative path.
+    pub fn absolute(&self, path: &str) -> String {
+        if path.starts_with('/') {
+            return path.to_owned();
         }
-        "STOPSIGNAL" => {
-            signal::number(rest).ok_or_else(|| invalid("no such signal"))?;
-            config.stop_signal = rest.to_owned();
-        }
-        "HEALTHCHECK" => {
-            config.healthcheck = Some(healthcheck(rest).ok_or_else(|| {
-                invalid("expected [--interval=5s] [--timeout=5s] [--start-period=5s] [--retries=3] CMD command, or NONE")
-            })?);
-        }
-        _ => {
-            return Err(invalid(
-                "only CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, STOPSIGNAL, USER, VOLUME and WORKDIR can be set",
-            ));
+        format!("{}/{path}", self.working_dir.trim_end_matches('/'))
+    }
+
+    fn set_variable(&mut self, name: &str, value: &str) {
+        let entry = format!("{name}={value}");
+        match self.env.iter_mut().find(|old| old.split('=').next() == Some(name)) {
+            Some(old) => *old = entry,
+            None => self.env.push(entry),
         }
     }
-    Ok(())
-}
-
-/// `[--interval=5s …] CMD command`, or `NONE`.
-fn healthcheck(text: &str) -> Option<ImageHealthcheck> {
-    let mut check = ImageHealthcheck::default();
-    let mut rest = text;
-    while let Some(option) = rest.strip_prefix("--") {
-        let (option, after) = option.split_once(char::is_whitespace)?;
-        let (name, value) = option.split_once('=')?;
-        match name {
-            "interval" => check.interval = nanos(value)?,
-            "timeout" => check.timeout = nanos(value)?,
-            "start-period" => check.start_period = nanos(value)?,
-            "start-interval" => check.start_interval = nanos(value)?,
-            "retries" => check.retries = value.parse().ok()?,
-            _ => return None,
-        }
-        rest = after.trim_start();
-    }
-    let (word, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-    let test = match (word.to_ascii_uppercase().as_str(), command.trim()) {
-        ("NONE", "") => vec!["NONE".to_owned()],
-        ("CMD", "") => return None,
-        ("CMD", command) => match list(command) {
-            Some(words) => std::iter::once("CMD".to_owned()).chain(words).collect(),
-            None => vec!["CMD-SHELL".to_owned(), command.to_owned()],
-        },
-        _ => return None,
-    };
-    check.test = Some(test);
-    Some(check)
-}
-
-/// Parses a duration in Go's format; in ns.
-fn nanos(text: &str) -> Option<u64> {
-    u64::try_from(duration::nanos(text).ok()?).ok()
-}
-
-fn list(text: &str) -> Option<Vec<String>> {
-    text.starts_with('[').then(|| serde_json::from_str(text).ok()).flatten()
-}
-
-/// A JSON list is a program with its arguments; anything else is run by a shell.
-fn command(text: &str) -> Vec<String> {
-    list(text).unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned(), text.to_owned()])
-}
-
-/// `a=b c="d e"`, or the old form `a b c`.
-fn pairs(text: &str) -> Option<Vec<(String, String)>> {
-    let words = words(text)?;
-    let first = words.first()?;
-    if !first.contains('=') {
-        let (name, value) = text.split_once(char::is_whitespace)?;
-        return Some(vec![(name.to_owned(), value.trim().to_owned())]);
-    }
-    words
-        .into_iter()
-        .map(|word| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
-        .map(|pair| pair.filter(|(name, _)| !name.is_empty()))
-        .collect()
-}
-
-/// Splits at spaces that are neither quoted nor escaped; `None` if a quote is not closed.
-fn words(text: &str) -> Option<Vec<String>> {
-    let mut words = Vec::new();
-    let mut word = None::<String>;
-    let mut quote = None;
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (quote, c) {
-            (Some(open), c) if c == open => quote = None,
-            (None, '"' | '\'') => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (None | Some('"'), '\\') => word.get_or_insert_default().extend(chars.next()),
-            (None, c) if c.is_whitespace() => words.extend(word.take()),
-            (_, c) => word.get_or_insert_default().push(c),
-        }
-    }
-    words.extend(word);
-    quote.is_none().then_some(words)
 }
 
 #[cfg(test)]
@@ -154,8 +109,7 @@ mod tests {
 
     #[test]
     fn instructions_set_the_configuration() {
-        let mut config = ImageConfig::default();
-        for change in [
+        let changes = [
             "CMD [\"httpd\", \"-f\"]",
             "entrypoint exec \"$@\"",
             "ENV A=1 B=\"two words\" C=x\\ y",
@@ -169,12 +123,13 @@ mod tests {
             "STOPSIGNAL SIGQUIT",
             "VOLUME [\"/data\"]",
             "HEALTHCHECK --interval=1m30s --timeout=500ms --retries=2 CMD wget -q localhost",
-        ] {
-            apply(&mut config, change).unwrap();
-        }
+        ];
+        let mut document = ImageDocument::scratch();
+        document.apply_changes(&changes.map(str::to_owned)).unwrap();
+        let config = document.config;
         assert_eq!(config.cmd, ["httpd", "-f"]);
         assert_eq!(config.entrypoint, ["/bin/sh", "-c", "exec \"$@\""]);
-        assert_eq!(config.env, ["B=two words", "C=x y", "A=2", "OLD=some value"]);
+        assert_eq!(config.env, ["A=2", "B=two words", "C=x y", "OLD=some value"]);
         assert_eq!(config.exposed_ports.keys().collect::<Vec<_>>(), ["53/udp", "80/tcp"]);
         assert_eq!(config.working_dir, "/srv/data");
         assert_eq!((config.user.as_str(), config.stop_signal.as_str()), ("app:app", "SIGQUIT"));
@@ -197,7 +152,7 @@ mod tests {
             "HEALTHCHECK --every=1s CMD true",
             "HEALTHCHECK CMD",
         ] {
-            let error = apply(&mut ImageConfig::default(), change).unwrap_err();
+            let error = ImageDocument::scratch().apply_changes(&[change.to_owned()]).unwrap_err();
             assert!(error.to_string().contains("invalid change"), "{error}");
         }
     }

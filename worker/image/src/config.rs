@@ -82,6 +82,9 @@ pub struct History {
     /// The command did not make a layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
+    /// Identifies a step of rn's builder, with all earlier ones and their inputs. It is here so that it travels with the image.
+    #[serde(rename = "rn.cache-key", skip_serializing_if = "String::is_empty")]
+    pub cache_key: String,
 }
 
 /// An image's configuration document.
@@ -222,6 +225,7 @@ impl ImageDocument {
             comment: comment.to_owned(),
             created_by: created_by.to_owned(),
             empty_layer: layer.is_none(),
+            cache_key: String::new(),
         });
         self.rootfs.diff_ids.extend(layer);
     }

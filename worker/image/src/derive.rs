@@ -3,18 +3,8 @@
 use std::io::Read;
 
 use proto::parse::Reference;
-use serde::{Deserialize, Serialize};
 
 use crate::{ImageDocument, ImageError, ImagePin, ImageStore, Result, digest_of, index::ImageFile};
-
-/// A step of a build, kept as build cache.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BuildStep {
-    /// Identifies this step together with all earlier ones and their inputs.
-    pub key: String,
-    /// How many layers the image had after it.
-    pub layers: usize,
-}
 
 impl ImageStore {
     /// Stores a tar as a layer and returns its digest. The layer is kept as long as the [`ImagePin`] lives or an image uses it.
@@ -30,7 +20,16 @@ impl ImageStore {
     }
 
     /// Creates an image from layers that are already stored and returns its id. Blocks.
-    pub fn put(&self, document: ImageDocument, steps: Vec<BuildStep>, names: &[Reference]) -> Result<String> {
+    pub fn put(&self, document: ImageDocument, names: &[Reference]) -> Result<String> {
+        self.put_image(document, names, false)
+    }
+
+    /// The same for an image that was built here, whose steps later builds reuse.
+    pub fn put_built(&self, document: ImageDocument, names: &[Reference]) -> Result<String> {
+        self.put_image(document, names, true)
+    }
+
+    fn put_image(&self, document: ImageDocument, names: &[Reference], built: bool) -> Result<String> {
         let text = document.to_json();
         let id = digest_of(text.as_bytes());
         let mut index = self.change();
@@ -38,7 +37,7 @@ impl ImageStore {
         if let Some(missing) = diff_ids.iter().find(|diff_id| !self.has_layer(diff_id)) {
             return Err(ImageError::BadImage(format!("this machine does not have the layer {missing}")));
         }
-        let file = ImageFile { steps, ..self.file_of(&index, text, &document, false) };
+        let file = ImageFile { built, ..self.file_of(&index, text, &document, false) };
         index.insert(&self.root, &id, file, document)?;
         if !names.is_empty() {
             let names: Vec<String> = names.iter().map(Reference::tagged).collect();
@@ -52,33 +51,38 @@ impl ImageStore {
         self.hold(document.rootfs.diff_ids.iter().cloned().chain([id.to_owned()]))
     }
 
-    /// The image with these layers whose build has ended with this step.
-    pub fn built_image(&self, key: &str, layers: &[String]) -> Option<String> {
+    /// Looks for a build that has had the steps of `document` and then that of `key`: among the images that were built
+    /// here, or only among `sources` (ids). If there is one, `document` gets its layers and its history up to that step.
+    /// They are kept as long as the [`ImagePin`] lives.
+    pub fn reuse_step(
+        &self,
+        document: &mut ImageDocument,
+        key: &str,
+        sources: Option<&[String]>,
+    ) -> Option<ImagePin> {
+        let keys = || document.history.iter().map(|step| step.cache_key.as_str()).chain([key]);
+        let count = document.history.len() + 1;
         let index = self.index();
-        let ended = index.images.iter().filter(|(_, (file, document))| {
-            file.steps.last().is_some_and(|step| step.key == key) && document.rootfs.diff_ids == layers
+        let candidates = index.images.iter().filter(|(id, (file, earlier))| {
+            sources.map_or(file.built, |sources| sources.contains(id))
+                && earlier.history.iter().take(count).map(|step| step.cache_key.as_str()).eq(keys())
         });
-        ended.max_by_key(|(_, (file, _))| file.created_at).map(|(id, _)| id.clone())
-    }
-
-    /// Looks for this step in the build cache, or only in that of `images` (ids). Returns the layers up to that step, which
-    /// are kept as long as the [`ImagePin`] lives.
-    pub fn built(&self, key: &str, images: Option<&[String]>) -> Option<(Vec<String>, ImagePin)> {
-        let layers = {
-            let index = self.index();
-            let found = index.images.iter().filter_map(|(id, (file, document))| {
-                if images.is_some_and(|images| !images.contains(id)) {
-                    return None;
-                }
-                let step = file.steps.iter().find(|step| step.key == key)?;
-                Some((file.created_at, document.rootfs.diff_ids.get(..step.layers)?))
-            });
-            // The newest, so that a build without the cache renews it.
-            found.max()?.1.to_vec()
-        };
+        // The newest, so that a build without the cache renews it.
+        let (_, (_, earlier)) = candidates.max_by_key(|(_, (file, _))| file.created_at)?;
+        let (history, later) = earlier.history.split_at_checked(count)?;
+        let later_layers = later.iter().filter(|step| !step.empty_layer).count();
+        let layers =
+            earlier.rootfs.diff_ids.get(..earlier.rootfs.diff_ids.len().checked_sub(later_layers)?)?;
+        let (history, layers) = (history.to_vec(), layers.to_vec());
+        drop(index);
         let pin = self.hold(layers.clone());
         // One may have been removed before we held it.
-        layers.iter().all(|layer| self.has_layer(layer)).then_some((layers, pin))
+        if !layers.iter().all(|layer| self.has_layer(layer)) {
+            return None;
+        }
+        document.created = history.last()?.created.clone();
+        (document.history, document.rootfs.diff_ids) = (history, layers);
+        Some(pin)
     }
 }
 
@@ -103,19 +107,22 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = ImageStore::open(dir.path().to_owned(), UnpackLimit::default()).unwrap();
         let mut document = ImageDocument::scratch();
-        let mut steps = Vec::new();
-        for (n, key) in ["one", "two"].into_iter().enumerate() {
+        for key in ["one", "two"] {
             let (layer, _pin) = store.add(layer(key)).unwrap();
             document.add_step(key, "", Some(layer));
-            steps.push(BuildStep { key: key.to_owned(), layers: n + 1 });
+            document.history.last_mut().unwrap().cache_key = key.to_owned();
         }
-        let id = store.put(document.clone(), steps, &["app:1".parse().unwrap()]).unwrap();
-        assert_eq!(store.resolve("app:1").unwrap().document.rootfs.diff_ids.len(), 2);
-        let (layers, _pin) = store.built("one", None).unwrap();
-        assert_eq!(layers, document.rootfs.diff_ids[..1]);
-        assert!(store.built("one", Some(&[])).is_none() && store.built("three", None).is_none());
-        assert!(store.built("two", Some(&[id])).is_some());
+        let reused = |keys: &[&str], sources: Option<&[String]>| {
+            let mut again = ImageDocument::scratch();
+            keys.iter().all(|key| store.reuse_step(&mut again, key, sources).is_some()).then_some(again)
+        };
+        let id = store.put(document.clone(), &[]).unwrap();
+        assert_eq!(reused(&["one"], None), None, "only a build here is trusted without being named");
+        assert_eq!(reused(&["one", "two"], Some(&[id])).unwrap(), document);
+        store.put_built(document.clone(), &[]).unwrap();
+        assert_eq!(reused(&["one"], None).unwrap().rootfs.diff_ids, document.rootfs.diff_ids[..1]);
+        assert_eq!((reused(&["two"], None), reused(&["one"], Some(&[]))), (None, None));
         document.rootfs.diff_ids.push("sha256:00".to_owned());
-        assert!(store.put(document, Vec::new(), &[]).is_err());
+        assert!(store.put(document, &[]).is_err());
     }
 }

@@ -44,7 +44,7 @@ impl ImageStore {
             let names = names_of(&index, id);
             // One that was loaded, imported or committed without a tag is meant to be used by its id.
             let is_pulled = !file.loaded && !names.is_empty();
-            if tags.is_empty() && !is_pulled && file.taggings.is_empty() && file.steps.is_empty() {
+            if tags.is_empty() && !is_pulled && file.taggings.is_empty() && !file.built {
                 return None;
             }
             for (tag, origin) in tags {

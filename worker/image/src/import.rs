@@ -4,7 +4,7 @@ use std::io::Read;
 
 use proto::{model::Timestamp, parse::Reference};
 
-use crate::{ImageConfig, ImageDocument, ImageStore, Platform, Result, changes, digest_of, index::ImageFile};
+use crate::{ImageDocument, ImageStore, Platform, Result, digest_of, index::ImageFile};
 
 /// Options of an import.
 #[derive(Debug, Clone, Default)]
@@ -13,7 +13,7 @@ pub struct ImportOptions {
     pub reference: String,
     /// A comment for its history.
     pub message: String,
-    /// Dockerfile instructions to apply: CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, STOPSIGNAL, USER, VOLUME, WORKDIR.
+    /// Dockerfile instructions that change its configuration.
     pub changes: Vec<String>,
     /// What its programs are for; `None` for this machine.
     pub platform: Option<Platform>,
@@ -26,13 +26,11 @@ impl ImageStore {
             "" => None,
             text => Some(text.parse::<Reference>()?),
         };
-        let mut config = ImageConfig::default();
-        for change in &options.changes {
-            changes::apply(&mut config, change)?;
-        }
+        let mut changed = ImageDocument::scratch();
+        changed.apply_changes(&options.changes)?;
         let unpacked = self.unpack(archive)?;
         let layer = &unpacked.layer;
-        let mut document = ImageDocument::of_layer(config, &layer.diff_id, &options.message);
+        let mut document = ImageDocument::of_layer(changed.config, &layer.diff_id, &options.message);
         if let Some(platform) = &options.platform {
             document.set_platform(platform);
         }
@@ -43,7 +41,7 @@ impl ImageStore {
             created_at: Timestamp::now().0,
             size: layer.size,
             layer_sizes: vec![layer.size],
-            steps: Vec::new(),
+            built: false,
             loaded: false,
             taggings: Default::default(),
         };

@@ -15,9 +15,7 @@ use proto::{model::Timestamp, parse::Reference};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::{
-    BuildStep, Image, ImageDocument, ImageError, Result, digest::hex_of, digest_of, origin::Tagging,
-};
+use crate::{Image, ImageDocument, ImageError, Result, digest::hex_of, digest_of, origin::Tagging};
 
 /// The file with the names of all images.
 const TAGS_FILE: &str = "tags.json";
@@ -34,15 +32,25 @@ pub struct ImageFile {
     /// Size of each layer, lowest first.
     #[serde(default)]
     pub layer_sizes: Vec<u64>,
-    /// Build cache: the steps of its build, if it was built here.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub steps: Vec<BuildStep>,
+    /// It was built here, so its history is the build cache. Release 1.0 had a list of steps instead.
+    #[serde(
+        default,
+        alias = "steps",
+        deserialize_with = "flag_or_list",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub built: bool,
     /// It came from an archive. If it has a digest, that does not mean that a registry has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loaded: bool,
     /// How it got its tags. One that it has lost stays here until it gets another.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub taggings: BTreeMap<String, Tagging>,
+}
+
+fn flag_or_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> std::result::Result<bool, D::Error> {
+    let value = serde_json::Value::deserialize(deserializer)?;
+    Ok(value.as_bool().unwrap_or(value.is_array()))
 }
 
 /// Images by id, and ids by name. A name is `name:tag`, or `name@digest` for an image that a registry has under that digest.

@@ -38,10 +38,9 @@ mod users;
 mod xattr;
 
 pub use archive::Loaded;
-pub use changes::apply as apply_change;
+pub use changes::ConfigEditor;
 pub use config::{DEFAULT_PATH, ImageConfig, ImageContainer, ImageDocument, ImageHealthcheck};
-pub use context::{BuildContext, Found};
-pub use derive::BuildStep;
+pub use context::BuildContext;
 pub use digest::digest_of;
 pub use error::{ImageError, Result};
 pub use idle::IdleImage;
@@ -59,4 +58,4 @@ pub use save::{Selection, is_repository};
 pub use space::UnpackLimit;
 pub use store::{Image, ImageStore};
 pub use stream::{Chunks, PieceWriter, Pieces, decompressed_tar, streamed};
-pub use users::User;
+pub use users::{Owner, User};

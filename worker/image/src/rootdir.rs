@@ -13,7 +13,12 @@ const MAX_FILE: u64 = 4 << 20;
 
 /// The text of a file; `None` if it does not exist.
 pub fn read(root: &Path, path: &str) -> io::Result<Option<String>> {
-    match Tree::new(root)?.open_file(Path::new(path)) {
+    read_in(&Tree::new(root)?, path)
+}
+
+/// The same in an open tree.
+pub fn read_in(tree: &Tree, path: &str) -> io::Result<Option<String>> {
+    match tree.open_file(Path::new(path)) {
         Ok(file) => {
             let mut text = Vec::new();
             file.take(MAX_FILE).read_to_end(&mut text)?;

@@ -156,9 +156,16 @@ impl ImageStore {
     ) -> ImageFile {
         let layer_sizes: Vec<u64> =
             document.rootfs.diff_ids.iter().map(|diff_id| self.size_of_layer(index, diff_id)).collect();
-        let (steps, taggings) = Default::default();
         let (created_at, size) = (Timestamp::now().0, layer_sizes.iter().sum());
-        ImageFile { config, created_at, size, layer_sizes, steps, loaded, taggings }
+        ImageFile {
+            config,
+            created_at,
+            size,
+            layer_sizes,
+            built: false,
+            loaded,
+            taggings: Default::default(),
+        }
     }
 
     /// Stores the digest under which a registry has an image.

@@ -156,6 +156,13 @@ pub fn decompressed_tar<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 
     Ok(Box::new(io::Cursor::new(head).chain(input)))
 }
 
+/// Whether the data are a tar that is not empty, compressed or not. Zeros are an empty tar, but also the start of other files.
+pub fn begins_with_tar_entry(input: impl Read) -> bool {
+    let mut head = [0; tar_reader::BLOCK];
+    let read = decompressed(input).and_then(|mut input| input.read_exact(&mut head));
+    read.is_ok() && tar_reader::is_header(&head)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

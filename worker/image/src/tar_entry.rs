@@ -1,6 +1,14 @@
 //! Creates what an entry of a tar describes, for images and for `docker cp`.
 
-use std::{io, os::unix::fs::lchown, path::Path};
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::{
+        fd::AsRawFd,
+        unix::fs::{OpenOptionsExt, PermissionsExt, lchown},
+    },
+    path::Path,
+};
 
 use nix::{
     fcntl::AT_FDCWD,
@@ -25,6 +33,17 @@ pub fn set_owner(path: &Path, uid: Option<u32>, gid: Option<u32>) -> io::Result<
     let nearest = |id: Option<u32>, map: &IdMap| id.map(|id| if map.contains(id) { id } else { OVERFLOW_ID });
     let set = userns::current().map_or((uid, gid), |ns| (nearest(uid, &ns.uids), nearest(gid, &ns.gids)));
     lchown(path, set.0, set.1).map(|()| set == (uid, gid))
+}
+
+/// Sets a file's permissions. `chmod` would follow a link, even out of the container, and a running container can put one in
+/// place of the file at any time.
+pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    let file = File::options().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)?;
+    if file.metadata()?.is_symlink() {
+        return Err(io::Error::other("was replaced with a symbolic link meanwhile"));
+    }
+    // This link in /proc leads to the open file itself. `fchmod` does not accept a descriptor that cannot be read.
+    fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), Permissions::from_mode(mode))
 }
 
 /// Whether an entry is a device that cannot be created here. A user namespace allows only whiteouts. As in Docker, the others

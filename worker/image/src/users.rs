@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use crate::{ImageError, Result, rootdir};
+use crate::{ImageError, Result, rootdir, tree::Tree};
 
 /// A resolved user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +21,40 @@ impl User {
     /// Resolves `user[:group]` by the files below `root`. Blocks.
     pub fn in_root(root: &Path, who: &str) -> Result<Self> {
         look_up(who, &[], |path| rootdir::read(root, path))
+    }
+}
+
+/// The user and the group of a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Owner {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl Owner {
+    /// Resolves `user[:group]` as BuildKit does for files: a number alone is the group too, and an unknown name is passed
+    /// over. Those names are returned as well. Blocks.
+    pub fn in_tree(tree: &Tree, who: &str) -> io::Result<(Self, Vec<String>)> {
+        let read = |path| rootdir::read_in(tree, path).map(Option::unwrap_or_default);
+        let (user, group) = who.split_once(':').unwrap_or((who, ""));
+        let (mut owner, mut unknown) = (Self::default(), Vec::new());
+        if let Ok(id) = user.parse() {
+            owner = Self { uid: id, gid: id };
+        } else if let Some(entry) = parse_passwd(&read("/etc/passwd")?).find(|entry| entry.name == user) {
+            owner = Self { uid: entry.uid, gid: entry.gid };
+        } else if !matches!(user, "" | "root") {
+            unknown.push(user.to_owned());
+        }
+        if let Ok(id) = group.parse() {
+            owner.gid = id;
+        } else if let Some(entry) = parse_group(&read("/etc/group")?).find(|entry| entry.name == group) {
+            owner.gid = entry.gid;
+        } else if group == "root" {
+            owner.gid = 0;
+        } else if !group.is_empty() {
+            unknown.push(group.to_owned());
+        }
+        Ok((owner, unknown))
     }
 }
 

@@ -29,7 +29,7 @@ fn build(store: &ImageStore, tag: &str, files: &[&str]) -> (String, Vec<String>)
         document.add_step(file, "", Some(layer));
     }
     let layers = document.rootfs.diff_ids.clone();
-    (store.put(document, Vec::new(), &[tag.parse().unwrap()]).unwrap(), layers)
+    (store.put(document, &[tag.parse().unwrap()]).unwrap(), layers)
 }
 
 fn sent(store: &ImageStore, part: &Part) -> io::Result<Vec<u8>> {

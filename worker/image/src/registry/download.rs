@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, Seek, Write},
+    path::Path,
     time::SystemTime,
 };
 
@@ -10,15 +11,35 @@ use chrono::DateTime;
 use reqwest::{Response, Url, header::LAST_MODIFIED};
 
 use super::{Failure, Registries, answer, connection::web_client};
-use crate::{ImageError, Result, space::Space};
+use crate::{ImageError, Result, space::Space, stream::Digesting};
 
 /// A downloaded file, which is deleted when it is closed.
 #[derive(Debug)]
 pub struct Download {
     /// Its time of modification is the server's, or 1970 as in Docker.
     pub file: File,
-    /// The last part of the address's path; empty if that ends with a slash.
+    /// The last part of the address's path; empty if it has none.
     pub name: String,
+}
+
+impl Download {
+    /// Checks its digest, `sha256:…`. Blocks.
+    pub fn verify(&mut self, expected: &str) -> Result<()> {
+        if !expected.starts_with("sha256:") {
+            return Err(ImageError::Invalid(format!("invalid checksum {expected}: write sha256:HEX")));
+        }
+        let mut reader = Digesting::new(&self.file);
+        let read = io::copy(&mut reader, &mut io::sink());
+        let found = reader.finish();
+        read.and_then(|_| self.file.rewind()).map_err(ImageError::io("read", Path::new(&self.name)))?;
+        if found != expected {
+            return Err(ImageError::Invalid(format!(
+                "digest mismatch: {} has {found}, not {expected}",
+                self.name
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl Registries {
@@ -67,7 +88,12 @@ impl Registries {
 /// The last part of the decoded path, unless that is no name of a file.
 fn file_name(url: &Url) -> String {
     let path = percent_encoding::percent_decode_str(url.path()).decode_utf8_lossy();
-    path.rsplit('/').next().filter(|name| !matches!(*name, "." | "..")).unwrap_or_default().to_owned()
+    path.trim_end_matches('/')
+        .rsplit('/')
+        .next()
+        .filter(|name| !matches!(*name, "." | ".."))
+        .unwrap_or_default()
+        .to_owned()
 }
 
 #[cfg(test)]
@@ -77,7 +103,7 @@ mod tests {
     #[test]
     fn file_name_is_decoded_and_stays_in_its_directory() {
         for (path, name) in
-            [("v1/a%20b%2B1.jar?c=d", "a b+1.jar"), ("..%2Fa", "a"), ("a%2F..", ""), ("a/", "")]
+            [("v1/a%20b%2B1.jar?c=d", "a b+1.jar"), ("..%2Fa", "a"), ("a%2F..", ""), ("a/", "a")]
         {
             assert_eq!(
                 Url::parse(&format!("http://host/{path}")).map(|url| file_name(&url)),

@@ -9,6 +9,7 @@ use std::{
 
 use proto::model::{Change, ChangeKind};
 
+use super::Tree;
 use crate::overlay::is_opaque;
 
 /// Files and directories that are created in every container as mount points.
@@ -22,6 +23,38 @@ pub fn changes(upper: &Path, lower: &[PathBuf]) -> io::Result<Vec<Change>> {
     walk(upper, &lower, Path::new("/"), &mut all)?;
     all.sort();
     Ok(all)
+}
+
+/// Removes from the layer `upper` the empty files and directories that were only created to mount something, at these paths
+/// or at those of every container. Their parents go too, unless anything else has changed in them.
+pub fn remove_mount_points(upper: &Path, lower: &[PathBuf], targets: &[PathBuf]) -> io::Result<()> {
+    let tree = Tree::new(upper)?;
+    let targets = targets.iter().map(PathBuf::as_path).chain(MADE_FOR_ALL.iter().map(Path::new));
+    for path in targets.flat_map(Path::ancestors).filter(|path| path.parent().is_some()) {
+        let Ok(place) = tree.place(path) else { continue };
+        let Ok(there) = place.metadata() else { continue };
+        let attributes = |of: &Metadata| (of.mode(), of.uid(), of.gid());
+        let before = in_layers(lower, path);
+        if there.is_file() && there.len() == 0 && before.is_none() {
+            fs::remove_file(place.path())?;
+        } else if before.is_none_or(|old| attributes(&old) == attributes(&there) && !is_opaque(&place.path()))
+        {
+            // This fails if the step has put something into it.
+            let _ = fs::remove_dir(place.path());
+        }
+    }
+    Ok(())
+}
+
+/// What the layers have at an absolute path without links.
+fn in_layers(layers: &[PathBuf], path: &Path) -> Option<Metadata> {
+    let (mut dirs, mut topmost) = (layers.to_vec(), None);
+    for name in path.iter().skip(1) {
+        let found = below(&dirs, name);
+        topmost = found.first().map(|(_, there)| there.clone());
+        dirs = found.into_iter().filter(|(_, there)| there.is_dir()).map(|(dir, _)| dir).collect();
+    }
+    topmost
 }
 
 fn is_whiteout(there: &Metadata) -> bool {

@@ -2,14 +2,11 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io::{self, BufReader, Read},
-    os::{
-        fd::AsRawFd,
-        unix::{
-            ffi::OsStringExt,
-            fs::{FileExt, OpenOptionsExt, PermissionsExt, symlink},
-        },
+    os::unix::{
+        ffi::OsStringExt,
+        fs::{FileExt, symlink},
     },
     path::{Component, Path, PathBuf},
 };
@@ -20,7 +17,7 @@ use tar_reader::{Entry, Kind, Limits, Reader};
 use super::{DIR_PATH_FLAGS, Tree};
 use crate::{
     stream::decompressed_tar,
-    tar_entry::{is_forbidden, make_node, owner, set_owner, set_time},
+    tar_entry::{is_forbidden, make_node, owner, set_mode, set_owner, set_time},
     xattr,
 };
 
@@ -31,7 +28,8 @@ pub struct ExtractOptions {
     pub keep_kinds: bool,
     /// User and group for all files; `None` to use those in the tar.
     pub owner: Option<(u32, u32)>,
-    pub mode: Option<crate::ModeChange>,
+    /// Leave out capabilities and other extended attributes.
+    pub without_xattrs: bool,
 }
 
 /// Why the files cannot be unpacked.
@@ -159,11 +157,10 @@ impl Tree {
         set_owner(&own, uid, gid)?;
         if entry.kind != Kind::Symlink {
             // After the owner, since changing the owner clears the set-user-id bit.
-            let mode = entry.mode.unwrap_or(0o755) & 0o7777;
-            set_mode(&own, options.mode.map_or(mode, |change| change.apply(mode, directory)))?;
+            set_mode(&own, entry.mode.unwrap_or(0o755) & 0o7777)?;
         }
         for (name, value) in &entry.xattrs {
-            if xattr::is_kept(name) {
+            if xattr::is_kept(name) && !options.without_xattrs {
                 // If the file system does not support attributes, unpack the file without them.
                 let _ = xattr::set(&own, name, value);
             }
@@ -202,20 +199,11 @@ fn write_file(tar: &mut Reader<impl Read>, entry: &Entry, path: &Path) -> io::Re
     Ok(())
 }
 
-/// Sets a file's permissions. `chmod` would follow a link, even out of the container, and a running container can put one in
-/// place of the file at any time.
-fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
-    let file = File::options().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)?;
-    if file.metadata()?.is_symlink() {
-        return Err(io::Error::other("was replaced with a symbolic link meanwhile"));
-    }
-    // This link in /proc leads to the open file itself. `fchmod` does not accept a descriptor that cannot be read.
-    fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), Permissions::from_mode(mode))
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 

@@ -1,7 +1,8 @@
 //! The files below a root directory, as a process with that root sees them; links cannot lead out of it.
 //!
 //! The kernel resolves all paths within a [`Tree`] (`openat2`, `RESOLVE_IN_ROOT`), even while its files change.
-//! [`pack`] writes files as a tar, [`extract`] unpacks one, and [`changes`] compares a layer with those below.
+//! [`pack`] writes files as a tar, [`extract`] unpacks one, [`copy`] copies between trees, and [`changes`] compares a layer
+//! with those below.
 
 use std::{
     ffi::{CString, OsStr, OsString},
@@ -21,7 +22,9 @@ use nix::errno::Errno;
 use proto::model::PathStat;
 
 pub mod changes;
+pub mod copy;
 pub mod extract;
+mod find;
 pub mod pack;
 
 /// A root directory.
@@ -184,7 +187,10 @@ impl Tree {
             match self.open(dir, DIR_PATH_FLAGS) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    fs::create_dir(self.place(dir)?.path())?;
+                    let place = self.place(dir)?;
+                    fs::create_dir(place.path())?;
+                    // Its parent may pass its own group on.
+                    std::os::unix::fs::lchown(place.path(), None, Some(nix::unistd::getegid().as_raw()))?;
                 }
                 Err(error) => return Err(error),
             }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, Metadata},
+    fs::{self, Metadata},
     io::{self, Read, Write},
     os::{
         fd::AsRawFd,
@@ -175,7 +175,7 @@ impl<'a, W: Write> Packer<'a, W> {
     /// Writes everything from the root on; names do not start with a slash.
     pub fn pack_root(mut self) -> io::Result<W> {
         let root = Path::new("/");
-        let names = self.list(&self.tree.open(root, LIST)?)?;
+        let names = self.tree.names(root)?;
         for name in names {
             let path = root.join(&name);
             let place = self.tree.place(&path)?;
@@ -192,14 +192,6 @@ impl<'a, W: Write> Packer<'a, W> {
         self.tar.finish()
     }
 
-    fn list(&self, dir: &File) -> io::Result<Vec<std::ffi::OsString>> {
-        let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
-        let mut names: Vec<_> =
-            fs::read_dir(path)?.map(|entry| entry.map(|e| e.file_name())).collect::<Result<_, _>>()?;
-        names.sort();
-        Ok(names)
-    }
-
     fn directory(&mut self, path: &Path, name: &[u8], there: &Metadata) -> io::Result<()> {
         self.single_dir(path, name, there)?;
         let is_kernels =
@@ -211,7 +203,7 @@ impl<'a, W: Write> Packer<'a, W> {
             }
             let Ok(dir) = self.tree.open(&path, LIST) else { continue };
             let mut below = Vec::new();
-            for file in self.list(&dir)? {
+            for file in self.tree.names(&path)? {
                 let (path, name) = (path.join(&file), joined(&name, &file));
                 let place = Place { dir: dir.try_clone()?, name: file };
                 let Ok(there) = place.metadata() else { continue };
@@ -237,9 +229,7 @@ impl<'a, W: Write> Packer<'a, W> {
     /// Whether this is an empty file or directory that was only created as a mount point.
     fn is_made_for_all(&self, path: &Path, there: &Metadata) -> bool {
         let is_empty = || match there.is_dir() {
-            true => {
-                self.tree.open(path, LIST).and_then(|dir| self.list(&dir)).is_ok_and(|names| names.is_empty())
-            }
+            true => self.tree.names(path).is_ok_and(|names| names.is_empty()),
             false => there.is_file() && there.len() == 0,
         };
         MADE_FOR_ALL.iter().any(|made| path == Path::new(made)) && is_empty()

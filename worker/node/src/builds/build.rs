@@ -1,12 +1,17 @@
-//! One build: executes the instructions of a Dockerfile.
+//! One build: executes the stages that its target needs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use concurrency::blocking;
+use dockerfile::{Argument, Base, Command, Dockerfile, Expander, Instruction, Setting, Variables};
 use futures::StreamExt;
-use image::{BuildContext, Credentials, Image, ImageDocument, Platform, RemoveOptions, digest_of};
+use image::{BuildContext, Credentials, Image, ImageDocument, Platform};
 use proto::{
-    model::{BuildOptions, BuildProgress, ContainerId},
+    model::{BuildOptions, BuildProgress},
     parse::Reference,
 };
 use runtime::ShimRuntime;
@@ -14,15 +19,18 @@ use tokio::sync::mpsc;
 
 use super::{
     cache::Caches,
-    dockerfile::{self, Instruction},
-    expand,
     failure::{Failure, Result},
+    rootfs::MountedImage,
+    run::is_proxy,
     stage::Stage,
 };
 use crate::{
     containers::Containers,
     images::{Images, platform, reference},
 };
+
+/// What the history has before a step that runs no command, as in Docker.
+pub(super) const NO_COMMAND: &str = "/bin/sh -c #(nop)";
 
 pub(super) struct Build {
     pub runtime: Arc<ShimRuntime>,
@@ -32,20 +40,40 @@ pub(super) struct Build {
     /// `None` if the client names none: then any image that is here will do.
     pub platform: Option<Platform>,
     pub names: Vec<Reference>,
-    pub context: BuildContext,
+    pub file: Arc<Dockerfile>,
+    pub target: usize,
+    pub context: Arc<BuildContext>,
     pub caches: Arc<Caches>,
     /// In memory, where the machine has it so.
-    pub secrets_dir: std::path::PathBuf,
+    pub secrets_dir: PathBuf,
     pub out: mpsc::Sender<BuildProgress>,
-    /// Ids of images whose steps may be reused; none = all.
+    /// Ids of images whose steps may be reused; none = all that were built here.
     pub sources: Option<Vec<String>>,
+    pub state: State,
+}
+
+/// What a build has done so far.
+#[derive(Default)]
+pub(super) struct State {
+    /// The variables before the first stage.
+    globals: Variables,
+    /// The names that any `ARG` has declared.
+    declared: BTreeSet<String>,
+    /// Those that have ended, by index.
+    pub stages: BTreeMap<usize, Stage>,
+    /// The images that steps have taken files from, by id.
+    pub mounted: BTreeMap<String, MountedImage>,
 }
 
 impl Build {
-    pub async fn run(self, instructions: Vec<Instruction>) {
-        if let Err(Failure::Error(error, code)) = self.image(&instructions).await {
-            let _ = self.send(BuildProgress::Failed(error, code)).await;
-        }
+    pub async fn run(mut self) {
+        let result = self.image().await;
+        self.unmount_images().await;
+        let _ = match result {
+            Ok(built) => self.send(built).await,
+            Err(Failure::Error(error, code)) => self.send(BuildProgress::Failed(error, code)).await,
+            Err(Failure::Abandoned) => Ok(()),
+        };
         // Deletes the context's files.
         blocking(|| drop(self));
     }
@@ -58,213 +86,231 @@ impl Build {
         self.send(BuildProgress::Output(text.to_owned())).await
     }
 
-    pub(super) async fn print_key(&self, stage: &Stage) -> Result<()> {
+    /// `before`: the number of instructions before it.
+    async fn print_step(&self, before: usize, text: &str) -> Result<()> {
+        let total =
+            self.file.instructions_before(self.target + 1) + usize::from(!self.options.labels.is_empty());
+        self.print(&format!("Step {}/{total} : {text}\n", before + 1)).await
+    }
+
+    async fn print_key(&self, stage: &Stage) -> Result<()> {
         self.print(&format!(" ---> {}\n", stage.short())).await
     }
 
-    async fn image(&self, instructions: &[Instruction]) -> Result<()> {
-        let mut stages: Vec<Stage> = Vec::new();
-        let mut arguments = platform_arguments(&self.platform.clone().unwrap_or_else(Platform::own));
-        let total = instructions.len() + usize::from(!self.options.labels.is_empty());
-        for (number, instruction) in (1..).zip(instructions) {
-            let is_next = instruction.word == "FROM";
-            if is_next && stages.last().is_some_and(|stage| self.is_target(stage, stages.len() - 1)) {
-                break;
-            }
-            self.print(&format!("Step {number}/{total} : {}\n", instruction.text)).await?;
-            if is_next {
-                // As in Docker, earlier stages become images without a name, which later builds use as their cache.
-                if let Some(ended) = stages.last_mut() {
-                    let id = self.store(ended, &[])?;
-                    self.send(BuildProgress::Staged(id)).await?;
-                }
-                let mut stage = self.begin(instruction, &arguments, &stages).await?;
-                // Dockerfiles extend it: `ENV PATH=/opt/bin:$PATH`.
-                let env = &mut stage.document.config.env;
-                if !env.iter().any(|entry| entry.starts_with("PATH=")) {
-                    env.push(image::DEFAULT_PATH.to_owned());
-                }
-                self.print_key(&stage).await?;
-                stages.push(stage);
-                self.triggers(&mut stages).await?;
-            } else if !stages.is_empty() {
-                self.step(instruction, &mut stages).await?;
-            } else {
-                let declared = self.declared(instruction, &|name| arguments.get(name).cloned())?;
-                arguments.extend(declared.into_iter().filter_map(|(name, value)| Some((name, value?))));
-            }
-        }
-        let mut stage = stages.pop().ok_or_else(|| "no build stage in current context".to_owned())?;
+    async fn image(&mut self) -> Result<BuildProgress> {
+        self.preamble().await?;
+        let mut stage = self.stage_after_its_needs(self.target).await?;
         if !self.options.labels.is_empty() {
-            let labels = self.options.labels.iter().map(|(name, value)| expand::pair(name, value));
-            let text = format!("LABEL {}", labels.collect::<Vec<_>>().join(" "));
-            self.print(&format!("Step {total}/{total} : {text}\n")).await?;
-            self.configure(&mut stage, &text).await?;
+            let labels = Setting::Label(self.options.labels.clone().into_iter().collect());
+            self.print_step(self.file.instructions_before(self.target + 1), &labels.to_string()).await?;
+            self.configure(&mut stage, labels).await?;
+            self.print_key(&stage).await?;
         }
-        self.finish(stage).await
+        let is_unused = |name: &&str| !self.state.declared.contains(*name) && !is_proxy(name);
+        let unused = Vec::from_iter(self.options.args.keys().map(String::as_str).filter(is_unused)).join(" ");
+        if !unused.is_empty() {
+            self.print(&format!("[Warning] One or more build-args [{unused}] were not consumed\n")).await?;
+        }
+        let id = self.store(&mut stage, &self.names)?;
+        let names: Vec<_> = self.names.iter().map(Reference::tagged).collect();
+        self.images.publish("create", &id, &id);
+        names.iter().for_each(|name| self.images.publish("tag", &id, name));
+        Ok(BuildProgress::Built(id, names))
     }
 
-    fn is_target(&self, stage: &Stage, number: usize) -> bool {
-        let target = &self.options.target;
-        !target.is_empty() && (stage.name.eq_ignore_ascii_case(target) || target.parse() == Ok(number))
+    async fn preamble(&mut self) -> Result<()> {
+        let mut globals = platform_arguments(&self.platform.clone().unwrap_or_else(Platform::own));
+        for (name, value) in &mut globals {
+            if let Some(given) = self.given(name) {
+                given.clone_into(value);
+            }
+        }
+        for (number, instruction) in Arc::clone(&self.file).preamble.iter().enumerate() {
+            self.print_step(number, &instruction.text).await?;
+            let Command::Arg(arguments) = &instruction.command else { continue };
+            for argument in arguments {
+                let value = self.declare(argument, &Expander::new(self.file.escape, &globals))?;
+                globals.extend(value.map(|value| (argument.name.clone(), value)));
+            }
+        }
+        self.state.globals = globals;
+        Ok(())
+    }
+
+    fn globals(&self) -> Expander<'_> {
+        Expander::new(self.file.escape, &self.state.globals)
+    }
+
+    fn given(&self, argument: &str) -> Option<&str> {
+        self.options.args.get(argument)?.as_deref()
+    }
+
+    /// The value of an `ARG`: from the client, from the instruction, or from before the first stage.
+    fn declare(&mut self, argument: &Argument, expander: &Expander<'_>) -> Result<Option<String>> {
+        self.state.declared.insert(argument.name.clone());
+        Ok(match (self.given(&argument.name), &argument.default) {
+            (Some(given), _) => Some(given.to_owned()),
+            (None, Some(default)) => Some(expander.word(default)?),
+            (None, None) => self.state.globals.get(&argument.name).cloned(),
+        })
+    }
+
+    async fn stage_after_its_needs(&mut self, index: usize) -> Result<Stage> {
+        let needed = self.file.needed_for(index, &self.globals())?;
+        for earlier in needed.into_iter().filter(|earlier| *earlier != index) {
+            self.complete(earlier).await?;
+        }
+        self.stage(index).await
+    }
+
+    /// Executes a stage before the target, unless that has been done. As in Docker, it becomes an image without a name,
+    /// which later builds use as their cache.
+    async fn complete(&mut self, index: usize) -> Result<()> {
+        if self.state.stages.contains_key(&index) {
+            return Ok(());
+        }
+        let mut stage = Box::pin(self.stage_after_its_needs(index)).await?;
+        let id = self.store(&mut stage, &[])?;
+        self.state.stages.insert(index, stage);
+        self.send(BuildProgress::Staged(id)).await
+    }
+
+    async fn stage(&mut self, index: usize) -> Result<Stage> {
+        let file = Arc::clone(&self.file);
+        let written = file.stages.get(index).ok_or_else(|| format!("there is no stage {index}"))?;
+        let before = file.instructions_before(index);
+        self.print_step(before, &written.text).await?;
+        let mut stage = self.begin(index, written.platform.as_deref()).await?;
+        stage.is_cached &= !self.options.no_cache;
+        self.print_key(&stage).await?;
+        self.triggers(&mut stage).await?;
+        for (number, instruction) in (before + 1..).zip(&written.instructions) {
+            self.print_step(number, &instruction.text).await?;
+            self.step(&mut stage, instruction).await?;
+        }
+        Ok(stage)
+    }
+
+    /// Starts a stage from an image, from an earlier stage, or empty.
+    async fn begin(&self, index: usize, own_platform: Option<&str>) -> Result<Stage> {
+        let platform = match self.globals().word(own_platform.unwrap_or_default())?.as_str() {
+            "" => self.platform.clone(),
+            text => Some(platform(text)?),
+        };
+        match self.file.base(index, &self.globals())? {
+            Base::Stage(earlier) => Ok(self.ended(earlier)?.continued(index)),
+            Base::Scratch => {
+                let (mut document, platform) =
+                    (ImageDocument::scratch(), platform.unwrap_or_else(Platform::own));
+                document.set_platform(&platform);
+                Ok(Stage::new(
+                    index,
+                    document,
+                    image::digest_of(platform.to_string().as_bytes()),
+                    self.file.escape,
+                ))
+            }
+            Base::Image(name) => {
+                let Image { id, mut document, .. } = self.image_named(&name, platform).await?;
+                let pin = self.runtime.images.store.keep(&id, &document);
+                // Whoever made it could claim any step, and the new image would carry that into this machine's cache.
+                document.history.iter_mut().for_each(|step| step.cache_key.clear());
+                document.parent.clone_from(&id);
+                let mut stage = Stage::new(index, document, id.clone(), self.file.escape);
+                stage.image = Some(id);
+                stage.pins.push(pin);
+                Ok(stage)
+            }
+        }
+    }
+
+    pub(super) fn ended(&self, index: usize) -> Result<&Stage> {
+        Ok(self.state.stages.get(&index).ok_or_else(|| format!("stage {index} has not been built"))?)
     }
 
     /// Instructions that the base image has for images built on it (`ONBUILD`).
-    async fn triggers(&self, stages: &mut [Stage]) -> Result<()> {
-        let Some(stage) = stages.last_mut() else { return Ok(()) };
+    async fn triggers(&mut self, stage: &mut Stage) -> Result<()> {
         let triggers = std::mem::take(&mut stage.document.config.on_build);
         if !triggers.is_empty() {
             self.print(&format!("# Executing {} build trigger(s)\n", triggers.len())).await?;
         }
         for text in triggers {
-            let instruction = dockerfile::instruction(&text)?;
-            self.step(&instruction, stages).await?;
+            for instruction in
+                Instruction::parse_all(&text).map_err(|error| format!("ONBUILD {text}: {error}"))?
+            {
+                // The Dockerfile does not tell which stages they need.
+                for from in instruction.sources() {
+                    if let Base::Stage(earlier) = self.file.source(stage.index, from)? {
+                        self.complete(earlier).await?;
+                    }
+                }
+                self.step(stage, &instruction).await?;
+            }
         }
         Ok(())
     }
 
-    /// Executes an instruction in the last stage.
-    async fn step(&self, instruction: &Instruction, stages: &mut [Stage]) -> Result<()> {
-        let Some((stage, before)) = stages.split_last_mut() else { return Ok(()) };
-        match instruction.word.as_str() {
-            "RUN" => self.command(stage, instruction, before).await,
-            "COPY" | "ADD" => self.copy(stage, instruction, before).await,
-            "ARG" => {
-                let declared = self.declared(instruction, &|name| stage.variable(name))?;
-                // Without a value, it takes the one declared before the first stage.
-                for (name, value) in declared {
-                    let value = value.or_else(|| stage.outer.get(&name).cloned());
-                    stage.arguments.insert(name, value);
+    async fn step(&mut self, stage: &mut Stage, instruction: &Instruction) -> Result<()> {
+        match &instruction.command {
+            Command::Run(run) => self.command(stage, run).await?,
+            Command::Copy(copy) => self.copy(stage, &copy.expanded(&stage.expander())?).await?,
+            Command::Set(setting) => self.configure(stage, setting.expanded(&stage.expander())?).await?,
+            Command::Arg(arguments) => {
+                for argument in arguments {
+                    let value = self.declare(argument, &stage.expander())?;
+                    stage.variables.extend(value.map(|value| (argument.name.clone(), value)));
+                    stage.arguments.insert(argument.name.clone());
                 }
-                self.print_key(stage).await
-            }
-            _ => {
-                let text = expand::settings(instruction, &|name| stage.variable(name))?;
-                self.configure(stage, &text).await
+                // Not the values: only the steps that use them have to be executed again when they change.
+                if !self.reuse(stage, &instruction.text).await? {
+                    stage.end_step(&format!("{NO_COMMAND}  {}", instruction.text), None);
+                }
             }
         }
-    }
-
-    /// The value of an `ARG`: from the client, else from the instruction.
-    fn declared(
-        &self,
-        instruction: &Instruction,
-        lookup: expand::Lookup<'_>,
-    ) -> Result<Vec<(String, Option<String>)>> {
-        let words = expand::words(&instruction.rest, lookup)?;
-        Ok(words
-            .into_iter()
-            .map(|word| {
-                let (name, default) = match word.split_once('=') {
-                    Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-                    None => (word, None),
-                };
-                let given = self.options.args.get(&name).cloned().flatten();
-                (name, given.or(default))
-            })
-            .collect())
-    }
-
-    /// A step that only changes the configuration.
-    async fn configure(&self, stage: &mut Stage, text: &str) -> Result<()> {
-        stage.advance(text);
-        self.use_cache(stage).await?;
-        stage.apply(text)?;
-        stage.end_step(&format!("/bin/sh -c #(nop)  {text}"), None);
         self.print_key(stage).await
     }
 
-    /// Whether an earlier build has executed all steps up to this one. Its layers are reused then.
-    pub(super) async fn use_cache(&self, stage: &mut Stage) -> Result<bool> {
+    /// A step that changes the configuration. `WORKDIR` also creates its directory.
+    async fn configure(&self, stage: &mut Stage, setting: Setting) -> Result<()> {
+        let is_reused = self.reuse(stage, &format!("{setting:?}")).await?;
+        let text = format!("{NO_COMMAND}  {setting}");
+        let is_workdir = matches!(setting, Setting::Workdir(_));
+        stage.apply(setting);
+        if !is_reused {
+            let layer = if is_workdir { self.create_working_dir(stage).await? } else { None };
+            stage.end_step(&text, layer);
+        }
+        Ok(())
+    }
+
+    /// Begins a step, which `identity` describes with all of its input. Returns whether an earlier build has executed it
+    /// after the same steps; then the stage has its result.
+    pub(super) async fn reuse(&self, stage: &mut Stage, identity: &str) -> Result<bool> {
+        stage.advance(identity);
         if !stage.is_cached {
             return Ok(false);
         }
-        let found = self.runtime.images.store.built(&stage.key, self.sources.as_deref());
-        stage.is_cached = found.is_some();
-        let Some((layers, pin)) = found else { return Ok(false) };
-        stage.document.rootfs.diff_ids = layers;
-        stage.pins.push(pin);
-        self.print(" ---> Using cache\n").await?;
-        Ok(true)
+        let store = &self.runtime.images.store;
+        let pin = store.reuse_step(&mut stage.document, &stage.key, self.sources.as_deref());
+        stage.is_cached = pin.is_some();
+        stage.pins.extend(pin);
+        if stage.is_cached {
+            self.print(" ---> Using cache\n").await?;
+        }
+        Ok(stage.is_cached)
     }
 
-    /// Makes an image of a stage that has ended, and returns its id. If there is one already, it gets the names: tools replace
-    /// containers whose image has another id.
+    /// Makes an image of a stage that has ended, and returns its id. Reused steps keep their times, so the same build gives
+    /// the same id: tools replace containers whose image has another.
     fn store(&self, stage: &mut Stage, names: &[Reference]) -> Result<String> {
         let store = &self.runtime.images.store;
-        let cached =
-            || store.built_image(&stage.key, &stage.document.rootfs.diff_ids).filter(|_| stage.is_cached);
-        let id = blocking(|| match stage.unchanged.clone().or_else(cached) {
+        let id = blocking(|| match stage.image.clone() {
             Some(id) => names.iter().try_for_each(|name| store.tag(&id, &name.to_string())).map(|()| id),
-            None => store.put(stage.document.clone(), stage.steps.clone(), names),
+            None => store.put_built(stage.document.clone(), names),
         })?;
         stage.pins.push(store.keep(&id, &stage.document));
-        stage.unchanged = Some(id.clone());
+        stage.image = Some(id.clone());
         Ok(id)
-    }
-
-    async fn finish(&self, mut stage: Stage) -> Result<()> {
-        let id = self.store(&mut stage, &self.names)?;
-        let names: Vec<_> = self.names.iter().map(Reference::tagged).collect();
-        self.images.publish("create", &id, &id);
-        names.iter().for_each(|name| self.images.publish("tag", &id, name));
-        self.send(BuildProgress::Built(id, names)).await
-    }
-
-    /// Starts a stage from an image, from an earlier stage, or empty.
-    async fn begin(
-        &self,
-        instruction: &Instruction,
-        arguments: &BTreeMap<String, String>,
-        stages: &[Stage],
-    ) -> Result<Stage> {
-        instruction.check_flags(&["platform"])?;
-        let lookup = |name: &str| arguments.get(name).cloned();
-        let words = expand::words(&instruction.rest, &lookup)?;
-        let platform =
-            match expand::whole(instruction.flag("platform").unwrap_or_default(), &lookup)?.as_str() {
-                "" => self.platform.clone(),
-                text => Some(platform(text)?),
-            };
-        let (from, name) = match words.as_slice() {
-            [from] => (from, String::new()),
-            [from, word, name] if word.eq_ignore_ascii_case("as") => (from, name.clone()),
-            _ => return Err("FROM requires either one or three arguments".to_owned().into()),
-        };
-        let mut stage = Stage {
-            name,
-            document: ImageDocument::scratch(),
-            unchanged: None,
-            pins: Vec::new(),
-            arguments: BTreeMap::new(),
-            outer: arguments.clone(),
-            key: digest_of(b"scratch"),
-            steps: Vec::new(),
-            is_cached: !self.options.no_cache,
-            has_command: false,
-        };
-        if let Some(before) = stages.iter().rev().find(|before| before.name.eq_ignore_ascii_case(from)) {
-            let parent = before.unchanged.clone().unwrap_or_default();
-            return Ok(Stage {
-                document: ImageDocument { parent, ..before.document.clone() },
-                unchanged: before.unchanged.clone(),
-                key: before.key.clone(),
-                steps: before.steps.clone(),
-                is_cached: before.is_cached,
-                ..stage
-            });
-        }
-        if from == "scratch" {
-            if let Some(platform) = platform {
-                stage.document.set_platform(&platform);
-                stage.advance(&platform.to_string());
-            }
-            return Ok(stage);
-        }
-        let image = self.image_named(from, platform).await?;
-        let pin = self.runtime.images.store.keep(&image.id, &image.document);
-        let document = ImageDocument { parent: image.id.clone(), ..image.document };
-        Ok(Stage { document, key: image.id.clone(), unchanged: Some(image.id), pins: vec![pin], ..stage })
     }
 
     /// An image, pulled if it is missing or if the client asks for it.
@@ -286,35 +332,10 @@ impl Build {
         }
         Ok(images.resolve(name)?)
     }
-
-    /// The stage so far as an image for a container, used by nobody else.
-    pub(super) fn interim_image(&self, stage: &Stage, mark: &ContainerId) -> Result<String> {
-        let images = &self.runtime.images.store;
-        let mut document = ImageDocument { container: mark.to_string(), ..stage.document.clone() };
-        blocking(|| {
-            // A container needs at least one layer below its own.
-            let _pin = if document.rootfs.diff_ids.is_empty() {
-                let (layer, pin) = images.add(std::io::Cursor::new(vec![0; 1024]))?;
-                document.rootfs.diff_ids.push(layer);
-                Some(pin)
-            } else {
-                None
-            };
-            Ok(images.put(document, Vec::new(), &[])?)
-        })
-    }
-
-    pub(super) async fn remove_interim(&self, id: &str) {
-        if let Err(error) =
-            self.runtime.images.remove(id, RemoveOptions { force: true, keep_parents: true }).await
-        {
-            tracing::warn!(%error, image = id, "cannot remove an intermediate image of a build");
-        }
-    }
 }
 
 /// The variables that BuildKit defines before the first stage. Dockerfiles choose their downloads by them.
-fn platform_arguments(target: &Platform) -> BTreeMap<String, String> {
+fn platform_arguments(target: &Platform) -> Variables {
     let variables = |(role, platform): (&str, Platform)| {
         let whole = platform.to_string();
         [

@@ -8,6 +8,7 @@ use std::{
 };
 
 use concurrency::blocking;
+use dockerfile::Attributes;
 use image::digest_of;
 
 use crate::disk_usage::size_of_dir;
@@ -27,7 +28,8 @@ pub struct Lease {
 
 impl Caches {
     /// Creates the cache if needed, and waits for the steps that it cannot be shared with. Blocks.
-    pub fn open(&self, id: &str, (uid, gid, mode): (u32, u32, u32), is_shared: bool) -> io::Result<Lease> {
+    pub fn open(&self, id: &str, attributes: Attributes, is_shared: bool) -> io::Result<Lease> {
+        let Attributes { uid, gid, mode } = attributes;
         durable::create_private_dir(&self.dir)?;
         let dir =
             self.dir.join(digest_of(format!("{id} {uid} {gid} {mode}").as_bytes()).replace("sha256:", ""));

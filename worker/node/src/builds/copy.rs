@@ -1,245 +1,182 @@
 //! `COPY` and `ADD`.
 
-use concurrency::blocking;
-use image::{
-    BuildContext, Chunks, Download, Found, ImagePin, ModeChange, digest_of, tree::extract::ExtractOptions,
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
 };
-use proto::model::{ContainerId, ContainerSpec};
 
-use super::{build::Build, dockerfile::Instruction, expand, failure::Result, heredoc::Heredoc, stage::Stage};
-use crate::internal;
+use concurrency::blocking;
+use dockerfile::Copy;
+use dockerignore::{Glob, Patterns};
+use image::{
+    BuildContext, ModeChange, digest_of,
+    tree::{
+        Tree, TreePath,
+        copy::{CopyOptions, Selection},
+    },
+};
 
-const WILDCARDS: [char; 3] = ['*', '?', '['];
+use super::{
+    build::{Build, NO_COMMAND},
+    failure::Result,
+    git::Repository,
+    rootfs::Files,
+    stage::Stage,
+};
+
+/// The name of a download whose address has none.
+const UNNAMED: &str = "__unnamed__";
 
 /// A file or directory to copy.
 struct Source {
-    context: BuildContext,
-    found: Found,
+    files: Files,
+    path: PathBuf,
+    excluded: Patterns,
     /// Whether it is unpacked if it is an archive.
     unpacks: bool,
 }
 
-/// What to copy, and where.
-struct Copy {
-    sources: Vec<Source>,
-    to: String,
-    /// Owner of the files: `user[:group]`; empty = root.
-    owner: String,
-    mode: Option<ModeChange>,
-}
+impl Source {
+    fn of_context(context: BuildContext, path: &str, unpacks: bool) -> Self {
+        let files = Files::Context(Arc::new(context));
+        Self { files, path: TreePath::of(path).path, excluded: Patterns::default(), unpacks }
+    }
 
-impl Copy {
-    /// Identifies the sources for the cache.
-    fn digest(&self) -> std::io::Result<String> {
-        let each =
-            self.sources.iter().map(|source| source.context.digest(std::slice::from_ref(&source.found)));
-        Ok(match each.collect::<std::io::Result<Vec<_>>>()?.as_slice() {
-            [one] => one.clone(),
-            several => digest_of(several.concat().as_bytes()).replace("sha256:", "multi:"),
-        })
+    fn select(&self) -> io::Result<Selection<'_>> {
+        self.files.tree().select(&self.path, &self.excluded)
     }
 }
 
 impl Build {
-    pub(super) async fn copy(
-        &self,
-        stage: &mut Stage,
-        instruction: &Instruction,
-        before: &[Stage],
-    ) -> Result<()> {
-        let word = &instruction.word;
-        // `--link` only lets BuildKit reuse a layer more often.
-        instruction.check_flags(if word == "COPY" {
-            &["from", "chown", "chmod", "link"]
-        } else {
-            &["chown", "chmod", "link"]
-        })?;
-        let lookup = |name: &str| stage.variable(name);
-        let mut words = match instruction.list() {
-            Some(words) => words.iter().map(|word| expand::whole(word, &lookup)).collect(),
-            // The documents are the first sources.
-            None => {
-                let without = |rest: String, heredoc: &Heredoc| rest.replacen(&heredoc.marker, "", 1);
-                expand::words(&instruction.heredocs.iter().fold(instruction.rest.clone(), without), &lookup)
-            }
-        }?;
-        let Some(to) = words.pop().filter(|_| !(words.is_empty() && instruction.heredocs.is_empty())) else {
-            return Err(format!("{word} requires at least two arguments, but only one was provided").into());
-        };
-        let mut sources = Vec::new();
-        for heredoc in &instruction.heredocs {
-            let text = if heredoc.expands {
-                expand::document(&heredoc.content(), &lookup)?
-            } else {
-                heredoc.content()
-            };
-            let below = self.runtime.images.store.new_dir();
-            let context = blocking(|| BuildContext::of_text(&text, &heredoc.name, 0o644, &below))?;
-            let found = blocking(|| context.find("*"));
-            sources.extend(found.into_iter().map(|found| Source {
-                context: context.clone(),
-                found,
-                unpacks: false,
-            }));
+    /// The instruction has been expanded.
+    pub(super) async fn copy(&mut self, stage: &mut Stage, copy: &Copy) -> Result<()> {
+        let word = copy.word();
+        let mode: Option<ModeChange> = copy.chmod.as_deref().map(str::parse).transpose()?;
+        let sources = self.sources(stage, copy).await?;
+        let mut selections = Vec::new();
+        let mut digests = String::new();
+        for source in &sources {
+            let selection =
+                blocking(|| source.select()).map_err(|error| unreadable(copy, &source.path, &error))?;
+            digests += &blocking(|| selection.digest())?;
+            selections.push(selection);
         }
-        for path in &words {
-            let is_address = path.starts_with("http://") || path.starts_with("https://");
-            let (context, pattern) = match instruction.flag("from") {
-                _ if is_address && word == "COPY" => {
-                    return Err("COPY failed: source can't be a URL for COPY".to_owned().into());
-                }
-                _ if is_address => (self.download(path, &to).await?, "*".to_owned()),
-                Some(from) => self.files_of(from, path, before).await?,
-                None => (self.context.clone(), path.clone()),
-            };
-            let found = blocking(|| context.find(&pattern));
-            // A pattern may match nothing if others do.
-            if found.is_empty() && !path.contains(WILDCARDS) {
-                return Err(format!(
-                    "{word} failed: file not found in build context or excluded by .dockerignore: stat {path}: file does not exist"
-                )
-                .into());
-            }
-            let unpacks = word == "ADD" && !is_address;
-            sources.extend(found.into_iter().map(|found| Source {
-                context: context.clone(),
-                found,
-                unpacks,
-            }));
+        let digest = digest_of(digests.as_bytes());
+        let to = stage.document.config.absolute(&copy.destination);
+        let identity = format!("{word} {digest} {:?} {mode:?} {:?} {to}", copy.chown, copy.unpack);
+        if self.reuse(stage, &identity).await? {
+            return Ok(());
         }
-        let to = absolute(stage, &to);
-        if sources.is_empty() {
-            return Err(format!("{word} failed: no source files were specified").into());
-        }
-        if sources.len() > 1 && !to.ends_with('/') {
-            return Err(format!(
-                "When using {word} with more than one source file, the destination must be a directory and end with a /"
-            )
-            .into());
-        }
-        let owner = expand::whole(instruction.flag("chown").unwrap_or_default(), &lookup)?;
-        let chmod = instruction.flag("chmod").map(|text| expand::whole(text, &lookup)).transpose()?;
-        let copy = Copy { sources, to, owner, mode: chmod.as_deref().map(str::parse).transpose()? };
-        let digest = blocking(|| copy.digest()).map_err(internal)?;
-        stage.advance(&format!("{word} {digest} {} {}", copy.owner, copy.to));
-        if let Some(chmod) = &chmod {
-            stage.advance(chmod);
-        }
-        let text = format!("/bin/sh -c #(nop) {word} {digest} in {} ", copy.to);
-        let layer = match self.use_cache(stage).await? {
-            true => stage.document.rootfs.diff_ids.pop(),
-            false => {
-                let (layer, pin) = self.put(stage, copy).await?;
-                stage.pins.push(pin);
-                Some(layer)
-            }
-        };
-        stage.end_step(&text, layer);
-        self.print_key(stage).await
-    }
-
-    /// A file of a web server, as a build context.
-    async fn download(&self, address: &str, to: &str) -> Result<BuildContext> {
-        let images = &self.runtime.images;
-        let downloaded = images.registries.download(address).await;
-        let Download { file, name } = downloaded.map_err(|error| format!("ADD failed: {error}"))?;
-        if name.is_empty() && to.ends_with('/') {
-            return Err(format!("ADD failed: cannot determine filename for source {address}").into());
-        }
-        let name = if name.is_empty() { "__unnamed__" } else { &name };
-        Ok(blocking(|| BuildContext::of_file(file, name, &images.store.new_dir()))?)
-    }
-
-    /// Files of another stage or image as a build context, and what `path` is in it.
-    pub(super) async fn files_of(
-        &self,
-        from: &str,
-        path: &str,
-        before: &[Stage],
-    ) -> Result<(BuildContext, String)> {
-        let runtime = &self.runtime;
-        let by_number = from.parse::<usize>().ok().and_then(|n| before.get(n));
-        let stage = before.iter().rev().find(|stage| stage.name.eq_ignore_ascii_case(from)).or(by_number);
-        let id = ContainerId::random();
-        let (image, interim) = match stage {
-            Some(stage) => (self.interim_image(stage, &id)?, true),
-            None => (self.image_named(from, self.platform.clone()).await?.id, false),
-        };
-        let spec = ContainerSpec { image: image.clone(), ..ContainerSpec::default() };
-        // With wildcards, all of the directory before the first one is needed.
-        let wild = path.find(WILDCARDS).map(|at| path[..at].rfind('/').map_or(0, |slash| slash + 1));
-        let (fixed, rest) = path.split_at(wild.unwrap_or(path.len()));
-        let part = |path| {
-            let (id, spec) = (&id, &spec);
-            async move {
-                let (_, pieces) = runtime.files.read(id, Some(spec), path).await?;
-                Result::Ok(runtime.images.context(Chunks::from(pieces)).await?)
-            }
-        };
-        let read = async {
-            let (context, pattern) = (part(fixed).await?, format!("{}/{rest}", file_name(fixed)));
-            match blocking(|| context.has_broken_link(&pattern)) {
-                // It may lead anywhere.
-                true => Ok((part("/").await?, path.to_owned())),
-                false => Ok((context, pattern)),
-            }
-        };
-        let read = read.await;
-        runtime.files.discard(&id).await;
-        if interim {
-            self.remove_interim(&image).await;
-        }
-        read
-    }
-
-    async fn put(&self, stage: &Stage, copy: Copy) -> Result<(String, ImagePin)> {
-        let (runtime, id) = (&self.runtime, ContainerId::random());
-        let image = self.interim_image(stage, &id)?;
-        let spec = ContainerSpec { image: image.clone(), ..ContainerSpec::default() };
-        let layer = async {
-            let owner = match copy.owner.as_str() {
-                "" => (0, 0),
-                who => blocking(|| runtime.images.user_in(&image, who))?,
-            };
-            let options = ExtractOptions { keep_kinds: false, owner: Some(owner), mode: copy.mode };
-            let into_dir = copy.to.ends_with('/') || runtime.files.is_dir(&id, &spec, &copy.to).await?;
-            for Source { context, found, unpacks } in &copy.sources {
-                let (parent, name) = copy.to.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
-                if let Some(archive) = blocking(|| context.archive(found)).filter(|_| *unpacks) {
-                    runtime
-                        .files
-                        .put_into(&id, &spec, &copy.to, archive, ExtractOptions { owner: None, ..options })
-                        .await?;
-                } else if found.is_dir || into_dir {
-                    let archive = context.pack(found, &found.name())?;
-                    runtime.files.put_into(&id, &spec, &copy.to, archive, options).await?;
+        let put = |tree: &Tree, owner| {
+            for (source, selection) in sources.iter().zip(&selections) {
+                let put = if source.unpacks && selection.is_archive() {
+                    selection.unpack_into(tree, &to, owner)
                 } else {
-                    let archive = context.pack(found, name)?;
-                    runtime.files.put_into(&id, &spec, parent, archive, options).await?;
-                }
+                    selection.copy_to(tree, &to, CopyOptions { owner, mode })
+                };
+                put.map_err(|error| {
+                    io::Error::other(format!("{word} of {} failed: {error}", source.path.display()))
+                })?;
             }
-            Ok(runtime.files.layer_of(&id).await?)
+            Ok(true)
         };
-        let layer = layer.await;
-        runtime.files.discard(&id).await;
-        self.remove_interim(&image).await;
-        layer
+        let layer = self.change_files(stage, copy.chown.as_deref(), put).await?;
+        stage.end_step(&format!("{NO_COMMAND} {word} {digest} in {to} "), layer);
+        Ok(())
+    }
+
+    async fn sources(&mut self, stage: &Stage, copy: &Copy) -> Result<Vec<Source>> {
+        let below = self.runtime.images.store.new_dir();
+        let mut sources = Vec::new();
+        for text in &copy.sources {
+            let repository = Repository::at(text);
+            let is_remote =
+                repository.is_some() || text.starts_with("http://") || text.starts_with("https://");
+            if is_remote && !copy.is_add {
+                return Err("COPY failed: source can't be a URL for COPY: use ADD".to_owned().into());
+            }
+            if copy.checksum.is_some() && !(is_remote && copy.sources.len() == 1) {
+                return Err("ADD failed: --checksum requires a single HTTP(S) or Git source"
+                    .to_owned()
+                    .into());
+            }
+            if let Some(repository) = repository {
+                let context = repository.context(&below, copy.checksum.as_deref(), copy.keep_git_dir).await?;
+                sources.push(Source {
+                    excluded: patterns(&copy.excludes)?,
+                    ..Source::of_context(context, "/", false)
+                });
+            } else if is_remote {
+                sources.push(self.download(text, copy).await?);
+            } else {
+                let files = self.files(stage, copy.from.as_deref()).await?;
+                sources.extend(blocking(|| matching(&files, text, copy))?);
+            }
+        }
+        for document in &copy.documents {
+            let context =
+                blocking(|| BuildContext::of_text(&document.content, &document.name, 0o644, &below))?;
+            sources.push(Source::of_context(context, &document.name, false));
+        }
+        Ok(sources)
+    }
+
+    async fn download(&self, address: &str, copy: &Copy) -> Result<Source> {
+        let images = &self.runtime.images;
+        let mut download =
+            images.registries.download(address).await.map_err(|error| format!("ADD failed: {error}"))?;
+        if let Some(checksum) = &copy.checksum {
+            blocking(|| download.verify(checksum))?;
+        }
+        let name = if download.name.is_empty() { UNNAMED } else { &download.name };
+        let context = blocking(|| BuildContext::of_file(download.file, name, &images.store.new_dir()))?;
+        Ok(Source::of_context(context, name, copy.unpack.unwrap_or_default()))
     }
 }
 
-fn file_name(path: &str) -> &str {
-    match path.trim_end_matches('/').rsplit('/').next() {
-        Some("") | None => ".",
-        Some(name) => name,
+/// What a path or a pattern stands for. A pattern may match nothing, which is how Dockerfiles copy optional files. Blocks.
+fn matching(files: &Files, text: &str, copy: &Copy) -> Result<Vec<Source>> {
+    let (tree, mut lines) = (files.tree(), Vec::new());
+    let mut pattern = text;
+    if copy.parents {
+        // The directory before `/./` is copied, but of its content only the way to the files.
+        let (dir, inside) = text.split_once("/./").unwrap_or(("/", text));
+        let whole = TreePath::of(&format!("{dir}/{inside}")).path;
+        if !Glob::is_in(text) {
+            tree.resolve(&whole)
+                .and_then(|path| tree.place(&path)?.metadata())
+                .map_err(|error| unreadable(copy, &whole, &error))?;
+        }
+        if let Some(inside) = TreePath::of(inside).path.to_str().filter(|inside| *inside != "/") {
+            lines = vec!["*".to_owned(), format!("!{inside}")];
+        }
+        pattern = dir;
     }
+    lines.extend_from_slice(&copy.excludes);
+    let (excluded, excluded_names) = (patterns(&lines)?, patterns(&copy.excludes)?);
+    let is_excluded_file = |path: &PathBuf| {
+        !tree.is_dir(path) && excluded_names.excludes(&path.file_name().unwrap_or_default().to_string_lossy())
+    };
+    let unpacks = copy.unpack.unwrap_or(copy.is_add);
+    let found = tree.find(pattern).map_err(|error| unreadable(copy, Path::new(text), &error))?;
+    let found = found.into_iter().filter(|path| !is_excluded_file(path));
+    Ok(found.map(|path| Source { files: files.clone(), path, excluded: excluded.clone(), unpacks }).collect())
 }
 
-/// Resolves a path relative to the working directory; keeps a trailing slash.
-pub(super) fn absolute(stage: &Stage, path: &str) -> String {
-    let dir = stage.document.config.working_dir.trim_end_matches('/');
-    match path {
-        path if path.starts_with('/') => path.to_owned(),
-        "." | "./" => format!("{dir}/"),
-        path => format!("{dir}/{}", path.trim_start_matches("./")),
+fn patterns(lines: &[String]) -> std::result::Result<Patterns, String> {
+    lines.join("\n").parse()
+}
+
+fn unreadable(copy: &Copy, path: &Path, error: &io::Error) -> String {
+    let (word, path) = (copy.word(), path.strip_prefix("/").unwrap_or(path).display());
+    match (&copy.from, error.kind()) {
+        (None, io::ErrorKind::NotFound) => format!(
+            "{word} failed: file not found in build context or excluded by .dockerignore: stat {path}: file does not exist"
+        ),
+        (Some(from), io::ErrorKind::NotFound) => {
+            format!("{word} failed: stat {path}: file does not exist in {from}")
+        }
+        _ => format!("{word} failed: {path}: {error}"),
     }
 }

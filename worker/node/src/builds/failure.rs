@@ -31,6 +31,18 @@ impl From<ImageError> for Failure {
     }
 }
 
+impl From<dockerfile::Error> for Failure {
+    fn from(error: dockerfile::Error) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        crate::internal(error).into()
+    }
+}
+
 /// A mistake in the Dockerfile.
 impl From<String> for Failure {
     fn from(error: String) -> Self {

@@ -1,27 +1,27 @@
-//! Builds images like Docker's classic builder (without BuildKit). Each step that changes files adds a layer;
-//! it is skipped if an earlier build has had the same steps up to it.
+//! Builds images without BuildKit, with its results and the classic builder's output. Each step that changes files adds a
+//! layer; it is skipped if an earlier build has had the same steps up to it.
 //!
-//! `dockerfile`, `heredoc` and `expand` parse, `git` fetches a context, `stage` holds the image so far, and `build` executes, with
-//! `copy`, `run` and its `mounts`.
+//! `build` executes the stages, each a `stage`, with `copy`, `run` and its `mounts`. `rootfs` mounts their files, `git` fetches
+//! repositories, and `cache` has the directories that outlive a build.
 
 mod build;
 mod cache;
 mod copy;
-mod dockerfile;
-mod expand;
 mod failure;
 mod git;
-mod heredoc;
 mod mounts;
+mod rootfs;
 mod run;
 mod stage;
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use concurrency::blocking;
+use dockerfile::Dockerfile;
 use dockerignore::Patterns;
 use image::{BuildContext, Chunks};
 use proto::{
@@ -31,7 +31,11 @@ use proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::{build::Build, cache::Caches, dockerfile::Instruction, git::Repository};
+use self::{
+    build::{Build, State},
+    cache::Caches,
+    git::Repository,
+};
 use crate::images::{Images, platform, reference};
 
 /// Messages buffered for the client, for which a build then waits.
@@ -73,11 +77,11 @@ impl Builds {
             "" => runtime.images.context(context).await?,
             remote => {
                 drop(context);
-                self.remote_context(remote).await?
+                self.remote_context(remote, &options.dockerfile).await?
             }
         };
-        let instructions = blocking(|| read_dockerfile(&context, &options.dockerfile))?;
-        check_stages(&instructions, &options.target)?;
+        let file = blocking(|| read_dockerfile(&context, &options.dockerfile))?;
+        let target = file.target(&options.target).map_err(invalid)?;
         let sources = options.cache_from.iter().filter_map(|name| runtime.images.store.id_of(name)).collect();
         let sources = Some(sources).filter(|_| !options.cache_from.is_empty());
         let (out, progress) = mpsc::channel(PROGRESS_BUFFER);
@@ -91,41 +95,38 @@ impl Builds {
             options,
             platform,
             names,
-            context,
+            file: Arc::new(file),
+            target,
+            context: Arc::new(context),
             out,
             sources,
+            state: State::default(),
         };
-        tokio::spawn(build.run(instructions));
+        tokio::spawn(build.run());
         Ok(progress.into())
     }
 
-    async fn remote_context(&self, remote: &str) -> Result<BuildContext, ApiError> {
+    async fn remote_context(&self, remote: &str, dockerfile: &str) -> Result<BuildContext, ApiError> {
         let images = &self.images.runtime.images;
         let below = images.store.new_dir();
         if let Some(repository) = Repository::parse(remote) {
-            return repository.context(&below).await;
+            return repository.context(&below, None, false).await;
         }
         let file = images.registries.download(remote).await?.file;
-        Ok(blocking(|| BuildContext::of_download(file, &below))?)
+        let name = Path::new(dockerfile).file_name().and_then(|name| name.to_str()).unwrap_or("Dockerfile");
+        Ok(blocking(|| BuildContext::of_download(file, name, &below))?)
     }
 }
 
-/// An instruction for `commit --change`, with the variables of this environment filled in. One that is not valid stays as it is.
-pub(crate) fn expanded_change(change: &str, env: &[String]) -> String {
-    let lookup = |name: &str| {
-        env.iter().find_map(|entry| Some(entry.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
-    };
-    let expanded =
-        dockerfile::instruction(change.trim()).and_then(|parsed| expand::settings(&parsed, &lookup));
-    expanded.unwrap_or_else(|_| change.to_owned())
-}
-
-fn read_dockerfile(context: &BuildContext, named: &str) -> Result<Vec<Instruction>, ApiError> {
+fn read_dockerfile(context: &BuildContext, named: &str) -> Result<Dockerfile, ApiError> {
     let candidates =
         if matches!(named, "" | "Dockerfile") { ["Dockerfile", "dockerfile"] } else { [named; 2] };
-    let found = candidates.into_iter().find_map(|file| Some((file, context.text(file).ok()?)));
-    let (file, text) = found
+    let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    let mut read = candidates.into_iter().map(|file| (file, context.text(file)));
+    let (file, text) = read
+        .find(|(_, text)| !text.as_ref().is_err_and(is_missing))
         .ok_or_else(|| ApiError::invalid(format!("Cannot locate specified Dockerfile: {}", candidates[0])))?;
+    let text = text.map_err(|error| ApiError::invalid(format!("cannot read {file}: {error}")))?;
     // Clients leave out what is ignored, except for these two files.
     if let Some(patterns) =
         context.text(dockerignore::FILE).ok().and_then(|text| text.parse::<Patterns>().ok())
@@ -133,43 +134,9 @@ fn read_dockerfile(context: &BuildContext, named: &str) -> Result<Vec<Instructio
         let sent = [dockerignore::FILE, file].map(dockerignore::clean);
         sent.iter().filter(|path| patterns.excludes(path)).for_each(|path| context.remove(path));
     }
-    match dockerfile::parse(&text)? {
-        none if none.is_empty() => Err(ApiError::invalid(format!("the Dockerfile ({file}) cannot be empty"))),
-        instructions => Ok(instructions),
-    }
+    Dockerfile::parse(&text).map_err(invalid)
 }
 
-/// Finds before the first step what would only show after the last.
-fn check_stages(instructions: &[Instruction], target: &str) -> Result<(), ApiError> {
-    if instructions.iter().find(|first| first.word != "ARG").is_none_or(|first| first.word != "FROM") {
-        return Err(ApiError::invalid("no build stage in current context"));
-    }
-    let mut stages = instructions.iter().filter(|instruction| instruction.word == "FROM").enumerate();
-    let is_target = |(number, from): (usize, &Instruction)| {
-        let name = from.rest.split_whitespace().nth(2).unwrap_or_default();
-        name.eq_ignore_ascii_case(target) || target.parse() == Ok(number)
-    };
-    match target.is_empty() || stages.any(is_target) {
-        true => Ok(()),
-        false => Err(ApiError::invalid(format!("target stage {target:?} could not be found"))),
-    }
-}
-
-/// Parses the bytes as a Dockerfile and as `.dockerignore`, for the fuzz target and a short test.
-#[cfg(any(test, fuzzing))]
-pub fn fuzz(bytes: &[u8]) {
-    let _ = String::from_utf8_lossy(bytes).parse().map(|patterns: Patterns| patterns.excludes("a/b"));
-    for instruction in dockerfile::parse(&String::from_utf8_lossy(bytes)).into_iter().flatten() {
-        let lookup = |name: &str| Some(name.to_owned());
-        let _ = (expand::words(&instruction.rest, &lookup), instruction.rest.parse::<image::ModeChange>());
-        for heredoc in &instruction.heredocs {
-            let _ = expand::document(&heredoc.content(), &lookup);
-        }
-    }
-}
-
-#[test]
-fn dockerfile_is_parsed_or_refused() {
-    let seed = "# escape=`\nFROM a:1 AS b\nARG X=\"y z\"\nRUN echo ${X:-${Y+'w'}} `\n  $Z\nCOPY --from=b /x /y\nCOPY <<-A /a\n\t$X\nA";
-    smoke::smoke([seed], 1500, fuzz);
+fn invalid(error: dockerfile::Error) -> ApiError {
+    ApiError::invalid(error.to_string())
 }

@@ -1,96 +1,43 @@
 //! `RUN --mount`: what a step has without leaving it in the image.
 
-use std::{collections::BTreeMap, os::unix::fs::chown, path::Path};
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::chown,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use concurrency::blocking;
-use image::{BuildContext, Found};
-use proto::model::{Mount, MountKind};
+use dockerfile::{Attributes, Mount, MountKind};
+use dockerignore::Patterns;
+use image::{BuildContext, tree::TreePath};
+use proto::model;
 
-use super::{
-    build::Build, cache::Lease, copy::absolute, dockerfile::Instruction, expand, failure::Result,
-    stage::Stage,
-};
-use crate::internal;
+use super::{build::Build, cache::Lease, failure::Result, rootfs::Files, stage::Stage};
 
-const KEYS: [&str; 14] = [
-    "type", "target", "source", "from", "id", "env", "required", "sharing", "ro", "rw", "uid", "gid", "mode",
-    "size",
-];
-
-/// One `--mount`, with each option under its first name.
-#[derive(Debug)]
-pub struct MountOptions(BTreeMap<String, String>);
-
-impl MountOptions {
-    pub fn all(instruction: &Instruction, stage: &Stage) -> Result<Vec<Self>> {
-        let given = instruction.flags.iter().filter(|(name, _)| name == "mount");
-        given.map(|(_, text)| Ok(Self::parse(&expand::whole(text, &|name| stage.variable(name))?)?)).collect()
-    }
-
-    fn parse(text: &str) -> std::result::Result<Self, String> {
-        let option = |field: &str| {
-            let (key, value) = field.split_once('=').unwrap_or((field, "true"));
-            let key = match key.to_ascii_lowercase().as_str() {
-                "dst" | "destination" => "target",
-                "src" => "source",
-                "readonly" => "ro",
-                "readwrite" => "rw",
-                key => KEYS
-                    .into_iter()
-                    .find(|known| *known == key)
-                    .ok_or_else(|| format!("--mount: unknown key {key:?}"))?,
-            };
-            Ok((key.to_owned(), value.to_owned()))
-        };
-        text.split(',').map(option).collect::<std::result::Result<_, _>>().map(Self)
-    }
-
-    fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str)
-    }
-
-    fn is_on(&self, key: &str) -> bool {
-        self.get(key).is_some_and(|value| !matches!(value, "false" | "0"))
-    }
-
-    fn kind(&self) -> &str {
-        self.get("type").unwrap_or("bind")
-    }
-
-    fn target(&self, stage: &Stage) -> Result<String> {
-        let target =
-            self.get("target").ok_or_else(|| format!("--mount=type={} needs a target", self.kind()))?;
-        Ok(absolute(stage, target))
-    }
-
-    /// User, group and mode.
-    fn attributes(&self, usual_mode: u32) -> Result<(u32, u32, u32)> {
-        let number = |key: &str, radix, usual| {
-            let parse = |text| {
-                u32::from_str_radix(text, radix).map_err(|_| format!("--mount: invalid {key} {text:?}"))
-            };
-            self.get(key).map_or(Ok(usual), parse)
-        };
-        Ok((number("uid", 10, 0)?, number("gid", 10, 0)?, number("mode", 8, usual_mode)?))
-    }
-}
+/// The path of a mount's source in a directory of its own.
+const SOURCE: &str = "/source";
 
 /// The mounts of one step. Their sources last as long as this does.
 #[derive(Default)]
 pub struct StepMounts {
-    pub mounts: Vec<Mount>,
+    pub mounts: Vec<model::Mount>,
     /// Secrets as variables.
     pub env: Vec<String>,
     /// Of the files that the step's result depends on.
     pub digests: Vec<String>,
-    files: Vec<BuildContext>,
+    files: Vec<Arc<BuildContext>>,
     caches: Vec<Lease>,
 }
 
 impl StepMounts {
+    pub fn targets(&self) -> Vec<PathBuf> {
+        self.mounts.iter().map(|mount| PathBuf::from(&mount.target)).collect()
+    }
+
     fn bind(&mut self, source: &Path, target: String, read_only: bool) {
-        let source = source.display().to_string();
-        self.mounts.push(Mount { kind: MountKind::Bind, source, target, read_only, ..Mount::default() });
+        let (kind, source) = (model::MountKind::Bind, source.display().to_string());
+        self.mounts.push(model::Mount { kind, source, target, read_only, ..model::Mount::default() });
     }
 
     /// Mounts a file with this content. Blocks.
@@ -98,107 +45,118 @@ impl StepMounts {
         &mut self,
         content: &[u8],
         target: String,
-        (uid, gid, mode): (u32, u32, u32),
+        attributes: Attributes,
         below: &Path,
     ) -> Result<()> {
-        let context = BuildContext::of_text(content, "file", mode, below)?;
-        let path = context.path_of(&Found { path: "/file".into(), is_dir: false }).map_err(internal)?;
-        chown(&path, Some(uid), Some(gid)).map_err(internal)?;
+        let context = BuildContext::of_text(content, SOURCE, attributes.mode, below)?;
+        let path = context.path_of(Path::new(SOURCE))?;
+        chown(&path, Some(attributes.uid), Some(attributes.gid))?;
         self.bind(&path, target, true);
-        self.files.push(context);
+        self.files.push(Arc::new(context));
         Ok(())
     }
 }
 
 impl Build {
     /// The binds, which have to be known before the build cache can be asked.
-    pub(super) async fn inputs(
-        &self,
-        options: &[MountOptions],
-        stage: &Stage,
-        before: &[Stage],
-    ) -> Result<StepMounts> {
+    pub(super) async fn inputs(&mut self, mounts: &[Mount], stage: &Stage) -> Result<StepMounts> {
         let mut step = StepMounts::default();
-        for mount in options.iter().filter(|mount| mount.kind() == "bind") {
-            let source = mount.get("source").unwrap_or("/");
-            let (mut context, pattern) = match mount.get("from") {
-                Some(from) => self.files_of(from, source, before).await?,
-                None => (self.context.clone(), source.to_owned()),
+        for mount in mounts {
+            let Mount::Path { target, is_read_only, kind: MountKind::Bind { from, source } } = mount else {
+                continue;
             };
-            let missing = || format!("--mount: {source} is not in the build context or stage");
-            let mut found = blocking(|| context.find(&pattern)).pop().ok_or_else(missing)?;
-            step.digests.push(blocking(|| context.digest(std::slice::from_ref(&found))).map_err(internal)?);
-            // What the step writes there is dropped.
-            if mount.is_on("rw") {
-                context = self.runtime.images.context(context.pack(&found, "file")?).await?;
-                found.path = if found.is_dir { "/" } else { "/file" }.into();
-            }
-            let path = blocking(|| context.path_of(&found)).map_err(internal)?;
-            step.bind(&path, mount.target(stage)?, !mount.is_on("rw"));
+            let (files, path) = (self.files(stage, from.as_deref()).await?, TreePath::of(source).path);
+            let selection = blocking(|| files.tree().select(&path, &Patterns::default()));
+            let selection = selection.map_err(|error| format!("--mount: cannot read {source}: {error}"))?;
+            step.digests.push(blocking(|| selection.digest())?);
+            let (context, path) = match &files {
+                Files::Context(context) if *is_read_only => (Arc::clone(context), path.as_path()),
+                // What the step writes there is dropped, and its container cannot see an image's mount.
+                _ => {
+                    let copy = blocking(|| BuildContext::empty(&self.runtime.images.store.new_dir()))?;
+                    blocking(|| selection.replicate(copy.tree(), Path::new(SOURCE)))?;
+                    (Arc::new(copy), Path::new(SOURCE))
+                }
+            };
+            step.bind(&blocking(|| context.path_of(path))?, absolute(stage, target), *is_read_only);
             step.files.push(context);
         }
         Ok(step)
     }
 
     /// The others, for a step that runs. Blocks.
-    pub(super) fn provide(
-        &self,
-        options: &[MountOptions],
-        stage: &Stage,
-        step: &mut StepMounts,
-    ) -> Result<()> {
-        let mut caches = BTreeMap::<_, Vec<_>>::new();
-        for mount in options {
-            match mount.kind() {
-                "bind" => {}
-                "cache" => {
-                    let target = mount.target(stage)?;
-                    let id = mount.get("id").unwrap_or(&target).to_owned();
-                    caches.entry((id, mount.attributes(0o755)?)).or_default().push((mount, target));
+    pub(super) fn provide(&self, mounts: &[Mount], stage: &Stage, step: &mut StepMounts) -> Result<()> {
+        let mut caches = BTreeMap::<_, CacheUses>::new();
+        for mount in mounts {
+            match mount {
+                Mount::Path { kind: MountKind::Bind { .. }, .. } | Mount::Ssh { is_required: false } => {}
+                Mount::Path {
+                    target,
+                    is_read_only,
+                    kind: MountKind::Cache { id, is_shared, attributes },
+                } => {
+                    let uses = caches.entry((id, *attributes)).or_default();
+                    uses.is_exclusive |= !is_shared;
+                    uses.read_only_by_target.insert(absolute(stage, target), *is_read_only);
                 }
-                "secret" => self.secret(mount, stage, step)?,
-                "tmpfs" => {
-                    let target = mount.target(stage)?;
-                    step.mounts.push(Mount { kind: MountKind::Tmpfs, target, ..Mount::default() });
+                Mount::Path { target, is_read_only, kind: MountKind::Tmpfs { size_bytes } } => {
+                    step.mounts.push(model::Mount {
+                        kind: model::MountKind::Tmpfs,
+                        target: absolute(stage, target),
+                        read_only: *is_read_only,
+                        options: size_bytes
+                            .iter()
+                            .map(|size| ("tmpfs-size".to_owned(), size.to_string()))
+                            .collect(),
+                        ..model::Mount::default()
+                    });
                 }
-                "ssh" if !mount.is_on("required") => {}
-                kind => {
-                    return Err(
-                        format!("--mount=type={kind} requires BuildKit: build with docker buildx").into()
+                Mount::Secret { id, is_required, target, variable, attributes } => {
+                    let content = match self.options.secrets.get(id) {
+                        Some(content) => &content.0,
+                        None if *is_required => {
+                            return Err(format!(
+                                "secret {id} is required: rnctl build --secret id={id},src=FILE"
+                            )
+                            .into());
+                        }
+                        None => continue,
+                    };
+                    step.env.extend(
+                        variable.iter().map(|name| format!("{name}={}", String::from_utf8_lossy(content))),
                     );
+                    if let Some(target) = target {
+                        durable::create_private_dir(&self.secrets_dir)?;
+                        step.file(content, absolute(stage, target), *attributes, &self.secrets_dir)?;
+                    }
+                }
+                Mount::Ssh { is_required: true } => {
+                    return Err("--mount=type=ssh requires BuildKit: build with docker buildx"
+                        .to_owned()
+                        .into());
                 }
             }
         }
         // In order, so that two builds never wait for each other.
         for ((id, attributes), uses) in caches {
-            let is_shared =
-                uses.iter().all(|(mount, _)| mount.get("sharing").is_none_or(|how| how == "shared"));
-            let lease = self
-                .caches
-                .open(&id, attributes, is_shared)
-                .map_err(|e| internal(format!("cache {id}: {e}")))?;
-            uses.into_iter().for_each(|(mount, target)| step.bind(&lease.path, target, mount.is_on("ro")));
+            let lease = self.caches.open(id, attributes, !uses.is_exclusive);
+            let lease = lease.map_err(|error| crate::internal(format!("cache {id}: {error}")))?;
+            for (target, is_read_only) in uses.read_only_by_target {
+                step.bind(&lease.path, target, is_read_only);
+            }
             step.caches.push(lease);
         }
         Ok(())
     }
+}
 
-    fn secret(&self, mount: &MountOptions, stage: &Stage, step: &mut StepMounts) -> Result<()> {
-        let of_target = || mount.get("target")?.rsplit('/').next();
-        let id = mount.get("id").or(mount.get("source")).or_else(of_target).or(mount.get("env"));
-        let id = id.ok_or_else(|| "--mount=type=secret needs an id".to_owned())?;
-        let Some(content) = self.options.secrets.get(id) else {
-            let missing = format!("secret {id} is required: rnctl build --secret id={id},src=FILE");
-            return if mount.is_on("required") { Err(missing.into()) } else { Ok(()) };
-        };
-        step.env
-            .extend(mount.get("env").map(|name| format!("{name}={}", String::from_utf8_lossy(&content.0))));
-        let target = match (mount.get("target"), mount.get("env")) {
-            (Some(target), _) => absolute(stage, target),
-            (None, Some(_)) => return Ok(()),
-            (None, None) => format!("/run/secrets/{id}"),
-        };
-        durable::create_private_dir(&self.secrets_dir).map_err(internal)?;
-        step.file(&content.0, target, mount.attributes(0o400)?, &self.secrets_dir)
-    }
+/// How one step mounts a cache.
+#[derive(Default)]
+struct CacheUses {
+    is_exclusive: bool,
+    read_only_by_target: BTreeMap<String, bool>,
+}
+
+fn absolute(stage: &Stage, target: &str) -> String {
+    TreePath::of(&stage.document.config.absolute(target)).path.display().to_string()
 }

@@ -1,21 +1,22 @@
 //! `RUN`.
 
 use concurrency::blocking;
-use image::ImagePin;
+use dockerfile::{Attributes, Network, Run, Script};
 use proto::{
     error::ApiError,
-    model::{BuildProgress, ContainerId, CreateOptions, Definition},
+    model::{
+        BuildProgress, ContainerId, CreateOptions, Definition, EndpointSettings, HOST_NETWORK, NO_NETWORK,
+    },
 };
 use runtime::{AttachOptions, Output};
 
 use super::{
     build::Build,
-    dockerfile::Instruction,
     failure::{Failure, Result},
-    mounts::{MountOptions, StepMounts},
-    stage::Stage,
+    mounts::StepMounts,
+    stage::{Layer, Stage},
 };
-use crate::{containers::Until, internal};
+use crate::containers::Until;
 
 /// Where a here-document that names its interpreter is while it runs.
 const SCRIPT: &str = "/dev/pipes/script";
@@ -24,71 +25,64 @@ const SCRIPT: &str = "/dev/pipes/script";
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
 impl Build {
-    pub(super) async fn command(
-        &self,
-        stage: &mut Stage,
-        instruction: &Instruction,
-        before: &[Stage],
-    ) -> Result<()> {
-        instruction.check_flags(&["mount"])?;
-        let (words, script) = command_line(instruction, stage);
-        let options = MountOptions::all(instruction, stage)?;
-        let mut mounts = self.inputs(&options, stage, before).await?;
-        let arguments = self.arguments(stage);
-        let declared: Vec<&String> =
-            arguments.iter().filter(|a| a.split_once('=').is_some_and(|(name, _)| !is_proxy(name))).collect();
-        stage.advance(&format!("RUN {declared:?} {words:?}"));
-        if !options.is_empty() || script.is_some() {
-            stage.advance(&format!("{options:?} {:?} {script:?}", mounts.digests));
+    pub(super) async fn command(&mut self, stage: &mut Stage, run: &Run) -> Result<()> {
+        let words = match &run.script {
+            Script::Command(line) => line.words(&stage.document.config.shell),
+            Script::File(_) => vec![SCRIPT.to_owned()],
+        };
+        let options = run.mounts(&stage.expander())?;
+        let mut mounts = self.inputs(&options, stage).await?;
+        let identity = (&run.script, run.network, &stage.variables, &options, &mounts.digests);
+        if self.reuse(stage, &format!("RUN {identity:?}")).await? {
+            return Ok(());
         }
-        let text = words.join(" ");
-        if self.use_cache(stage).await? {
-            let layer = stage.document.rootfs.diff_ids.pop();
-            stage.end_step(&text, layer);
-            return self.print_key(stage).await;
+        if words.is_empty() {
+            stage.end_step("", None);
+            return Ok(());
         }
         blocking(|| self.provide(&options, stage, &mut mounts))?;
-        if let Some(script) = script {
-            let below = self.runtime.images.store.new_dir();
-            blocking(|| mounts.file(script.as_bytes(), SCRIPT.to_owned(), (0, 0, 0o755), &below))?;
+        if let Script::File(script) = &run.script {
+            let (below, attributes) =
+                (self.runtime.images.store.new_dir(), Attributes { uid: 0, gid: 0, mode: 0o755 });
+            blocking(|| mounts.file(script.as_bytes(), SCRIPT.to_owned(), attributes, &below))?;
         }
-        let mark = ContainerId::random();
-        let image = self.interim_image(stage, &mark)?;
-        let layer = self.run_in(&image, &words, &arguments, &mounts).await;
+        let mut definition = Definition { id: ContainerId::random(), ..self.options.container.clone() };
+        if let Some(network) = run.network {
+            let network = if network == Network::Host { HOST_NETWORK } else { NO_NETWORK };
+            definition.networks =
+                vec![EndpointSettings { network: network.to_owned(), ..EndpointSettings::default() }];
+        }
+        let image = self.interim_image(stage, &definition.id)?;
+        definition.spec.image.clone_from(&image);
+        definition.spec.args.clone_from(&words);
+        definition.spec.env = [self.environment(stage), mounts.env.clone()].concat();
+        definition.spec.mounts.clone_from(&mounts.mounts);
+        let layer = self.run_in(definition, &mounts).await;
         blocking(|| drop(mounts));
         self.remove_interim(&image).await;
-        let (layer, pin) = layer?;
-        stage.pins.push(pin);
-        stage.end_step(&text, Some(layer));
-        self.print_key(stage).await
+        stage.end_step(&created_by(stage, &words), Some(layer?));
+        Ok(())
     }
 
-    /// Variables for commands: those declared by `ARG` and not set by `ENV`, and the client's proxies.
-    fn arguments(&self, stage: &Stage) -> Vec<String> {
-        let declared = stage.arguments.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+    /// The stage's variables, and the client's proxies in both of their spellings.
+    fn environment(&self, stage: &Stage) -> Vec<String> {
+        let mut variables = stage.variables.clone();
         let given = self.options.args.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let proxies = given.filter(|(name, _)| is_proxy(name) && !stage.arguments.contains_key(*name));
-        let all = declared.chain(proxies).filter(|(name, _)| stage.environment(name).is_none());
-        all.map(|(name, value)| format!("{name}={value}")).collect()
+        for (name, value) in given.filter(|(name, value)| is_proxy(name) && !value.is_empty()) {
+            variables.extend(
+                [name.to_ascii_lowercase(), name.to_ascii_uppercase()].map(|name| (name, value.clone())),
+            );
+        }
+        variables.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    async fn run_in(
-        &self,
-        image: &str,
-        words: &[String],
-        env: &[String],
-        step: &StepMounts,
-    ) -> Result<(String, ImagePin)> {
-        let mut definition = Definition { id: ContainerId::random(), ..self.options.container.clone() };
-        let spec = &mut definition.spec;
-        (spec.image, spec.args, spec.env) = (image.to_owned(), words.to_vec(), [env, &step.env].concat());
-        spec.mounts.clone_from(&step.mounts);
-        let targets: Vec<String> = step.mounts.iter().map(|mount| mount.target.clone()).collect();
+    async fn run_in(&self, definition: Definition, mounts: &StepMounts) -> Result<Layer> {
+        let words = definition.spec.args.clone();
         let id = self.containers.create(definition, CreateOptions::default())?.id;
         let layer = async {
-            self.run_to_exit(&id, words).await?;
-            blocking(|| self.runtime.files.remove_mount_points(&id, &targets)).map_err(internal)?;
-            Ok(self.runtime.files.layer_of(&id).await?)
+            self.run_to_exit(&id, &words).await?;
+            blocking(|| self.runtime.files.remove_mount_points(&id, &mounts.targets()))?;
+            self.layer_of(&id).await
         };
         let layer = layer.await;
         if let Err(error) = self.containers.remove_with_volumes(&id, true).await {
@@ -123,21 +117,21 @@ impl Build {
     }
 }
 
-fn is_proxy(name: &str) -> bool {
+pub(super) fn is_proxy(name: &str) -> bool {
     PROXIES.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// The program with its arguments, and the content of [`SCRIPT`] if that is it.
-fn command_line(instruction: &Instruction, stage: &Stage) -> (Vec<String>, Option<String>) {
-    let script = match instruction.heredocs.as_slice() {
-        [only] if only.marker == instruction.rest && only.content().starts_with("#!") => {
-            return (vec![SCRIPT.to_owned()], Some(only.content()));
-        }
-        [only] if only.marker == instruction.rest => only.content(),
-        // The shell reads them itself.
-        all => {
-            all.iter().fold(instruction.rest.clone(), |text, doc| format!("{text}\n{}{}", doc.raw, doc.name))
-        }
+/// A command for the history, after the arguments that it has run with: `|1 A=b /bin/sh -c make`.
+fn created_by(stage: &Stage, words: &[String]) -> String {
+    let of_image = stage.document.config.variables();
+    let is_argument = |(name, value): &(&String, &String)| {
+        stage.arguments.contains(*name) && of_image.get(*name) != Some(value)
     };
-    (instruction.list().unwrap_or_else(|| [stage.shell(), vec![script]].concat()), None)
+    let mut parts = Vec::from_iter(
+        stage.variables.iter().filter(is_argument).map(|(name, value)| format!("{name}={value}")),
+    );
+    if !parts.is_empty() {
+        parts.insert(0, format!("|{}", parts.len()));
+    }
+    [&parts, words].concat().join(" ")
 }

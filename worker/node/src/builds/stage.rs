@@ -1,97 +1,105 @@
 //! A build stage, which becomes an image.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use image::{BuildStep, ImageDocument, ImagePin, apply_change, digest_of};
-
-use super::failure::Result;
+use dockerfile::{Expander, Setting, Variables};
+use image::{ConfigEditor, ImageDocument, ImagePin, digest_of};
 
 /// The state between a `FROM` and the next one.
 pub(super) struct Stage {
-    /// `AS name`.
-    pub(super) name: String,
+    /// Its place among the Dockerfile's stages.
+    pub index: usize,
     /// The image so far.
-    pub(super) document: ImageDocument,
-    /// The id of its base image while nothing has changed.
-    pub(super) unchanged: Option<String>,
+    pub document: ImageDocument,
+    /// The id of an image that has all of its steps, if there is one.
+    pub image: Option<String>,
     /// Keep its layers from being deleted.
-    pub(super) pins: Vec<ImagePin>,
-    /// Variables declared by `ARG`; none = without a value.
-    pub(super) arguments: BTreeMap<String, Option<String>>,
-    /// Variables declared by `ARG` before the first stage.
-    pub(super) outer: BTreeMap<String, String>,
+    pub pins: Vec<ImagePin>,
+    /// What `ENV` and `ARG` have set. The later of them counts.
+    pub variables: Variables,
+    /// The names that `ARG` has declared.
+    pub arguments: BTreeSet<String>,
     /// Digest of all steps so far and their input.
-    pub(super) key: String,
-    /// The steps so far.
-    pub(super) steps: Vec<BuildStep>,
+    pub key: String,
     /// An earlier build has had the same steps.
-    pub(super) is_cached: bool,
-    /// `CMD` was set in this stage, not in the base image.
-    pub(super) has_command: bool,
+    pub is_cached: bool,
+    escape: char,
+    editor: ConfigEditor,
+}
+
+/// A new layer, and what keeps it.
+pub(super) struct Layer {
+    pub diff_id: String,
+    pub pin: ImagePin,
 }
 
 impl Stage {
+    /// `key` identifies what it begins with.
+    pub fn new(index: usize, mut document: ImageDocument, key: String, escape: char) -> Self {
+        // Dockerfiles extend it: `ENV PATH=/opt/bin:$PATH`.
+        if !document.config.variables().contains_key("PATH") {
+            document.config.env.push(image::DEFAULT_PATH.to_owned());
+        }
+        Self {
+            index,
+            variables: document.config.variables(),
+            document,
+            image: None,
+            pins: Vec::new(),
+            arguments: BTreeSet::new(),
+            key,
+            is_cached: true,
+            escape,
+            editor: ConfigEditor::default(),
+        }
+    }
+
+    /// A stage that is built on this one. It has its arguments too.
+    pub fn continued(&self, index: usize) -> Self {
+        let document =
+            ImageDocument { parent: self.image.clone().unwrap_or_default(), ..self.document.clone() };
+        let mut variables = self.variables.clone();
+        variables.extend(document.config.variables());
+        // Its triggers run, and its command counts as the base image's, so what follows has other results than it has here.
+        let key = digest_of(format!("FROM {}", self.key).as_bytes());
+        Self {
+            image: self.image.clone(),
+            variables,
+            arguments: self.arguments.clone(),
+            is_cached: self.is_cached,
+            ..Self::new(index, document, key, self.escape)
+        }
+    }
+
     /// The short form of the key that users see.
-    pub(super) fn short(&self) -> &str {
+    pub fn short(&self) -> &str {
         self.key.trim_start_matches("sha256:").get(..12).unwrap_or_default()
     }
 
-    /// The value of a variable; `ENV` takes precedence over `ARG`.
-    pub(super) fn variable(&self, name: &str) -> Option<String> {
-        let set = self.environment(name).map(str::to_owned);
-        set.or_else(|| self.arguments.get(name).cloned().flatten())
-    }
-
-    /// The value that `ENV`, in this stage or in the base image, has set.
-    pub(super) fn environment(&self, name: &str) -> Option<&str> {
-        let mut all = self.document.config.env.iter().filter_map(|entry| entry.split_once('='));
-        all.find(|(key, _)| *key == name).map(|(_, value)| value)
+    pub fn expander(&self) -> Expander<'_> {
+        Expander::new(self.escape, &self.variables)
     }
 
     /// Includes another step in the key.
-    pub(super) fn advance(&mut self, what: &str) {
-        self.key = digest_of(format!("{}\n{what}", self.key).as_bytes());
+    pub fn advance(&mut self, step: &str) {
+        self.key = digest_of(format!("{}\n{step}", self.key).as_bytes());
+        self.image = None;
     }
 
-    /// Records a completed step.
-    pub(super) fn end_step(&mut self, created_by: &str, layer: Option<String>) {
-        self.unchanged = None;
-        self.document.add_step(created_by, "", layer);
-        self.steps.push(BuildStep { key: self.key.clone(), layers: self.document.rootfs.diff_ids.len() });
-    }
-
-    /// The shell for commands in string form.
-    pub(super) fn shell(&self) -> Vec<String> {
-        match self.document.config.shell.as_slice() {
-            [] => vec!["/bin/sh".to_owned(), "-c".to_owned()],
-            shell => shell.to_vec(),
+    /// Records a step that has been executed.
+    pub fn end_step(&mut self, created_by: &str, layer: Option<Layer>) {
+        self.document.add_step(created_by, "", layer.as_ref().map(|layer| layer.diff_id.clone()));
+        self.pins.extend(layer.map(|layer| layer.pin));
+        if let Some(step) = self.document.history.last_mut() {
+            step.cache_key.clone_from(&self.key);
         }
     }
 
-    /// Applies an instruction to the configuration.
-    pub(super) fn apply(&mut self, text: &str) -> Result<()> {
-        let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
-        let config = &mut self.document.config;
-        match word {
-            "MAINTAINER" => self.document.author = rest.to_owned(),
-            "ONBUILD" => config.on_build.push(rest.to_owned()),
-            "SHELL" => {
-                config.shell = serde_json::from_str(rest)
-                    .map_err(|_| "SHELL requires the arguments to be in JSON form".to_owned())?;
-            }
-            // Commands in string form are run by this stage's shell.
-            "CMD" | "ENTRYPOINT" if !rest.starts_with('[') && !config.shell.is_empty() => {
-                let words: Vec<String> = config.shell.iter().cloned().chain([rest.to_owned()]).collect();
-                apply_change(config, &format!("{word} {}", serde_json::json!(words)))?;
-            }
-            _ => apply_change(config, text)?,
+    /// The setting has been expanded.
+    pub fn apply(&mut self, setting: Setting) {
+        if let Setting::Env(pairs) = &setting {
+            self.variables.extend(pairs.iter().cloned());
         }
-        match word {
-            "CMD" => self.has_command = true,
-            // A new entry point discards the base image's command.
-            "ENTRYPOINT" if !self.has_command => self.document.config.cmd.clear(),
-            _ => {}
-        }
-        Ok(())
+        self.editor.apply(&mut self.document, setting);
     }
 }

@@ -1,7 +1,7 @@
 //! Makes an image of a container, with the container's changes as a new layer.
 
 use concurrency::blocking;
-use image::{ImageConfig, ImageContainer, ImageDocument, apply_change};
+use image::{ImageConfig, ImageContainer, ImageDocument};
 use proto::{
     error::ApiError,
     model::{ContainerId, Definition, PortConfig},
@@ -32,16 +32,10 @@ pub(super) async fn commit(
 ) -> Result<String, ApiError> {
     let mut document = document_of(runtime, id, definition)?;
     overlay(&mut document.config, options.config);
-    // Clients may put several into one, a line each.
-    for change in
-        options.changes.iter().flat_map(|changes| changes.lines()).filter(|line| !line.trim().is_empty())
-    {
-        let change = crate::builds::expanded_change(change, &document.config.env);
-        apply_change(&mut document.config, &change)?;
-    }
+    document.apply_changes(&options.changes)?;
     if let Some(definition) = definition.filter(|_| runtime.inspect(id).is_err()) {
         // A container that was never started gets its layer here.
-        runtime.files.is_dir(id, &definition.spec, "/").await?;
+        runtime.files.mount(id, &definition.spec).await?;
     }
     let paused = options.pause && runtime.pause(id).await.is_ok();
     let layer = runtime.files.layer_of(id).await;
@@ -51,7 +45,7 @@ pub(super) async fn commit(
     let (layer, _pin) = layer?;
     document.add_step(&document.config.cmd.join(" "), &options.comment, Some(layer));
     document.author = options.author;
-    let image = blocking(|| runtime.images.store.put(document, Vec::new(), name.as_slice()))?;
+    let image = blocking(|| runtime.images.store.put(document, name.as_slice()))?;
     let name = name.map(|name| name.tagged()).unwrap_or_default();
     let details = [("comment", &*options.comment), ("imageID", &image), ("imageRef", &name)];
     runtime.container_event(id, "commit", &details);

@@ -289,7 +289,7 @@ impl Files {
     ) -> Result<()> {
         let source = self.source(id, spec, true).await?;
         let owner = if as_its_user { self.user_of(id) } else { None };
-        let options = ExtractOptions { keep_kinds, owner, mode: None };
+        let options = ExtractOptions { keep_kinds, owner, without_xattrs: false };
         let (wanted, path, name) = (TreePath::of(path), path.to_owned(), id.to_string());
         let work = move |source: Source| {
             let tree = source.open(true).map_err(failed(&path, &name))?;
@@ -326,15 +326,8 @@ impl Files {
             return Ok(Vec::new());
         }
         let look = move || {
-            let links = dir.join("lower");
-            let names = std::fs::read_dir(&links).map_err(RuntimeError::io("read", &links))?;
-            let mut layers: Vec<(u32, PathBuf)> = names
-                .flatten()
-                .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
-                .collect();
-            layers.sort();
-            let layers: Vec<PathBuf> = layers.into_iter().map(|(_, path)| path).collect();
-            changes::changes(&crate::overlay::upper(&dir), &layers).map_err(RuntimeError::io("read", &dir))
+            let changes = changes::changes(&crate::overlay::upper(&dir), &lower_layers(&dir)?);
+            changes.map_err(RuntimeError::io("read", &dir))
         };
         spawn_blocking(look).await?
     }
@@ -348,62 +341,30 @@ impl Files {
         Ok(spawn_blocking(move || images.add(Chunks::from(archive))).await??)
     }
 
-    /// Removes from an ended container's layer the empty files and directories that were only created to mount something at
-    /// these paths. Blocks.
-    pub fn remove_mount_points(&self, id: &ContainerId, targets: &[String]) -> std::io::Result<()> {
+    /// Removes from an ended container's layer what was only created to mount something at these paths. Blocks.
+    pub fn remove_mount_points(&self, id: &ContainerId, targets: &[PathBuf]) -> Result<()> {
         let dir = self.config.dir(id.as_str());
-        let lower =
-            std::fs::read_dir(dir.join("lower"))?.map(|layer| Tree::new(&layer?.path().canonicalize()?));
-        let (lower, upper) =
-            (lower.collect::<std::io::Result<Vec<_>>>()?, Tree::new(&crate::overlay::upper(&dir))?);
-        let has = |layer: &Tree, path: &Path| layer.place(path).and_then(|place| place.metadata()).is_ok();
-        for path in targets.iter().flat_map(|target| Path::new(target).ancestors()) {
-            let Ok(place) = upper.place(path) else { continue };
-            if !lower.iter().any(|layer| has(layer, path)) {
-                let is_empty_file = place.metadata().is_ok_and(|there| there.is_file() && there.len() == 0);
-                // A directory stays if the step has put something into it.
-                let _ = if is_empty_file {
-                    std::fs::remove_file(place.path())
-                } else {
-                    std::fs::remove_dir(place.path())
-                };
-            }
-        }
-        Ok(())
+        let removed =
+            changes::remove_mount_points(&crate::overlay::upper(&dir), &lower_layers(&dir)?, targets);
+        removed.map_err(RuntimeError::io("remove the mount points in", &dir))
     }
 
-    /// Whether `path` is a directory in a container that is never started.
-    pub async fn is_dir(&self, id: &ContainerId, spec: &ContainerSpec, path: &str) -> Result<bool> {
+    /// The root file system of a container that was never started, which gets its layer here. It is mounted as long as the
+    /// tree lives.
+    pub async fn mount(&self, id: &ContainerId, spec: &ContainerSpec) -> Result<Tree> {
         let source = self.source(id, Some(spec), false).await?;
-        let path = TreePath::of(path).path;
-        let work = move |source: Source| {
-            let tree = source.open(false).map_err(RuntimeError::io("open", Path::new("/")))?;
-            Ok(tree
-                .open(&path, libc::O_PATH)
-                .and_then(|file| file.metadata())
-                .is_ok_and(|there| there.is_dir()))
-        };
-        source.on_thread(work).await
+        source.on_thread(|source| source.open(false).map_err(RuntimeError::io("mount", Path::new("/")))).await
     }
+}
 
-    /// Unpacks a tar into a directory of such a container. The directory is created if needed.
-    pub async fn put_into(
-        &self,
-        id: &ContainerId,
-        spec: &ContainerSpec,
-        dir: &str,
-        archive: impl Read + Send + 'static,
-        options: ExtractOptions,
-    ) -> Result<()> {
-        let source = self.source(id, Some(spec), false).await?;
-        let (path, dir, name) = (TreePath::of(dir).path, dir.to_owned(), id.to_string());
-        let work = move |source: Source| {
-            let failed = failed(&dir, &name);
-            let tree = source.open(false).map_err(&failed)?;
-            tree.make_dirs(&path).map_err(failed)?;
-            tree.extract(&path, archive, options)
-                .map_err(|error| ImageError::BadArchive(error.to_string()).into())
-        };
-        source.on_thread(work).await
-    }
+/// The layers of the image of the container in `dir`, topmost first.
+fn lower_layers(dir: &Path) -> Result<Vec<PathBuf>> {
+    let links = dir.join("lower");
+    let names = std::fs::read_dir(&links).map_err(RuntimeError::io("read", &links))?;
+    let mut layers: Vec<(u32, PathBuf)> = names
+        .flatten()
+        .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
+        .collect();
+    layers.sort();
+    Ok(layers.into_iter().map(|(_, path)| path).collect())
 }

@@ -2,7 +2,6 @@
 
 use std::{io::Read, sync::Arc};
 
-use concurrency::blocking;
 use image::{
     BuildContext, Credentials, IdleImage, Image, ImageError, ImagePin, ImageStore, ImportOptions, Loaded,
     Origin, Peers, Pieces, Platform, Progress, PruneFilter, Registries, RemoveOptions, Removed, UnusedLayers,
@@ -87,12 +86,6 @@ impl Images {
     /// Unpacks the files sent for a build.
     pub async fn context(&self, archive: impl Read + Send + 'static) -> Result<BuildContext> {
         self.with_store(move |store| BuildContext::open(archive, &store.new_dir())).await
-    }
-
-    /// The numeric ids of `user[:group]` in an image.
-    pub fn user_in(&self, image: &str, who: &str) -> Result<(u32, u32)> {
-        let user = blocking(|| self.store.user_in(&self.store.resolve(image)?, who, &[]))?;
-        Ok((user.uid, user.gid))
     }
 
     /// The containers of each image, started or not.

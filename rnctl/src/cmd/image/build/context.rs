@@ -1,19 +1,23 @@
 //! The build context as a tar: a directory without what `.dockerignore` names, and the Dockerfile.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, Read, Write},
-    os::unix::fs::FileTypeExt,
+    os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
 use dockerignore::Patterns;
-use tar::{Builder, Header};
+use tar::{Builder, EntryType, Header};
 
 use crate::{archive, exit::Failure};
 
 /// The name under which a Dockerfile is sent that is not among the context's files.
 const ADDED: &str = ".dockerfile.rnctl";
+
+/// The names under which files with several have been sent, by device and inode.
+type FirstNames = BTreeMap<(u64, u64), PathBuf>;
 
 /// What is sent for a build.
 pub struct Context {
@@ -69,7 +73,7 @@ impl Context {
     pub fn write(&self, out: impl Write) -> io::Result<()> {
         let mut tar = archive::builder(out);
         if let Some(root) = &self.root {
-            self.append_below(&mut tar, root, Path::new(""))?;
+            self.append_below(&mut tar, &mut FirstNames::new(), root, Path::new(""))?;
         }
         for (name, content) in &self.added {
             let mut header = Header::new_gnu();
@@ -80,7 +84,13 @@ impl Context {
         tar.into_inner()?.flush()
     }
 
-    fn append_below(&self, tar: &mut Builder<impl Write>, root: &Path, dir: &Path) -> io::Result<()> {
+    fn append_below(
+        &self,
+        tar: &mut Builder<impl Write>,
+        seen: &mut FirstNames,
+        root: &Path,
+        dir: &Path,
+    ) -> io::Result<()> {
         let about = |name: &Path, e: io::Error| {
             io::Error::new(e.kind(), format!("{}: {e}", root.join(name).display()))
         };
@@ -97,25 +107,33 @@ impl Context {
             let is_excluded = self.ignored.excludes(&text);
             // A tar cannot hold sockets.
             if !is_excluded && !kind.is_socket() {
-                append(tar, &entry.path(), &name).map_err(|e| about(&name, e))?;
+                append(tar, seen, &entry.path(), &name).map_err(|e| about(&name, e))?;
             }
             if kind.is_dir() && (!is_excluded || self.ignored.may_include_below(&text)) {
-                self.append_below(tar, root, &name)?;
+                self.append_below(tar, seen, root, &name)?;
             }
         }
         Ok(())
     }
 }
 
-fn append(tar: &mut Builder<impl Write>, path: &Path, name: &Path) -> io::Result<()> {
+fn append(tar: &mut Builder<impl Write>, seen: &mut FirstNames, path: &Path, name: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(path)?;
-    if !metadata.file_type().is_fifo() {
-        return tar.append_path_with_name(path, name);
-    }
-    // The library would store it under its path on this machine.
     let mut header = Header::new_gnu();
     header.set_metadata(&metadata);
-    tar.append_data(&mut header, name, io::empty())
+    if metadata.file_type().is_fifo() {
+        // The library would store it under its path on this machine.
+        return tar.append_data(&mut header, name, io::empty());
+    }
+    if metadata.is_file() && metadata.nlink() > 1 {
+        let first = seen.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.to_owned());
+        if first != name {
+            header.set_entry_type(EntryType::Link);
+            header.set_size(0);
+            return tar.append_link(&mut header, name, first);
+        }
+    }
+    tar.append_path_with_name(path, name)
 }
 
 fn read_if_there(path: PathBuf) -> Result<Option<String>, Failure> {

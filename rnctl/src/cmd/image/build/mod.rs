@@ -55,7 +55,7 @@ pub struct BuildArgs {
     /// Secret for RUN --mount=type=secret: id=ID[,src=FILE|,env=VARIABLE]; may be repeated
     #[arg(long, value_name = "SPEC")]
     secret: Vec<String>,
-    /// The last stage to build
+    /// The stage to build, with those that it uses
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
     /// Label for the image; may be repeated

@@ -1,5 +1,7 @@
 //! Here-documents of `RUN`, `COPY` and `ADD`.
 
+use crate::{arguments::words, lines::BACKSLASH};
+
 /// The lines between an instruction and its delimiter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Heredoc {
@@ -7,7 +9,7 @@ pub struct Heredoc {
     pub marker: String,
     pub name: String,
     /// With the tabs that `<<-` removes.
-    pub raw: String,
+    raw: String,
     /// The name has no quotes, so `COPY` fills in variables.
     pub expands: bool,
     strips_tabs: bool,
@@ -16,7 +18,7 @@ pub struct Heredoc {
 impl Heredoc {
     /// Those that these arguments announce, still empty.
     pub fn announced(arguments: &str) -> Vec<Self> {
-        let (mut all, mut words) = (Vec::new(), words(arguments).into_iter());
+        let (mut all, mut words) = (Vec::new(), words(arguments, BACKSLASH));
         // Within `$(( … ))`, the sign shifts.
         let mut is_arithmetic = false;
         while let Some(word) = words.next() {
@@ -36,13 +38,13 @@ impl Heredoc {
         all
     }
 
-    /// Takes its lines; false if the delimiter does not come.
+    /// Takes its lines, which have their ends; false if the delimiter does not come.
     pub fn read<'a>(&mut self, lines: impl Iterator<Item = &'a str>) -> bool {
         for line in lines {
-            if self.stripped(line) == self.name {
+            if self.stripped(line.trim_end_matches(['\r', '\n'])) == self.name {
                 return true;
             }
-            self.raw.extend([line, "\n"]);
+            self.raw += line;
         }
         false
     }
@@ -51,26 +53,14 @@ impl Heredoc {
         self.raw.split_inclusive('\n').map(|line| self.stripped(line)).collect()
     }
 
+    /// Appends the documents to the text of their instruction, as they stand in a file.
+    pub fn appended(text: &str, all: &[Self]) -> String {
+        all.iter().fold(text.to_owned(), |text, heredoc| format!("{text}\n{}{}", heredoc.raw, heredoc.name))
+    }
+
     fn stripped<'a>(&self, line: &'a str) -> &'a str {
         if self.strips_tabs { line.trim_start_matches('\t') } else { line }
     }
-}
-
-/// Splits at spaces outside of quotes, and keeps the quotes.
-fn words(text: &str) -> Vec<&str> {
-    let (mut quote, mut is_escaped) = (None, false);
-    let is_gap = |c: char| {
-        match (std::mem::take(&mut is_escaped), quote, c) {
-            (true, ..) => {}
-            (_, None | Some('"'), '\\') => is_escaped = true,
-            (_, None, '"' | '\'') => quote = Some(c),
-            (_, Some(open), c) if open == c => quote = None,
-            (_, None, c) => return c.is_whitespace(),
-            (_, Some(_), _) => {}
-        }
-        false
-    };
-    text.split(is_gap).filter(|word| !word.is_empty()).collect()
 }
 
 #[cfg(test)]
