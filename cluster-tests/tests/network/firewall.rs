@@ -222,7 +222,7 @@ fn forwarding_is_switched_on_unless_that_is_forbidden() -> Result<()> {
     host.flags.clear();
     host.start()?;
     wait::until("forwarding is on", wait::SHORT, || {
-        ensure!(read(host)? == "1 1 ");
+        ensure!(read(host)? == "2 2 ");
         Ok(())
     })
 }

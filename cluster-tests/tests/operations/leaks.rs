@@ -13,7 +13,7 @@ use nix::{
 
 /// The gateway bridge, which stays after `swarm leave`, as in Docker.
 const STAYS: &[&str] =
-    &["rn_gwbridge", "rn-user", "172.18.", "rn-gateway", "table ip filter", "table ip6 filter"];
+    &["rn_gwbridge", "rn-user", "rn-transit", "172.18.", "rn-gateway", "table ip filter", "table ip6 filter"];
 
 #[test]
 fn service_rm_network_rm_and_swarm_leave_leave_nothing() -> Result<()> {

@@ -146,6 +146,7 @@ const KEYS: &[(&str, &str)] = &[
     ("ip-masq", BOOLEAN),
     ("ip", IP),
     ("ip-forward", BOOLEAN),
+    ("ip-forward-no-drop", BOOLEAN),
     ("iptables", BOOLEAN),
     ("ip6tables", BOOLEAN),
     ("allow-direct-routing", BOOLEAN),

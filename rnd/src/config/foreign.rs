@@ -66,7 +66,6 @@ pub const FOREIGN: &[Foreign] = &[
     ignored("features", &[], NO_FEATURES).flag("feature"),
     ignored("firewall-backend", &["nftables"], "published ports are rules of nftables"),
     ignored("init-path", &[], "the init process is docker-init or tini-static"),
-    ignored("ip-forward-no-drop", &["true", "false"], "rn leaves the forward chains' policies alone"),
     ignored("live-restore", &["true"], "containers always outlive the daemon"),
     ignored("max-concurrent-downloads", &["3"], "rn limits its concurrent downloads itself"),
     ignored("max-concurrent-uploads", &["5"], "rn limits its concurrent uploads itself"),

@@ -139,6 +139,9 @@ pub struct NetworkKeys {
     /// Enable IP forwarding, without which containers cannot be reached and cannot reach other machines [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub ip_forward: Option<bool>,
+    /// When enabling IP forwarding, do not limit it to the containers' packets [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub ip_forward_no_drop: Option<bool>,
     /// Add IPv4 firewall rules for bridges of this machine; without them, publishing ports, masquerading and isolation are
     /// up to you [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -204,7 +207,8 @@ impl NetworkKeys {
         Ok(either!(
             bip "bip", bip6 "bip6", bridge "bridge", fixed_cidr "fixed-cidr", fixed_cidr_v6 "fixed-cidr-v6",
             default_gateway "default-gateway", default_gateway_v6 "default-gateway-v6", ipv6 "ipv6", mtu "mtu",
-            icc "icc", ip_masq "ip-masq", ip "ip", ip_forward "ip-forward", iptables "iptables",
+            icc "icc", ip_masq "ip-masq", ip "ip", ip_forward "ip-forward",
+            ip_forward_no_drop "ip-forward-no-drop", iptables "iptables",
             ip6tables "ip6tables", allow_direct_routing "allow-direct-routing",
             bridge_accept_fwmark "bridge-accept-fwmark", userland_proxy "userland-proxy", dns "dns",
             dns_search "dns-search", dns_opts "dns-opts", default_address_pools "default-address-pools",
@@ -232,6 +236,7 @@ impl NetworkKeys {
         Ok(BridgeSettings {
             filtered: [self.iptables.unwrap_or(true), self.ip6tables.unwrap_or(true)],
             forwarding: self.ip_forward.unwrap_or(true),
+            forwards_all: self.ip_forward_no_drop.unwrap_or_default(),
             direct_routing: self.allow_direct_routing.unwrap_or(false),
             accept_mark,
             existing: self.bridge.clone().filter(|name| name != NO_BRIDGE),

@@ -200,8 +200,31 @@ fn routes() -> Result<Vec<(IpNet, u32)>, Cause> {
             Ok(routing::read_foreign_route(m, name).and_then(|r| Some((r.dst, r.dev.parse().ok()?))))
         })?);
     }
-    found.retain(|(dst, _)| dst.prefix_len() > 0 && !dst.addr().is_loopback());
+    found.retain(|(dst, _)| is_subnet(dst));
     Ok(found)
+}
+
+/// Shorter prefixes are parts of a default route, as the two halves that OpenVPN adds.
+fn is_subnet(dst: &IpNet) -> bool {
+    dst.prefix_len() >= if dst.addr().is_ipv4() { 8 } else { 7 } && !dst.addr().is_loopback()
+}
+
+/// The IPv4 subnets that others' routes lead to, in any table, each with the name of its device if it has just one.
+///
+/// # Errors
+/// The kernel's answer.
+pub fn routed_subnets() -> Result<Vec<(IpNet, Option<String>)>, KernelError> {
+    let ask = || {
+        let mut socket = Socket::open(libc::NETLINK_ROUTE).map_err(Cause::system("open a netlink socket"))?;
+        socket.dump(routing::all_routes(IpFamily::V4), |m| Ok(routing::read_foreign_destination(m)))
+    };
+    let routes = ask().map_err(|cause: Cause| cause.of("ip route show table all"))?;
+    let devices: BTreeSet<u32> = routes.iter().filter_map(|(_, index)| *index).collect();
+    let names: BTreeMap<u32, String> =
+        devices.into_iter().filter_map(|index| Some((index, name_of(index)?))).collect();
+    let named =
+        |(dst, index): (IpNet, Option<u32>)| (dst, index.and_then(|index| names.get(&index).cloned()));
+    Ok(routes.into_iter().filter(|(dst, _)| is_subnet(dst)).map(named).collect())
 }
 
 /// The route that a packet to `dst` would take, as `ip route get` shows it; none if it would be refused.

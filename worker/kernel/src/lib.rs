@@ -65,7 +65,7 @@ pub mod shared_port;
 mod sock_diag;
 pub mod step;
 mod sub_interface;
-mod sysctl;
+pub mod sysctl;
 mod vpn_link;
 mod wireguard;
 

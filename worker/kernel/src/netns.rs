@@ -159,7 +159,10 @@ pub(super) fn create(path: &Path, of: Option<i32>) -> Result<(), Cause> {
     let made = and_return(|| {
         match of.and_then(of_process) {
             Some(there) => setns(there, CloneFlags::CLONE_NEWNET)?,
-            None => unshare(CloneFlags::CLONE_NEWNET)?,
+            None => {
+                unshare(CloneFlags::CLONE_NEWNET)?;
+                super::sysctl::inherit_forwarding()?;
+            }
         }
         mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         Ok(())

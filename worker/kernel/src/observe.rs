@@ -63,13 +63,13 @@ fn namespace(open: &Namespace, wanted: &NamespaceScope) -> Result<NsObserved, Ca
             table.altered = table.digest.is_some() && !nft::seal::read(open, *family, name)?.is_sealed;
         }
     }
-    let sysctls = sysctl::get(open, wanted.sysctls.iter())?;
     let esp = wanted.esp.map(|reqid| esp::observe(open, reqid)).transpose()?;
     let device = wanted.wireguard.as_ref().map(|name| wireguard::observe(open, name)).transpose()?;
     let seen = match &wanted.links {
         Links::All => all_links(open, wanted)?,
         Links::Named(names) => NsObserved { links: named_links(open, names)?, ..NsObserved::default() },
     };
+    let sysctls = sysctl::get(open, seen.sysctl_keys(&wanted.sysctls).iter())?;
     let legacy = if wanted.firewalls { iptables::observe(open)? } else { BTreeMap::new() };
     let of_firewalld = tables.get(&(Family::Inet, firewalld::TABLE.to_owned())).filter(|_| wanted.firewalls);
     let drops =

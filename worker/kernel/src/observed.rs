@@ -58,7 +58,8 @@ impl Scope {
 pub struct NamespaceScope {
     /// Which links.
     pub links: Links,
-    /// Values of these sysctls (keys as in [`Step::SetSysctl`](super::Step::SetSysctl)).
+    /// Values of these sysctls (keys as in [`Step::SetSysctl`](super::Step::SetSysctl)). With [`Links::All`], a `*` stands for
+    /// `all`, `default` and each link that is neither rn's nor a bridge's port.
     pub sysctls: BTreeSet<String>,
     /// Leave out the tables. A firewall may have thousands of chains, and reading them takes milliseconds.
     pub without_tables: bool,
@@ -158,6 +159,33 @@ pub struct NsObserved {
     pub wireguard: Option<WireguardObserved>,
 }
 
+impl NsObserved {
+    /// The values of a sysctl with a `*`, by what that stands for.
+    pub fn of_interfaces<'a>(&'a self, pattern: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let (before, after) = pattern.split_once('*').unwrap_or_default();
+        let named = move |key: &'a str| key.strip_prefix(before)?.strip_suffix(after);
+        self.sysctls.iter().filter_map(move |(key, value)| Some((named(key)?, value.as_str())))
+    }
+
+    /// The keys that those of a scope stand for.
+    pub(crate) fn sysctl_keys(&self, wanted: &BTreeSet<String>) -> Vec<String> {
+        let is_bridge =
+            |name: &String| self.links.get(name).is_some_and(|link| link.kind == LinkKind::Bridge);
+        let routed = self
+            .links
+            .iter()
+            .filter(|(_, link)| !link.is_rns() && !link.master.as_ref().is_some_and(is_bridge));
+        let names = Vec::from_iter(routed.map(|(name, _)| name.as_str()).chain(["all", "default"]));
+        let (patterns, mut keys): (Vec<_>, Vec<_>) =
+            wanted.iter().cloned().partition(|key| key.contains('*'));
+        // A key cannot have a part that begins with a dot.
+        for name in names.into_iter().filter(|name| !name.starts_with('.')) {
+            keys.extend(patterns.iter().map(|pattern| pattern.replace('*', name)));
+        }
+        keys
+    }
+}
+
 /// Another program's routing rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForeignRule {
@@ -169,6 +197,10 @@ pub struct ForeignRule {
     pub fwmark: Option<(u32, u32)>,
     /// It has other conditions, such as an address or a device, or skips routes.
     pub is_narrow: bool,
+    /// It only takes what the namespace itself sends (`iif lo`).
+    pub is_for_host_only: bool,
+    /// What it does, if it only leads to a table by addresses.
+    pub lookup: Option<Rule>,
 }
 
 /// A network device.
@@ -209,6 +241,16 @@ impl Link {
         marks
             .filter_map(|mark| mark.strip_prefix("rn:"))
             .find_map(|mark| mark.strip_prefix(daemon)?.strip_prefix(':'))
+    }
+
+    /// Whether any rn daemon has made it.
+    pub fn is_rns(&self) -> bool {
+        self.alias.as_deref().is_some_and(|alias| alias.starts_with("rn:"))
+    }
+
+    /// Whether it belongs to another rn daemon.
+    pub fn is_others(&self, daemon: &str) -> bool {
+        self.others_marks(daemon).is_some()
     }
 
     /// The marks of other rn daemons that share the link; `None` if there are none.

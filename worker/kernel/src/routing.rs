@@ -173,6 +173,16 @@ pub(super) fn read_foreign_route(m: Received<'_>, name: impl Fn(u32) -> Option<S
     (RouteHeader::parse(m.payload).ok()?.protocol != OURS).then(|| read_any_route(m, name))?
 }
 
+/// The destination of another program's IPv4 route of any kind, with the index of its device if it has just one.
+pub(super) fn read_foreign_destination(m: Received<'_>) -> Option<(IpNet, Option<u32>)> {
+    let header = RouteHeader::parse(m.payload).ok().filter(|header| header.protocol != OURS)?;
+    let value = |kind| -> Option<[u8; 4]> {
+        nlas(m.after(&header)).find(|nla| nla.kind() == kind)?.value().try_into().ok()
+    };
+    let dst = IpNet::new(IpAddr::from(value(RTA_DST)?), header.destination_prefix_length).ok()?;
+    Some((dst, value(RTA_OIF).map(u32::from_ne_bytes)))
+}
+
 /// Reads a unicast route with a single next hop, or a local one of ours.
 pub(super) fn read_any_route(m: Received<'_>, name: impl Fn(u32) -> Option<String>) -> Option<Route> {
     const WANTED: [u16; 6] = [RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_TABLE, RTA_PRIORITY];
@@ -252,6 +262,7 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
     let mut rule = Rule::lookup(family, 0, header.table.into());
     let (mut protocol, mut mark, mut mask, mut is_narrow) =
         (RouteProtocol::Unspec, None, u32::MAX, header.tos != 0);
+    let (mut is_for_host_only, mut skips_more) = (false, false);
     for attribute in parsed(m.after(&header)) {
         match attribute {
             RuleAttribute::Priority(pref) => rule.pref = pref,
@@ -260,7 +271,11 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
             RuleAttribute::Table(table) => rule.table = table,
             RuleAttribute::Destination(to) => rule.to = IpNet::new(to, header.dst_len).ok(),
             RuleAttribute::Source(from) => rule.from = IpNet::new(from, header.src_len).ok(),
-            RuleAttribute::SuppressPrefixLen(length) => rule.skips_default = length != u32::MAX,
+            RuleAttribute::SuppressPrefixLen(u32::MAX) => {}
+            RuleAttribute::SuppressPrefixLen(length) => (rule.skips_default, skips_more) = (true, length > 0),
+            RuleAttribute::Iifname(name) if name == "lo" => is_for_host_only = true,
+            // It only concerns the devices of a VRF.
+            RuleAttribute::L3MDev(true) => return None,
             RuleAttribute::Protocol(number) => protocol = number,
             _ => is_narrow = true,
         }
@@ -272,7 +287,15 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
         return Some(AnyRule::Ours(rule));
     }
     let Rule { pref, fwmark, from, to, table, skips_default, .. } = rule;
-    let fwmark = fwmark.filter(|_| !header.flags.contains(RuleFlags::Invert));
-    let is_narrow = is_narrow || skips_default || from.or(to).is_some();
-    (table != LOCAL_TABLE).then_some(AnyRule::Foreign(ForeignRule { family, pref, fwmark, is_narrow }))
+    let is_inverted = header.flags.contains(RuleFlags::Invert);
+    let is_by_addresses = !(is_narrow || is_inverted || skips_more) && fwmark.is_none();
+    let foreign = ForeignRule {
+        family,
+        pref,
+        fwmark: fwmark.filter(|_| !is_inverted),
+        is_narrow: is_narrow || is_for_host_only || skips_default || from.or(to).is_some(),
+        is_for_host_only,
+        lookup: (header.action == RuleAction::ToTable && is_by_addresses).then_some(rule),
+    };
+    (table != LOCAL_TABLE).then_some(AnyRule::Foreign(foreign))
 }

@@ -215,6 +215,8 @@ pub enum IpFamily {
 }
 
 impl IpFamily {
+    pub const BOTH: [Self; 2] = [Self::V4, Self::V6];
+
     /// The family of an address.
     pub fn of(addr: IpAddr) -> Self {
         if addr.is_ipv4() { IpFamily::V4 } else { IpFamily::V6 }

@@ -8,6 +8,9 @@ use std::{
 
 use super::{error::Cause, linux::Namespace};
 
+/// The value by which the daemon enables the host's forwarding. To the kernel it means the same as 1.
+pub const FOR_CONTAINERS: &str = "2";
+
 fn path(key: &str) -> Result<PathBuf, Cause> {
     let bad = key.split('/').any(|part| part.is_empty() || part.starts_with('.'));
     if bad {
@@ -41,7 +44,7 @@ fn log_change(ns: &Namespace, path: &Path, old: &str, new: &str) {
     }
 }
 
-/// Changes `accept_ra` from 1 (unless the machine forwards) to 2 (always) on all present interfaces.
+/// Changes `accept_ra` from 1 (unless the machine forwards) to 2 (always) on all interfaces, also on those that come later.
 #[allow(clippy::disallowed_methods)]
 pub(super) fn keep_router_advertisements(ns: &Namespace) -> Result<(), Cause> {
     ns.run("enter the namespace", || -> io::Result<()> {
@@ -49,11 +52,8 @@ pub(super) fn keep_router_advertisements(ns: &Namespace) -> Result<(), Cause> {
         for interface in fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten() {
             let interface = interface?;
             let path = interface.path().join("accept_ra");
-            // The kernel does not use the value of `all`. That of `default` would also hold for interfaces of virtual machines,
-            // which may come later and could then change this machine's routes.
-            let is_present = interface.file_name() != "all" && interface.file_name() != "default";
-            // An interface may disappear meanwhile.
-            if is_present && fs::read_to_string(&path).is_ok_and(|v| v.trim() == "1") {
+            // The kernel does not use the value of `all`. An interface may disappear meanwhile.
+            if interface.file_name() != "all" && fs::read_to_string(&path).is_ok_and(|v| v.trim() == "1") {
                 match fs::write(&path, "2") {
                     Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                     done => done.map(|()| log_change(ns, &path, "1", "2"))?,
@@ -63,6 +63,16 @@ pub(super) fn keep_router_advertisements(ns: &Namespace) -> Result<(), Cause> {
         Ok(())
     })?
     .map_err(Cause::system::<io::Error>("write the sysctl"))
+}
+
+/// Makes this thread's new namespace say 1 if it has inherited [`FOR_CONTAINERS`]. Images of VPN servers look for that.
+#[allow(clippy::disallowed_methods)]
+pub(super) fn inherit_forwarding() -> io::Result<()> {
+    let path = "/proc/sys/net/ipv4/ip_forward";
+    if fs::read_to_string(path).is_ok_and(|value| value.trim() == FOR_CONTAINERS) {
+        fs::write(path, "1")?;
+    }
+    Ok(())
 }
 
 /// Reads values; keys that do not exist are left out.

@@ -13,7 +13,8 @@ use crate::{
 };
 
 /// The gateway bridge stays after `swarm leave`, as in Docker.
-const STAYS: &[&str] = &["rn_gwbridge", "rn-user", "rn-gateway", "table ip filter", "table ip6 filter"];
+const STAYS: &[&str] =
+    &["rn_gwbridge", "rn-user", "rn-transit", "rn-gateway", "table ip filter", "table ip6 filter"];
 
 pub fn nothing_is_left(world: &World, roster: &Roster) -> Result<()> {
     wait::until("everything can be removed", wait::LONG, || remove_all(world, roster))?;

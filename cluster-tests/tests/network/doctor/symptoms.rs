@@ -161,6 +161,8 @@ fn silent_port_is_a_finding_with_the_rule_that_ends_its_connections() -> Result<
     let (manager, host) = (cluster.manager(), &cluster.hosts[1]);
     let rule =
         |hook: &str, rule: &str| format!("nft 'table ip other {{\nchain early {{\n{hook}; {rule}\n}}\n}}'");
+    // Without this, a connection that is translated to another machine would not even leave.
+    shell(&host.ns, "sysctl -qw net.ipv4.ip_forward=1")?;
     let docker_user = "iptables-nft -I DOCKER-USER -i eth0 -p tcp -j DROP";
     for (fault, cause, undo) in [
         (docker_user.to_owned(), "chain DOCKER-USER", "iptables-nft -F DOCKER-USER"),

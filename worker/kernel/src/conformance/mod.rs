@@ -404,7 +404,7 @@ fn who_accepts_router_advertisements_does_so_in_spite_of_forwarding() {
             Step::KeepRouterAdvertisements { ns: Ns::Host },
         ]);
         let value = |interface| std::fs::read_to_string(Path::new("/proc/sys").join(key(interface))).unwrap();
-        assert_eq!(["yes", "no", "default"].map(value), ["2\n", "0\n", "1\n"]);
+        assert_eq!(["yes", "no", "default"].map(value), ["2\n", "0\n", "2\n"]);
     });
 }
 

@@ -118,7 +118,8 @@ fn view(ns: &NsObserved, wanted: &NamespaceScope) -> NsObserved {
     if !wanted.firewalls {
         (seen.legacy, seen.zones) = Default::default();
     }
-    seen.sysctls.retain(|key, _| wanted.sysctls.contains(key));
+    let keys = ns.sysctl_keys(&wanted.sysctls);
+    seen.sysctls.retain(|key, _| keys.contains(key));
     seen.esp = wanted.esp.map(|reqid| esp::view(&ns.esp.clone().unwrap_or_default(), reqid));
     seen.wireguard = seen.wireguard.filter(|_| wanted.wireguard.is_some());
     if let Links::Named(names) = &wanted.links {
@@ -374,7 +375,7 @@ impl Model {
             Step::KeepRouterAdvertisements { ns } => {
                 let sysctls = self.ns(ns)?.sysctls.iter_mut();
                 sysctls
-                    .filter(|(key, _)| key.ends_with("/accept_ra") && !key.contains("/default/"))
+                    .filter(|(key, _)| key.ends_with("/accept_ra"))
                     .filter(|(_, value)| value.as_str() == "1")
                     .for_each(|(_, value)| "2".clone_into(value));
             }

@@ -8,6 +8,8 @@ pub struct BridgeSettings {
     pub filtered: [bool; 2],
     /// Enable IP forwarding in the kernel (`ip-forward`). Also applies to the gateway bridge.
     pub forwarding: bool,
+    /// Enable it for all packets, not only for those of containers (`ip-forward-no-drop`).
+    pub forwards_all: bool,
     /// Published ports are also reachable at the containers' own addresses (`allow-direct-routing`).
     pub direct_routing: bool,
     /// Value and mask of a packet mark that may pass every bridge (`bridge-accept-fwmark`).
@@ -22,6 +24,7 @@ impl Default for BridgeSettings {
         Self {
             filtered: [true, true],
             forwarding: true,
+            forwards_all: false,
             direct_routing: false,
             accept_mark: None,
             existing: None,

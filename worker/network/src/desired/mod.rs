@@ -523,6 +523,16 @@ impl NodeDesired {
         let gateway = self.has_gateway_bridge().then_some(self.gateway.v4.into());
         local.filter(|subnet| subnet.addr().is_ipv4()).chain(gateway)
     }
+
+    /// The subnets that the host routes to containers.
+    pub fn routed_subnets(&self) -> impl Iterator<Item = IpNet> {
+        let bridges =
+            self.networks.values().filter(|network| matches!(network.state, DriverState::Bridge(_)));
+        let local = bridges.flat_map(|network| &network.gateways).map(|own| own.subnet());
+        let gateway = self.gateway.nets().into_iter().filter(|_| self.has_gateway_bridge());
+        local
+            .chain(gateway.filter(|net| net.addr().is_ipv4() || self.ipv6 == Ipv6::On).map(|net| net.trunc()))
+    }
 }
 
 /// File name of a workload's namespace.

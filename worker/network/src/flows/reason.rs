@@ -33,6 +33,8 @@ reasons! {
     CallerUnknown "caller-unknown",
     /// To a container's own address on a bridge, instead of a published port.
     NotPublished "not-published",
+    /// Through a host that forwards only for containers, and neither from one nor to one.
+    NotForwarding "not-forwarding",
     /// Between containers on a bridge with `icc` off.
     IccDisabled "icc-disabled",
     /// Into or out of a bridge with `--internal`.

@@ -20,7 +20,6 @@ use super::{
     Layers, Planner, TableKey, Unit, UnitKey,
     diff::Diff,
     elements::Elements,
-    gateway::FORWARDING6,
     overlay::{BRIDGE, DEVICE},
     rulesets::{self, BALANCER_TABLE},
 };
@@ -45,7 +44,7 @@ fn wanted_sysctls(network: &DesiredNetwork) -> impl Iterator<Item = (String, &'s
         // A reply that conntrack rejects would reach the client untranslated.
         ("net/netfilter/nf_conntrack_tcp_be_liberal".to_owned(), "1"),
     ];
-    always.into_iter().chain(has_v6.then(|| (FORWARDING6.to_owned(), "1")))
+    always.into_iter().chain(has_v6.then(|| ("net/ipv6/conf/all/forwarding".to_owned(), "1")))
 }
 
 pub(super) fn sysctls(network: &DesiredNetwork) -> Vec<String> {

@@ -100,7 +100,7 @@ fn wanted_sysctls(
     settings: &BridgeSettings,
     ipv6: bool,
 ) -> impl Iterator<Item = (String, &'static str)> {
-    gateway::wanted_sysctls(device, settings, settings.filters(true), ipv6)
+    gateway::wanted_sysctls(device, settings.filters(true), ipv6)
 }
 
 fn scope(network: &DesiredNetwork) -> (Links, Vec<String>) {

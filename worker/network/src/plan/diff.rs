@@ -11,7 +11,6 @@ use proto::model::SubnetAddr;
 use super::{
     Forwarding, Known, Layers, TableKey,
     elements::{Elements, changes, split_off_late},
-    gateway::FORWARDING6,
     known::Neighbour,
     layer::{self, whole},
 };
@@ -141,10 +140,6 @@ impl<'a> Diff<'a> {
     pub fn sysctl(&mut self, key: impl Into<String>, value: &str) {
         let key = key.into();
         if self.seen.and_then(|s| s.sysctls.get(&key)).map(|v| v.trim()) != Some(value) {
-            if key == FORWARDING6 && *self.ns == Ns::Host {
-                // The machine's own default route may come from a router advertisement.
-                self.steps.push(Step::KeepRouterAdvertisements { ns: self.ns.clone() });
-            }
             self.steps.push(Step::SetSysctl { ns: self.ns.clone(), key, value: value.into() });
         }
     }

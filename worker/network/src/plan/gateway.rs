@@ -16,7 +16,7 @@ use super::{
     names::Names,
     neighbours, rulesets,
 };
-use crate::desired::{BridgePort, BridgeSettings, InterfaceLink, LocalFacts, NodeDesired};
+use crate::desired::{BridgePort, InterfaceLink, LocalFacts, NodeDesired};
 
 /// Prefix of the alias of a bridge port, before the workload's id.
 pub(super) const ALIAS: &str = "gw/";
@@ -32,20 +32,13 @@ pub(crate) fn link(workload: &WorkloadId, local: &LocalFacts) -> InterfaceLink {
     })
 }
 
-/// Enables IPv6 forwarding on all interfaces.
-pub(super) const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
-const FORWARDING: [&str; 2] = ["net/ipv4/ip_forward", FORWARDING6];
-
 /// Sysctls of a bridge that connects containers to the outside. `localnet`: allow 127.0.0.1:PORT of the host to lead to
 /// containers; nftables rules prevent the reverse. `ipv6`: it has an address of that family.
 pub(super) fn wanted_sysctls(
     bridge: &str,
-    settings: &BridgeSettings,
     localnet: bool,
     ipv6: bool,
 ) -> impl Iterator<Item = (String, &'static str)> {
-    let forwarding =
-        FORWARDING.into_iter().filter(move |key| settings.forwarding && (ipv6 || *key != FORWARDING6));
     let of_bridge = [
         (format!("net/ipv4/conf/{bridge}/route_localnet"), if localnet { "1" } else { "0" }),
         (format!("net/ipv6/conf/{bridge}/accept_ra"), "0"),
@@ -53,14 +46,11 @@ pub(super) fn wanted_sysctls(
         // runs.
         (format!("net/ipv6/conf/{bridge}/accept_dad"), "0"),
     ];
-    forwarding
-        .map(|key| (key.to_owned(), "1"))
-        .chain(of_bridge)
-        .chain(ipv6.then(|| (disable_ipv6(bridge), "0")))
+    of_bridge.into_iter().chain(ipv6.then(|| (disable_ipv6(bridge), "0")))
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(&desired.names.gateway_bridge, &desired.bridge_settings, true, true)
+    wanted_sysctls(&desired.names.gateway_bridge, true, true)
         .map(|(key, _)| key)
         .chain(neighbours::sysctls())
         .collect()
@@ -99,7 +89,7 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
     }
     d.mtu(bridge, seen, mtu);
     let ipv6 = desired.ipv6 == Ipv6::On;
-    for (key, value) in wanted_sysctls(bridge, &desired.bridge_settings, true, ipv6) {
+    for (key, value) in wanted_sysctls(bridge, true, ipv6) {
         d.sysctl(key, value);
     }
     d.addrs(bridge, seen, &own.into_iter().filter(|own| own.addr.is_ipv4() || ipv6).collect());

@@ -33,7 +33,7 @@ use super::{
     diff::{Diff, disable_ipv6},
     elements,
     known::Neighbour,
-    mesh_replies, mesh_rules, rulesets,
+    mesh_replies, mesh_rules, policy, rulesets,
 };
 use crate::desired::{Mesh, NodeDesired};
 
@@ -75,10 +75,7 @@ fn wanted_sysctls(
 }
 
 pub(super) fn sysctls(desired: &NodeDesired) -> Vec<String> {
-    wanted_sysctls(desired, false)
-        .map(|(key, _)| key)
-        .chain(mesh_rules::REVERSE_PATH.map(str::to_owned))
-        .collect()
+    wanted_sysctls(desired, false).map(|(key, _)| key).chain([policy::RP_FILTER.to_owned()]).collect()
 }
 
 /// Whether two states differ only in elements and forwarding entries.

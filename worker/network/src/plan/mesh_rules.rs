@@ -5,21 +5,23 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 use kernel::{IpFamily, NsObserved, Rule, observed::ForeignRule};
 
-use super::{Obstacle, mesh::has};
+use super::{
+    Obstacle,
+    mesh::has,
+    policy::{RP_FILTER, strict_interfaces},
+};
 use crate::desired::{Mesh, NodeDesired};
 
 /// Their usual preference: after `local` (0), but before most others.
 const PREF: u32 = 90;
 
-/// The host's settings by which the kernel checks the reverse paths of the mesh's packets, or does so with their marks.
-pub(super) const REVERSE_PATH: [&str; 2] =
-    ["net/ipv4/conf/all/rp_filter", "net/ipv4/conf/all/src_valid_mark"];
-
-/// Whether one of them is on. Other hosts are spared the rules and lookups that it takes to pass the check.
+/// Whether the kernel checks the reverse paths of the mesh's packets, or may do so with their marks: nothing announces a change of
+/// `src_valid_mark`. Other hosts are spared the rules and lookups that it takes to pass the check.
 pub(super) fn checks_reverse_paths(seen: Option<&NsObserved>) -> bool {
-    REVERSE_PATH
-        .iter()
-        .any(|key| seen.and_then(|seen| seen.sysctls.get(*key)).is_some_and(|value| value != "0"))
+    let is_on_for_all = |(name, value): (&str, &str)| name == "all" && value != "0";
+    seen.is_some_and(|seen| {
+        seen.of_interfaces(RP_FILTER).any(is_on_for_all) || strict_interfaces(seen).next().is_some()
+    })
 }
 
 /// The rules for a host with these rules of others.

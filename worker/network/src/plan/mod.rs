@@ -46,12 +46,14 @@ mod neighbours;
 mod obstacle;
 pub(crate) mod overlay;
 mod plugin;
+pub(crate) mod policy;
 mod removals;
 mod resolver;
 pub mod rulesets;
 mod sandbox;
 pub mod sockets;
 pub mod succession;
+mod transit;
 pub(crate) mod tunnel;
 pub mod underlay;
 pub mod vpn;
@@ -76,6 +78,10 @@ pub enum UnitKey {
     FastPath,
     /// The table for local bridges and their published ports.
     Bridges,
+    /// The host's forwarding, and the table that limits it to containers.
+    Transit,
+    /// The routing rules that make other programs' rules hold for containers.
+    Policy,
     /// The table that restricts who may send VXLAN here.
     Underlay,
     /// The table that drops unencrypted frames of encrypted overlays.
@@ -103,7 +109,14 @@ impl UnitKey {
     pub fn is_of_host(&self) -> bool {
         matches!(
             self,
-            Self::Gateway | Self::Mesh | Self::Bridges | Self::Underlay | Self::ClearText | Self::Firewall
+            Self::Gateway
+                | Self::Mesh
+                | Self::Bridges
+                | Self::Transit
+                | Self::Policy
+                | Self::Underlay
+                | Self::ClearText
+                | Self::Firewall
         )
     }
 }
@@ -116,6 +129,8 @@ impl fmt::Display for UnitKey {
             UnitKey::Mesh => f.write_str("routing mesh"),
             UnitKey::FastPath => f.write_str("fast path of the routing mesh"),
             UnitKey::Bridges => f.write_str("bridges' firewall"),
+            UnitKey::Transit => f.write_str("forwarding"),
+            UnitKey::Policy => f.write_str("routing rules"),
             UnitKey::Underlay => f.write_str("senders of VXLAN"),
             UnitKey::ClearText => f.write_str("clear text of encrypted networks"),
             UnitKey::Pair(addr) => write!(f, "encryption with {addr}"),
@@ -236,6 +251,9 @@ impl Focus {
         {
             keys.insert(UnitKey::Firewall);
         }
+        if other_bridges || old.routed_subnets().ne(new.routed_subnets()) || old.names != new.names {
+            keys.extend([UnitKey::Transit, UnitKey::Policy]);
+        }
         if gone || gone_pair || old.settled != new.settled {
             keys.insert(UnitKey::Leftovers);
         }
@@ -269,6 +287,12 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
     }
     if focus.includes(&UnitKey::Bridges) {
         look(&Ns::Host, Links::NONE, vec![], &[(Family::Inet, &desired.names.bridge_table)]);
+    }
+    if focus.includes(&UnitKey::Transit) {
+        look(&Ns::Host, Links::All, transit::sysctls(), &[(Family::Inet, &desired.names.transit_table)]);
+    }
+    if focus.includes(&UnitKey::Policy) {
+        look(&Ns::Host, Links::All, policy::sysctls(), &[(Family::Inet, &desired.names.policy_table)]);
     }
     if focus.includes(&UnitKey::Underlay) {
         look(&Ns::Host, Links::NONE, vec![], &[(Family::Inet, &desired.names.vxlan_table)]);
@@ -358,6 +382,8 @@ pub fn plan(desired: &NodeDesired, observed: &Observed, known: &Known, focus: &F
     });
     units.extend(encryption::pairs(&planner, focus));
     units.extend(tunnel::plan(&planner, focus));
+    units.extend(focus.includes(&UnitKey::Transit).then(|| transit::plan(&planner)));
+    units.extend(focus.includes(&UnitKey::Policy).then(|| policy::plan(&planner)));
     units.extend(focus.includes(&UnitKey::Gateway).then(|| gateway::plan(&planner)));
     units.push(if focus.includes(&UnitKey::Mesh) { mesh::plan(&planner) } else { mesh::update(&planner) });
     // Also before the devices, so that nothing passes a bridge unfiltered.

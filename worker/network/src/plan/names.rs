@@ -27,6 +27,10 @@ pub struct Names {
     pub vxlan_table: String,
     /// Table that drops unencrypted frames of encrypted overlays.
     pub clear_table: String,
+    /// Table that limits forwarding to containers.
+    pub transit_table: String,
+    /// Table that marks replies for the host's routing rules.
+    pub policy_table: String,
     /// Number of the mesh's routing table, selected only by mark.
     pub mesh_routes: u32,
     /// The table for tasks' replies to the node at which a request has entered.
@@ -53,6 +57,8 @@ impl Names {
             mesh_table: "rn-mesh".into(),
             vxlan_table: "rn-vxlan".into(),
             clear_table: "rn-clear".into(),
+            transit_table: "rn-transit".into(),
+            policy_table: "rn-policy".into(),
             mesh_routes,
             peer_routes,
             client_routes,
@@ -77,6 +83,8 @@ impl Names {
             mesh_table: format!("rn-mesh-{tag}"),
             vxlan_table: format!("rn-vxlan-{tag}"),
             clear_table: format!("rn-clear-{tag}"),
+            transit_table: format!("rn-transit-{tag}"),
+            policy_table: format!("rn-policy-{tag}"),
             mesh_routes,
             peer_routes,
             client_routes,

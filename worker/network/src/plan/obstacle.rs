@@ -53,7 +53,7 @@ pub enum Obstacle {
         /// Why we cannot.
         reason: String,
     },
-    /// Another program's routing rule comes first, and takes the mesh's packets.
+    /// Another program's routing rule comes first, and takes the packets to containers.
     #[error(
         "another program's routing rule with priority 0 takes all packets (ip -{} rule); give it a higher number",
         if *.0 == IpFamily::V4 { 4 } else { 6 }

@@ -4,7 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, Ipv6Addr},
+    net::Ipv6Addr,
     path::{Path, PathBuf},
 };
 
@@ -14,7 +14,10 @@ use ipam::{
     pool::carve,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kernel::{Kernel, Ns, Scope, facts::addresses};
+use kernel::{
+    Kernel, Ns, Scope,
+    facts::{addresses, routed_subnets},
+};
 use proto::model::WorkloadId;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
@@ -208,8 +211,11 @@ fn first_free(pools: &[Pool], used: &[IpNet]) -> Option<Ipv4Net> {
 pub fn subnets_in_use(but: Option<u32>) -> Result<Vec<IpNet>, NetworkError> {
     let addrs = addresses().map_err(|e| NetworkError::Host(e.into()))?;
     let others = addrs.into_iter().filter(|(link, _)| Some(*link) != but);
-    let routes = std::fs::read_to_string("/proc/thread-self/net/route").unwrap_or_default();
-    Ok(others.map(|(_, a)| a.subnet()).chain(routed(&routes).into_iter().map(IpNet::V4)).collect())
+    let routes = routed_subnets().map_err(|e| NetworkError::Host(e.into()))?;
+    // Ignore routes of the bridge itself. If its state was lost, it would otherwise change its subnet.
+    let routes =
+        routes.into_iter().filter(|(_, device)| !device.as_ref().is_some_and(|name| name.starts_with("rn")));
+    Ok(others.map(|(_, a)| a.subnet()).chain(routes.map(|(subnet, _)| subnet)).collect())
 }
 
 /// A random unique local /64 (RFC 4193).
@@ -218,18 +224,6 @@ pub fn unique_local() -> Ipv6Net {
     rand::rng().fill(&mut bytes[1..8]);
     bytes[0] = 0xfd;
     Ipv6Net::new(Ipv6Addr::from(bytes), 64).map_or_else(|_| Ipv6Net::default(), |n| n.trunc())
-}
-
-/// Destinations in `/proc/net/route`, without default routes.
-fn routed(table: &str) -> Vec<Ipv4Net> {
-    let parse = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let hex = |n: usize| u32::from_str_radix(fields.get(n)?, 16).ok().map(u32::to_le_bytes);
-        let (dst, mask) = (Ipv4Addr::from(hex(1)?), Ipv4Addr::from(hex(7)?));
-        Ipv4Net::with_netmask(dst, mask).ok().filter(|n| n.prefix_len() > 0)
-    };
-    // Ignore routes of the bridge itself. If its state was lost, it would otherwise change its subnet.
-    table.lines().skip(1).filter(|l| !l.starts_with("rn")).filter_map(parse).collect()
 }
 
 #[cfg(test)]
@@ -253,14 +247,6 @@ mod tests {
         let is_of = |pools: &[Pool], subnet: &str| is_of(pools, subnet.parse().unwrap());
         assert!(is_of(&pools, "10.10.7.0/24") && !is_of(&pools, "172.18.0.0/16"));
         assert!(is_of(&pools[..1], "172.18.0.0/16"), "Docker's, where there are none of IPv4");
-    }
-
-    #[test]
-    fn the_route_table_is_read() {
-        let text = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\n\
-                    eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
-                    eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
-        assert_eq!(routed(text), ["172.18.0.0/16".parse().unwrap()]);
     }
 
     #[test]

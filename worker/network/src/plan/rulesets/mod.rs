@@ -26,11 +26,13 @@ use crate::{
 
 mod balancer;
 mod encryption;
+mod host;
 mod ranges;
 mod sandbox;
 
 pub use balancer::{balancer, replies};
 pub use encryption::{OVERLAY_TABLE, clear_text, marking};
+pub use host::{policy, transit};
 pub use ranges::{CLIENT_SLOTS, client_chain, range_chain};
 pub use sandbox::{callers, has_virtual_addresses, moved, resolver, sandbox, sandbox_by_nat};
 

@@ -78,5 +78,5 @@ fn tables_without_counters_get_them_and_keep_digest_and_elements() {
         }
         replaced += 1;
     }
-    assert_eq!(replaced, 5, "gateway, mesh, VXLAN, load balancer and sandbox");
+    assert_eq!(replaced, 6, "transit, gateway, mesh, VXLAN, load balancer and sandbox");
 }

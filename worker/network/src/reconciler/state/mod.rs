@@ -100,7 +100,7 @@ pub(super) struct State {
     networks_to_recheck: BTreeSet<NetworkId>,
     dropping: Vec<DroppingChain>,
     /// A routing rule that takes the mesh's packets.
-    overruled: Option<Obstacle>,
+    overruled: Option<(UnitKey, Obstacle)>,
     members: FormerMembers,
     /// Kinds of encryption that the kernel is known to support.
     encrypts: BTreeSet<OverlayEncryption>,
@@ -519,7 +519,7 @@ impl State {
         let failed = failed.map(|(key, error)| UnitFailure { key: key.clone(), error: error.clone() });
         // These units have done all that they can, but no packet passes.
         let locked = self.dropping.iter().filter_map(|chain| Some((UnitKey::Firewall, chain.obstacle()?)));
-        let blocked = locked.chain(self.overruled.clone().map(|rule| (UnitKey::Mesh, rule)));
+        let blocked = locked.chain(self.overruled.clone());
         let failed = failed.chain(blocked.map(|(key, obstacle)| UnitFailure { key, error: obstacle.into() }));
         let is_true = |chain: &&DroppingChain| match chain.is_opened() {
             true => !self.failed.contains_key(&UnitKey::Firewall),
@@ -594,6 +594,8 @@ impl State {
                 | UnitKey::ClearText
                 | UnitKey::Pair(_)
                 | UnitKey::Leftovers
+                | UnitKey::Transit
+                | UnitKey::Policy
                 | UnitKey::User
                 | UnitKey::Firewall => {}
             }

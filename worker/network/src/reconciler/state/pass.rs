@@ -139,8 +139,13 @@ impl State {
         if let Some(host) = observed.ns(&Ns::Host).filter(|_| focus.includes(&UnitKey::Firewall)) {
             self.dropping = firewall::dropping(desired, host);
         }
-        if let Some(host) = observed.ns(&Ns::Host).filter(|_| focus.includes(&UnitKey::Mesh)) {
-            self.overruled = mesh_rules::obstacle(desired, host);
+        if let Some(host) = observed
+            .ns(&Ns::Host)
+            .filter(|_| focus.includes(&UnitKey::Mesh) || focus.includes(&UnitKey::Policy))
+        {
+            let of_mesh = mesh_rules::obstacle(desired, host).map(|rule| (UnitKey::Mesh, rule));
+            self.overruled =
+                of_mesh.or_else(|| Some((UnitKey::Policy, plan::policy::obstacle(desired, host)?)));
         }
         self.pairs.update(desired, &observed, (Instant::now(), Timestamp::now()));
         let steps = self.plan_and_execute(desired, &observed, &focus, may_remove);
@@ -401,7 +406,9 @@ impl State {
                 self.at_sockets.forget(id);
                 self.collector.forget(id);
             }
+            // Following the rules of a VPN that comes and goes is no repair.
             if let (Ok(()), Some(step), None) = (&result, steps.first(), &self.first_step)
+                && key != UnitKey::Policy
                 && !self.failed.contains_key(&key)
             {
                 self.first_step = Some(format!("{key}: {}", step.summary()));
@@ -487,7 +494,9 @@ fn map_update() -> String {
 }
 
 /// Units that exist on every node.
-const FIXED: [UnitKey; 8] = [
+const FIXED: [UnitKey; 10] = [
+    UnitKey::Transit,
+    UnitKey::Policy,
     UnitKey::Gateway,
     UnitKey::Mesh,
     UnitKey::Bridges,

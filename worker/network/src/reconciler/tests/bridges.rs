@@ -112,7 +112,7 @@ fn a_machine_that_begins_to_forward_still_listens_to_its_router() {
     a.sh("ip link add other type veth peer name end
           sysctl -qw net.ipv6.conf.all.forwarding=0 net.ipv6.conf.eth0.accept_ra=1 net.ipv6.conf.other.accept_ra=0");
     a.pass(Depth::Changes);
-    a.sh("test $(sysctl -n net.ipv6.conf.all.forwarding) = 1
+    a.sh("test $(sysctl -n net.ipv6.conf.all.forwarding) = 2
           test $(sysctl -n net.ipv6.conf.eth0.accept_ra) = 2
           test $(sysctl -n net.ipv6.conf.other.accept_ra) = 0
           test $(sysctl -n net.ipv6.conf.br-one.accept_ra) = 0");
