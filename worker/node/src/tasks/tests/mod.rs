@@ -193,7 +193,7 @@ async fn a_task_lives_and_a_lone_node_stops_it() {
     host.set_desired(TaskState::Shutdown);
     host.state("t1", TaskState::Shutdown).await;
     println!("drained, stopped and cleaned up in {:?}", t.elapsed());
-    assert_eq!(host.endpoint("t1"), None);
+    host.until("withdrawn", |h| h.endpoint("t1").is_none()).await;
     assert!(host.network.up.lock().is_empty());
     assert_eq!(host.runtime.list().len(), 1, "the output is kept");
     host.change(|a| a.tasks.clear());
@@ -305,7 +305,7 @@ async fn ends_and_failures_are_told_with_their_reasons() {
     host.state("t1", TaskState::Failed).await;
     let status = host.reported("t1");
     assert_eq!((status.err.as_str(), status.exit_code), ("task: non-zero exit (3)", Some(3)));
-    assert_eq!(host.endpoint("t1"), None);
+    host.until("withdrawn", |h| h.endpoint("t1").is_none()).await;
 
     let host = Host::start(with(&[task("t1", "missing")]), true, FakeRuntime::default()).await;
     host.state("t1", TaskState::Rejected).await;
@@ -437,7 +437,7 @@ async fn a_task_runs_once_it_is_healthy_and_fails_when_it_no_longer_is() {
     *host.runtime.check.lock() = 1;
     host.state("t1", TaskState::Failed).await;
     assert_eq!(host.reported("t1").err, "task: non-zero exit (143): unhealthy container: checked");
-    assert_eq!(host.endpoint("t1"), None);
+    host.until("withdrawn", |h| h.endpoint("t1").is_none()).await;
     assert_eq!(host.runtime.log(), ["create", "start", "signal 15"]);
 
     // After a restart of the daemon, a container is checked immediately, even if it is not known that it was healthy.
