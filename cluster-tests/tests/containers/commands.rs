@@ -272,3 +272,44 @@ fn a_swarm_is_managed_over_tcp() -> Result<()> {
     ensure!(rnctl(&["swarm", "leave", "--force"], "")? == "Node left the swarm.");
     Ok(())
 }
+
+#[test]
+fn exec_without_output_reports_a_program_that_cannot_run() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    host.rnctl(&["run", "-dt", "--name", "one", "--network", "none", IMAGE, "sleep", "100000"])?;
+    for flags in ["-d", "-dt"] {
+        host.says(&["exec", flags, "one", "nosuch"], &["nosuch", "not found"])?;
+        host.rnctl(&["exec", flags, "one", "sleep", "100000"])?;
+    }
+    ensure!(!host.exec("one", &["env"])?.contains("TERM="), "only a process with a terminal has one");
+    Ok(())
+}
+
+#[test]
+fn ps_shows_the_id_of_an_image_whose_tag_has_moved() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let shown = || host.rnctl(&["ps", "-a", "--no-trunc", "--format", "{{.Image}}"]);
+    let id = host.rnctl(&["image", "inspect", "--format", "{{.Id}}", IMAGE])?;
+    host.rnctl(&["create", IMAGE, "true"])?;
+    ensure!(shown()? == IMAGE);
+    cluster.import_as(IMAGE, &["ENV NEW=1"])?;
+    ensure!(shown()? == id);
+    ensure!(host.rnctl(&["events", "--until", "0s", "--filter", "type=container"])?.contains("create"));
+    Ok(())
+}
+
+#[test]
+fn volumes_from_goes_before_an_anonymous_volume_and_the_last_counts() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let run = |args: &[&str], script| {
+        cluster
+            .manager()
+            .rnctl(&[&["run", "--network=none", "-v", "/data"], args, &[IMAGE, "sh", "-c", script]].concat())
+    };
+    run(&["--name=a1"], "echo a >/data/f")?;
+    run(&["--name=b1"], "echo b >/data/f")?;
+    ensure!(run(&["--volumes-from=a1", "--volumes-from=b1"], "cat /data/f")? == "b");
+    Ok(())
+}

@@ -53,6 +53,17 @@ fn resolves(host: &Host, container: &str, name: &str) -> Result<()> {
 }
 
 #[test]
+fn names_follow_a_rename_on_all_nodes() -> Result<()> {
+    let cluster = attached(2, &[0, 1])?;
+    let [one, two] = [&cluster.hosts[0], &cluster.hosts[1]];
+    resolves(two, "c2", "c1")?;
+    one.rnctl(&["rename", "c1", "old"])?;
+    resolves(two, "c2", "old")?;
+    ensure!(two.exec("c2", &["ping", "-c", "1", "-W", "1", "c1"]).is_err());
+    resolves(one, "old", "c2")
+}
+
+#[test]
 fn a_container_attaches_to_an_attachable_network() -> Result<()> {
     let cluster = attached(2, &[])?;
     let [one, two] = [&cluster.hosts[0], &cluster.hosts[1]];

@@ -16,6 +16,8 @@ pub struct ContainerView {
     pub task: Option<TaskId>,
     /// `sha256:…`; empty if unknown.
     pub image_id: String,
+    /// The name of its image stands for another one by now, or for none.
+    pub has_image_moved: bool,
     /// Its current or last run.
     pub run: ContainerRun,
     /// Its endpoints, in order.

@@ -70,8 +70,10 @@ impl ConfigFile {
     pub fn get(&self, registry: &str) -> Option<AuthConfig> {
         let entry = self.entry("auths", registry)?;
         let mut auth: AuthConfig = docker_api::json::read(entry.to_string().as_bytes()).ok()?;
-        let decoded =
-            entry["auth"].as_str().and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
+        // The program `base64` breaks long lines.
+        let decoded = entry["auth"]
+            .as_str()
+            .and_then(|text| String::from_utf8(STANDARD.decode(text.replace(['\r', '\n'], "")).ok()?).ok());
         if let Some((username, password)) = decoded.as_deref().and_then(|text| text.split_once(':')) {
             (auth.username, auth.password) =
                 (username.to_owned(), password.trim_end_matches('\0').to_owned());

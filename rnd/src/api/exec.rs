@@ -42,7 +42,7 @@ pub async fn start(
     let connection = Connection::of(&mut request);
     let Json(start) = Json::<ExecStartRequest>::from_request(request, &()).await?;
     let spec = engine.execs().inspect(&id)?.spec;
-    let streams = engine.execs().start(&id, exec::console_size(&start.console_size)).await?;
+    let streams = engine.execs().start(&id, exec::console_size(&start.console_size), start.detach).await?;
     if start.detach {
         return Ok(Response::default());
     }

@@ -76,8 +76,8 @@ pub async fn events(State(engine): State<Engine>, query: Params) -> Answer {
     {
         return Err(ApiError::invalid("`since` time cannot be after `until` time").into());
     }
-    // Without `since`, only future events are sent. `until` alone does not ask for past ones.
-    let events = engine.events_between(since, until).map(EventMessage::from);
+    // Without either, only future events are sent.
+    let events = engine.events_between(since.or(until.map(|_| 0)), until).map(EventMessage::from);
     json_lines(
         events.filter_map(move |event| std::future::ready(event.matches(&filters).then_some(Ok(event)))),
     )

@@ -143,18 +143,25 @@ pub fn select<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> Result<&'a 
         "arm" => "v7",
         _ => "v1",
     };
-    let fits = |d: &&Descriptor| match &d.platform {
-        Some(p) => p.os == wanted.os && p.architecture == wanted.architecture,
-        // Some tools omit the platform if there is only one image.
-        None => manifests.len() == 1,
+    let narrower = match (wanted.architecture.as_str(), wanted.variant.as_str()) {
+        ("amd64", "") => "386",
+        ("arm64", "") => "arm",
+        _ => "",
     };
-    let rank = |d: &&Descriptor| match d.platform.as_ref().map_or("", |p| p.variant.as_str()) {
-        variant if variant == wanted.variant => 0,
-        variant if wanted.variant.is_empty() && variant == usual => 1,
-        _ => 2,
+    let rank = |d: &Descriptor| match &d.platform {
+        Some(p) if p.os != wanted.os => None,
+        Some(p) if p.architecture == wanted.architecture => match p.variant.as_str() {
+            variant if variant == wanted.variant => Some(0),
+            _ if !wanted.variant.is_empty() => None,
+            variant => Some(if variant == usual { 1 } else { 2 }),
+        },
+        Some(p) if p.architecture == narrower => Some(if p.variant == "v7" { 3 } else { 4 }),
+        Some(_) => None,
+        // Some tools omit it.
+        None => Some(5),
     };
-    let best = manifests.iter().filter(fits).min_by_key(rank);
-    best.filter(|d| wanted.variant.is_empty() || rank(d) == 0).ok_or_else(|| {
+    let ranked = manifests.iter().filter_map(|d| Some((rank(d)?, d)));
+    ranked.min_by_key(|(rank, _)| *rank).map(|(_, best)| best).ok_or_else(|| {
         let there: Vec<String> = manifests
             .iter()
             .filter_map(|d| d.platform.as_ref())
@@ -202,6 +209,10 @@ mod tests {
             let found = select(&list, &Platform::parse(wanted).unwrap());
             assert_eq!(found.ok().map(|d| d.digest.as_str()), want, "{wanted}");
         }
+        assert_eq!(
+            select(&list[..3], &Platform::parse("linux/arm64").unwrap()).unwrap().digest,
+            "linux/arm/v7"
+        );
         let error = select(&list, &Platform::parse("linux/s390x").unwrap()).unwrap_err().to_string();
         assert!(
             error.contains("no matching manifest for linux/s390x") && error.contains("linux/arm/v7"),

@@ -86,7 +86,12 @@ impl Execs {
     }
 
     /// Starts it, once. `size` replaces that of its spec.
-    pub async fn start(&self, id: &str, size: Option<(u16, u16)>) -> Result<ExecStreams, ApiError> {
+    pub async fn start(
+        &self,
+        id: &str,
+        size: Option<(u16, u16)>,
+        is_detached: bool,
+    ) -> Result<ExecStreams, ApiError> {
         let view = self.with(id, |exec| {
             let why = match exec.view.state {
                 ExecState::Created => {
@@ -99,8 +104,10 @@ impl Execs {
             Err(ApiError::conflict(format!("Error: Exec command {id} {why}")))
         })?;
         self.publish("exec_start", &view);
-        let session =
-            self.spawn(&view, size).await.inspect_err(|_| self.ended(&view, exit_code::CANNOT_RUN))?;
+        let session = self
+            .spawn(&view, size, is_detached)
+            .await
+            .inspect_err(|_| self.ended(&view, exit_code::CANNOT_RUN))?;
         if let Some(exec) = self.table.lock().get_mut(id) {
             exec.parent_pid = session.parent_pid;
             if let ExecIo::Terminal(terminal) = &session.io {
@@ -132,11 +139,17 @@ impl Execs {
         Ok(ExecStreams { input, output })
     }
 
-    async fn spawn(&self, view: &ExecView, size: Option<(u16, u16)>) -> Result<ExecSession, ApiError> {
+    async fn spawn(
+        &self,
+        view: &ExecView,
+        size: Option<(u16, u16)>,
+        is_detached: bool,
+    ) -> Result<ExecSession, ApiError> {
         self.check_running(&view.container)?;
         let tty = view.spec.tty.then_some(size.or(view.spec.size).unwrap_or(DEFAULT_SIZE));
         let ExecSpec { command: args, env, user, dir, privileged, stdin, .. } = view.spec.clone();
-        let config = ExecConfig { args, env, user, dir, privileged, tty, stdin, kill_on_drop: false };
+        let config =
+            ExecConfig { args, env, user, dir, privileged, tty, stdin, kill_on_drop: false, is_detached };
         self.runtime.exec(&view.container, config).await.map_err(|error| failed_start(error.into()))
     }
 

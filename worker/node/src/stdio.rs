@@ -129,7 +129,13 @@ impl Stdio {
 
     /// Resizes the terminal of a running container.
     pub async fn resize(&self, id: &ContainerId, (rows, cols): (u16, u16)) -> Result<(), ApiError> {
-        Ok(self.runtime.resize(id, rows, cols).await?)
+        self.runtime.resize(id, rows, cols).await?;
+        self.runtime.container_event(
+            id,
+            "resize",
+            &[("height", &rows.to_string()), ("width", &cols.to_string())],
+        );
+        Ok(())
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) async fn top(runtime: &ShimRuntime, id: &ContainerId, arguments: &str
     if !runtime.is_running(id) {
         return Err(ApiError::conflict(format!("container {id} is not running")));
     }
+    runtime.container_event(id, "top", &[]);
     let arguments = if arguments.is_empty() { "-ef" } else { arguments };
     let output = Command::new("ps").args(arguments.split_whitespace()).output().await;
     let output = output.map_err(|error| {

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub use discovery::{Address, Directories, ManagedAddress, SOCKETS};
 pub use error::{CallError, PluginError};
 pub use ipam::{IpamDriver, PluginPool};
-pub use log::{LogEntry, LogStream};
+pub use log::{LinePart, LogEntry, LogStream};
 pub use network::{EndpointRequest, JoinInfo, NetworkDriver, NetworkRequest, PluginRoute, PortBinding};
 pub use volume::{PluginVolume, VolumeDriver};
 

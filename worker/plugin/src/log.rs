@@ -34,9 +34,22 @@ pub struct LogEntry {
     pub nanos: i64,
     #[prost(bytes, tag = "3")]
     pub line: Vec<u8>,
-    /// The line goes on in the next entry.
+    /// It is a part of a long line, which may be the last.
     #[prost(bool, tag = "4")]
     pub partial: bool,
+    #[prost(message, optional, tag = "5")]
+    pub part: Option<LinePart>,
+}
+
+#[derive(Message)]
+pub struct LinePart {
+    #[prost(bool, tag = "1")]
+    pub last: bool,
+    /// The same for all parts of a line.
+    #[prost(string, tag = "2")]
+    pub id: String,
+    #[prost(uint64, tag = "3")]
+    pub ordinal: u64,
 }
 
 struct Fifo(PathBuf);

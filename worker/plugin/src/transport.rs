@@ -85,14 +85,17 @@ async fn exchange(
         })?;
     match status {
         StatusCode::OK => Ok(body.into()),
-        StatusCode::NOT_FOUND => Err(CallError::UnknownMethod),
+        StatusCode::NOT_FOUND if said(&body).is_none() => Err(CallError::UnknownMethod),
         _ => Err(CallError::Refused(refusal(status, &body))),
     }
 }
 
+fn said(body: &[u8]) -> Option<String> {
+    go_json::from_slice::<crate::Refusal>(body).ok().and_then(crate::Refusal::message)
+}
+
 /// The message in an error answer: `Err` in JSON, or plain text.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
-    let said = go_json::from_slice::<crate::Refusal>(body).ok().and_then(crate::Refusal::message);
-    let text = said.unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned());
+    let text = said(body).unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned());
     if text.is_empty() { format!("HTTP status {status}") } else { text }
 }

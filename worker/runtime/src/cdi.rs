@@ -7,11 +7,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use image::User;
 use oci_spec::runtime::{Hook, Mount};
 use proto::model::{CdiName, DeviceMapping, NVIDIA_VISIBLE_DEVICES};
 use serde::Deserialize;
 
-use crate::{Result, RuntimeError, bundle::Bundle};
+use crate::{
+    Result, RuntimeError,
+    bundle::{self, Bundle},
+    devices,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CdiConfig {
@@ -59,6 +64,54 @@ struct DeviceNode {
     path: String,
     host_path: Option<String>,
     permissions: Option<String>,
+    #[serde(rename = "type")]
+    kind: String,
+    major: u32,
+    minor: u32,
+    file_mode: Option<u32>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+impl DeviceNode {
+    /// What it leaves out is the container's user's or the host's. Blocks.
+    fn complete(&self, user: &User) -> Result<Vec<bundle::DeviceNode>> {
+        let or = |text: &Option<String>, usual: &str| {
+            text.clone().filter(|text| !text.is_empty()).unwrap_or(usual.into())
+        };
+        let (source, path) = (or(&self.host_path, &self.path), self.path.clone());
+        let access = or(&self.permissions, "rwm").replace("none", "");
+        let on_host = devices::nodes(
+            false,
+            &[DeviceMapping { path: source.clone(), inside: path.clone(), access: access.clone() }],
+        );
+        let mut nodes = match (self.kind.as_str(), self.major) {
+            (kind @ ("b" | "c" | "u"), 1..) => {
+                let usual = bundle::DeviceNode {
+                    source: source.into(),
+                    path,
+                    access,
+                    mode: 0o666,
+                    ..Default::default()
+                };
+                let node = on_host.ok().and_then(|mut nodes| nodes.pop()).unwrap_or(usual);
+                vec![bundle::DeviceNode {
+                    kind: if kind == "b" { 'b' } else { 'c' },
+                    major: self.major,
+                    minor: self.minor,
+                    ..node
+                }]
+            }
+            _ => on_host?,
+        };
+        let unless_root = |id: u32| Some(id).filter(|id| *id != 0);
+        for node in &mut nodes {
+            node.mode = self.file_mode.map_or(node.mode, |mode| mode & 0o7777);
+            node.uid = self.uid.or(unless_root(user.uid)).unwrap_or(node.uid);
+            node.gid = self.gid.or(unless_root(user.gid)).unwrap_or(node.gid);
+        }
+        Ok(nodes)
+    }
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -221,15 +274,9 @@ impl Edits {
         Registry::read(&config.dirs).edits(&wanted, env, config.is_nvidia_default)
     }
 
-    pub fn devices(&self) -> impl Iterator<Item = DeviceMapping> {
-        let or = |text: &Option<String>, usual: &str| {
-            text.clone().filter(|text| !text.is_empty()).unwrap_or(usual.into())
-        };
-        self.device_nodes.iter().map(move |node| DeviceMapping {
-            path: or(&node.host_path, &node.path),
-            inside: node.path.clone(),
-            access: or(&node.permissions, "rwm").replace("none", ""),
-        })
+    /// Blocks.
+    pub fn nodes(&self, user: &User) -> Result<Vec<bundle::DeviceNode>> {
+        Ok(self.device_nodes.iter().map(|node| node.complete(user)).collect::<Result<Vec<_>>>()?.concat())
     }
 
     /// All but the device nodes. Pure.
@@ -285,6 +332,15 @@ devices:
 - {name: GPU-45cbf7b3-f919, containerEdits: {env: [CARD=1]}}
 - {name: all, containerEdits: {env: [CARD=all]}}
 ";
+
+    #[test]
+    fn device_nodes_take_their_attributes_from_the_file_then_from_the_user() {
+        let edits = "deviceNodes: [{path: /dev/null}, {path: /dev/card, type: c, major: 226, minor: 128, fileMode: 432, gid: 44}]";
+        let user = User { uid: 1000, gid: 1001, groups: Vec::new(), home: String::new() };
+        let nodes = serde_saphyr::from_str::<Edits>(edits).unwrap().nodes(&user).unwrap();
+        let shown = nodes.iter().map(|n| format!("{}:{} {:o} {}:{}", n.major, n.minor, n.mode, n.uid, n.gid));
+        assert_eq!(Vec::from_iter(shown), ["1:3 666 1000:1001", "226:128 660 1000:44"]);
+    }
 
     fn env(wanted: &[&str], is_nvidia_default: bool) -> Result<String> {
         let registry = Registry { specs: vec![serde_saphyr::from_str(FILE).unwrap()], errors: Vec::new() };

@@ -26,9 +26,18 @@ use crate::{
 
 pub const RECORD_FILE: &str = "record.json";
 const OCI_FILE: &str = "bundle/config.json";
-/// Where distributions install a static init program.
-const INITS: [&str; 4] =
-    ["/usr/libexec/rn/rn-init", "/usr/bin/docker-init", "/usr/bin/tini-static", "/sbin/docker-init"];
+/// Where Docker's packages and distributions install a static init program.
+const INITS: [&str; 9] = [
+    "/usr/libexec/rn/rn-init",
+    "/usr/local/libexec/docker/docker-init",
+    "/usr/libexec/docker/docker-init",
+    "/usr/local/lib/docker/docker-init",
+    "/usr/lib/docker/docker-init",
+    "/usr/local/bin/docker-init",
+    "/usr/bin/docker-init",
+    "/usr/bin/tini-static",
+    "/sbin/docker-init",
+];
 
 /// Writes all files that the shim needs. `joined` are the processes whose namespaces the container joins. On an error the
 /// caller must remove the directory. Blocks.
@@ -179,8 +188,11 @@ fn compose(
     let env: Vec<&str> = image_config.env.iter().chain(&config.spec.env).map(String::as_str).collect();
     let edits = cdi::Edits::of(&shim_config.cdi, &config.spec.machine.devices, &env)?;
     let by_path = config.spec.machine.devices.iter().filter(|device| device.cdi_name().is_none()).cloned();
-    let devices =
-        devices::nodes(config.spec.machine.privileged, &Vec::from_iter(by_path.chain(edits.devices())))?;
+    let mut devices = devices::nodes(config.spec.machine.privileged, &Vec::from_iter(by_path))?;
+    for node in edits.nodes(&user)? {
+        devices.retain(|other| other.path != node.path);
+        devices.push(node);
+    }
     let mut bundle = bundle::compose(&bundle::Inputs {
         config,
         image: image_config,

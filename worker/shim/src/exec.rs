@@ -31,7 +31,7 @@ use nix::{
         setresgid, setresuid, setsid,
     },
 };
-use shim_wire::{ExecSpec, ProgramFault, socket};
+use shim_wire::{ExecSpec, ProgramError, ProgramFault, socket};
 
 use crate::{bundle, cgroup, pidfd, program, restrictions::Restrictions, subreaper};
 
@@ -49,6 +49,7 @@ pub fn exec(request: &Path) -> Result<u8> {
         false => Restrictions::of(&spec, exec.uid)?,
     };
     let console = exec.console.as_deref().map(connect).transpose()?;
+    let report = exec.report.as_deref().map(connect).transpose()?;
 
     // Otherwise the program would inherit the daemon's score, and the container's own program would be killed in its place when
     // memory runs out. Only a dumpable process may set it.
@@ -73,18 +74,17 @@ pub fn exec(request: &Path) -> Result<u8> {
                             subreaper::interpose(&restrictions);
                         }
                         let error = program::become_program(&exec.args, &exec.env, &restrictions);
-                        eprintln!("{error}");
-                        error.fault as i32
+                        fail(&error, report.as_ref())
                     }
-                    Err(error) => print_error(&error),
+                    Err(error) => fail(&cannot_run(&error), report.as_ref()),
                 },
-                Err(error) => print_error(&error),
+                Err(error) => fail(&cannot_run(&error), report.as_ref()),
             };
             // SAFETY: ends this process without running what belongs to the parent (buffers, destructors).
             unsafe { libc::_exit(code) }
         }
         ForkResult::Parent { child } => {
-            drop((pid_in, console));
+            drop((pid_in, console, report));
             let mut text = String::new();
             File::from(pid_out).read_to_string(&mut text).context("read the process id")?;
             let helper = code_of(child)?;
@@ -96,9 +96,15 @@ pub fn exec(request: &Path) -> Result<u8> {
     }
 }
 
-fn print_error(error: &anyhow::Error) -> i32 {
-    eprintln!("exec: {error:#}");
-    ProgramFault::CannotRun as i32
+fn cannot_run(error: &anyhow::Error) -> ProgramError {
+    ProgramError { fault: ProgramFault::CannotRun, message: format!("exec: {error:#}") }
+}
+
+/// Tells why the program does not run, and returns the exit code.
+fn fail(error: &ProgramError, report: Option<&UnixStream>) -> i32 {
+    eprintln!("{error}");
+    let _ = report.map(|report| serde_json::to_writer(report, error));
+    error.fault as i32
 }
 
 fn code_of(pid: Pid) -> Result<u8> {

@@ -114,3 +114,20 @@ fn etc_files_follow_networks_and_keep_edits() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn files_lie_above_a_volume_and_are_read_only_with_the_root() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let run = |flag, script| {
+        cluster.manager().rnctl(&["run", "--rm", "--hostname=own", flag, IMAGE, "sh", "-c", script])
+    };
+    has(
+        &run("--volume=conf:/etc", "cat /etc/hostname /etc/hosts /etc/resolv.conf")?,
+        &["own\n", "localhost", "nameserver"],
+    )?;
+    ensure!(
+        run("--read-only", "touch /etc/hosts /etc/resolv.conf /etc/hostname 2>&1 | grep -c Read-only")?
+            == "3"
+    );
+    Ok(())
+}

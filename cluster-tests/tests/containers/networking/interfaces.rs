@@ -124,3 +124,23 @@ fn each_of_several_networks_has_its_own_options() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn address_stays_over_a_restart_unless_it_is_taken() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let run = |line: &str| Client::Rnctl.run(host, line);
+    let of_first = || super::address(Client::Rnctl, host, "first", "app");
+    run("network create --subnet 10.9.0.0/24 app")?;
+    for name in ["first", "second"] {
+        run(&format!("run -d --name {name} --network app {IMAGE} sleep 100000"))?;
+    }
+    let had = of_first()?;
+    run("restart -t 0 first")?;
+    ensure!(of_first()? == had);
+    run("stop -t 0 first")?;
+    run(&format!("run -d --network app --ip {had} {IMAGE} sleep 100000"))?;
+    run("start first")?;
+    ensure!(of_first()? != had);
+    Ok(())
+}

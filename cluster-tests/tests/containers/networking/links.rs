@@ -40,7 +40,9 @@ fn on_the_default_bridge_a_link_is_a_line_and_variables() -> Result<()> {
             "could not get container for nosuch",
         )?;
 
-        // After a restart, the linked container has another address, and its names lead there.
+        // When the linked container starts with another address, its names lead there.
+        let renumber = || run("network disconnect bridge db").and_then(|_| run("network connect bridge db"));
+        renumber()?;
         sh(client, host, "web", "echo 192.0.2.7 mine >> /etc/hosts")?;
         run("stop -t 1 db")?;
         client.fails(
@@ -48,11 +50,11 @@ fn on_the_default_bridge_a_link_is_a_line_and_variables() -> Result<()> {
             "restart -t 0 web",
             "Cannot link to a non running container: /db AS /web/my-store",
         )?;
-        run(&format!("run -d --name taker {IMAGE} sleep 100000"))?;
         run("start db")?;
         run("start web")?;
         let second = address(client, host, "db", "bridge")?;
         sh(client, host, "web", "echo 192.0.2.7 mine >> /etc/hosts")?;
+        renumber()?;
         run("restart -t 1 db")?;
         let third = address(client, host, "db", "bridge")?;
         ensure!(first != second && second != third, "{first}, {second}, {third}");

@@ -112,7 +112,7 @@ pub fn summary(c: &ContainerView, link_names: &[String], now: Timestamp, version
     let mut summary = json!({
         "Id": id,
         "Names": ([&[format!("/{name}")], link_names].concat()),
-        "Image": spec.image,
+        "Image": if c.has_image_moved { &c.image_id } else { &spec.image },
         "ImageID": c.image_id,
         "Command": command,
         "Created": created_at.0 / 1000,
@@ -317,6 +317,7 @@ mod tests {
             definition,
             task: None,
             image_id: String::new(),
+            has_image_moved: false,
             networks: Vec::new(),
             size: None,
             run: ContainerRun {

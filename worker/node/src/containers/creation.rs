@@ -121,7 +121,8 @@ fn complete(
         add_exposed(&mut definition.ports, definition.exposed.iter().cloned());
     }
     merge_endpoints(&mut definition.networks, &containers.0.networks);
-    for (key, read_only) in &options.volumes_from {
+    // Of several with the same target, the last counts.
+    for (key, read_only) in options.volumes_from.iter().rev() {
         let other = containers.inspect(
             &containers
                 .resolve(key)
@@ -170,10 +171,13 @@ fn merge_endpoints(endpoints: &mut Vec<EndpointSettings>, networks: &LocalNetwor
     }
 }
 
-/// Adds another container's mounts, where their targets are free. A tmpfs belongs to its container.
+/// Adds another container's mounts, where their targets are free or have a new anonymous volume. A tmpfs belongs to its container.
 fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: bool) {
-    for point in others {
-        if point.kind != MountKind::Tmpfs && mounts.iter().all(|mount| mount.target != point.target) {
+    for point in others.into_iter().filter(|point| point.kind != MountKind::Tmpfs) {
+        mounts.retain(|own| {
+            !(own.target == point.target && own.kind == MountKind::Volume && own.source.is_empty())
+        });
+        if mounts.iter().all(|mount| mount.target != point.target) {
             let path = point.source.display().to_string();
             let subpath = point.subpath.to_str().filter(|path| !path.is_empty());
             let mut mount = Mount {

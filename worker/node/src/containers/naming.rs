@@ -18,7 +18,7 @@ impl Containers {
         })
     }
 
-    /// Renames a container. The swarm's networks resolve the new name after its next start.
+    /// Renames a container.
     ///
     /// # Errors
     /// The name is invalid or taken.

@@ -102,8 +102,10 @@ impl Containers {
         if let Some(interface) = after.interfaces.last_mut() {
             interface.number = highest + 1;
             if let Some(network) = &local {
-                interface.local =
-                    Some((network.id.clone(), self.0.networks.join(&network.id, &before.id, &wanted).await?));
+                interface.local = Some((
+                    network.id.clone(),
+                    self.0.networks.join(&network.id, &before.id, &wanted, &[]).await?,
+                ));
             }
         }
         let changed = self.change_task(&swarm, &own, &before, after).await;

@@ -58,13 +58,14 @@ impl<'a> Viewer<'a> {
             let image_id = runtime.image_of(&definition.id).unwrap_or_else(|| definition.image_id.clone());
             let mounts = runtime.files.mount_points(&definition.id, spec);
             return Some(ContainerView {
-                definition,
                 task: None,
+                has_image_moved: self.has_moved(&definition.spec.image, &image_id),
                 image_id,
                 run,
                 networks,
                 mounts,
                 size: None,
+                definition,
             });
         };
         definition.created_at = Timestamp(record.created_at);
@@ -77,7 +78,14 @@ impl<'a> Viewer<'a> {
             networks.push(ContainerNetwork { name: HOST_NETWORK.into(), ..Default::default() });
         }
         let task = task.map(|of| of.task);
-        Some(ContainerView { definition, task, image_id, run, networks, mounts, size: None })
+        let has_image_moved = self.has_moved(&definition.spec.image, &image_id);
+        Some(ContainerView { definition, task, image_id, has_image_moved, run, networks, mounts, size: None })
+    }
+
+    /// A name with a digest cannot move, but need not be known here.
+    fn has_moved(&self, name: &str, image_id: &str) -> bool {
+        let store = &self.containers.0.runtime.images.store;
+        !image_id.is_empty() && !name.contains('@') && store.id_of(name).is_none_or(|now| now != image_id)
     }
 
     fn of_user(&self, status: &ContainerStatus, has_run: bool) -> (Definition, Vec<ContainerNetwork>) {

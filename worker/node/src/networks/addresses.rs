@@ -1,5 +1,7 @@
 //! Assigns and releases addresses of containers on local networks.
 
+use std::net::IpAddr;
+
 use proto::{
     error::ApiError,
     model::{ContainerId, EndpointSettings, NetworkId, SubnetAddr, WorkloadId},
@@ -17,7 +19,7 @@ impl LocalNetworks {
         self.find(&wanted.network).map_or(Ok(()), |network| endpoint::check(&network, &wanted.addrs))
     }
 
-    /// Assigns addresses to a container, which keeps them until [`Self::leave`].
+    /// Assigns addresses to a container, which keeps them until [`Self::leave`]. It gets its `earlier` ones if they are free.
     ///
     /// # Errors
     /// The network is full or was removed, or a requested address is taken.
@@ -26,8 +28,9 @@ impl LocalNetworks {
         id: &NetworkId,
         container: &ContainerId,
         endpoint: &EndpointSettings,
+        earlier: &[IpAddr],
     ) -> Result<Vec<SubnetAddr>, ApiError> {
-        let addrs = self.assign(id, &container.into(), endpoint).await?;
+        let addrs = self.assign(id, &container.into(), endpoint, earlier).await?;
         if let Some(network) = self.get(id) {
             self.publish("connect", &network, Some(container));
         }
@@ -39,6 +42,7 @@ impl LocalNetworks {
         id: &NetworkId,
         container: &WorkloadId,
         endpoint: &EndpointSettings,
+        earlier: &[IpAddr],
     ) -> Result<Vec<SubnetAddr>, ApiError> {
         let network = {
             // Locked until the address is assigned, since a network can only be changed while nobody uses it.
@@ -48,7 +52,7 @@ impl LocalNetworks {
             let taken = registry.addresses(id).keys().any(|who| who != container);
             lan::endpoint(&network, endpoint, taken)?;
             if !PluginNetworks::gives_addresses(&network.spec) {
-                return registry.join(id, container, &endpoint.addrs);
+                return registry.join(id, container, &endpoint.addrs, earlier);
             }
             network
         };

@@ -95,7 +95,7 @@ impl LocalNetworks {
             return Ok(None);
         }
         self.ready(&mut stored, &id).await?;
-        self.registry().join(&id, &workload.id, &[])?;
+        self.registry().join(&id, &workload.id, &[], &[])?;
         Ok(Some(id))
     }
 
@@ -135,7 +135,7 @@ impl LocalNetworks {
         if let Some(part) = registry.networks().get(id) {
             lan::endpoint(part, &settings, taken)?;
         }
-        registry.join(id, workload, &settings.addrs).map(drop)
+        registry.join(id, workload, &settings.addrs, &[]).map(drop)
     }
 
     /// Releases a workload's addresses on the selected networks. Its interfaces there are already removed.

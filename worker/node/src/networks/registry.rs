@@ -117,11 +117,13 @@ impl Registry {
         Ok(())
     }
 
+    /// Without `wanted` addresses, the workload gets its `earlier` ones if they are free.
     pub(super) fn join(
         &mut self,
         id: &NetworkId,
         workload: &WorkloadId,
         wanted: &[IpAddr],
+        earlier: &[IpAddr],
     ) -> Result<Vec<SubnetAddr>, ApiError> {
         let network = self.networks.get(id).and_then(|n| Some((n, n.allocation.as_ref()?)));
         let (network, allocation) =
@@ -144,7 +146,8 @@ impl Registry {
         for addr in self.last.get(id).into_iter().flatten() {
             space.start_after(*addr);
         }
-        let addrs = space.take_with(wanted).map_err(|e| match wanted.is_empty() {
+        let taken = if wanted.is_empty() { space.take_preferring(earlier) } else { space.take_with(wanted) };
+        let addrs = taken.map_err(|e| match wanted.is_empty() {
             true => ApiError::precondition(e.to_string()),
             false => endpoint::refusal(network, &e, |addr| {
                 let there = self.addresses.get(id).into_iter().flatten();
@@ -152,7 +155,7 @@ impl Registry {
                 holders.next().map(|(holder, _)| holder.clone())
             }),
         })?;
-        if wanted.is_empty() {
+        if wanted.is_empty() && !addrs.iter().any(|given| earlier.contains(&given.addr)) {
             self.last.insert(id.clone(), addrs.iter().map(|a| a.addr).collect());
         }
         self.hold(id, workload, &addrs);
@@ -198,28 +201,28 @@ mod tests {
             (0..6).map(|_| WorkloadId::Container(ContainerId::random())).collect();
         let first = |addrs: Vec<SubnetAddr>| addrs[0].addr.to_string();
         for (n, container) in containers.iter().take(5).enumerate() {
-            let addrs = registry.join(&id, container, &[]).unwrap();
+            let addrs = registry.join(&id, container, &[], &[]).unwrap();
             assert_eq!(first(addrs), format!("172.18.0.{}", n + 2));
         }
-        let full = registry.join(&id, &containers[5], &[]).unwrap_err();
+        let full = registry.join(&id, &containers[5], &[], &[]).unwrap_err();
         assert!(full.message.contains("172.18.0.0/29"), "{full}");
         registry.leave(&id, &containers[1]);
         registry.leave(&id, &containers[3]);
-        let taken = registry.join(&id, &containers[5], &["172.18.0.2".parse().unwrap()]).unwrap_err();
+        let taken = registry.join(&id, &containers[5], &["172.18.0.2".parse().unwrap()], &[]).unwrap_err();
         assert!(taken.message.starts_with("Address already in use: 172.18.0.2"), "{taken}");
         assert!(taken.message.contains(&containers[0].as_str()[..12]), "{taken}");
-        let gateway = registry.join(&id, &containers[5], &["172.18.0.1".parse().unwrap()]).unwrap_err();
+        let gateway = registry.join(&id, &containers[5], &["172.18.0.1".parse().unwrap()], &[]).unwrap_err();
         assert!(gateway.message.contains("gateway"), "{gateway}");
         let elsewhere = ["10.0.0.2".parse().unwrap()];
-        assert!(registry.join(&id, &containers[5], &elsewhere).is_err());
+        assert!(registry.join(&id, &containers[5], &elsewhere, &[]).is_err());
         let outside = endpoint::check(&registry.networks()[&id], &elsewhere).unwrap_err();
         assert!(outside.message.contains("no configured subnet contains IP address 10.0.0.2"), "{outside}");
-        let wanted = registry.join(&id, &containers[5], &["172.18.0.5".parse().unwrap()]).unwrap();
+        let wanted = registry.join(&id, &containers[5], &["172.18.0.5".parse().unwrap()], &[]).unwrap();
         assert_eq!((first(wanted.clone()), wanted.len()), ("172.18.0.5".into(), 2), "and one of IPv6");
         assert!(registry.remove(&id).is_err(), "somebody is there");
         containers.iter().for_each(|c| _ = registry.leave(&id, c));
         registry.remove(&id).unwrap();
-        assert!(registry.join(&id, &containers[0], &[]).is_err());
+        assert!(registry.join(&id, &containers[0], &[], &[]).is_err());
     }
 
     #[test]

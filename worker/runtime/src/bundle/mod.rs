@@ -280,6 +280,7 @@ fn environment(inputs: &Inputs<'_>, hostname: &str) -> Vec<String> {
     }
     merge_environment(&mut env, &inputs.image.env);
     merge_environment(&mut env, &spec.env);
+    env.retain(|entry| entry != "HOME=");
     if !env.iter().any(|entry| entry.starts_with("HOME=")) {
         env.push(format!("HOME={}", inputs.user.home));
     }

@@ -92,13 +92,10 @@ pub fn points(
     wanted(spec, image).iter().enumerate().map(|(n, mount)| point(volumes, id, n, mount)).collect()
 }
 
-/// All mounts of a container: the system's, the files in `/etc`, the image's volumes, the user's.
+/// All mounts of a container: the system's, the image's volumes, the user's, the files in `/etc`.
 pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     let spec = &inputs.config.spec;
     let (mut list, mut mounts) = (system(inputs), Mounts::default());
-    for name in resolution::FILES {
-        list.push(bind(&inputs.etc.join(name), &format!("/etc/{name}"), &["rbind", "rw"]));
-    }
     let devices = inputs.devices.iter().filter(|device| inputs.is_mounted(device));
     list.extend(devices.map(|device| bind(&device.source, &device.path, &["bind", "rw"])));
     if spec.init == Some(true) {
@@ -116,12 +113,28 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
         mounts.points.push(point);
     }
     // Last, so that no other mount hides them.
+    for name in resolution::FILES {
+        let target = format!("/etc/{name}");
+        if mounts.points.iter().all(|point| !replaces(point, &target)) {
+            list.push(bind(
+                &inputs.etc.join(name),
+                &target,
+                &["rbind", if spec.read_only { "ro" } else { "rw" }],
+            ));
+        }
+    }
     let dir = inputs.run_dir.join(FILES_DIR);
     let files = inputs.config.files.iter().enumerate();
     let options = ["bind", "ro", "nosuid", "nodev"];
     list.extend(files.map(|(n, file)| bind(&dir.join(n.to_string()), &file.target, &options)));
     mounts.has_dev = put_dev_aside(&mut list);
     Ok((list, mounts))
+}
+
+/// Whether a user's mount provides a file in `/etc`. Below a read-only one, ours could not be given a place.
+fn replaces(point: &MountPoint, file: &str) -> bool {
+    let target = clean(&point.target);
+    target == Path::new(file) || (target == Path::new("/etc") && point.read_only)
 }
 
 /// libcontainer creates device nodes in whatever is mounted at `/dev`, and fails if they exist, as they do in the host's

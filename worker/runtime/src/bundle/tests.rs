@@ -230,7 +230,7 @@ fn mounts_are_ordered_checked_and_resolved() {
         .map(|mount| mount["destination"].as_str().unwrap())
         .collect();
     assert!(
-        targets.ends_with(&["/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/a", "/c/", "/a/b"]),
+        targets.ends_with(&["/a", "/c/", "/a/b", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"]),
         "{targets:?}"
     );
     assert_eq!(made.mounts.binds, [(PathBuf::from("/host"), false)]);
@@ -262,7 +262,8 @@ fn mounts_at_dev_are_put_aside() {
     let mounts = oci["mounts"].as_array().unwrap().iter();
     let places: Vec<_> = mounts.map(|m| text(m, "source") + " " + &text(m, "destination")).collect();
     assert!(
-        places.ends_with(&["/dev /dev/.mounted", "/y /device", "/x /dev/.mounted/shm"].map(str::to_owned)),
+        places[..places.len() - crate::resolution::FILES.len()]
+            .ends_with(&["/dev /dev/.mounted", "/y /device", "/x /dev/.mounted/shm"].map(str::to_owned)),
         "{places:?}"
     );
     assert!(made.mounts.has_dev && places.contains(&"/dev/pts /dev/pts".to_owned()));
@@ -314,7 +315,7 @@ fn secrets_are_files_of_their_own_that_nobody_writes() {
     assert_eq!(
         last,
         [
-            ("tmpfs", "/run"),
+            ("/data/containers/c/resolv.conf", "/etc/resolv.conf"),
             (&*format!("{dir}/0"), "/run/secrets/key"),
             (&*format!("{dir}/1"), "/etc/app.conf"),
         ]

@@ -2,20 +2,22 @@
 
 use std::{io, sync::Arc};
 
-use plugin::{LogEntry, LogStream, Plugins};
+use plugin::{LinePart, LogEntry, LogStream, Plugins};
 use serde_json::json;
 
+use super::split_lines::{Part, SplitLines};
 use crate::{ContainerRecord, LogLine};
 
 pub struct Client {
     plugins: Plugins,
     record: Arc<ContainerRecord>,
     stream: Option<LogStream>,
+    split: SplitLines,
 }
 
 impl Client {
     pub fn new(plugins: Plugins, record: Arc<ContainerRecord>) -> Self {
-        Self { plugins, record, stream: None }
+        Self { plugins, record, stream: None, split: SplitLines::default() }
     }
 
     /// A plugin that has been restarted gets a new stream.
@@ -30,9 +32,20 @@ impl Client {
         };
         let source = if line.stream == shim_wire::Stream::Stderr { "stderr" } else { "stdout" };
         let nanos = i64::try_from(line.at).unwrap_or(i64::MAX);
+        let part = self.split.part(line);
+        let described =
+            |part: &Part| LinePart { last: !line.partial, id: part.id.to_string(), ordinal: part.ordinal };
+        let (source, partial) = (source.to_owned(), part.is_some());
         stream
-            .send(&LogEntry { source: source.into(), nanos, line: line.data.clone(), partial: line.partial })
+            .send(&LogEntry {
+                source,
+                nanos,
+                line: line.data.clone(),
+                partial,
+                part: part.as_ref().map(described),
+            })
             .await?;
+        self.split.note_sent(line, part);
         self.stream = Some(stream);
         Ok(())
     }

@@ -44,6 +44,10 @@ impl Client {
     }
 
     pub async fn send(&mut self, line: &LogLine) -> io::Result<()> {
+        // As in Docker.
+        if line.data.is_empty() {
+            return Ok(());
+        }
         let mut message = text(&self.server, &self.hostname, &self.tag, line);
         match (&self.server.address, self.server.format) {
             (LogAddress::Machine | LogAddress::Datagram(_) | LogAddress::Udp(..), _) => {}

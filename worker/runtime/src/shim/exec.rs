@@ -9,7 +9,7 @@ use std::{
 use concurrency::blocking;
 use image::User;
 use proto::model::TaskId;
-use shim_wire::{ExecSpec, socket};
+use shim_wire::{ExecSpec, ProgramError, socket};
 use tokio::{
     io::{AsyncReadExt, Interest},
     net::UnixListener,
@@ -39,6 +39,8 @@ pub struct ExecConfig {
     pub stdin: bool,
     /// Kill it and its children when the session is dropped.
     pub kill_on_drop: bool,
+    /// Nobody reads its output, so a program that cannot be run is an error.
+    pub is_detached: bool,
 }
 
 /// The streams of a process started with exec.
@@ -87,15 +89,12 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
     let request = target.run_dir.join(format!("exec-{name}.json"));
     let console = target.run_dir.join(format!("exec-{name}.sock"));
     let mut spec = blocking(|| compose(&target, &config))?;
-    let listener = match config.tty {
-        Some(_) => {
-            let listener =
-                socket::at(&console, UnixListener::bind).map_err(RuntimeError::io("listen on", &console))?;
-            spec.console = Some(console.clone());
-            Some(listener)
-        }
-        None => None,
-    };
+    let listen =
+        |path: &PathBuf| socket::at(path, UnixListener::bind).map_err(RuntimeError::io("listen on", path));
+    spec.console = config.tty.map(|_| console.clone());
+    spec.report = config.is_detached.then(|| console.with_extension("report"));
+    let listener = spec.console.as_ref().map(listen).transpose()?;
+    let report = spec.report.as_ref().map(listen).transpose()?;
     write_private(&request, &serde_json::to_vec(&spec).unwrap_or_default())?;
     let mut command = shim.command("exec");
     command.arg(&request);
@@ -104,6 +103,14 @@ pub async fn exec(shim: &ShimBinary, target: Target, config: ExecConfig) -> Resu
     command.stdout(if terminal { Stdio::null() } else { Stdio::piped() }).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(RuntimeError::io("run", shim.path()))?;
     let parent_pid = child.id();
+    if let Some((report, path)) = report.zip(spec.report) {
+        let fault = receive_fault(&report, &mut child).await;
+        let _ = fs::remove_file(path);
+        if let Some(error) = fault {
+            let _ = fs::remove_file(&console);
+            return Err(RuntimeError::Program(error));
+        }
+    }
     let io = match listener {
         None => match (child.stdin.take(), child.stdout.take(), child.stderr.take()) {
             (stdin, Some(stdout), Some(stderr)) => ExecIo::Pipes { stdin, stdout, stderr },
@@ -147,6 +154,10 @@ fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
         (uid, gid, groups) = (user.uid, user.gid, user.groups);
         bundle::merge_environment(&mut env, &[format!("HOME={}", user.home)]);
     }
+    // The container's own terminal is not this process's.
+    if process.terminal() == Some(true) {
+        env.retain(|entry| entry != "TERM=xterm");
+    }
     if config.tty.is_some() && !env.iter().any(|entry| entry.starts_with("TERM=")) {
         env.push("TERM=xterm".to_owned());
     }
@@ -169,6 +180,7 @@ fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
         groups,
         privileged: config.privileged,
         console: None,
+        report: None,
         size: config.tty.unwrap_or_default(),
         kills_children: config.kill_on_drop,
     })
@@ -176,6 +188,19 @@ fn compose(target: &Target, config: &ExecConfig) -> Result<ExecSpec> {
 
 fn write_private(path: &Path, content: &[u8]) -> Result<()> {
     durable::save_unsynced(path, content, durable::PRIVATE).map_err(RuntimeError::io("write", path))
+}
+
+/// Waits until the program has been executed, or says why it cannot be.
+async fn receive_fault(listener: &UnixListener, child: &mut Child) -> Option<ProgramError> {
+    let (mut stream, _) = tokio::select! {
+        biased;
+        accepted = listener.accept() => accepted.ok()?,
+        // If the shim has ended before it connected, its exit code tells.
+        _ = child.wait() => return None,
+    };
+    let mut text = Vec::new();
+    stream.read_to_end(&mut text).await.ok()?;
+    serde_json::from_slice(&text).ok()
 }
 
 /// The master side of the terminal, or the error that prevented it.

@@ -400,6 +400,9 @@ pub struct ExecSpec {
     pub console: Option<PathBuf>,
     /// Rows and columns of that terminal.
     pub size: (u16, u16),
+    /// Socket whose connection ends when the program has been executed, or else gets the reason.
+    #[serde(default)]
+    pub report: Option<PathBuf>,
     /// Whether the program's children are killed with it when `rn-shim exec` is.
     pub kills_children: bool,
 }

@@ -234,7 +234,7 @@ impl CniContainers {
         };
         if let Some(own) = self.0.networks.find(&request.endpoint.network) {
             container.check_network(&own.id)?;
-            let addrs = self.0.networks.join(&own.id, &container.id, &request.endpoint).await?;
+            let addrs = self.0.networks.join(&own.id, &container.id, &request.endpoint, &[]).await?;
             return Ok(interface(own.id.clone(), Some(addrs)));
         }
         let name = &request.endpoint.network;

@@ -37,10 +37,12 @@ impl ContainerController {
             self.definition.name = before;
             self.save();
         } else if let Some(run) = self.run.as_ref().filter(|run| run.up && self.definition.has_sandbox()) {
-            // Local networks resolve the new name at once.
+            let swarm = run.swarm.clone();
             let workload = Workload { name: self.definition.name.clone(), ..(*run.workload).clone() };
             if let Err(error) = self.rewire(workload).await {
                 tracing::warn!(container = %self.definition.id, %error, "the container is found by its new name after its next start");
+            } else if let Some((swarm, container)) = swarm.zip(self.staying()) {
+                self.supervise_anew(swarm, container);
             }
         }
         self.publish_status();

@@ -7,7 +7,7 @@ mod membership;
 mod networks;
 mod start;
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, net::IpAddr, sync::Arc, time::Duration};
 
 use proto::{
     error::ApiError,
@@ -82,6 +82,8 @@ pub(super) struct ContainerController {
     restart_at: Option<Instant>,
     delay: Duration,
     unsaved: Option<Unsaved>,
+    /// Those of its last run on local networks.
+    earlier_addrs: Vec<IpAddr>,
 }
 
 impl ContainerController {
@@ -120,6 +122,7 @@ impl ContainerController {
             restarting: false,
             restart_at: None,
             delay: Duration::ZERO,
+            earlier_addrs: Vec::new(),
             unsaved: None,
         };
         (controller, status)

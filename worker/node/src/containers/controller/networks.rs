@@ -11,7 +11,10 @@ use proto::{
 };
 use runtime::{HostsEdit, NameServers};
 
+use runtime::Container;
+
 use super::ContainerController;
+use crate::containers::SwarmServices;
 use crate::{
     containers::{
         connection::Rejoin,
@@ -48,7 +51,9 @@ impl ContainerController {
                 None if endpoint.network == BRIDGE_NETWORK => continue,
                 None => None,
                 Some(network) => {
-                    let addrs = networks.join(&network.id, &self.definition.id, &endpoint).await?;
+                    let addrs = networks
+                        .join(&network.id, &self.definition.id, &endpoint, &self.earlier_addrs)
+                        .await?;
                     Some((network.id.clone(), addrs))
                 }
             };
@@ -59,6 +64,10 @@ impl ContainerController {
 
     /// Releases its addresses.
     pub(super) fn leave_networks(&mut self) {
+        if !self.definition.interfaces.is_empty() {
+            let local = self.definition.interfaces.iter().filter_map(|interface| interface.local.as_ref());
+            self.earlier_addrs = local.flat_map(|(_, addrs)| addrs).map(|own| own.addr).collect();
+        }
         for interface in std::mem::take(&mut self.definition.interfaces) {
             if let Some((network, _)) = interface.local {
                 self.containers.0.networks.leave(&network, &self.definition.id);
@@ -78,7 +87,7 @@ impl ContainerController {
         // The swarm's networks come through `rejoin`, unless the container was started after that was
         // decided.
         let network = networks.find(&wanted.network).ok_or_else(|| self.in_transition())?;
-        let addrs = networks.join(&network.id, &after.id, &wanted).await?;
+        let addrs = networks.join(&network.id, &after.id, &wanted, &[]).await?;
         if let Some(interface) = after.interfaces.last_mut() {
             let endpoint = Endpoint::new(network.id.clone(), interface.number, addrs.clone());
             interface.local = Some((network.id.clone(), addrs));
@@ -118,12 +127,8 @@ impl ContainerController {
         if (&is.networks, &is.interfaces, &is.task) != (&was.networks, &was.interfaces, &was.task) {
             return Err(self.in_transition());
         }
-        let run = self.changeable()?;
-        let (old, began) = (run.workload.clone(), run.began);
-        // A new supervisor would not know that the container has to stop.
-        let stops = run.desired.borrow().as_ref().is_none_or(|wished| wished.desired != TaskState::Running);
-        let container = self.runtime_container().filter(|c| is_alive(&c.state) && !stops);
-        let container = container.ok_or_else(|| self.in_transition())?;
+        let old = self.changeable()?.workload.clone();
+        let container = self.staying().ok_or_else(|| self.in_transition())?;
 
         // Other fields may have changed while the managers were asked.
         let Definition { networks, interfaces, .. } = after;
@@ -146,17 +151,27 @@ impl ContainerController {
                 swarm.reports.report(task.clone(), released("its container has left the swarm's networks"));
             }
         }
-        if attachment.is_some()
-            && let Some(run) = self.run.take()
-        {
-            let workload = run.workload.clone();
-            drop(run);
-            self.supervise(workload, Some(swarm), Some(container));
-            if let Some(run) = &mut self.run {
-                run.began = began;
-            }
+        if attachment.is_some() {
+            self.supervise_anew(swarm, container);
         }
         Ok(())
+    }
+
+    /// The container, if it runs and is not to stop, which a new supervisor would not know.
+    pub(super) fn staying(&self) -> Option<Container> {
+        let stays = self.run.as_ref()?.desired.borrow().as_ref()?.desired == TaskState::Running;
+        self.runtime_container().filter(|container| is_alive(&container.state) && stays)
+    }
+
+    /// Replaces the supervisor, which then publishes the container's endpoints as they are now.
+    pub(super) fn supervise_anew(&mut self, swarm: Arc<SwarmServices>, container: Container) {
+        let Some(run) = self.run.take() else { return };
+        let (workload, began) = (run.workload.clone(), run.began);
+        drop(run);
+        self.supervise(workload, Some(swarm), Some(container));
+        if let Some(run) = &mut self.run {
+            run.began = began;
+        }
     }
 
     /// Its run, if its networks can be changed now.
