@@ -47,12 +47,12 @@ endif
 
 # With OPTIMISED=1 the slow tests run the programs of the packages, which saves most on emulated processors.
 ifdef OPTIMISED
-test-kernel test-vm test-upgrade test-clients chaos takeovers: export RN_PROGRAMS := $(PACKAGES)/build/release
-test-kernel test-vm test-upgrade test-clients chaos takeovers: packaged-programs
+test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts: export RN_PROGRAMS := $(PACKAGES)/build/release
+test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts: packaged-programs
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers builds hosts fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -144,6 +144,14 @@ chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n
 takeovers: deps ## take generated Docker swarms over and back: SEEDS=n runs n seeds (10), SEED=k runs one and prints its commands
 	cargo build --workspace $(STARTED) --bin rn-takeovers
 	$(BIN)/rn-takeovers $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10) --first $(or $(FIRST),0) --jobs $$(nproc))
+
+builds: deps ## compare the images of generated Dockerfiles with dockerd's: SEEDS=n runs n seeds (100), SEED=k runs one
+	cargo build --workspace $(STARTED) --bin rn-builds
+	$(BIN)/rn-builds $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0) --jobs $$(nproc))
+
+hosts: deps ## compare generated hosts' routing with and without rn: SEEDS=n runs n seeds (20), SEED=k runs one
+	cargo build --workspace $(STARTED) --bin rn-hosts
+	$(BIN)/rn-hosts $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),20) --first $(or $(FIRST),0) --jobs $$(nproc))
 
 # Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
 # it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.

@@ -37,12 +37,15 @@
 //! * [`work`]: counts a daemon's passes, datagrams and system calls.
 //! * [`wait`]: waits for a condition and reports why it did not hold. [`interrupt`]: cleans up after an interrupt.
 //! * [`chaos`]: a random workload under random faults, and its judges.
+//! * [`builds`]: generated Dockerfiles, built by rn and by dockerd. [`host_routing`]: generated hosts, with rn and without.
+//!   [`seeds`]: runs such a generator from the command line.
 //! * [`bench`]: shared code of the benchmarks in `benches/`.
 //!
 //! The tests do not use rn's own data structures, only what a user or another machine can see.
 
 pub mod apart;
 pub mod bench;
+pub mod builds;
 pub mod cgroup;
 pub mod chaos;
 pub mod client;
@@ -55,6 +58,7 @@ pub mod external_ca;
 pub mod flood;
 pub mod front;
 pub mod host;
+pub mod host_routing;
 pub mod http;
 pub mod http_load;
 pub mod image;
@@ -70,6 +74,7 @@ pub mod prometheus;
 pub mod pty;
 pub mod registry;
 pub mod repository;
+pub mod seeds;
 pub mod shutdown;
 pub mod site;
 pub mod stand_in;

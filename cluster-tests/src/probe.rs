@@ -65,6 +65,14 @@ impl Http {
         Self::over(socket.into(), addr)
     }
 
+    /// Connects from this address, or from the one that the kernel chooses.
+    pub fn connect_as(from: Option<IpAddr>, addr: SocketAddr, limit: Duration) -> Result<Self> {
+        let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+        from.map(|from| socket.bind(&SocketAddr::new(from, 0).into())).transpose()?;
+        socket.connect_timeout(&addr.into(), limit).context("connect")?;
+        Self::over(socket.into(), addr)
+    }
+
     fn over(stream: TcpStream, addr: SocketAddr) -> Result<Self> {
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(PATIENCE))?;

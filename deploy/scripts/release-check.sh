@@ -7,7 +7,7 @@ set -euo pipefail
 target=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/../.."
-all=(check test test-upgrade test-clients sim chaos takeovers test-kernel test-vm fuzz packages cargo-install)
+all=(check test test-upgrade test-clients sim chaos takeovers builds hosts test-kernel test-vm fuzz packages cargo-install)
 checks=("${@:-${all[@]}}")
 for check in "${checks[@]}"; do
     if [[ " ${all[*]} " != *" $check "* ]]; then
@@ -32,6 +32,8 @@ parts() { # of a check
         sim) seq 0 100 1900 ;;
         chaos) seq 0 199 ;;
         takeovers) seq 0 10 50 ;;
+        builds) seq 0 100 400 ;;
+        hosts) seq 0 50 150 ;;
         test-kernel) sed -n 's/^TESTS ?= //p' Makefile | tr ' ' '\n' ;;
         test-vm) sed -n '/packages/!s/^mod \(.*\);$/\1/p' cluster-tests/tests/vm/main.rs ;;
         fuzz) basename -s .rs cluster-tests/fuzz/fuzz_targets/*.rs ;;
@@ -47,6 +49,8 @@ run() { # a check's part
         sim/*) make sim FIRST="$2" SEEDS=100 ;;
         chaos/*) RN_PROGRAMS=$target/packages/build/release "$target/debug/rn-chaos" --seed "$2" ;;
         takeovers/*) make takeovers FIRST="$2" SEEDS=10 ;;
+        builds/*) make builds FIRST="$2" SEEDS=100 ;;
+        hosts/*) make hosts FIRST="$2" SEEDS=50 ;;
         test-kernel/*) make test-kernel TESTS="$2" ;;
         test-vm/*) make test-vm THEME="$2::" ;;
         fuzz/*) make fuzz TARGET="$2" RUNS=-1 DURATION=60 ;;

@@ -2,6 +2,7 @@
 //! `RN_DOCKERD_SUITE=trixie` takes it from that release of Debian.
 
 use std::{
+    ffi::OsStr,
     os::unix::net::UnixStream,
     path::Path,
     process::{Child, Command, Stdio},
@@ -48,7 +49,7 @@ impl Dockerd {
     /// # Errors
     /// See [`Dockerd::start`].
     pub fn within(ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
-        Self::named("dockerd", ns, flags)
+        Self::named("dockerd", ns, flags, chosen_suite().as_deref())
     }
 
     /// Starts a `dockerd` on a host, under its name.
@@ -64,14 +65,22 @@ impl Dockerd {
     /// # Errors
     /// See [`Dockerd::start`].
     pub fn beside_with(host: &Host, flags: &[&str]) -> Result<Self> {
-        Self::named(&host.name, host.ns.clone(), flags)
+        Self::named(&host.name, host.ns.clone(), flags, chosen_suite().as_deref())
     }
 
-    fn named(hostname: &str, ns: Arc<Namespace>, flags: &[&str]) -> Result<Self> {
-        let path = search_path(&match std::env::var("RN_DOCKERD_SUITE") {
+    /// The same from this release of Debian.
+    ///
+    /// # Errors
+    /// See [`Dockerd::start`].
+    pub fn of_suite(suite: &str, host: &Host, flags: &[&str]) -> Result<Self> {
+        Self::named(&host.name, host.ns.clone(), flags, Some(suite))
+    }
+
+    fn named(hostname: &str, ns: Arc<Namespace>, flags: &[&str], suite: Option<&str>) -> Result<Self> {
+        let path = search_path(&match suite {
             // Debian 13's runc needs a newer C library than Debian 12 has, so that is the machine's own.
-            Ok(suite) => unpacked_from(&suite, &["docker.io", "docker-cli", "containerd"])?,
-            Err(_) => unpacked(&["docker.io", "containerd", "runc"])?,
+            Some(suite) => unpacked_from(suite, &["docker.io", "docker-cli", "containerd"])?,
+            None => unpacked(&["docker.io", "containerd", "runc"])?,
         })?;
         let dir = tempfile::tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
@@ -129,7 +138,12 @@ impl Dockerd {
 
     /// The `docker` client, connected to this daemon.
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = self.ns.command("docker");
+        self.client("docker", args)
+    }
+
+    /// Another client, such as buildx.
+    pub fn client(&self, program: impl AsRef<OsStr>, args: &[&str]) -> Command {
+        let mut command = self.ns.command(program);
         command
             .env("PATH", &self.path)
             .env("DOCKER_HOST", format!("unix://{}", self.dir.path().join("sock").display()))
@@ -174,6 +188,10 @@ impl Dockerd {
         image::build(&archive, true)?;
         self.docker(&["import", &archive.display().to_string(), IMAGE]).map(drop)
     }
+}
+
+fn chosen_suite() -> Option<String> {
+    std::env::var("RN_DOCKERD_SUITE").ok()
 }
 
 impl Drop for Dockerd {

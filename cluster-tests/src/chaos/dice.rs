@@ -21,6 +21,11 @@ impl Dice {
         self.below(n) == 0
     }
 
+    /// One of the items, of which there are some.
+    pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())]
+    }
+
     /// One of the items, unless there are none.
     pub fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let mut items: Vec<T> = items.into_iter().collect();

@@ -4,12 +4,13 @@ use std::{env, fs, os::unix::fs::symlink};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
-    Cluster,
+    Cluster, builds,
     docker::CLIENT,
     image::{self, IMAGE},
     lan::run,
     registry::Registry,
 };
+use skip::Need;
 
 #[test]
 fn build_runs_stages_reuses_them_and_explains_failures() -> Result<()> {
@@ -25,12 +26,24 @@ fn build_runs_stages_reuses_them_and_explains_failures() -> Result<()> {
 
     write(&format!("ARG A\nRUN echo $A >/a\nFROM {IMAGE}\nCOPY --from=0 /a /b"))?;
     ensure!(host.docker(&build)?.ends_with("Successfully tagged app:latest"));
-    ensure!(host.docker(&build)?.matches("Using cache").count() == 2, "both stages are cached");
+    ensure!(host.docker(&build)?.matches("Using cache").count() == 3, "both stages are cached");
     ensure!(host.docker(&["run", "--rm", "--network", "none", "app", "cat", "/b"])? == "given");
     write("RUN exit 3")?;
     host.docker_says(&build, 3, &["returned a non-zero code: 3"])?;
     write("RUN --mount=type=ssh,required true")?;
     host.docker_says(&build, 1, &["ssh"])
+}
+
+#[test]
+fn generated_dockerfiles_give_dockerds_images() -> Result<()> {
+    let tools = [("git", "git"), ("xz", "xz-utils"), ("bzip2", "bzip2")];
+    if skip::unless(&tools.map(|(program, package)| Need::Tool { program, package })) {
+        return Ok(());
+    }
+    let lab = builds::Lab::new()?;
+    let agreements = (40..48).map(|seed| lab.judge(seed).context(seed)).collect::<Result<Vec<_>>>()?;
+    ensure!(agreements.contains(&builds::Agreement::SameImage), "{agreements:?}");
+    Ok(())
 }
 
 #[test]

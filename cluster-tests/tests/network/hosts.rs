@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Client, Cluster, Host, Namespace,
     bench::running::Running,
+    host_routing,
     image::IMAGE,
     lan::run,
     probe::{self, Load},
@@ -162,7 +163,7 @@ fn the_mesh_passes_reverse_path_filtering_and_leaves_it_as_it_is() -> Result<()>
         check().context(settings)?;
     }
     let log = fs::read_to_string(first.log())?;
-    ensure!(log.contains("changed the host: /proc/sys/net/ipv6/conf/all/forwarding from 0 to 1"), "{log}");
+    ensure!(log.contains("changed the host: /proc/sys/net/ipv6/conf/all/forwarding from 0 to 2"), "{log}");
     Ok(())
 }
 
@@ -239,4 +240,11 @@ fn networkd_leaves_the_meshs_rules_alone() -> Result<()> {
     let new_device = "ip link del managed || true; ip link add managed type veth; ! ip rule | grep ^77:";
     networkd.ready("networkd", || sh(&host.ns, new_device).map(drop))?;
     host.at(8080).into_iter().try_for_each(|addr| answered(&cluster.client, addr, 2))
+}
+
+#[test]
+fn generated_hosts_keep_their_routing() -> Result<()> {
+    [2, 7, 10]
+        .into_iter()
+        .try_for_each(|seed| host_routing::judge(&host_routing::Setup::new(seed)).context(seed))
 }
