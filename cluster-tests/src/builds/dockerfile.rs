@@ -398,7 +398,7 @@ impl Generator<'_> {
                 format!("RUN --mount={mount} ({look}) >/tmp/f§ 2>&1 || true")
             }
             3 => format!("RUN <<END\n{OBSERVE}\n# a comment \\\n\n({script}) || true\nEND"),
-            4 => format!("RUN <<-'END'\n\t#!/bin/sh -e\n\t{OBSERVE}\n\tEND"),
+            4 => format!("RUN <<-'END'\n#!/bin/sh -e\n\t{OBSERVE}\n\tEND"),
             5 => "RUN cat <<A >/tmp/f§ && cat <<-\"B\" >>/tmp/f§\n$A \\$B\nA\n\t$A\nB".to_owned(),
             6 => r#"RUN ["/bin/sh", "-c", "echo \"$0 $A\" >/tmp/f§", "$A"]"#.to_owned(),
             7 => format!("RUN --network=none {OBSERVE}"),
@@ -430,12 +430,11 @@ impl Generator<'_> {
         } else {
             number.to_string()
         };
+        // BuildKit fails if a pattern matches a directory with a dangling link, as those of the context have.
         let source = match stage {
             Stage { has_output: true, .. } => self.dice.choose(STAGE_SOURCES),
-            Stage { has_shell: true, .. } => {
-                self.dice.choose(&["/tmp", "/opt", "/d*", "/shared*", "/etc/*d"])
-            }
-            _ => self.dice.choose(&["/", "/etc", "/d*"]),
+            Stage { has_shell: true, .. } => self.dice.choose(&["/tmp", "/opt", "/data", "/srv", "/etc/p*d"]),
+            _ => self.dice.choose(&["/", "/etc", "/etc/*p"]),
         };
         format!("COPY --from={from} {}{source} {}", self.copy_flags(), self.dice.choose(DESTINATIONS))
     }

@@ -106,7 +106,10 @@ impl Lab {
         context::write(&context, &mut dice)?;
         fs::write(context.join("Dockerfile"), &recipe.dockerfile)?;
         fs::write(dir.path().join(dockerfile::SECRET_FILE), "hush")?;
-        let uses_rnctl = recipe.has_secret() || dice.one_in(2);
+        // Docker's client does not send the directories above an exception, so no daemon can know their modes.
+        let has_exception =
+            fs::read_to_string(context.join(".dockerignore")).is_ok_and(|text| text.contains('!'));
+        let uses_rnctl = recipe.has_secret() || dice.one_in(2) || has_exception;
         let compare = || self.compare(dir.path(), &recipe, uses_rnctl);
         let mut verdict = compare();
         if matches!(verdict, Ok(Agreement::SameImage)) && dice.one_in(3) {

@@ -67,13 +67,17 @@ fn settings(document: &Value) -> BTreeMap<String, String> {
     let config = document["config"].as_object().into_iter().flatten();
     let config = config.map(|(name, value)| (name.as_str(), value));
     let others = ["author", "os", "architecture"].map(|name| (name, &document[name]));
-    let is_default = |name: &str, text: &str| {
-        matches!(text, "null" | "false" | "\"\"" | "[]" | "{}") || (name, text) == ("WorkingDir", "\"/\"")
-    };
+    let is_default = |text: &str| matches!(text, "null" | "false" | "\"\"" | "[]" | "{}");
     config
         .chain(others)
         .map(|(name, value)| (name.to_owned(), sorted(value).to_string()))
-        .filter(|(name, text)| !UNCOMPARED.contains(&name.as_str()) && !is_default(name, text))
+        // BuildKit keeps a slash at its end, and the classic builder does not.
+        .map(
+            |(name, text)| {
+                if name == "WorkingDir" { (name, text.replace("/\"", "\"")) } else { (name, text) }
+            },
+        )
+        .filter(|(name, text)| !UNCOMPARED.contains(&name.as_str()) && !is_default(text))
         .collect()
 }
 

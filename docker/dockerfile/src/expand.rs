@@ -198,7 +198,8 @@ fn translated(pattern: &str, star: &str) -> Result<String> {
             '?' => expression += ".",
             '\\' => match chars.next() {
                 Some(c @ ('*' | '?' | '\\' | '}' | '/')) => expression += &literal(c),
-                _ => refuse!("invalid escape in the pattern {pattern}"),
+                None => expression += &literal(c),
+                Some(_) => refuse!("invalid escape in the pattern {pattern}"),
             },
             c => expression += &literal(c),
         }

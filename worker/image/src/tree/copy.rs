@@ -28,6 +28,8 @@ pub struct CopyOptions {
     /// Also of the directories that are created on the way.
     pub owner: Option<Owner>,
     pub mode: Option<ModeChange>,
+    /// A new destination is a copy of the directory itself, not only the place for its content.
+    pub with_directory: bool,
 }
 
 /// A file, or a directory with what is to be copied of its content.
@@ -149,13 +151,14 @@ impl Selection<'_> {
         let destination = TreePath::of(destination);
         let mut target = to.resolve(&destination.path)?;
         let is_dir = self.top.metadata.is_dir();
+        let has_top = !is_dir || (options.with_directory && !destination.follows && !to.is_dir(&target));
         if is_dir || destination.follows || to.is_dir(&target) {
             to.make_dirs_for(&target, options.owner)?;
             target.extend((!is_dir).then_some(&self.name));
         } else if let Some(parent) = target.parent() {
             to.make_dirs_for(parent, options.owner)?;
         }
-        let top = (!is_dir).then_some(&self.top);
+        let top = has_top.then_some(&self.top);
         self.copy_items(top.into_iter().chain(&self.below), to, &target, options)
     }
 

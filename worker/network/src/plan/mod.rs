@@ -219,7 +219,7 @@ impl Focus {
             keys.insert(UnitKey::Gateway);
         }
         if !mesh::same_shape(old, new) {
-            keys.insert(UnitKey::Mesh);
+            keys.extend([UnitKey::Mesh, UnitKey::Policy]);
         }
         let (had, has) = (old.bridges().next().is_some(), new.bridges().next().is_some());
         if had != has || old.names != new.names || bridge::has_exceptions(old) != bridge::has_exceptions(new)

@@ -44,10 +44,16 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let subnets = subnets(desired, host);
     let classes = if subnets.is_empty() { BTreeMap::new() } else { address_classes(host) };
     let mut rules = BTreeSet::new();
-    for subnet in subnets {
+    for &subnet in &subnets {
         let family = IpFamily::of(subnet.addr());
         let first = rivals(host, family).filter_map(|rule| rule.pref.checked_sub(1)).min();
         rules.extend(first.map(|pref| Rule { to: Some(subnet), ..Rule::lookup(family, pref, MAIN_TABLE) }));
+    }
+    // Replies of tasks on other nodes come from the mesh's subnets.
+    for subnet in
+        subnets.into_iter().chain(desired.mesh.iter().flat_map(|mesh| mesh.subnets.iter().map(IpNet::trunc)))
+    {
+        let family = IpFamily::of(subnet.addr());
         let of_host =
             rivals(host, family).filter(|rule| rule.is_for_host_only).filter_map(|rule| rule.lookup);
         rules.extend(

@@ -35,12 +35,19 @@ struct Source {
     excluded: Patterns,
     /// Whether it is unpacked if it is an archive.
     unpacks: bool,
+    is_repository: bool,
 }
 
 impl Source {
     fn of_context(context: BuildContext, path: &str, unpacks: bool) -> Self {
         let files = Files::Context(Arc::new(context));
-        Self { files, path: TreePath::of(path).path, excluded: Patterns::default(), unpacks }
+        Self {
+            files,
+            path: TreePath::of(path).path,
+            excluded: Patterns::default(),
+            unpacks,
+            is_repository: false,
+        }
     }
 
     fn select(&self) -> io::Result<Selection<'_>> {
@@ -73,7 +80,11 @@ impl Build {
                 let put = if source.unpacks && selection.is_archive() {
                     selection.unpack_into(tree, &to, owner)
                 } else {
-                    selection.copy_to(tree, &to, CopyOptions { owner, mode })
+                    selection.copy_to(
+                        tree,
+                        &to,
+                        CopyOptions { owner, mode, with_directory: source.is_repository },
+                    )
                 };
                 put.map_err(|error| {
                     io::Error::other(format!("{word} of {} failed: {error}", source.path.display()))
@@ -105,6 +116,7 @@ impl Build {
                 let context = repository.context(&below, copy.checksum.as_deref(), copy.keep_git_dir).await?;
                 sources.push(Source {
                     excluded: patterns(&copy.excludes)?,
+                    is_repository: true,
                     ..Source::of_context(context, "/", false)
                 });
             } else if is_remote {
@@ -161,7 +173,15 @@ fn matching(files: &Files, text: &str, copy: &Copy) -> Result<Vec<Source>> {
     let unpacks = copy.unpack.unwrap_or(copy.is_add);
     let found = tree.find(pattern).map_err(|error| unreadable(copy, Path::new(text), &error))?;
     let found = found.into_iter().filter(|path| !is_excluded_file(path));
-    Ok(found.map(|path| Source { files: files.clone(), path, excluded: excluded.clone(), unpacks }).collect())
+    Ok(found
+        .map(|path| Source {
+            files: files.clone(),
+            path,
+            excluded: excluded.clone(),
+            unpacks,
+            is_repository: false,
+        })
+        .collect())
 }
 
 fn patterns(lines: &[String]) -> std::result::Result<Patterns, String> {

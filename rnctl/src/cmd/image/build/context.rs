@@ -1,7 +1,7 @@
 //! The build context as a tar: a directory without what `.dockerignore` names, and the Dockerfile.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read, Write},
     os::unix::fs::{FileTypeExt, MetadataExt},
@@ -16,8 +16,12 @@ use crate::{archive, exit::Failure};
 /// The name under which a Dockerfile is sent that is not among the context's files.
 const ADDED: &str = ".dockerfile.rnctl";
 
-/// The names under which files with several have been sent, by device and inode.
-type FirstNames = BTreeMap<(u64, u64), PathBuf>;
+#[derive(Default)]
+struct Sent {
+    /// The names of files that have several, by device and inode.
+    first_names: BTreeMap<(u64, u64), PathBuf>,
+    dirs: BTreeSet<PathBuf>,
+}
 
 /// What is sent for a build.
 pub struct Context {
@@ -73,7 +77,7 @@ impl Context {
     pub fn write(&self, out: impl Write) -> io::Result<()> {
         let mut tar = archive::builder(out);
         if let Some(root) = &self.root {
-            self.append_below(&mut tar, &mut FirstNames::new(), root, Path::new(""))?;
+            self.append_below(&mut tar, &mut Sent::default(), root, Path::new(""))?;
         }
         for (name, content) in &self.added {
             let mut header = Header::new_gnu();
@@ -87,7 +91,7 @@ impl Context {
     fn append_below(
         &self,
         tar: &mut Builder<impl Write>,
-        seen: &mut FirstNames,
+        sent: &mut Sent,
         root: &Path,
         dir: &Path,
     ) -> io::Result<()> {
@@ -107,26 +111,33 @@ impl Context {
             let is_excluded = self.ignored.excludes(&text);
             // A tar cannot hold sockets.
             if !is_excluded && !kind.is_socket() {
-                append(tar, seen, &entry.path(), &name).map_err(|e| about(&name, e))?;
+                // An exception brings the ignored directories above it along, with their modes.
+                let unsent = |dir: &&Path| dir.parent().is_some() && !sent.dirs.contains(*dir);
+                for dir in Vec::from_iter(dir.ancestors().take_while(unsent)).into_iter().rev() {
+                    append(tar, sent, &root.join(dir), dir).map_err(|e| about(dir, e))?;
+                }
+                append(tar, sent, &entry.path(), &name).map_err(|e| about(&name, e))?;
             }
             if kind.is_dir() && (!is_excluded || self.ignored.may_include_below(&text)) {
-                self.append_below(tar, seen, root, &name)?;
+                self.append_below(tar, sent, root, &name)?;
             }
         }
         Ok(())
     }
 }
 
-fn append(tar: &mut Builder<impl Write>, seen: &mut FirstNames, path: &Path, name: &Path) -> io::Result<()> {
+fn append(tar: &mut Builder<impl Write>, sent: &mut Sent, path: &Path, name: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(path)?;
     let mut header = Header::new_gnu();
     header.set_metadata(&metadata);
+    sent.dirs.extend(metadata.is_dir().then(|| name.to_owned()));
     if metadata.file_type().is_fifo() {
         // The library would store it under its path on this machine.
         return tar.append_data(&mut header, name, io::empty());
     }
     if metadata.is_file() && metadata.nlink() > 1 {
-        let first = seen.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.to_owned());
+        let first =
+            sent.first_names.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.to_owned());
         if first != name {
             header.set_entry_type(EntryType::Link);
             header.set_size(0);

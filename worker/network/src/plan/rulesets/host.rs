@@ -25,7 +25,6 @@ pub fn transit(table: &str, closed: &[IpFamily]) -> Ruleset {
  set bridged {{ typeof iifname . oifname; }}
  chain forward {{
   type filter hook forward priority 0
-  ct state established,related accept
   iifname @own accept
   oifname @own accept
   iifname . oifname @bridged accept
