@@ -54,18 +54,23 @@ impl Context {
 
         // As with BuildKit, a Dockerfile may have its own patterns.
         let own = PathBuf::from(format!("{}{}", file.display(), dockerignore::FILE));
-        let patterns = read_if_there(if own.is_file() { own } else { root.join(dockerignore::FILE) })?;
-        let ignored: Patterns = (patterns.as_deref().unwrap_or_default().parse())
-            .map_err(|why| Failure::local(format!("{}: {why}", dockerignore::FILE)))?;
+        let has_own = own.is_file();
+        let patterns = read_if_there(if has_own { own } else { root.join(dockerignore::FILE) })?;
+        let patterns = patterns.unwrap_or_default();
+        let ignored = parse(&patterns)?;
 
         let inside = file
             .canonicalize()
             .ok()
             .and_then(|file| Some(file.strip_prefix(&root).ok()?.to_str()?.to_owned()));
-        if let Some(dockerfile) = inside.filter(|path| !ignored.excludes(path)) {
+        if let Some(dockerfile) = inside.clone().filter(|path| !ignored.excludes(path)) {
             return Ok(Self { root: Some(root), ignored, dockerfile, added: Vec::new() });
         }
-        // The daemon removes the Dockerfile and `.dockerignore` if that names them.
+        // The daemon removes the Dockerfile and `.dockerignore` if that names them, but no directory above the Dockerfile.
+        if let Some(dockerfile) = inside.filter(|path| !has_own && !path.contains('/')) {
+            let ignored = parse(&format!("{patterns}\n!{dockerfile}\n!{}", dockerignore::FILE))?;
+            return Ok(Self { root: Some(root), ignored, dockerfile, added: Vec::new() });
+        }
         let wanted =
             read_if_there(root.join(dockerignore::FILE))?.filter(|_| !ignored.excludes(dockerignore::FILE));
         let patterns = format!("{}\n{ADDED}\n", wanted.as_deref().unwrap_or(dockerignore::FILE));
@@ -145,6 +150,10 @@ fn append(tar: &mut Builder<impl Write>, sent: &mut Sent, path: &Path, name: &Pa
         }
     }
     tar.append_path_with_name(path, name)
+}
+
+fn parse(patterns: &str) -> Result<Patterns, Failure> {
+    patterns.parse().map_err(|why| Failure::local(format!("{}: {why}", dockerignore::FILE)))
 }
 
 fn read_if_there(path: PathBuf) -> Result<Option<String>, Failure> {
