@@ -11,14 +11,14 @@ use super::{
 };
 
 /// The slots of the current run. A slot with a completed task keeps only that one.
-pub(super) fn present<'a>(pass: &mut Pass<'_>, slots: Vec<Slot<'a>>) -> Vec<Slot<'a>> {
+pub(super) fn present<'a>(pass: &mut Pass<'_>, slots: &[Slot<'a>]) -> Vec<Slot<'a>> {
     let version = pass.service.spec_version;
     let mut run = Vec::new();
     for Slot { key, tasks } in slots {
         let (mut now, earlier): (Vec<&Task>, Vec<&Task>) =
-            tasks.into_iter().partition(|t| t.spec_version == version);
+            tasks.iter().partition(|t| t.spec_version == version);
         // History is kept per slot, so tasks of slots that no longer exist are removed.
-        let fate = if has_slot(pass, &key) { TaskState::Shutdown } else { TaskState::Remove };
+        let fate = if has_slot(pass, key) { TaskState::Shutdown } else { TaskState::Remove };
         earlier.into_iter().for_each(|task| pass.desire(task, fate));
         if now.iter().any(|t| t.is_complete()) {
             // A node that was considered lost has completed its task after all.
@@ -27,7 +27,7 @@ pub(super) fn present<'a>(pass: &mut Pass<'_>, slots: Vec<Slot<'a>>) -> Vec<Slot
             now.retain(|t| t.is_complete());
         }
         if !now.is_empty() {
-            run.push(Slot { key, tasks: now });
+            run.push(Slot { key: key.clone(), tasks: now });
         }
     }
     run

@@ -60,17 +60,18 @@ pub fn plan_by(
         let slots = slot::group(tasks);
         let predecessors =
             Predecessors::of(state, service, || remnants.get_or_init(|| predecessors::remnants(state)));
+        let raised = BTreeMap::new();
         let mut pass =
-            Pass { state, now, service, predecessors, new_id, plan: &mut plan, raised: BTreeMap::new() };
+            Pass { state, now, service, slots: &slots, predecessors, new_id, plan: &mut plan, raised };
         match service.spec.mode {
             ServiceMode::Replicated(replicas) => replicated::reconcile(&mut pass, replicas, &slots),
             ServiceMode::Global => global::reconcile(&mut pass, &slots),
             ServiceMode::ReplicatedJob(job) => {
-                let run = job::present(&mut pass, slots);
+                let run = job::present(&mut pass, &slots);
                 job::reconcile(&mut pass, job, &run);
             }
             ServiceMode::GlobalJob => {
-                let run = job::present(&mut pass, slots);
+                let run = job::present(&mut pass, &slots);
                 global::reconcile(&mut pass, &run);
             }
         }
@@ -96,6 +97,8 @@ struct Pass<'a> {
     state: &'a State,
     now: Timestamp,
     service: &'a Service,
+    /// All of the service's, ordered by key.
+    slots: &'a [Slot<'a>],
     predecessors: Predecessors,
     new_id: &'a mut dyn FnMut() -> TaskId,
     plan: &'a mut Plan,
@@ -159,6 +162,7 @@ impl Pass<'_> {
             start_after,
             job: service.spec.mode.is_job(),
             log_driver: usual.filter(|_| service.spec.task.container.log_driver.is_none()),
+            restarts: restart::restarts_for_new(self, key),
             ..Task::new((self.new_id)(), service.id.clone(), service.spec.name.clone())
         }
     }

@@ -41,9 +41,10 @@ pub fn plan_by(agenda: &mut Agenda, state: &State, now: Timestamp) -> Plan {
         }
     }
     let history = agenda.plan(state, now, |service| {
-        let Some(limit) = limit(cluster.spec.task_history_limit, service) else { return Plan::default() };
+        // A negative limit keeps all.
+        let Ok(history) = usize::try_from(cluster.spec.task_history_limit) else { return Plan::default() };
         let slots = slot::group(state.tasks_by_service(&service.id).map(Arc::as_ref));
-        let tasks = slots.iter().flat_map(|slot| beyond(slot, limit, service, state));
+        let tasks = slots.iter().flat_map(|slot| beyond(slot, limit(history, slot, service), service, state));
         Plan { commands: tasks.map(|task| Command::RemoveTask(task.id.clone())).collect(), next_at: None }
     });
     plan.commands.extend(history.commands);
@@ -64,15 +65,15 @@ fn is_over(task: &Task, state: &State) -> bool {
         || task.node_id.as_ref().is_none_or(|id| slot::is_node_down(id, state))
 }
 
-/// Number of tasks kept per slot, including live ones; none = all. A restart policy with `max_attempts` counts restarts in
-/// the history, so that many are kept.
-fn limit(history: i64, service: &Service) -> Option<usize> {
+/// Number of tasks kept in a slot, including live ones.
+fn limit(history: usize, slot: &Slot<'_>, service: &Service) -> usize {
     let attempts = service.spec.task.restart.as_ref().map_or(0, |r| r.max_attempts);
-    if attempts > 0 {
-        return usize::try_from(attempts.saturating_add(1)).ok();
+    // Below level 7 only the history tells how often the slot was restarted.
+    if attempts > 0 && slot.tasks.first().is_some_and(|newest| newest.restarts.is_none()) {
+        return usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX);
     }
     // The last task of a slot always stays, because it tells whether the slot is finished.
-    usize::try_from(history).ok().map(|n| n.max(1))
+    history.max(1)
 }
 
 /// The oldest ended tasks of a slot beyond `limit`, not counting those that [`is_to_go`] selects, or live ones of an older

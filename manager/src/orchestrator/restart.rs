@@ -1,10 +1,10 @@
 //! Replaces tasks that have ended or lost their node.
 
-use proto::model::{RestartCondition, RestartPolicy, Service, Task, TaskState, Timestamp};
+use proto::model::{Millis, RestartCondition, RestartPolicy, Restarts, Service, Task, TaskState, Timestamp};
 
 use super::{
     Pass, eviction, rolling,
-    slot::{self, Slot, TaskCondition},
+    slot::{self, Key, Slot, TaskCondition},
 };
 
 /// Replaces ended tasks of a slot according to the restart policy. Returns whether it did, in which case an update skips the
@@ -122,8 +122,7 @@ fn policy(task: &Task) -> RestartPolicy {
     task.spec.restart.clone().unwrap_or_default()
 }
 
-/// Whether the restart policy allows another task after `task`, which has ended. Restarts are counted in the slot's history,
-/// of which enough is kept (see [`super::reap`]). A new spec resets the count.
+/// Whether the restart policy allows another task after `task`, which has ended. A new spec resets the count.
 fn may_restart(task: &Task, slot: &Slot<'_>, service: &Service) -> bool {
     if rolling::is_task_spec_changed(task, service) {
         return true;
@@ -138,15 +137,49 @@ fn may_restart(task: &Task, slot: &Slot<'_>, service: &Service) -> bool {
     if !wanted || policy.max_attempts == 0 {
         return wanted;
     }
-    let age = |t: &Task| (t.meta.created_in, t.id.clone());
-    let same_spec = |t: &&&Task| !rolling::is_task_spec_changed(t, service);
-    let until_now: Vec<&Task> =
-        slot.tasks.iter().filter(same_spec).copied().filter(|t| age(t) <= age(task)).collect();
+    let since_task = slot.tasks.iter().copied().skip_while(|t| t.id != task.id);
+    let restarts = restarts_in(&with_same_spec(since_task, service), policy.window);
+    if policy.window.0 == 0 {
+        return restarts.count < policy.max_attempts;
+    }
     // Relative to the task's end, so that the answer does not change over time.
-    let in_window =
-        |t: &Task| policy.window.0 == 0 || t.meta.created_at.distance(task.ended_at) <= policy.window;
+    let in_window = restarts.recent.iter().filter(|at| at.distance(task.ended_at) <= policy.window);
+    u64::try_from(in_window.count()).unwrap_or(u64::MAX) < policy.max_attempts
+}
+
+/// What a new task in this slot has to remember, since the tasks before it may be deleted.
+pub(super) fn restarts_for_new(pass: &Pass<'_>, key: &Key) -> Option<Restarts> {
+    let policy = pass.service.spec.task.restart.as_ref().filter(|policy| policy.max_attempts > 0)?;
+    let slot = pass.slots.binary_search_by_key(&key, |slot| &slot.key).ok().and_then(|n| pass.slots.get(n));
+    let history = with_same_spec(slot.into_iter().flat_map(|slot| slot.tasks.iter().copied()), pass.service);
+    let mut restarts = restarts_in(&history, policy.window);
+    if let Some(predecessor) = history.first() {
+        count_successor(&mut restarts, predecessor, pass.now, policy.window);
+    }
+    Some(restarts)
+}
+
+fn with_same_spec<'a>(tasks: impl Iterator<Item = &'a Task>, service: &Service) -> Vec<&'a Task> {
+    tasks.filter(|t| super::is_present(service, t) && !rolling::is_task_spec_changed(t, service)).collect()
+}
+
+/// Those up to the newest of these tasks, which comes first. Tasks from below level 7 have no record, and are counted.
+fn restarts_in(history: &[&Task], window: Millis) -> Restarts {
+    let mut restarts = history.iter().find_map(|t| t.restarts.clone()).unwrap_or_default();
+    for pair in history.windows(2).take_while(|pair| pair[0].restarts.is_none()) {
+        count_successor(&mut restarts, pair[1], pair[0].meta.created_at, window);
+    }
+    restarts
+}
+
+fn count_successor(restarts: &mut Restarts, predecessor: &Task, created_at: Timestamp, window: Millis) {
     // A task whose predecessor had lost its node was not restarted, but moved.
-    let is_restart = |pair: &&[&Task]| has_ended(pair[1]) && in_window(pair[0]);
-    let restarts = until_now.windows(2).filter(is_restart).count();
-    u64::try_from(restarts).unwrap_or(u64::MAX) < policy.max_attempts
+    if !has_ended(predecessor) {
+        return;
+    }
+    restarts.count = restarts.count.saturating_add(1);
+    if window.0 > 0 {
+        restarts.recent.retain(|at| at.after(window) >= created_at);
+        restarts.recent.push(created_at);
+    }
 }

@@ -96,6 +96,7 @@ fn without_extras(level: Level, mut command: Command) -> Command {
         Command::ReportTask { ref mut status, .. } if level < Level::VOLUME_CLAIMS => {
             (status.ipv4_only, status.ipv4_only_by_mesh) = (false, false);
         }
+        Command::CreateTask(ref mut task) if level < Level::RESTART_COUNTS => task.restarts = None,
         Command::SetClusterSpec { ref mut spec, .. } if level < Level::NODE_KEYS => spec.force_rotate = 0,
         Command::CreateService(ref mut service) => trim_service(level, &mut service.spec),
         Command::SetServiceSpec { ref mut spec, .. } => trim_service(level, spec),

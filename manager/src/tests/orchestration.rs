@@ -209,6 +209,40 @@ fn attempts_are_counted_per_slot_and_within_the_window() {
     assert_eq!(attempts(Millis::secs(60), Millis::secs(30)), 20, "never three within the window");
 }
 
+proptest::proptest! {
+    #[test]
+    fn history_limit_holds_and_changes_no_count_of_attempts(
+        history in 0..4i64,
+        max_attempts in 1..12u64,
+        window in proptest::sample::select(vec![0, 30, 120]),
+        lifetimes in proptest::collection::vec(1..20u64, 20),
+    ) {
+        let starts = |history: i64| {
+            let mut world = World::new(&["n1"]);
+            let cluster = world.state.cluster.as_deref().unwrap().clone();
+            let spec = proto::model::ClusterSpec { task_history_limit: history, ..cluster.spec.clone() };
+            world.state.put(proto::model::Cluster { spec, ..cluster });
+            let window = Millis::secs(window);
+            let policy = RestartPolicy { max_attempts, window, delay: Millis(0), ..RestartPolicy::default() };
+            let id = with_policy(&mut world, 1, policy);
+            world.run();
+            let mut starts = 0;
+            for lifetime in &lifetimes {
+                let Some(task) = world.live(&id).first().cloned() else { break };
+                starts += 1;
+                world.pass(Millis::secs(*lifetime));
+                world.end(&task, TaskState::Failed);
+                world.run_out();
+                let kept = world.state.tasks_by_service(&id).count();
+                assert!(history < 0 || kept as i64 <= history.max(1), "{kept} tasks");
+            }
+            starts
+        };
+        assert_eq!(starts(history), starts(-1));
+        assert!(window > 0 || starts(history) == max_attempts + 1);
+    }
+}
+
 #[test]
 fn moves_are_no_restarts_but_what_runs_once_is_not_moved() {
     for (policy, comes_back) in [

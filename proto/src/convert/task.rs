@@ -312,6 +312,18 @@ impl TryFrom<pb::TaskStatus> for model::TaskStatus {
     }
 }
 
+impl From<model::Restarts> for pb::Restarts {
+    fn from(m: model::Restarts) -> Self {
+        Self { count: m.count, recent: m.recent.into_iter().map(|at| at.0).collect() }
+    }
+}
+
+impl From<pb::Restarts> for model::Restarts {
+    fn from(p: pb::Restarts) -> Self {
+        Self { count: p.count, recent: p.recent.into_iter().map(Timestamp).collect() }
+    }
+}
+
 impl From<model::Task> for pb::Task {
     fn from(m: model::Task) -> Self {
         Self {
@@ -335,6 +347,7 @@ impl From<model::Task> for pb::Task {
             generic_resources: m.generic_resources.into(),
             log_driver: m.log_driver.map(Into::into),
             evicted_in: m.evicted_in.0,
+            restarts: m.restarts.map(Into::into),
         }
     }
 }
@@ -364,6 +377,7 @@ impl TryFrom<pb::Task> for model::Task {
             generic_resources: p.generic_resources.into(),
             log_driver: p.log_driver.map(Into::into),
             evicted_in: model::Revision(p.evicted_in),
+            restarts: p.restarts.map(Into::into),
         })
     }
 }

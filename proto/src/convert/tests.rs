@@ -257,6 +257,7 @@ fn a_task_survives_the_wire() {
         generic_resources: generic_resources(),
         log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
         evicted_in: Revision(9),
+        restarts: Some(crate::model::Restarts { count: 3, recent: vec![Timestamp(98)] }),
     };
     assert_eq!(Task::try_from(pb::Task::from(&task)), Ok(task));
 }

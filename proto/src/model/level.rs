@@ -47,6 +47,8 @@ impl Level {
     pub const TRANSLATED_NODES: Self = Self::VOLUME_MOVES;
     /// Gossip keeps its state in cells, and pushes changes through relays.
     pub const GOSSIP_CELLS: Self = Self::VOLUME_MOVES;
+    /// A task has the count of its slot's restarts, so that the history need not.
+    pub const RESTART_COUNTS: Self = Self::VOLUME_MOVES;
     /// That of the last release, at which a swarm begins that is held from the start.
     pub const PREVIOUS: Self = Self::VPN;
     /// The highest level that this version can do.

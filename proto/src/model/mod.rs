@@ -112,8 +112,8 @@ pub use service::{
 };
 pub use task::{
     Attachment, BRIDGE_NETWORK, GATEWAY_NETWORK, HOST_NETWORK, NO_NETWORK, NetworkAttachmentConfig,
-    OPTION_VIP, Placement, Resources, RestartCondition, RestartPolicy, SlotId, Task, TaskAllocation,
-    TaskSpec, TaskState, TaskStatus,
+    OPTION_VIP, Placement, Resources, RestartCondition, RestartPolicy, Restarts, SlotId, Task,
+    TaskAllocation, TaskSpec, TaskState, TaskStatus,
 };
 pub use transfer::{LayerStep, PushStep};
 pub use usage::{BlockUsage, ContainerUsage, CpuUsage, InterfaceUsage, MemoryUsage};

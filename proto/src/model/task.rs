@@ -148,6 +148,15 @@ impl Default for RestartPolicy {
     }
 }
 
+/// How often a slot was restarted with its present spec.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Restarts {
+    /// All of them.
+    pub count: u64,
+    /// The times of those that may still be within the policy's window; empty if it has none.
+    pub recent: Vec<Timestamp>,
+}
+
 /// Constraints on the nodes that may run tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement {
@@ -347,6 +356,8 @@ pub struct Task {
     pub log_driver: Option<LogDriver>,
     /// The log entry that asked to move it to another node; 0 = none has.
     pub evicted_in: Revision,
+    /// Those of its slot, up to its own creation. Only recorded if the restart policy limits them.
+    pub restarts: Option<Restarts>,
 }
 
 impl Task {
@@ -373,6 +384,7 @@ impl Task {
             generic_resources: GenericResources::default(),
             log_driver: None,
             evicted_in: Revision::default(),
+            restarts: None,
         }
     }
 

@@ -292,6 +292,21 @@ fn frozen_fields_of_level_5_are_read_and_kept_from_level_4() {
 }
 
 #[test]
+fn frozen_restart_counts_are_read_and_kept_from_level_6() {
+    use proto::model::{Restarts, Task};
+
+    use crate::store::fixtures::task;
+
+    let restarts = Some(Restarts { count: 3, recent: vec![Timestamp(7)] });
+    let command = Command::CreateTask(Box::new(Task { restarts, ..task(1, 1) }));
+    let at_level_6 = crate::store::level::fit(Level::VPN, command.clone());
+    assert_eq!(at_level_6, Ok(Command::CreateTask(Box::new(task(1, 1)))));
+    let proposal = Proposal { commands: vec![command], at: Timestamp(1_700_000_000_000), rules: 6 };
+    let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+    assert_eq!(decode_proposal(&frozen("create_restarted_task", &bytes)), Ok(proposal));
+}
+
+#[test]
 fn frozen_floating_addresses_are_read_and_kept_from_level_5() {
     let (addr, constraints) = ("192.0.2.10".parse().unwrap(), vec!["node.role==manager".to_owned()]);
     for (name, command) in [
