@@ -77,7 +77,8 @@ async fn start(
         cdi: config.cdi.clone(),
     };
     let runtime = Arc::new(ShimRuntime::open(shim_config.clone()).await?);
-    let managed_plugins = ManagedPlugins::open(shim_config, runtime.events().clone()).await?;
+    let managed_plugins =
+        ManagedPlugins::open(shim_config, runtime.events().clone(), defaults.subscribe()).await?;
     if !runtime.is_busy() {
         translation.clear(false);
     }

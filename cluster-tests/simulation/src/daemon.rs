@@ -172,7 +172,7 @@ impl member::Host for Daemon {
         devices.extend(host.wireguard.as_ref().map(|wireguard| device("rn-wg", wireguard.own.host(), true)));
         Ok(Machine {
             hostname: self.hostname(),
-            network: HostFacts { devices, routes: Vec::new() },
+            network: HostFacts { devices, ..HostFacts::default() },
             cards: vec![("eth0".into(), host.place.mac.0)],
             ..Machine::default()
         })

@@ -2,13 +2,15 @@
 //! listens and calls:
 //!
 //! * a published port answers every client that the twin's listener answers;
-//! * a container reaches what the twin reaches, from the same address;
-//! * for the host's own programs and its guests, all is open and closed as on the twin.
+//! * a container reaches what the twin reaches, from the same address, and has the host's name servers;
+//! * for the host's own programs and its guests, all is open and closed as on the twin;
+//! * `doctor` names a rule for which that cannot hold, and no other.
 
 mod setup;
 mod world;
 
 use std::{
+    fs,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     thread,
@@ -19,11 +21,12 @@ use anyhow::{Context, Result, ensure};
 
 pub use self::setup::Setup;
 use self::{
-    setup::Swarm,
+    setup::{RULE_FOR_PORTS, Swarm},
     world::{PLAIN_PORT, World},
 };
 use crate::{
     Cluster, Host, Site,
+    doctor::diagnose,
     image::IMAGE,
     lan,
     probe::{Answer, Http},
@@ -93,16 +96,42 @@ pub fn judge(setup: &Setup) -> Result<()> {
     let reference = World::around(twin.manager().ns.clone())?;
     let apply = |change| [&ours, &reference].into_iter().try_for_each(|world| world.apply(change));
     setup.before_start.iter().try_for_each(apply)?;
+    let mount = format!("mount --bind {} /etc/resolv.conf && exec \"$@\"", ours.resolv_conf.path().display());
+    cluster.hosts[0].wrapper = ["unshare", "--mount", "sh", "-c", &mount, "sh"].map(str::to_owned).into();
     cluster.hosts.iter_mut().try_for_each(Host::start)?;
     let workloads = start_workloads(&cluster, setup.swarm)?;
+    let excused = setup.has(&RULE_FOR_PORTS).then_some("198.51.100.2");
     let agree = |moment: &str| {
-        let agreed = wait::until("both hosts agree", wait::SHORT, || compare(&ours, &reference, &workloads));
+        let agreed = wait::until("both hosts agree", wait::SHORT, || {
+            compare(&ours, &reference, &workloads, excused)?;
+            compare_resolvers(cluster.manager(), &ours)
+        });
         agreed.with_context(|| format!("{setup}\nafter {moment}"))
     };
     agree("the start")?;
     for change in &setup.while_running {
         apply(change)?;
         agree(change.name)?;
+    }
+    let judged = wait::until("doctor names the rules that are not followed", wait::LONG, || {
+        let mut findings = diagnose(cluster.manager())?.findings;
+        findings.retain(|finding| finding["Code"] == "rule-not-followed");
+        let is_named = |finding: &serde_json::Value| finding.to_string().contains("priority 310");
+        ensure!(findings.iter().all(is_named) && findings.is_empty() == excused.is_none(), "{findings:?}");
+        Ok(())
+    });
+    judged.with_context(|| setup.to_string())
+}
+
+/// Only a container on the default bridge asks the host's servers by itself.
+fn compare_resolvers(host: &Host, world: &World) -> Result<()> {
+    let wanted = fs::read_to_string(world.resolv_conf.path())?;
+    for (container, first_word) in
+        [("on-bridge", "nameserver"), ("on-bridge", "search"), ("on-dual", "search")]
+    {
+        let found = host.exec(container, &["cat", "/etc/resolv.conf"])?;
+        let lines = |text: &str| text.lines().filter(|line| line.starts_with(first_word)).collect::<String>();
+        ensure!(wanted.is_empty() || lines(&found) == lines(&wanted), "{container} has\n{found}");
     }
     Ok(())
 }
@@ -118,7 +147,9 @@ fn start_workloads(cluster: &Cluster, swarm: Swarm) -> Result<Vec<Workload>> {
     let mut workloads = Vec::new();
     for (name, port, has_ipv6) in [("bridge", 8080, false), ("dual", 8081, true)] {
         let publish = format!("{port}:80");
-        let id = host.rnctl(&["run", "-d", "--network", name, "-p", &publish, IMAGE, "/bin/rn-testd"])?;
+        let named = format!("--name=on-{name}");
+        let id =
+            host.rnctl(&["run", "-d", &named, "--network", name, "-p", &publish, IMAGE, "/bin/rn-testd"])?;
         workloads.push(Workload { name, port, has_ipv6, netns: netns(&id)? });
     }
     if swarm != Swarm::None {
@@ -149,7 +180,8 @@ enum Rule {
     Same,
 }
 
-fn compare(ours: &World, reference: &World, workloads: &[Workload]) -> Result<()> {
+/// Published ports need not answer at the address `excused`.
+fn compare(ours: &World, reference: &World, workloads: &[Workload], excused: Option<&str>) -> Result<()> {
     ours.advertise()?;
     reference.advertise()?;
     let from_host = FROM_HOST.map(|to| (Machine::Host, None, to));
@@ -162,7 +194,7 @@ fn compare(ours: &World, reference: &World, workloads: &[Workload]) -> Result<()
         };
         check("without containers", plain(ours)?, Rule::Same)?;
         for workload in workloads.iter().filter(|workload| workload.has_ipv6 || !way.2.contains(':')) {
-            if TO_HOST.contains(&way) {
+            if TO_HOST.contains(&way) && excused != Some(way.2) {
                 check(
                     &format!("to {}", workload.name),
                     Call::new(ours, way, workload.port)?,

@@ -17,12 +17,19 @@ const fn change(name: &'static str, script: &'static str) -> Change {
     Change { name, script, undo: "" }
 }
 
+/// rn cannot follow this one, so `doctor` has to name it.
+pub const RULE_FOR_PORTS: Change = change(
+    "a rule for the replies of some ports",
+    "ip route add default via 198.51.100.1 table 103
+     ip rule add from 198.51.100.2 ipproto tcp sport 7000-8999 lookup 103 priority 310",
+);
+
 /// Each lets replies leave by the uplink that their request came by.
 const SECOND_UPLINK: &[Change] = &[
     Change {
         name: "a rule for the second uplink's address, as by netplan",
         script: "ip route add default via 198.51.100.1 table 101; ip rule add from 198.51.100.2 lookup 101 priority 300
-                 ip -6 route add default via 2001:db8:b::1 table 101; ip -6 rule add from 2001:db8:b::2 lookup 101 priority 300",
+                 ip -6 route add default via 2001:db8:b::1 dev up1 table 101; ip -6 rule add from 2001:db8:b::2 lookup 101 priority 300",
         undo: "ip rule del from 198.51.100.2; ip -6 rule del from 2001:db8:b::2",
     },
     change(
@@ -30,7 +37,7 @@ const SECOND_UPLINK: &[Change] = &[
         "ip route add default via 192.0.2.1 table 100; ip route add 192.0.2.0/24 dev up0 table 100
          ip route add default via 198.51.100.1 table 101; ip route add 198.51.100.0/24 dev up1 table 101
          ip rule add from 192.0.2.0/24 lookup 100; ip rule add from 198.51.100.0/24 lookup 101
-         ip -6 route add default via 2001:db8:b::1 table 101; ip -6 rule add from 2001:db8:b::/64 lookup 101",
+         ip -6 route add default via 2001:db8:b::1 dev up1 table 101; ip -6 rule add from 2001:db8:b::/64 lookup 101",
     ),
     change(
         "a rule for the host's own packets from the second uplink's address",
@@ -46,6 +53,7 @@ const SECOND_UPLINK: &[Change] = &[
               add chain ip wan out { type route hook output priority mangle; }
               add rule ip wan out ct mark & 0x3000 == 0x2000 meta mark set meta mark | 0x2000'",
     ),
+    RULE_FOR_PORTS,
     change("a second default route", "ip route add default via 198.51.100.1 metric 200"),
 ];
 
@@ -70,7 +78,7 @@ const VPN: &[Change] = &[
     ),
     Change {
         name: "wg-quick with all addresses",
-        script: "ip route add default via 100.64.0.1 table 51820; ip -6 route add default via fd7a::1 table 51820
+        script: "ip route add default via 100.64.0.1 table 51820; ip -6 route add default via fd7a::1 dev tun0 table 51820
                  for ip in 'ip -4' 'ip -6'; do
                    $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0
                  done
@@ -116,6 +124,19 @@ const GUESTS: &[Change] = &[
     change("forwarding on two devices", "sysctl -qw net.ipv4.conf.up0.forwarding=1 net.ipv4.conf.virbr0.forwarding=1"),
 ];
 
+/// As a DHCP client or a VPN writes them, when the containers may run already.
+const NAME_SERVERS: &[Change] = &[
+    change(
+        "a name server and a search domain",
+        "printf 'nameserver 192.0.2.1\\nsearch corp.example\\n' >$RESOLV_CONF",
+    ),
+    Change {
+        name: "the name server of a VPN",
+        script: "printf 'search vpn.example\\nnameserver 100.64.0.1\\n' >$RESOLV_CONF",
+        undo: "echo nameserver 198.51.100.1 >$RESOLV_CONF",
+    },
+];
+
 /// The world sends it advertisements as soon as it exists.
 const ADVERTISED: &[Change] = &[change(
     "an interface that gets router advertisements",
@@ -144,7 +165,7 @@ impl Setup {
         let mut dice = Dice::new(seed);
         let swarm = dice.choose(&[Swarm::None, Swarm::None, Swarm::TaskHere, Swarm::TaskOnAnotherNode]);
         let mut setup = Self { swarm, before_start: Vec::new(), while_running: Vec::new() };
-        let mut kinds = vec![SECOND_UPLINK, VPN, REVERSE_PATH, GUESTS, ADVERTISED];
+        let mut kinds = vec![SECOND_UPLINK, VPN, REVERSE_PATH, GUESTS, NAME_SERVERS, ADVERTISED];
         let mut undone = Vec::new();
         while !kinds.is_empty() {
             let kind = kinds.swap_remove(dice.below(kinds.len()));
@@ -160,6 +181,10 @@ impl Setup {
         }
         setup.while_running.extend(undone);
         setup
+    }
+
+    pub fn has(&self, change: &Change) -> bool {
+        self.before_start.contains(change) || self.while_running.contains(change)
     }
 }
 

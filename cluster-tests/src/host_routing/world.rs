@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::Result;
 use socket2::{Domain, Protocol, Socket, Type};
+use tempfile::NamedTempFile;
 
 use super::setup::Change;
 use crate::{Namespace, host::binary};
@@ -55,6 +56,8 @@ const PRELUDE: &str = "
 
 pub struct World {
     servers: Vec<Child>,
+    /// The host's, which is empty at first.
+    pub resolv_conf: NamedTempFile,
     pub host: Arc<Namespace>,
     pub outside: Namespace,
     pub vpn: Namespace,
@@ -66,6 +69,7 @@ impl World {
     pub fn around(host: Arc<Namespace>) -> Result<Self> {
         let mut world = Self {
             servers: Vec::new(),
+            resolv_conf: NamedTempFile::new()?,
             host,
             outside: Namespace::new("outside")?,
             vpn: Namespace::new("vpn")?,
@@ -109,7 +113,8 @@ impl World {
             ("OTHER_GUEST", &self.other_guest),
         ];
         let variables = machines.map(|(name, ns)| format!("{name}={}", ns.path().display())).join(" ");
-        machine.shell(&format!("{variables}{PRELUDE}\n{script}"))
+        let resolv_conf = self.resolv_conf.path().display();
+        machine.shell(&format!("{variables} RESOLV_CONF={resolv_conf}{PRELUDE}\n{script}"))
     }
 }
 

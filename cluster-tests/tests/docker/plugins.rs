@@ -37,7 +37,8 @@ fn rclone_is_installed_serves_volumes_and_starts_before_its_users() -> Result<()
         "env": [{"name": "PATH", "value": "/bin"}, {"name": "RCLONE_VERBOSE", "value": "0", "settable": ["value"]}],
         "linux": {"capabilities": ["CAP_SYS_ADMIN"], "devices": [{"path": "/dev/fuse"}]},
         "network": {"type": "host"},
-        "mounts": [{"name": "remote", "source": "/nowhere", "destination": "/remote", "type": "bind", "options": ["rbind"], "settable": ["source"]}],
+        "mounts": [{"name": "remote", "source": "/nowhere", "destination": "/remote", "type": "bind", "options": ["rbind"], "settable": ["source"]},
+                   {"source": "/var/lib/docker/plugins/rn-test", "destination": "/state", "type": "bind", "options": ["rbind"]}],
         "propagatedMount": "/mnt",
     });
     fs::write(package.join("config.json"), config.to_string())?;
@@ -80,6 +81,7 @@ fn rclone_is_installed_serves_volumes_and_starts_before_its_users() -> Result<()
         })
     };
     reads(host)?;
+    ensure!(host.data_root().join("managed-plugins/state/rn-test/docker-plugin.state").exists());
     host.docker_says(&["plugin", "disable", "rclone"], 1, &["in use"])?;
     host.stop(Signal::SIGKILL)?;
     host.start()?;

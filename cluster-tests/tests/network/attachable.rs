@@ -154,6 +154,32 @@ fn leaving_the_swarm_takes_its_networks_from_a_container() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn resolver_follows_its_node_out_of_a_swarm_and_back_in() -> Result<()> {
+    let cluster = attached(1, &[0])?;
+    let host = cluster.manager();
+    let finds_peer_on = |network: &str| {
+        host.rnctl(&["run", "-d", "--name", "peer", "--network", network, IMAGE, "sleep", "600"])?;
+        host.rnctl(&["network", "connect", network, "c1"])?;
+        host.exec("c1", &["ping", "-c", "1", "peer"])?;
+        host.rnctl(&["network", "disconnect", network, "c1"])?;
+        host.rnctl(&["rm", "-f", "peer"])
+    };
+    host.rnctl(&["network", "create", "local"])?;
+    for is_used_alone in [false, true] {
+        host.rnctl(&["swarm", "leave", "--force"])?;
+        if is_used_alone {
+            finds_peer_on("local")?;
+        }
+        cluster.form(1)?;
+        host.rnctl(&["network", "create", "-d", "overlay", "--attachable", "again"])?;
+        finds_peer_on("again")?;
+        finds_peer_on("local")?;
+        host.rnctl(&["network", "connect", "again", "c1"])?;
+    }
+    Ok(())
+}
+
 /// A container whose `--ip` is taken does not start, and leaves no attachment behind.
 #[test]
 fn an_address_that_is_taken_leaks_nothing() -> Result<()> {

@@ -47,7 +47,7 @@ const ROUNDS: &[&[(Place, &str)]] = &[
         (Task, "nft flush ruleset"),
     ],
     &[
-        (Node, "ip rule del pref 90; ip -6 rule del pref 90; ip route flush table 29294"),
+        (Node, "ip rule del table 29294; ip -6 rule del table 29294; ip route flush table 29294"),
         (Node, "ip neigh flush dev rn-ingress nud permanent; tc qdisc del dev $port clsact || true"),
         (
             Node,

@@ -125,6 +125,18 @@ fn cdi_gives_containers_the_cards_they_name_and_each_task_its_own() -> Result<()
     ensure!(mark.exists(), "the hook has not run");
     ensure!(host.rnctl(&["info", "--format", "{{json .DiscoveredDevices}}"])?.contains("nvidia.com/gpu=1"));
     host.says(&["run", "--rm", "--device=nvidia.com/gpu=7", IMAGE, "true"], &["nvidia.com/gpu=7"])?;
+    for stage in ["createRuntime", "createContainer"] {
+        let hook = json!({"hookName": stage, "path": "/bin/sh", "args": ["sh", "-c", "echo old $0; exit 1", "driver"]});
+        let devices = json!([{"name": "0", "containerEdits": {"hooks": [hook]}}]);
+        fs::write(
+            dir.join("broken.json"),
+            json!({"cdiVersion": "0.6.0", "kind": "example.com/gpu", "devices": devices}).to_string(),
+        )?;
+        host.says(
+            &["run", "--rm", "--device=example.com/gpu=0", IMAGE, "true"],
+            &["/bin/sh -c", "old driver"],
+        )?;
+    }
 
     cluster.form(1)?;
     cluster.service(&words("--name train --replicas 2 --generic-resource NVIDIA-GPU=1"))?;

@@ -410,3 +410,43 @@ fn deploy_keeps_a_service_following_its_volumes_until_the_file_says_otherwise() 
     ensure!(deploy("rn.follow-volumes=false")? == (false, "false".into()));
     Ok(())
 }
+
+#[test]
+fn changed_options_hold_for_everybody_or_the_update_warns() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let mount = |volume: &str, place: &str| {
+        let dir = host.dir().join(place);
+        std::fs::create_dir_all(&dir)?;
+        std::fs::write(dir.join("place"), place)?;
+        let options = format!("volume-opt=type=none,volume-opt=o=bind,volume-opt=device={}", dir.display());
+        anyhow::Ok(format!("src={volume},dst=/{volume},{options}"))
+    };
+    let update = |mount: &str| {
+        let output = host.try_rnctl(&["service", "update", "--mount-add", mount, "db"])?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    let by_hand = |volume: &str, script| {
+        host.rnctl(&["run", "--rm", &format!("-v={volume}:/v"), IMAGE, "sh", "-c", script])
+    };
+    cluster.service(&[
+        "--name",
+        "db",
+        "--mount",
+        &mount("share", "old")?,
+        "--mount",
+        "src=plain,dst=/plain",
+    ])?;
+    cluster.wait_running("db", 1)?;
+
+    ensure!(!update(&mount("share", "new")?)?.contains("volume share"));
+    ensure!(by_hand("share", "cat /v/place")? == "new");
+    ensure!(host.rnctl(&["volume", "inspect", "-f", "{{.Options.device}}", "share"])?.ends_with("/new"));
+    ensure!(update("src=share,dst=/share")?.contains("volume share keeps its old options"));
+
+    by_hand("plain", "echo own >/v/place")?;
+    ensure!(update(&mount("plain", "new")?)?.contains("where volume plain has files"));
+    ensure!(by_hand("plain", "cat /v/place")? == "own");
+    Ok(())
+}

@@ -164,6 +164,8 @@ codes! {
         "install the kernel's modules and nftables, or boot the distribution's kernel; then restart rnd";
     SubnetOverlap: "subnet-overlap", "subnet-overlap", Warning,
         "create the network again with another --subnet";
+    RuleNotFollowed: "rule-not-followed", "rule-not-followed", Warning,
+        "let the rule select by source address alone, or add one like it for the containers' subnet and ports";
     NoCommonNetwork: "no-common-network", "no-common-network", Warning,
         "attach both to one network, or correct the name that the caller uses";
     AmbiguousName: "ambiguous-name", "ambiguous-name", Warning,

@@ -46,7 +46,7 @@ impl FromStr for Ulimit {
 }
 
 /// DNS settings of a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DnsConfig {
     /// Name servers to use instead of the host's.
     pub nameservers: Vec<IpAddr>,

@@ -180,6 +180,30 @@ pub fn warning(mount: &Mount) -> Option<String> {
     })
 }
 
+/// Warnings about the volumes whose options an update of a service changes, if the volume may keep its old ones.
+pub fn update_warnings(before: &[Mount], after: &[Mount]) -> Vec<String> {
+    let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
+    let warning = |new: &Mount| {
+        let old = before.iter().filter(is_named).find(|old| old.source == new.source)?;
+        let (name, has_device) = (&new.source, |mount: &Mount| mount.driver_options.contains_key("device"));
+        if old.driver_options == new.driver_options {
+            None
+        } else if new.plugin().is_some() || new.driver_options.is_empty() {
+            Some(format!(
+                "volume {name} keeps its old options where it exists: remove it there, or give it another name"
+            ))
+        } else {
+            (has_device(new) && !has_device(old)).then(|| {
+                format!(
+                    "where volume {name} has files, they stay in it, and only this service sees the device in their place: \
+                     remove the volume there, or give it another name"
+                )
+            })
+        }
+    };
+    after.iter().filter(is_named).filter_map(warning).collect()
+}
+
 /// The part of a volume that is mounted; empty for all of it.
 ///
 /// # Errors

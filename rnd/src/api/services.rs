@@ -117,6 +117,11 @@ pub async fn update(
         spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
         networks.name_predefined(&mut spec.task.networks);
         warnings = warnings_for(&spec);
+        let mounts = &spec.task.container.mounts;
+        if !mounts.is_empty() {
+            let before = managers.service(key.clone()).await?.spec.task.container.mounts;
+            warnings.extend(proto::rules::mount::update_warnings(&before, mounts));
+        }
         Some((&spec).into())
     };
     managers.control().update_service(pb::UpdateServiceRequest { key, version, spec, rollback }).await?;

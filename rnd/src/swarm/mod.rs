@@ -43,11 +43,13 @@ impl Swarm {
         Self { context, membership: Arc::new(membership) }
     }
 
-    /// Keeps the node's condition `disk` and its description up to date, and tells the membership of new addresses. Never returns.
+    /// Keeps the node's condition `disk`, its description and containers' name servers up to date, and tells the membership of new addresses. Never returns.
     pub async fn watch_machine(self) {
         let mut events = Events::of_addresses(&Ns::Host).ok();
         let mut known = None;
+        let mut resolvers = runtime::FollowedResolvers::default();
         loop {
+            concurrency::blocking(|| self.context.engine.follow_resolvers(&mut resolvers));
             let warning = disk::warning(&self.context.paths.data_root).await;
             let drivers = self.context.drivers();
             let context = self.context.clone();

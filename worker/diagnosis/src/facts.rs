@@ -1,7 +1,10 @@
 //! What nodes observe, without judgement. As JSON they pass between releases and into bug reports, so fields are only added,
 //! and none holds a secret. The exception is what programs have printed, which has to be asked for.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+};
 
 use ipnet::IpNet;
 use proto::model::{ConditionKind, ContainerId, Mac, NodeId, Port, Protocol, TaskId};
@@ -291,8 +294,30 @@ pub struct Host {
     pub mac: Option<Mac>,
     /// Towards other nodes.
     pub next_hops: Vec<NextHop>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transport_rules: Vec<TransportRule>,
     /// Checks that could not run, and why.
     pub unchecked: Vec<(String, String)>,
+}
+
+/// Another program's routing rule that selects by protocol or port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TransportRule {
+    pub is_ipv6: bool,
+    pub priority: u32,
+    pub source: RuleSource,
+    pub source_ports: RangeInclusive<Port>,
+}
+
+/// Whose packets a routing rule takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RuleSource {
+    Any,
+    /// All that the machine itself sends (`iif lo`), while containers send through it.
+    Machine,
+    /// Those from one of the machine's addresses.
+    OwnAddress,
 }
 
 /// A kernel table, and the sysctl of its limit.
@@ -418,4 +443,7 @@ pub struct PublishedPort {
     pub port: Port,
     /// None for all of the machine's.
     pub addr: Option<IpAddr>,
+    /// The container's port, unless the routing mesh is in between.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<Port>,
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::{
     Directory, Evidence, NodeRef, Subject,
-    facts::{ClosedPort, NodeFacts, Table},
+    facts::{ClosedPort, NodeFacts, PublishedPort, RuleSource, Table, TransportRule},
     finding::Findings,
 };
 
@@ -74,6 +74,7 @@ pub(crate) fn check(name: &NodeRef, node: &NodeFacts, directory: &Directory, fin
     }
     host.subnets.iter().for_each(|(network, subnet)| check_subnet(name, node, network, subnet, findings));
     check_gateway(name, node, directory, findings);
+    host.transport_rules.iter().for_each(|rule| check_rule(name, node, rule, findings));
     host.closed_ports.iter().for_each(|port| check_port(name, port, findings));
 }
 
@@ -116,6 +117,32 @@ fn check_gateway(name: &NodeRef, node: &NodeFacts, directory: &Directory, findin
             format!("the gateway bridge hides real hosts in {subnet} from the machine and its containers");
         findings.saying(SubnetOverlap, message).on(name).because(hidden).advise(GATEWAY_HELP.into());
     }
+}
+
+/// A reply is routed while it still has the container's address and port.
+fn check_rule(name: &NodeRef, node: &NodeFacts, rule: &TransportRule, findings: &mut Findings) {
+    let TransportRule { is_ipv6, priority, source, source_ports } = rule;
+    let is_for_all_ports = source_ports.contains(&0);
+    let is_missed = |published: &&PublishedPort| {
+        let matches_reply =
+            is_for_all_ports || published.target.is_some_and(|port| source_ports.contains(&port));
+        source_ports.contains(&published.port) && !(*source == RuleSource::Any && matches_reply)
+    };
+    let missed = match node.workloads.published.iter().find(is_missed) {
+        _ if *source == RuleSource::Machine && is_for_all_ports => "the packets of containers".to_owned(),
+        Some(published) => format!("the replies from the published port {}", published.port),
+        None => return,
+    };
+    let family = if *is_ipv6 { 6 } else { 4 };
+    findings
+        .saying(
+            RuleNotFollowed,
+            format!("the routing rule with priority {priority} (ip -{family} rule) misses {missed}"),
+        )
+        .on(name)
+        .because(Evidence::Inferred(
+            "it selects by protocol or port, and rn copies only rules that select by address",
+        ));
 }
 
 fn check_port(node: &NodeRef, closed: &ClosedPort, findings: &mut Findings) {

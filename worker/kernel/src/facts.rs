@@ -13,7 +13,7 @@ use proto::model::{Port, Protocol, SubnetAddr};
 
 use super::{
     IpFamily, Kernel, KernelError, LinkKind, LinuxKernel, Ns, Route, Scope, error::Cause, linux::Namespace,
-    netlink::socket::Socket, route_lookup, routing,
+    netlink::socket::Socket, observed::ForeignRule, route_lookup, routing,
 };
 
 /// The largest IP packet (`IP_MAX_MTU`). The loopback device has a larger MTU, but bridges and VXLAN devices refuse one.
@@ -42,6 +42,8 @@ pub struct HostFacts {
     pub devices: Vec<Device>,
     /// Destinations of the routes through the machine's own devices, in all tables, without default routes.
     pub routes: Vec<IpNet>,
+    /// Other programs' routing rules.
+    pub rules: Vec<ForeignRule>,
 }
 
 /// Why there is no address to advertise.
@@ -98,7 +100,8 @@ impl HostFacts {
             routes.into_iter().filter(|(_, index)| is_own(index)).map(|(dst, _)| dst).collect();
         routes.sort();
         routes.dedup();
-        Ok(Self { devices: by_index.into_values().collect(), routes })
+        let rules = seen.ns(&Ns::Host).map(|ns| ns.foreign_rules.clone()).unwrap_or_default();
+        Ok(Self { devices: by_index.into_values().collect(), routes, rules })
     }
 
     /// The device with this address.
@@ -372,7 +375,7 @@ mod tests {
             managed: name.starts_with("rn"),
             addrs: addrs.iter().map(|a| a.parse().unwrap()).collect(),
         });
-        HostFacts { devices: devices.collect(), routes: vec![] }
+        HostFacts { devices: devices.collect(), ..HostFacts::default() }
     }
 
     #[test]

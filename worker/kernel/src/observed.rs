@@ -201,6 +201,19 @@ pub struct ForeignRule {
     pub is_for_host_only: bool,
     /// What it does, if it only leads to a table by addresses.
     pub lookup: Option<Rule>,
+    /// What it selects, if that is a protocol or ports, with nothing but addresses besides.
+    pub by_transport: Option<TransportSelector>,
+}
+
+/// The sources that a rule for a protocol or for ports takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TransportSelector {
+    /// `None` for all.
+    pub from: Option<IpNet>,
+    /// The lowest source port.
+    pub first_port: u16,
+    /// The highest.
+    pub last_port: u16,
 }
 
 /// A network device.

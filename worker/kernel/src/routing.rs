@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use libc::{RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_PRIORITY, RTA_TABLE};
-use netlink_packet_core::ParseableParametrized;
+use netlink_packet_core::{Nla, ParseableParametrized};
 use proto::model::SubnetAddr;
 use rtnetlink::packet_route::{
     AddressFamily,
@@ -27,7 +27,7 @@ use super::{
         abi::*,
         wire::{Message, Received, nlas, parsed},
     },
-    observed::ForeignRule,
+    observed::{ForeignRule, TransportSelector},
     step::{HOST_TABLES, IpFamily, LOCAL_TABLE, ROUTE_PROTOCOL, Route, Rule},
 };
 
@@ -255,6 +255,9 @@ pub(super) enum AnyRule {
     Foreign(ForeignRule),
 }
 
+/// `FRA_SPORT_MASK` and `FRA_DPORT_MASK`.
+const PORT_MASKS: [u16; 2] = [28, 29];
+
 /// Reads a rule, unless it does nothing or leads to the namespace itself.
 pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
     let header = RuleHeader::parse(m.payload).ok().filter(|header| header.action != RuleAction::Nop)?;
@@ -263,8 +266,14 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
     let (mut protocol, mut mark, mut mask, mut is_narrow) =
         (RouteProtocol::Unspec, None, u32::MAX, header.tos != 0);
     let (mut is_for_host_only, mut skips_more) = (false, false);
+    let mut is_by_transport = false;
+    let mut source_ports = None;
     for attribute in parsed(m.after(&header)) {
         match attribute {
+            RuleAttribute::IpProtocol(_) | RuleAttribute::DestinationPortRange(_) => is_by_transport = true,
+            RuleAttribute::SourcePortRange(range) => source_ports = Some(range.start..=range.end),
+            // Since Linux 6.15 a single port comes with a mask.
+            RuleAttribute::Other(other) if PORT_MASKS.contains(&other.kind()) => {}
             RuleAttribute::Priority(pref) => rule.pref = pref,
             RuleAttribute::FwMark(bits) => mark = Some(bits),
             RuleAttribute::FwMask(bits) => mask = bits,
@@ -288,14 +297,22 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
     }
     let Rule { pref, fwmark, from, to, table, skips_default, .. } = rule;
     let is_inverted = header.flags.contains(RuleFlags::Invert);
-    let is_by_addresses = !(is_narrow || is_inverted || skips_more) && fwmark.is_none();
+    let is_by_transport = is_by_transport || source_ports.is_some();
+    let is_plain = !(is_narrow || is_inverted || skips_more) && fwmark.is_none();
+    let is_lookup = header.action == RuleAction::ToTable && is_plain;
+    let (first_port, last_port) = source_ports.unwrap_or(0..=u16::MAX).into_inner();
     let foreign = ForeignRule {
         family,
         pref,
         fwmark: fwmark.filter(|_| !is_inverted),
-        is_narrow: is_narrow || is_for_host_only || skips_default || from.or(to).is_some(),
+        is_narrow: is_narrow || is_by_transport || is_for_host_only || skips_default || from.or(to).is_some(),
         is_for_host_only,
-        lookup: (header.action == RuleAction::ToTable && is_by_addresses).then_some(rule),
+        lookup: (is_lookup && !is_by_transport).then_some(rule),
+        by_transport: (is_lookup && is_by_transport).then_some(TransportSelector {
+            from,
+            first_port,
+            last_port,
+        }),
     };
     (table != LOCAL_TABLE).then_some(AnyRule::Foreign(foreign))
 }

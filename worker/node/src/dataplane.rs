@@ -183,6 +183,8 @@ impl DataPlane {
     /// Connects a sandbox to its workload's networks. If that fails, addresses on networks that each node sets up by itself
     /// are as before. `guest`: a process that is still in the namespace of an earlier run.
     async fn wire(&self, workload: &Arc<Workload>, guest: Option<i32>) -> Result<SandboxInfo, NetworkError> {
+        // A container that has run on when the node joined a swarm has never asked for this, and its next supervisor must not get it.
+        drop(self.adopted.lock().remove(&workload.id));
         let known = self.assigned.borrow().clone();
         let assigned = self.networks.assign_addresses(workload, &known.networks).await;
         let assigned = assigned.map_err(NetworkError::LocalNetwork)?;
@@ -235,7 +237,6 @@ impl DataPlane {
     /// It cannot be connected. What was set up by then remains.
     pub async fn attach_borrowed(&self, workload: &Arc<Workload>) -> Result<SandboxInfo, NetworkError> {
         let info = self.wire(workload, None).await?;
-        drop(self.adopted.lock().remove(&workload.id));
         if !self.dns.change(&workload.id, self.requester(workload, &info)) {
             let sockets = self.open_sockets(&info).await?;
             self.serve_names(workload, &info, sockets).await?;

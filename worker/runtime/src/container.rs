@@ -8,7 +8,7 @@ use proto::model::{
 use serde::{Deserialize, Serialize};
 use shim_wire::{ExitStatus, Status};
 
-use crate::{HealthCheck, Logging, NameServers, SharedNetwork};
+use crate::{HealthCheck, Logging, NameServers, ResolverSettings, SharedNetwork};
 
 /// The task and service to which a container belongs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +101,9 @@ pub struct ContainerRecord {
     /// The container whose `/etc/hosts` and so on it uses, because it shares that one's network.
     #[serde(default)]
     pub shares_with: Option<ContainerId>,
+    /// `None` if it has another's `resolv.conf`, or was started by release 1.0 or earlier.
+    #[serde(default)]
+    pub resolver: Option<ResolverSettings>,
     /// The signal that asks it to stop, e.g. 15.
     pub stop_signal: i32,
     /// How long to wait between that signal and SIGKILL, in ms.
@@ -116,6 +119,14 @@ pub struct ContainerRecord {
     /// Where its output goes.
     #[serde(default)]
     pub logging: Logging,
+}
+
+impl NewContainer {
+    /// `None` if it uses the files of the container whose network it shares.
+    pub(crate) fn resolver_settings(&self) -> Option<ResolverSettings> {
+        let servers = self.netns.is_some().then_some(self.name_servers);
+        self.shared.is_none().then(|| ResolverSettings { given: self.spec.dns.clone(), servers })
+    }
 }
 
 impl ContainerRecord {

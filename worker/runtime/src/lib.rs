@@ -47,11 +47,13 @@ pub use images::{Freshness, Images};
 pub use logging::{Logging, hostname};
 pub use logs::{LogLine, LogOptions};
 pub use prepare::unified_cgroups;
-pub use resolution::{NameServers, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains};
+pub use resolution::{
+    NameServers, ResolverSettings, SharedNetwork, hosts::HostsEdit, resolv_conf::RESOLVER, search_domains,
+};
 pub use runtime::Runtime;
 pub use shim::{
-    AttachOptions, Attached, AttachedInput, AttachedOutput, ExecConfig, ExecIo, ExecSession, Output,
-    ShimRuntime,
+    AttachOptions, Attached, AttachedInput, AttachedOutput, ExecConfig, ExecIo, ExecSession,
+    FollowedResolvers, Output, ShimRuntime,
 };
 pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
 pub use table::Claim;

@@ -140,6 +140,7 @@ pub fn prepare(
         created_at: Timestamp::now().0,
         netns: config.netns.clone(),
         shares_with: config.shared.as_ref().map(|shared| shared.container.clone()),
+        resolver: config.resolver_settings(),
         stop_signal: bundle.stop_signal,
         stop_grace_ms: config
             .spec

@@ -152,6 +152,13 @@ impl Table {
         recorded.or(rows.prepared.get(id)).or_else(|| rows.claims.get(id)?.image.as_ref()).cloned()
     }
 
+    /// The records of the containers that have a process.
+    pub fn running(&self) -> Vec<Arc<ContainerRecord>> {
+        let table = self.lock();
+        let running = table.containers.values().filter(|entry| entry.state.borrow().pid().is_some());
+        running.map(|entry| entry.record.clone()).collect()
+    }
+
     /// Which containers use which volumes, or will use them.
     pub fn volume_users(&self) -> BTreeMap<String, BTreeSet<ContainerId>> {
         let mut users = BTreeMap::<String, BTreeSet<ContainerId>>::new();

@@ -13,7 +13,7 @@ use shim_wire::{
     cgroup::{Hierarchy, hierarchies},
 };
 
-use crate::{cgroup, restrictions::Restrictions};
+use crate::{cgroup, etc, hook, restrictions::Restrictions};
 
 const CONFIG_FILE: &str = "config.json";
 
@@ -35,6 +35,8 @@ pub fn split(shim: &ShimSpec) -> Result<(PathBuf, Restrictions)> {
     if let Some(linux) = spec.linux_mut() {
         linux.set_seccomp(None);
     }
+    etc::skip_unplaceable(&mut spec);
+    hook::capture_output(&mut spec, &shim.run_dir);
     let hierarchies = hierarchies();
     if hierarchies.iter().any(|hierarchy| !hierarchy.controllers.is_empty()) {
         // The container inherits these groups, also as the roots of a cgroup namespace. The shim checks that, and reports errors.

@@ -26,7 +26,7 @@ use shim_wire::{CopyUp, DEV_ASIDE, Directory, FILES_DIR, Rootfs, STATE_DIR, Shar
 use crate::{
     bundle,
     error_log::{self, ErrorLog},
-    files, mounts,
+    etc, files, hook, mounts,
     program::Program,
 };
 
@@ -93,8 +93,11 @@ pub fn create(
         builder.as_init(&bundle).with_systemd(false).with_detach(true).as_sibling(true).build().map_err(
             |error| {
                 let message = error_log::readable(&error, causes);
-                match mismatched_mount(spec) {
-                    Some(mount) => anyhow!("{message}: {mount}"),
+                // Of an error in another of its processes, libcontainer passes on only a text.
+                let culprit =
+                    if message.contains("hook") { hook::last(&spec.run_dir) } else { mismatched_mount(spec) };
+                match culprit {
+                    Some(culprit) => anyhow!("{message}: {culprit}"),
                     None => anyhow!(message),
                 }
             },
@@ -260,6 +263,9 @@ fn make_directory(root: &OwnedFd, directory: &Directory) -> Result<()> {
 /// Copies the image's content at a volume's path into the volume, if the volume is empty.
 fn copy_up(root: &OwnedFd, copy: &CopyUp) -> Result<()> {
     let Ok(from) = open_in_root(root, &copy.from, libc::O_RDONLY | libc::O_DIRECTORY) else { return Ok(()) };
+    if copy.from == Path::new(etc::DIR) {
+        etc::make_places(&from);
+    }
     Ok(volume::fill(&from, &copy.to)?)
 }
 

@@ -4,6 +4,7 @@
 //!   single thread with one `poll` loop.
 //! * `reap` cleans up after a shim that was killed.
 //! * `exec` enters a running container, runs a program there and returns its exit code.
+//! * `hook` becomes one of a container's OCI hooks.
 //!
 //! The formats of all files and messages are in the crate `shim_wire`.
 
@@ -18,8 +19,10 @@ mod create;
 mod creator;
 mod device_filter;
 mod error_log;
+mod etc;
 mod exec;
 mod files;
+mod hook;
 mod logfile;
 mod monitor;
 mod mounts;
@@ -55,6 +58,9 @@ fn dispatch(args: &[OsString]) -> Result<ExitCode> {
         [verb, dir] if verb == "run" => run::run(Path::new(dir)).map(|()| ExitCode::SUCCESS),
         [verb, dir] if verb == "reap" => run::reap(Path::new(dir)).map(|()| ExitCode::SUCCESS),
         [verb, request] if verb == "exec" => exec::exec(Path::new(request)).map(ExitCode::from),
+        [verb, output, program, name, args @ ..] if verb == "hook" => {
+            hook::exec(Path::new(output), program, name, args).map(|()| ExitCode::SUCCESS)
+        }
         [verb] if verb == "version" => {
             println!("{}", env!("CARGO_PKG_VERSION"));
             Ok(ExitCode::SUCCESS)

@@ -125,6 +125,12 @@ fn files_lie_above_a_volume_and_are_read_only_with_the_root() -> Result<()> {
         &run("--volume=conf:/etc", "cat /etc/hostname /etc/hosts /etc/resolv.conf")?,
         &["own\n", "localhost", "nameserver"],
     )?;
+    has(&run("--volume=new:/etc:ro", "cat /etc/hostname /etc/resolv.conf")?, &["own\n", "nameserver"])?;
+    let dir = cluster.manager().dir().join("etc");
+    std::fs::create_dir(&dir)?;
+    std::fs::write(dir.join("hostname"), "hidden")?;
+    let bind = format!("--volume={}:/etc:ro", dir.display());
+    ensure!(run(&bind, "cat /etc/*")? == "own", "those without a place are left out");
     ensure!(
         run("--read-only", "touch /etc/hosts /etc/resolv.conf /etc/hostname 2>&1 | grep -c Read-only")?
             == "3"

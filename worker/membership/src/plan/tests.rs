@@ -12,7 +12,7 @@ use crate::{Addresses, Certificate, Claim, Machine, ManagerList, Schedule, Scope
 fn machine(host: u8, mac: u8) -> Machine {
     let addrs = vec![SubnetAddr::single([192, 0, 2, host].into())];
     let device = Device { name: "eth0".into(), mtu: 1500, up: true, managed: false, addrs };
-    let network = HostFacts { devices: vec![device], routes: Vec::new() };
+    let network = HostFacts { devices: vec![device], ..HostFacts::default() };
     Machine { network, cards: vec![("eth0".into(), [mac; 6])], ..Machine::default() }
 }
 

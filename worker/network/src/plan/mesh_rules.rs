@@ -8,12 +8,9 @@ use kernel::{IpFamily, NsObserved, Rule, observed::ForeignRule};
 use super::{
     Obstacle,
     mesh::has,
-    policy::{RP_FILTER, strict_interfaces},
+    policy::{MAIN_PREF, RP_FILTER, strict_interfaces},
 };
 use crate::desired::{Mesh, NodeDesired};
-
-/// Their usual preference: after `local` (0), but before most others.
-const PREF: u32 = 90;
 
 /// Whether the kernel checks the reverse paths of the mesh's packets, or may do so with their marks: nothing announces a change of
 /// `src_valid_mark`. Other hosts are spared the rules and lookups that it takes to pass the check.
@@ -33,15 +30,10 @@ pub(super) fn checks_reverse_paths(seen: Option<&NsObserved>) -> bool {
 /// go by those.
 pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserved>) -> BTreeSet<Rule> {
     let marks = desired.marks;
-    let rule = |family, fwmark| {
-        // A rule that is added without a preference, as wg-quick's are, goes before all that are there. So ours move.
-        let rivals = seen.into_iter().flat_map(|seen| rivals(desired, seen, family));
-        let pref = rivals.filter_map(|rule| rule.pref.checked_sub(1)).fold(PREF, u32::min);
-        Rule {
-            fwmark: Some(fwmark),
-            protected: true,
-            ..Rule::lookup(family, pref, desired.names.mesh_routes)
-        }
+    let rule = |family, fwmark| Rule {
+        fwmark: Some(fwmark),
+        protected: true,
+        ..Rule::lookup(family, pref(seen, family), desired.names.mesh_routes)
     };
     let mut rules = match checks_reverse_paths(seen) {
         true => vec![
@@ -62,6 +54,14 @@ pub(super) fn wanted(desired: &NodeDesired, mesh: &Mesh, seen: Option<&NsObserve
         rule(IpFamily::V6, marks.rule()),
     ]);
     rules.into_iter().filter(|rule| has(mesh, rule.family == IpFamily::V4)).collect()
+}
+
+/// Before all rules of others, and before ours for the bridges, which are right before those. But no earlier: a rule that is added
+/// without a preference, as wg-quick's are, goes before all that are there, and would then overtake numbered ones that come later.
+fn pref(seen: Option<&NsObserved>, family: IpFamily) -> u32 {
+    let others = seen.into_iter().flat_map(|seen| &seen.foreign_rules).filter(|rule| rule.family == family);
+    let first = others.map(|rule| rule.pref).filter(|pref| *pref > 0).fold(MAIN_PREF, u32::min);
+    first.saturating_sub(2)
 }
 
 /// Rules of others that may take the mesh's packets. Outside of our mask, a mark can have any bits.

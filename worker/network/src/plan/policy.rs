@@ -22,7 +22,7 @@ use super::{Obstacle, Planner, Unit, UnitKey, diff::Diff, rulesets};
 use crate::desired::NodeDesired;
 
 /// The preference of the kernel's own rule for the main table.
-const MAIN_PREF: u32 = 32766;
+pub(super) const MAIN_PREF: u32 = 32766;
 
 /// The upper half of a mark, in which the lower byte is an `n` and the other counts from `FIRST_MARK`. The mesh's marks, and those
 /// that mwan3, Cilium and kube-proxy test, are in the lower half.

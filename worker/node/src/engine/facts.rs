@@ -7,14 +7,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use diagnosis::facts::{ClosedPort, Host, Table, Underlay};
+use diagnosis::facts::{ClosedPort, Host, RuleSource, Table, TransportRule, Underlay};
 use dns::{Inside, Server, upstream::is_silent};
 use futures::future::join_all;
 use kernel::{
-    KernelError, Ns, capacity,
+    IpFamily, KernelError, Ns, capacity,
     facts::{self, HostFacts},
     listeners::Listeners,
     netns,
+    observed::ForeignRule,
 };
 use network::{flows::End, services::published::LONG};
 use proto::model::{
@@ -63,7 +64,10 @@ impl Engine {
                 underlay.and_then(|underlay| facts::holder_of_port(Protocol::Udp, underlay.port));
         }
         match HostFacts::read() {
-            Ok(facts) => host.routes = facts.routes,
+            Ok(facts) => {
+                host.transport_rules = transport_rules(&facts, containers);
+                host.routes = facts.routes;
+            }
             Err(error) => host.unchecked.push(("routes".into(), error.to_string())),
         }
         host.mac = underlay.and_then(|underlay| facts::mac(underlay.device.as_ref()?));
@@ -219,4 +223,26 @@ impl Engine {
         };
         if found.as_ref().is_ok_and(Vec::is_empty) || goes_on() { found } else { Ok(Vec::new()) }
     }
+}
+
+/// Those that are for other machines' addresses do not concern containers.
+fn transport_rules(facts: &HostFacts, containers: &[ContainerView]) -> Vec<TransportRule> {
+    let is_routing = containers.iter().any(|container| container.run.netns.is_some());
+    let describe = |rule: &ForeignRule| {
+        let selector = rule.by_transport?;
+        let source = match selector.from {
+            Some(from) => {
+                facts.addresses().any(|own| from.contains(&own)).then_some(RuleSource::OwnAddress)?
+            }
+            None if rule.is_for_host_only => is_routing.then_some(RuleSource::Machine)?,
+            None => RuleSource::Any,
+        };
+        Some(TransportRule {
+            is_ipv6: rule.family == IpFamily::V6,
+            priority: rule.pref,
+            source,
+            source_ports: selector.first_port..=selector.last_port,
+        })
+    };
+    facts.rules.iter().filter_map(describe).collect()
 }

@@ -395,6 +395,19 @@ impl Engine {
         (runtime::RESOLVER, concurrency::blocking(|| runtime::search_domains(&defaults.dns)))
     }
 
+    /// Gives running containers the machine's present name servers and search domains. Blocks.
+    pub fn follow_resolvers(&self, followed: &mut runtime::FollowedResolvers) {
+        self.0.runtime.follow_resolvers(followed);
+    }
+
+    /// The addresses that `host-gateway` stands for.
+    ///
+    /// # Errors
+    /// The settings name none, and there is no default bridge.
+    pub async fn host_gateways(&self) -> Result<Vec<std::net::IpAddr>, ApiError> {
+        Ok(crate::host_gateway::addresses(&self.0.networks, &self.0.defaults).await?)
+    }
+
     /// The resolver's counters.
     pub fn dns_counts(&self) -> &DnsCounts {
         &self.0.dns_counts

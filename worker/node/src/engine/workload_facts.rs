@@ -194,6 +194,7 @@ impl Engine {
                 owner: Subject::Service(share.service_name.clone()),
                 port: range.first,
                 addr,
+                target: None,
             }));
         }
         for container in containers.iter().filter(|container| self.published(container).is_some()) {
@@ -204,6 +205,7 @@ impl Engine {
                     owner: self.subject_of(container),
                     port: p.published,
                     addr: p.host_ip,
+                    target: Some(p.target),
                 }));
             }
         }

@@ -25,6 +25,7 @@ use tokio::sync::OnceCell;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    defaults::CurrentDefaults,
     images::{Transfer, reference, transfer},
     internal,
 };
@@ -54,6 +55,7 @@ struct Inner {
     runtime: OnceCell<Arc<ShimRuntime>>,
     directories: Directories,
     events: Arc<Events>,
+    defaults: CurrentDefaults,
     installed: Mutex<BTreeMap<ContainerId, ManagedPlugin>>,
     supervisors: Mutex<BTreeMap<ContainerId, AbortOnDropHandle<()>>>,
     /// By short name, while a plugin is changed.
@@ -69,7 +71,11 @@ impl ManagedPlugins {
     ///
     /// # Errors
     /// Their directory cannot be read.
-    pub async fn open(config: ShimConfig, events: Arc<Events>) -> Result<Self, ApiError> {
+    pub async fn open(
+        config: ShimConfig,
+        events: Arc<Events>,
+        defaults: CurrentDefaults,
+    ) -> Result<Self, ApiError> {
         let directories = Directories::of(&config.data_root, &config.exec_root);
         let config = ShimConfig {
             data_root: config.data_root.join(DIR),
@@ -86,6 +92,7 @@ impl ManagedPlugins {
             runtime,
             directories,
             events,
+            defaults,
             installed,
             supervisors,
             locks,

@@ -24,6 +24,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{ManagedPlugin, ManagedPlugins};
 use crate::internal;
 
+const DOCKERS_STATE_DIR: &str = "/var/lib/docker/plugins";
+const STATE_DIR: &str = "state";
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(250);
@@ -98,10 +100,33 @@ impl ManagedPlugins {
             Ok(ContainerState::Created { .. }) => {}
             Ok(ContainerState::Exited(_)) | Err(_) => {
                 blocking(|| prepare(&address)).map_err(internal)?;
-                runtime.create(container(plugin, &address)).await?;
+                let mut container = container(plugin, &address);
+                blocking(|| self.redirect(&mut container.spec.mounts)).map_err(internal)?;
+                runtime.create(container).await?;
             }
         }
         Ok(runtime.start(&plugin.id).await.map(drop)?)
+    }
+
+    /// Plugins mean this daemon by Docker's paths, and keep their state in a directory that dockerd always has. Blocks.
+    fn redirect(&self, mounts: &mut [Mount]) -> io::Result<()> {
+        let own = self.0.config.lock().data_root.join(STATE_DIR);
+        for mount in mounts.iter_mut() {
+            let Ok(below) = Path::new(&mount.source).strip_prefix(DOCKERS_STATE_DIR) else { continue };
+            let ours = own.join(below);
+            // What plugins have stored at Docker's path is used until somebody moves it.
+            if Path::new(&mount.source).exists() && !ours.exists() {
+                continue;
+            }
+            if !ours.exists() {
+                fs::create_dir_all(&ours)?;
+            }
+            mount.source = ours.display().to_string();
+        }
+        if let Some(paths) = &self.0.defaults.borrow().docker_paths {
+            paths.redirect(mounts);
+        }
+        Ok(())
     }
 
     pub(super) async fn stop(&self, plugin: &ManagedPlugin) -> Result<(), ApiError> {

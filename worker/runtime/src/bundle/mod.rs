@@ -23,7 +23,7 @@ use userns::UserNamespace;
 
 use super::{
     NewContainer, Result, RuntimeError,
-    resolution::{Machine, NameServers, PRISTINE, WITH_RESOLVER, hosts, resolv_conf},
+    resolution::{Machine, hosts, resolv_conf},
 };
 
 mod capabilities;
@@ -220,26 +220,18 @@ fn rlimit(Ulimit { name, soft, hard }: &Ulimit) -> Result<PosixRlimit> {
 fn resolution(inputs: &Inputs<'_>, hostname: &str) -> Vec<(&'static str, String)> {
     let Inputs { config, machine, .. } = inputs;
     let spec = &config.spec;
-    if config.shared.is_some() {
-        return Vec::new();
-    }
-    let mut files = vec![("hostname", format!("{hostname}\n"))];
-    if config.netns.is_none() {
-        files.push(("hosts", hosts::on_machine(&machine.hosts, &spec.hosts)));
-        files.push(("resolv.conf", resolv_conf::on_machine(machine, &spec.dns)));
-        return files;
-    }
-    let own_names = hosts::own_names(hostname, &spec.domainname);
-    let ipv6 = spec.sysctls.get("net.ipv6.conf.all.disable_ipv6").is_none_or(|value| value.trim() != "1");
-    files.push(("hosts", hosts::of_container(&own_names, &config.addrs, &spec.hosts, ipv6)));
-    let asks = |servers| resolv_conf::of_container(machine, &spec.dns, servers);
-    let resolv_conf = asks(config.name_servers);
-    if config.name_servers != NameServers::Resolver {
-        // The container may be connected to a network with a resolver while it runs.
-        files.push((PRISTINE, resolv_conf.clone()));
-        files.push((WITH_RESOLVER, asks(NameServers::Resolver)));
-    }
-    files.push(("resolv.conf", resolv_conf));
+    let Some(settings) = config.resolver_settings() else { return Vec::new() };
+    let hosts = if config.netns.is_some() {
+        let own_names = hosts::own_names(hostname, &spec.domainname);
+        let ipv6 = spec.sysctls.get("net.ipv6.conf.all.disable_ipv6").is_none_or(|value| value.trim() != "1");
+        hosts::of_container(&own_names, &config.addrs, &spec.hosts, ipv6)
+    } else {
+        hosts::on_machine(&machine.hosts, &spec.hosts)
+    };
+    let versions = resolv_conf::versions(machine, &settings);
+    let mut files = vec![("hostname", format!("{hostname}\n")), ("hosts", hosts)];
+    files.extend(versions.first().map(|(_, text)| ("resolv.conf", text.clone())));
+    files.extend(versions);
     files
 }
 

@@ -9,11 +9,11 @@ use proto::{
     model::{ContainerId, ContainerSpec, MachineNamespace, Mount, MountKind, MountPoint},
     rules::mount::{self, Propagation, Recursion, clean},
 };
-use shim_wire::{CopyUp, DEV_ASIDE, FILES_DIR, SharedMount, VolumeMount};
+use shim_wire::{CopyUp, DEV_ASIDE, ETC_FILES, FILES_DIR, SharedMount, VolumeMount};
 
 use super::{INIT_INSIDE, Inputs};
 use crate::{
-    Result, RuntimeError, resolution,
+    Result, RuntimeError,
     volumes::{self, file_system, is_leased, staging},
 };
 
@@ -113,9 +113,9 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
         mounts.points.push(point);
     }
     // Last, so that no other mount hides them.
-    for name in resolution::FILES {
+    for name in ETC_FILES {
         let target = format!("/etc/{name}");
-        if mounts.points.iter().all(|point| !replaces(point, &target)) {
+        if mounts.points.iter().all(|point| clean(&point.target) != Path::new(&target)) {
             list.push(bind(
                 &inputs.etc.join(name),
                 &target,
@@ -129,12 +129,6 @@ pub fn mounts(inputs: &Inputs<'_>) -> Result<(Vec<oci::Mount>, Mounts)> {
     list.extend(files.map(|(n, file)| bind(&dir.join(n.to_string()), &file.target, &options)));
     mounts.has_dev = put_dev_aside(&mut list);
     Ok((list, mounts))
-}
-
-/// Whether a user's mount provides a file in `/etc`. Below a read-only one, ours could not be given a place.
-fn replaces(point: &MountPoint, file: &str) -> bool {
-    let target = clean(&point.target);
-    target == Path::new(file) || (target == Path::new("/etc") && point.read_only)
 }
 
 /// libcontainer creates device nodes in whatever is mounted at `/dev`, and fails if they exist, as they do in the host's

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use shim_wire::CopyUp;
 
 use super::*;
+use crate::resolution::{NameServers, PRISTINE, WITH_RESOLVER};
 
 fn config(spec: ContainerSpec) -> NewContainer {
     NewContainer {
@@ -262,7 +263,7 @@ fn mounts_at_dev_are_put_aside() {
     let mounts = oci["mounts"].as_array().unwrap().iter();
     let places: Vec<_> = mounts.map(|m| text(m, "source") + " " + &text(m, "destination")).collect();
     assert!(
-        places[..places.len() - crate::resolution::FILES.len()]
+        places[..places.len() - shim_wire::ETC_FILES.len()]
             .ends_with(&["/dev /dev/.mounted", "/y /device", "/x /dev/.mounted/shm"].map(str::to_owned)),
         "{places:?}"
     );

@@ -81,6 +81,9 @@ impl ShimRuntime {
         });
         let created = async {
             self.volumes.provide(&mut config.spec.mounts).await?;
+            if config.task.is_some() {
+                self.volumes.adopt_options(&config.spec.mounts).await?;
+            }
             let leased = self.volumes.leases.take(&config.id, &config.spec.mounts).await?;
             let prepare = move || prepare::prepare(&shim_config, &images, &image, &config, &leased, &joined);
             let mut record = spawn_blocking(prepare).await??;

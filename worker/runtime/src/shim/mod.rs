@@ -58,9 +58,11 @@ mod creation;
 mod exec;
 mod format_1;
 mod groups;
+mod resolvers;
 
 pub use attach::{AttachOptions, Attached, AttachedInput, AttachedOutput, Output};
 pub use exec::{ExecConfig, ExecIo, ExecSession};
+pub use resolvers::FollowedResolvers;
 
 /// How long the daemon's start waits for the shims. Until a later answer, a container's files tell its state.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(1);

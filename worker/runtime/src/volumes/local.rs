@@ -144,6 +144,12 @@ pub fn set_labels(root: &Path, name: &str, labels: BTreeMap<String, String>) -> 
     save_json(&root.join(name).join(METADATA_FILE), &VolumeMetadata { labels, options: BTreeMap::new() })
 }
 
+/// Replaces a volume's options. Blocks.
+pub fn set_options(root: &Path, name: &str, options: BTreeMap<String, String>) -> Result<()> {
+    let metadata = VolumeMetadata { options, ..VolumeMetadata::read(root, name) };
+    save_json(&root.join(name).join(METADATA_FILE), &metadata)
+}
+
 /// Removes a volume with all its files. `guard` is dropped as soon as the name is free, since deleting may take long.
 pub async fn remove(root: &Path, name: &str, guard: impl Send) -> Result<()> {
     let (dir, away) = (root.join(name), scratch_path(root));

@@ -193,6 +193,21 @@ impl Volumes {
         Ok(())
     }
 
+    /// Gives local volumes the options that a task's mounts have, so that everybody finds them where the task does. One with files
+    /// in its own directory keeps its options, since a device would hide these from all.
+    pub(crate) async fn adopt_options(&self, mounts: &[Mount]) -> Result<()> {
+        let is_local = |mount: &&Mount| mount.kind == MountKind::Volume && mount.plugin().is_none();
+        for Mount { source: name, driver_options: options, .. } in mounts.iter().filter(is_local) {
+            let _lock = self.leases.locks.lock(name).await;
+            let Some(volume) = blocking(|| local::read(&self.root, name)) else { continue };
+            if volume.options != *options && !blocking(|| local::has_files(&volume.path))? {
+                blocking(|| local::set_options(&self.root, name, options.clone()))?;
+                self.emit("update", name, LOCAL_DRIVER);
+            }
+        }
+        Ok(())
+    }
+
     /// Adds what mounts leave out, as far as it is known without asking plugins. Blocks.
     pub(crate) fn complete(&self, mounts: &mut [Mount]) {
         for mount in mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {

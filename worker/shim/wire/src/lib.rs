@@ -36,6 +36,8 @@ pub const SOCKET_FILE: &str = "shim.sock";
 pub const STATE_DIR: &str = "state";
 /// Directory in a container's run directory for its files in memory; visible only in the container.
 pub const FILES_DIR: &str = "files";
+/// The files for name resolution, in a container's directory and in its `/etc`.
+pub const ETC_FILES: [&str; 3] = ["hostname", "hosts", "resolv.conf"];
 /// Path in the container at which a user's mount for `/dev` is kept until it is moved there ([`ShimSpec::has_dev`]).
 pub const DEV_ASIDE: &str = "/dev/.mounted";
 /// What a shim prints to standard output when its container is created and the socket is ready.

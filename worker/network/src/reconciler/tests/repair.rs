@@ -26,7 +26,7 @@ fn check_repair(way: Way) {
     }
     println!("a light pass: {:?}", began.elapsed() / 20);
 
-    a.sh("nft flush ruleset; ip link del rn-ingress; ip rule del pref 90");
+    a.sh("nft flush ruleset; ip link del rn-ingress; ip rule del table 29294");
     assert!(tcp(&client, "10.77.0.1:8080").is_err());
     a.pass(Depth::Light);
     nothing_to_do(&mut a);

@@ -67,6 +67,7 @@ impl FakeRuntime {
             domainname: String::new(),
             netns: config.netns,
             shares_with: None,
+            resolver: None,
             stop_signal: 15,
             stop_grace_ms: 100,
             apparmor_profile: String::new(),
