@@ -126,9 +126,13 @@ test-upgrade: deps ## take swarms from each released version to this build and b
 	cargo build --workspace $(STARTED)
 	cargo test --workspace --no-fail-fast --test operations -- --ignored --nocapture --test-threads=1
 
-test-clients: deps ## let docker-py, bollard, Traefik, compose, Ansible and dockerd judge rnd (needs root, PyPI, crates.io, conda-forge)
-	cargo build --workspace $(PROGRAMS)
+test-clients: BUILDX := $(CARGO_TARGET_DIR)/clients/buildx
+test-clients: deps ## let docker-py, bollard, Traefik, compose, buildx, Ansible and dockerd judge rnd (needs root, PyPI, crates.io, conda-forge)
+	cargo build --workspace $(STARTED)
 	@deploy/scripts/test-clients.sh $(BIN)
+	@[ -e $(BUILDX) ] || micromamba create -y -q -p $(BUILDX) -c conda-forge docker-buildx docker-compose >/dev/null
+	@command -v buildkitd >/dev/null || echo "SKIPPED: the container rn-buildkit, for want of a buildkitd on the PATH"
+	PATH=$(BUILDX)/bin:$$PATH cargo test --workspace --test docker -- --ignored buildx::$$(command -v buildkitd >/dev/null || echo running)
 
 # Each simulation runs a whole cluster in one process, on a simulated network, disk and clock. The same seed gives the same run.
 sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands

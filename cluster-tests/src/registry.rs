@@ -15,6 +15,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use serde_json::{Value, json};
 
 use crate::{Namespace, lan::run, wait};
@@ -217,4 +218,11 @@ fn architecture() -> &'static str {
         "aarch64" => "arm64",
         other => other,
     }
+}
+
+/// A certificate as `openssl req -x509` makes it, and its key.
+pub fn self_signed(name: &str) -> Result<(rcgen::Certificate, KeyPair)> {
+    let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    Ok((params.self_signed(&key)?, key))
 }

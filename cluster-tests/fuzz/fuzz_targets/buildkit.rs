@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use messages::Solve;
 
 fuzz_target!(|bytes: &[u8]| {
-    let _ = messages::hide_snapshotter(bytes);
+    let _ = messages::as_dockerds_workers(bytes, Some([172, 17, 0, 1].into()));
     if let Ok(solve) = Solve::edit(bytes) {
         assert!(Solve::edit(&solve.request).is_ok_and(|again| again.request == solve.request));
     }

@@ -13,12 +13,11 @@ use cluster_tests::{
     Cluster, Host,
     docker::CLIENT,
     image::IMAGE,
-    registry::{Registry, USER, digest, empty_image},
+    registry::{Registry, USER, digest, empty_image, self_signed},
     stand_in::{answer, challenge, serve},
 };
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use ring::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair},
@@ -28,13 +27,6 @@ use serde_json::{Value, json};
 /// A user who gets an identity token at the login, as at Azure's registries.
 const TOKEN_USER: (&str, &str) = ("bob", "battery staple");
 const IDENTITY_TOKEN: &str = "refresh me";
-
-/// A certificate as `openssl req -x509` makes it, and its key.
-fn self_signed(name: &str) -> Result<(rcgen::Certificate, KeyPair)> {
-    let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    Ok((params.self_signed(&key)?, key))
-}
 
 /// Debian's registry behind a token service that, like Docker Hub's, grants nothing on a repository that does not exist,
 /// unless it is for a push.

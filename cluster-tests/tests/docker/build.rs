@@ -1,15 +1,9 @@
-//! `docker build`, with our own builder and with BuildKit.
+//! `docker build` with our own builder.
 
-use std::{env, fs, os::unix::fs::symlink};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{
-    Cluster, builds,
-    docker::CLIENT,
-    image::{self, IMAGE},
-    lan::run,
-    registry::Registry,
-};
+use cluster_tests::{Cluster, builds, docker::CLIENT, image::IMAGE};
 use skip::Need;
 
 #[test]
@@ -80,74 +74,5 @@ END
     ensure!(build("2")? == "hello 12hushbound\n750");
     ensure!(host.http("POST", "/build/prune?all=1")?.status == 200);
     ensure!(build("3")? == "hello 3hushbound\n750");
-    Ok(())
-}
-
-/// Neither Debian nor conda-forge has a `buildkitd`, so the image is made of the machine's.
-#[test]
-#[ignore = "needs buildkitd, docker-compose 2 or later, and a docker-buildx that reports 0.17 or later, on the PATH"]
-fn buildx_builds_into_the_store_by_a_buildkit_container() -> Result<()> {
-    let cluster = Cluster::without_swarm(1)?;
-    let host = cluster.manager();
-    let find = |name: &str| {
-        let path = env::var_os("PATH").unwrap_or_default();
-        env::split_paths(&path).map(|dir| dir.join(name)).find(|path| path.exists()).context(name.to_owned())
-    };
-    let [root, dir, plugins] =
-        ["buildkit", "context", ".docker/cli-plugins"].map(|name| host.dir().join(name));
-    for dir in [&root, &dir, &plugins] {
-        fs::create_dir_all(dir)?;
-    }
-    for plugin in ["docker-buildx", "docker-compose"] {
-        symlink(find(plugin)?, plugins.join(plugin))?;
-    }
-    let docker = |line: &str| {
-        let mut command = host.docker_command(&Vec::from_iter(line.split(' ')));
-        let command = command
-            .env_remove("DOCKER_BUILDKIT")
-            .env("DOCKER_CONFIG", host.dir().join(".docker"))
-            .current_dir(&dir);
-        anyhow::Ok(String::from_utf8(run(command)?.stdout)?.trim().to_owned())
-    };
-    let registry =
-        Registry::start(&host.ns, ([127, 0, 0, 1], 5000).into(), &host.dir().join("registry"), false)?;
-    let (base, app) = (registry.name("base"), registry.name("app"));
-    host.rnctl(&["tag", IMAGE, &base])?;
-    host.rnctl(&["push", &base])?;
-    let steps = "RUN --mount=type=secret,id=token cat /run/secrets/token >/made\nCMD cat /made";
-    fs::write(dir.join("Dockerfile"), format!("FROM {base}\n{steps}"))?;
-    fs::write(dir.join("token"), "hush")?;
-    let secret = "--secret id=token,src=token";
-    let refusal = format!("{:?}", docker(&format!("build {secret} .")).unwrap_err());
-    ensure!(refusal.contains("DOCKER_BUILDKIT=0"), "{refusal}");
-
-    image::copy_program(&find("runc")?, &root)?;
-    fs::copy(find("buildkitd")?, root.join("bin/buildkitd"))?;
-    fs::write(
-        root.join("Dockerfile"),
-        format!("FROM {IMAGE}\nCOPY . /\nVOLUME /var/lib/buildkit\nENTRYPOINT [\"buildkitd\"]"),
-    )?;
-    host.rnctl(&["build", "-t", "moby/buildkit:buildx-stable-1", root.to_str().unwrap()])?;
-    let id = docker(&format!("build -q {secret} ."))?;
-    ensure!(host.rnctl(&["run", "--rm", &id])? == "hush");
-    docker(&format!("build {secret} --push -t {app} ."))?;
-    ensure!(
-        host.rnctl(&["run", "--rm", &app])? == "hush" && host.rnctl(&["pull", &app])?.contains("up to date")
-    );
-    docker(&format!("build {secret} --output out ."))?;
-    ensure!(fs::read_to_string(dir.join("out/made"))? == "hush");
-
-    let service = |word| {
-        format!(
-            "{{build: {{dockerfile_inline: \"FROM {base}\\nRUN echo {word} >/made\"}}, command: cat /made}}"
-        )
-    };
-    fs::write(
-        dir.join("compose.yml"),
-        format!("services: {{a: {}, b: {}}}", service("first"), service("second")),
-    )?;
-    let said = docker("compose up --build")?;
-    ensure!(said.contains("first") && said.contains("second"), "{said}");
-    ensure!(docker("builder prune -af")?.contains("Total"));
     Ok(())
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod build;
+mod buildx;
 mod connect;
 mod containers;
 mod failed_starts;

@@ -96,9 +96,14 @@ pub async fn auth(State(engine): State<Engine>, Json(auth): Json<AuthConfig>) ->
     }
 }
 
-/// `POST /build/prune`, which `docker system prune` also calls. The other steps of builds are cached in their images.
-pub async fn prune_builds(State(engine): State<node::engine::Engine>) -> Answer {
-    let (names, reclaimed) = engine.builds().prune().await;
+/// `POST /build/prune`, which `docker system prune` also calls. Our own builder's steps are cached in their images.
+pub async fn prune_builds(State(swarm): State<crate::swarm::Swarm>, query: Params) -> Answer {
+    let of_buildkit = super::buildkit::cache::prune(&swarm, &query).await?;
+    let (mut names, mut reclaimed) = swarm.context.engine.builds().prune().await;
+    for record in of_buildkit {
+        names.push(record.id);
+        reclaimed += record.bytes;
+    }
     json(
         &serde_json::json!({"CachesDeleted": Some(names).filter(|names| !names.is_empty()), "SpaceReclaimed": reclaimed}),
     )

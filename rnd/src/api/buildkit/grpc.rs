@@ -106,14 +106,14 @@ pub fn frame_bytes(bytes: Bytes) -> Bytes {
     frame(&bytes.encode_to_vec())
 }
 
-/// The content of a stream of such messages.
-pub fn bytes(body: Body) -> impl Stream<Item = io::Result<Bytes>> + Send {
+/// The messages of a stream. As [`Bytes`], the content of those of [`frame_bytes`].
+pub fn messages<M: Message + Default>(body: Body) -> impl Stream<Item = io::Result<M>> + Send {
     let reader = StreamReader::new(body.into_data_stream().map(|data| data.map_err(io::Error::other)));
     let frames = LengthDelimitedCodec::builder()
         .length_field_offset(1)
         .max_frame_length(MAX_MESSAGE_BYTES)
         .new_read(reader);
-    frames.map(|frame| Bytes::decode(frame?.freeze()).map_err(io::Error::other))
+    frames.map(|frame| M::decode(frame?.freeze()).map_err(io::Error::other))
 }
 
 /// The message of a call that is no stream, and what follows it.
@@ -125,7 +125,7 @@ pub async fn only_message(body: Body) -> Result<(Bytes, Option<HeaderMap>), ApiE
 
 pub async fn edit_answer(
     answer: Response,
-    edit: fn(&[u8]) -> Result<Vec<u8>, ApiError>,
+    edit: impl FnOnce(&[u8]) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
     // An error has no message.
     if answer.headers().contains_key("grpc-status") {

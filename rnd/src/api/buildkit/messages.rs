@@ -1,7 +1,9 @@
 //! Changes single fields of BuildKit's messages, and leaves those that we do not know as they are. Pure.
 
+use std::net::IpAddr;
+
 use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
+    DecodeContext, WireType, bytes, decode_key, decode_varint, encode_key, encode_varint, skip_field, string,
 };
 use proto::error::ApiError;
 
@@ -12,8 +14,10 @@ const EXPORTER_TYPE: u32 = 1;
 const LIST_WORKERS_RECORDS: u32 = 1;
 const WORKER_LABELS: u32 = 2;
 const ENTRY_KEY: u32 = 1;
+const ENTRY_VALUE: u32 = 2;
 
 const SNAPSHOTTER_LABEL: &[u8] = b"org.mobyproject.buildkit.worker.snapshotter";
+const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
 /// A request to build.
 pub struct Solve {
@@ -49,12 +53,20 @@ impl Solve {
     }
 }
 
-/// By that label buildx would take our image store for containerd's, which has other ids and pushes by itself.
-pub fn hide_snapshotter(workers: &[u8]) -> Result<Vec<u8>, ApiError> {
+/// Gives the workers the label from which buildx takes `host-gateway`. By their label for the snapshotter it would take our image
+/// store for containerd's, which has other ids and pushes by itself.
+pub fn as_dockerds_workers(workers: &[u8], host_gateway: Option<IpAddr>) -> Result<Vec<u8>, ApiError> {
     let rename =
         |key: &[u8]| Ok(if key == SNAPSHOTTER_LABEL { b"snapshotter".to_vec() } else { key.to_vec() });
     replace(workers, LIST_WORKERS_RECORDS, |worker| {
-        replace(worker, WORKER_LABELS, |label| replace(label, ENTRY_KEY, rename))
+        let mut worker = replace(worker, WORKER_LABELS, |label| replace(label, ENTRY_KEY, rename))?;
+        if let Some(addr) = host_gateway {
+            let mut label = Vec::new();
+            string::encode(ENTRY_KEY, &HOST_GATEWAY_LABEL.to_owned(), &mut label);
+            string::encode(ENTRY_VALUE, &addr.to_string(), &mut label);
+            bytes::encode(WORKER_LABELS, &label, &mut worker);
+        }
+        Ok(worker)
     })
 }
 

@@ -2,16 +2,18 @@
 //!
 //! buildx calls BuildKit through `/grpc`, and BuildKit calls back through `/session`, for files and credentials. Only dockerd has the
 //! exporter that buildx asks for, so [`messages`] asks for an archive in its place, which is taken out of the session and loaded.
-//! [`daemon`]: finds or starts the `buildkitd`. [`grpc`]: carries calls.
+//! [`daemon`]: finds or starts the `buildkitd`, with [`settings`]. [`cache`]: prunes it. [`grpc`]: carries calls.
 
+pub mod cache;
 mod daemon;
 mod grpc;
 mod messages;
+mod settings;
 
 use std::collections::BTreeMap;
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
@@ -57,11 +59,15 @@ pub async fn control(State(swarm): State<Swarm>, mut request: Request) -> Answer
     tokio::spawn(async move {
         let buildkit = OnceCell::new();
         let forward = async |call: Request| {
-            let buildkit = buildkit.get_or_init(|| daemon::connect_or_start(&swarm)).await.clone()?;
+            let buildkit =
+                buildkit.get_or_init(|| daemon::connect_or_start(&swarm)).await.clone()?.connection;
             match call.uri().path() {
                 SOLVE => buildkit.call(with_own_exporters(call).await?).await,
                 LIST_WORKERS => {
-                    grpc::edit_answer(buildkit.call(call).await?, messages::hide_snapshotter).await
+                    let gateways = swarm.context.engine.host_gateways().await.unwrap_or_default();
+                    let as_dockerds =
+                        |workers: &[u8]| messages::as_dockerds_workers(workers, gateways.first().copied());
+                    grpc::edit_answer(buildkit.call(call).await?, as_dockerds).await
                 }
                 _ => buildkit.call(call).await,
             }
@@ -118,7 +124,8 @@ async fn relay_session(
         if !(is_ours && call.uri().path() == SEND_FILE) {
             return client.call(call).await;
         }
-        let (archive, platform) = (Body::from_stream(grpc::bytes(call.into_body())), platform("")?);
+        let (archive, platform) =
+            (Body::from_stream(grpc::messages::<Bytes>(call.into_body())), platform("")?);
         with_archive(archive, |tar| engine.images().load(tar, platform)).await?;
         Ok(tonic::Status::ok("").into_http())
     };
@@ -128,7 +135,8 @@ async fn relay_session(
     let outgoing = ReaderStream::with_capacity(written, SESSION_BUFFER_BYTES).map_ok(grpc::frame_bytes);
     headers.append(SESSION_METHOD, HeaderValue::from_static(SEND_FILE));
     let call = grpc::request(SESSION, headers, Body::from_stream(outgoing));
-    let incoming = StreamReader::new(Box::pin(grpc::bytes(buildkit.call(call).await?.into_body())));
+    let incoming =
+        StreamReader::new(Box::pin(grpc::messages::<Bytes>(buildkit.call(call).await?.into_body())));
     tokio::select! {
         () = grpc::serve(tokio::io::join(incoming, writer), answer) => {}
         _ = closed => {}
