@@ -47,6 +47,7 @@ enum Machine {
 /// The caller, its address unless it chooses one, and the address that it calls.
 type Way = (Machine, Option<&'static str>, &'static str);
 
+const SECOND_UPLINK: &str = "198.51.100.2";
 const FAR4: Option<&str> = Some("203.0.113.9");
 const FAR6: Option<&str> = Some("2001:db8:f::9");
 
@@ -82,6 +83,8 @@ struct Workload {
     name: &'static str,
     port: u16,
     has_ipv6: bool,
+    /// The host's address that its network gives to its connections.
+    source: Option<&'static str>,
     /// `None` on another node.
     netns: Option<PathBuf>,
 }
@@ -100,7 +103,7 @@ pub fn judge(setup: &Setup) -> Result<()> {
     cluster.hosts[0].wrapper = ["unshare", "--mount", "sh", "-c", &mount, "sh"].map(str::to_owned).into();
     cluster.hosts.iter_mut().try_for_each(Host::start)?;
     let workloads = start_workloads(&cluster, setup.swarm)?;
-    let excused = setup.has(&RULE_FOR_PORTS).then_some("198.51.100.2");
+    let excused = setup.has(&RULE_FOR_PORTS).then_some(SECOND_UPLINK);
     let agree = |moment: &str| {
         let agreed = wait::until("both hosts agree", wait::SHORT, || {
             compare(&ours, &reference, &workloads, excused)?;
@@ -144,13 +147,19 @@ fn start_workloads(cluster: &Cluster, swarm: Swarm) -> Result<Vec<Workload>> {
     };
     cluster.import()?;
     host.rnctl(&["network", "create", "--ipv6", "dual"])?;
+    let own_source = format!("--opt=com.docker.network.host_ipv4={SECOND_UPLINK}");
+    host.rnctl(&["network", "create", &own_source, "second"])?;
     let mut workloads = Vec::new();
-    for (name, port, has_ipv6) in [("bridge", 8080, false), ("dual", 8081, true)] {
+    for (name, port, has_ipv6, source) in [
+        ("bridge", 8080, false, None),
+        ("dual", 8081, true, None),
+        ("second", 8083, false, Some(SECOND_UPLINK)),
+    ] {
         let publish = format!("{port}:80");
         let named = format!("--name=on-{name}");
         let id =
             host.rnctl(&["run", "-d", &named, "--network", name, "-p", &publish, IMAGE, "/bin/rn-testd"])?;
-        workloads.push(Workload { name, port, has_ipv6, netns: netns(&id)? });
+        workloads.push(Workload { name, port, has_ipv6, source, netns: netns(&id)? });
     }
     if swarm != Swarm::None {
         cluster.form(1)?;
@@ -158,7 +167,7 @@ fn start_workloads(cluster: &Cluster, swarm: Swarm) -> Result<Vec<Workload>> {
         cluster.service(&["--name", "mesh", "--constraint", role, "-p", "8082:80"])?;
         cluster.wait_running("mesh", 1)?;
         let netns = if swarm == Swarm::TaskHere { netns(&cluster.container(host, "mesh")?)? } else { None };
-        workloads.push(Workload { name: "mesh", port: 8082, has_ipv6: true, netns });
+        workloads.push(Workload { name: "mesh", port: 8082, has_ipv6: true, source: None, netns });
     }
     Ok(workloads)
 }
@@ -188,24 +197,22 @@ fn compare(ours: &World, reference: &World, workloads: &[Workload], excused: Opt
     let mut checks = Vec::new();
     for way in TO_HOST.into_iter().chain(from_host).chain(PAST_HOST) {
         let plain = |world| Call::new(world, way, PLAIN_PORT);
-        let mut check = |what: &str, ours, rule| -> Result<()> {
-            checks.push(Check { what: format!("{what} {way:?}"), ours, reference: plain(reference)?, rule });
-            Ok(())
+        let mut check = |what: &str, ours, reference, rule| {
+            checks.push(Check { what: format!("{what} {way:?}"), ours, reference, rule });
         };
-        check("without containers", plain(ours)?, Rule::Same)?;
+        check("without containers", plain(ours)?, plain(reference)?, Rule::Same);
         for workload in workloads.iter().filter(|workload| workload.has_ipv6 || !way.2.contains(':')) {
+            let name = workload.name;
             if TO_HOST.contains(&way) && excused != Some(way.2) {
                 check(
-                    &format!("to {}", workload.name),
+                    &format!("to {name}"),
                     Call::new(ours, way, workload.port)?,
+                    plain(reference)?,
                     Rule::Answered,
-                )?;
+                );
             } else if let Some(netns) = workload.netns.clone().filter(|_| from_host.contains(&way)) {
-                check(
-                    &format!("from {}", workload.name),
-                    Call { netns, ..plain(ours)? },
-                    Rule::AnsweredAlike,
-                )?;
+                let bound = Call::new(reference, (Machine::Host, workload.source, way.2), PLAIN_PORT)?;
+                check(&format!("from {name}"), Call { netns, ..plain(ours)? }, bound, Rule::AnsweredAlike);
             }
         }
     }

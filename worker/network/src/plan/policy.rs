@@ -5,7 +5,8 @@
 //! * One that leads to a table with a default route also takes the packets *to* containers. Rules of ours before it send
 //!   those to the main table.
 //! * One for a source address misses the replies of a published port, which are routed while they still have the container's.
-//!   Their connections get a mark for the address that the client has called, and the rule a copy for that mark.
+//!   Their connections get a mark for the address that the client has called, and the rule a copy for that mark. So do the
+//!   connections from a bridge that has that address as its source.
 //! * One for `iif lo` misses containers altogether. It gets a copy for their subnets.
 //!
 //! A host without such rules gets nothing.
@@ -19,7 +20,7 @@ use ipnet::IpNet;
 use kernel::{Family, IpFamily, Ns, NsObserved, Rule, observed::ForeignRule, step::MAIN_TABLE};
 
 use super::{Obstacle, Planner, Unit, UnitKey, diff::Diff, rulesets};
-use crate::desired::NodeDesired;
+use crate::desired::{DriverState, NodeDesired};
 
 /// The preference of the kernel's own rule for the main table.
 pub(super) const MAIN_PREF: u32 = 32766;
@@ -77,7 +78,7 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
         d.no_table(Family::Inet, table);
     } else {
         unit.known.tables.extend([d.table(
-            &rulesets::policy(table, &marked, desired.marks),
+            &rulesets::policy(table, &marked, &chosen_sources(desired), desired.marks),
             Vec::new(),
             p.known,
             |_| true,
@@ -112,6 +113,19 @@ fn subnets(desired: &NodeDesired, host: &NsObserved) -> BTreeSet<IpNet> {
     let of_others =
         of_others.filter(|link| link.kind == kernel::LinkKind::Bridge).flat_map(|link| &link.addrs);
     desired.routed_subnets().chain(of_others.map(|addr| addr.subnet())).collect()
+}
+
+/// The subnets of bridges that have a source address of their own, with that.
+fn chosen_sources(desired: &NodeDesired) -> BTreeMap<IpNet, IpAddr> {
+    let mut sources = BTreeMap::new();
+    for network in desired.networks.values() {
+        let DriverState::Bridge(bridge) = &network.state else { continue };
+        for source in bridge.sources.iter().flatten() {
+            let of_family = network.gateways.iter().filter(|own| own.addr.is_ipv4() == source.is_ipv4());
+            sources.extend(of_family.map(|own| (own.subnet(), *source)));
+        }
+    }
+    sources
 }
 
 /// Rules that may keep a packet from the main table.

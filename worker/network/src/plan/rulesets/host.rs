@@ -6,6 +6,7 @@ use std::{
     net::IpAddr,
 };
 
+use ipnet::IpNet;
 use kernel::{Family, IpFamily, Ruleset};
 
 use crate::{flows::DropReason::NotForwarding, plan::names::Marks};
@@ -34,24 +35,34 @@ pub fn transit(table: &str, closed: &[IpFamily]) -> Ruleset {
     Ruleset { family: Family::Inet, table: table.to_owned(), body, elements: Vec::new() }
 }
 
-/// Marks the packets of connections to published ports by the address that the client has called (`plan/policy.rs`). It comes
-/// after the mesh's chain, and leaves a packet alone that has another program's mark.
-pub fn policy(table: &str, addrs_by_mark: &BTreeMap<u32, BTreeSet<IpAddr>>, marks: Marks) -> Ruleset {
-    let mut rules = String::new();
+/// Marks the packets of connections by the machine's address that the other side sees (`plan/policy.rs`): the one that a client has
+/// called, or the one that `sources` has for a container's subnet. It comes after the mesh's chain, and leaves a packet alone that
+/// has another program's mark.
+pub fn policy(
+    table: &str,
+    addrs_by_mark: &BTreeMap<u32, BTreeSet<IpAddr>>,
+    sources: &BTreeMap<IpNet, IpAddr>,
+    marks: Marks,
+) -> Ruleset {
+    let (mut outgoing, mut rules) = (String::new(), String::new());
     for (mark, addrs) in addrs_by_mark {
         for addr in addrs {
             let ip = if addr.is_ipv4() { "ip" } else { "ip6" };
-            let _ = writeln!(
-                rules,
-                "  ct original {ip} daddr {addr} meta mark set meta mark | {mark:#010x} accept"
-            );
+            let set = format!("meta mark set meta mark | {mark:#010x} accept");
+            let _ = writeln!(rules, "  ct original {ip} daddr {addr} {set}");
+            for (subnet, _) in sources.iter().filter(|(_, source)| *source == addr) {
+                let _ = writeln!(
+                    outgoing,
+                    "  ct status & dnat == 0 meta mark 0 ct original {ip} saddr {subnet} {set}"
+                );
+            }
         }
     }
     let entered = marks.entered();
     let body = format!(
         " chain prerouting {{
   type filter hook prerouting priority filter + 30
-  ct status & dnat == 0 accept
+{outgoing}  ct status & dnat == 0 accept
   meta mark != 0 meta mark != {entered:#010x} accept
 {rules} }}
 "
