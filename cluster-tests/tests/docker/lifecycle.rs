@@ -150,3 +150,48 @@ fn events_tell_of_a_creation_and_of_a_child_that_is_out_of_memory() -> Result<()
         Ok(())
     })
 }
+
+#[test]
+fn container_has_labels_files_and_events_before_its_first_start() -> Result<()> {
+    if skip::unless(&[cluster_tests::docker::CLIENT]) {
+        return Ok(());
+    }
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    let docker = |line: &str| host.docker(&Vec::from_iter(line.split(' ')));
+    let context = host.dir().join("context");
+    std::fs::create_dir(&context)?;
+    std::fs::write(context.join("Dockerfile"), format!("FROM {IMAGE}\nLABEL team=shop"))?;
+    docker(&format!("build -t app {}", context.display()))?;
+    docker("create --name draft --network none -w /work app ls")?;
+    docker("rename draft job")?;
+    docker(&format!("cp {}/Dockerfile job:/work", context.display()))?;
+    ensure!(
+        docker(&format!("ps -a --format {{{{.Names}}}} -f label=team=shop -f ancestor={IMAGE}"))? == "job"
+    );
+    ensure!(docker("start -a job")? == "Dockerfile");
+
+    let id = docker("images -q --no-trunc app")?;
+    docker("rm job")?;
+    docker("rmi app")?;
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+    let events =
+        |filter: &str| docker(&format!("events --until {now:.9} --format {{{{.Action}}}} -f {filter}"));
+    let of_team = events("label=team=shop")?;
+    ensure!(of_team.contains("tag\ncreate\nrename\nextract-to-dir\nattach\nstart\n"), "{of_team}");
+    ensure!(events(&format!("image={id}"))?.ends_with("untag\ndelete"));
+    Ok(())
+}
+
+#[test]
+fn inherited_volume_is_filled_only_if_its_container_has_not_run() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let rnctl = |line: String| cluster.manager().rnctl(&Vec::from_iter(line.split(' ')));
+    rnctl(format!("create --name unstarted -v /etc {IMAGE} true"))?;
+    rnctl(format!("run --name ended --mount dst=/etc,volume-nocopy {IMAGE} true"))?;
+    for (other, is_filled) in [("unstarted", true), ("ended", false)] {
+        let files = rnctl(format!("run --rm --volumes-from {other} {IMAGE} ls /etc"))?;
+        ensure!(files.contains("passwd") == is_filled, "{other}: {files}");
+    }
+    Ok(())
+}

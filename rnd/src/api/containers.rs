@@ -44,10 +44,7 @@ pub async fn list(
     let bounds = Bounds {
         before: filters.values("before").next().map(created_at).transpose()?,
         since: filters.values("since").next().map(created_at).transpose()?,
-        ancestors: filters
-            .values("ancestor")
-            .filter_map(|key| Some(engine.images().get(key).ok()?.id))
-            .collect(),
+        ancestors: filters.values("ancestor").flat_map(|key| engine.images().descendants(key)).collect(),
     };
     let (now, link_names) = (Timestamp::now(), container::link_names(&listed));
     let shown: Vec<Value> = listed

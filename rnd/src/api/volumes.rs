@@ -32,6 +32,7 @@ async fn await_report(swarm: &Swarm, volume: Volume) {
 /// `GET /volumes`.
 pub async fn list(State(engine): State<Engine>, query: Params) -> Answer {
     let filters = query.filters(&volume::FILTERS)?;
+    filters.switch("dangling")?;
     let (all, warnings) = engine.volumes().list().await?;
     let mut shown = Vec::new();
     for one in &all {

@@ -34,12 +34,21 @@ pub struct RemoveOptions {
 pub struct Removed {
     /// Removed names.
     pub untagged: Vec<String>,
+    /// The image that each of them has named.
+    pub untagged_ids: Vec<String>,
     /// Deleted images.
     pub images: Vec<String>,
     /// Deleted images and layers.
     pub deleted: Vec<String>,
     /// Total size of the deleted layers in bytes.
     pub reclaimed: u64,
+}
+
+impl Removed {
+    fn add_untagged(&mut self, names: Vec<String>, id: &str) {
+        self.untagged_ids.extend(names.iter().map(|_| id.to_owned()));
+        self.untagged.extend(names);
+    }
 }
 
 /// Which unused images `docker image prune` removes.
@@ -136,7 +145,7 @@ impl ImageStore {
             going.extend(index.names(id).filter(left).map(str::to_owned));
         }
         index.unname(&self.root, &going)?;
-        removed.untagged.extend(going);
+        removed.add_untagged(going, id);
         // An image that a container runs on is kept, now without a name.
         if index.names(id).next().is_none() && self.live_user(users, id).is_none() {
             index.delete(&self.root, id)?;
@@ -177,7 +186,7 @@ impl ImageStore {
     pub(crate) fn delete(&self, index: &mut Index, id: &str, removed: &mut Removed) -> Result<()> {
         let names: Vec<String> = index.names(id).map(str::to_owned).collect();
         index.unname(&self.root, &names)?;
-        removed.untagged.extend(names);
+        removed.add_untagged(names, id);
         index.delete(&self.root, id)?;
         removed.images.push(id.to_owned());
         removed.deleted.push(id.to_owned());

@@ -95,6 +95,8 @@ impl Execs {
         let view = self.with(id, |exec| {
             let why = match exec.view.state {
                 ExecState::Created => {
+                    // It can still be started once its container is no longer paused.
+                    self.check_running(&exec.view.container)?;
                     exec.view.state = ExecState::Running;
                     return Ok(exec.view.clone());
                 }
@@ -145,7 +147,6 @@ impl Execs {
         size: Option<(u16, u16)>,
         is_detached: bool,
     ) -> Result<ExecSession, ApiError> {
-        self.check_running(&view.container)?;
         let tty = view.spec.tty.then_some(size.or(view.spec.size).unwrap_or(DEFAULT_SIZE));
         let ExecSpec { command: args, env, user, dir, privileged, stdin, .. } = view.spec.clone();
         let config =

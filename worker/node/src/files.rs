@@ -34,7 +34,7 @@ impl Files {
     /// A file or a directory.
     pub async fn read(&self, id: &ContainerId, path: &str) -> Result<(PathStat, Pieces), ApiError> {
         let read = self.runtime.files.read(id, self.spec(id).as_ref(), path).await?;
-        self.runtime.container_event(id, "archive-path", &[]);
+        self.containers.publish(id, "archive-path", &[]);
         Ok(read)
     }
 
@@ -47,14 +47,14 @@ impl Files {
         how: WriteOptions,
     ) -> Result<(), ApiError> {
         self.runtime.files.write(id, self.spec(id).as_ref(), dir, archive, how.keep_kinds, how.chown).await?;
-        self.runtime.container_event(id, "extract-to-dir", &[]);
+        self.containers.publish(id, "extract-to-dir", &[]);
         Ok(())
     }
 
     /// The whole root file system.
     pub async fn export(&self, id: &ContainerId) -> Result<Pieces, ApiError> {
         let pieces = self.runtime.files.export(id, self.spec(id).as_ref()).await?;
-        self.runtime.container_event(id, "export", &[]);
+        self.containers.publish(id, "export", &[]);
         Ok(pieces)
     }
 

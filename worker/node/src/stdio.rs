@@ -117,6 +117,7 @@ impl Stdio {
     ) -> impl Future<Output = Option<Attached>> + use<> {
         let size = self.containers.console_size(id).filter(|_| self.has_terminal(id));
         let status = self.containers.watch(id);
+        self.containers.publish(id, "attach", &[]);
         let attached = self.runtime.attach(id, AttachOptions { stdin, size }).await;
         async move {
             tokio::select! {

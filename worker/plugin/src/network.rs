@@ -47,6 +47,8 @@ pub struct EndpointRequest {
     pub addrs: Vec<SubnetAddr>,
     /// Its MAC; none = the driver chooses.
     pub mac: Option<Mac>,
+    /// Nobody has asked for that MAC, so the driver may still choose another.
+    pub is_mac_proposed: bool,
     /// Published ports of the machine.
     pub ports: Vec<PortBinding>,
 }
@@ -300,10 +302,10 @@ impl NetworkDriver {
             }
         }
         match (endpoint.mac, made.mac_address) {
-            (Some(given), Some(made)) if given != made => {
+            (Some(given), Some(made)) if given != made && !endpoint.is_mac_proposed => {
                 Err(self.garbled(method, format!("it has changed the MAC {given} to {made}")))
             }
-            (given, made) => Ok((given.or(made), chosen)),
+            (given, made) => Ok((made.or(given), chosen)),
         }
     }
 

@@ -239,7 +239,7 @@ pub struct Bounds {
     pub before: Option<Timestamp>,
     /// When the container in `since` was created.
     pub since: Option<Timestamp>,
-    /// Ids of the images in `ancestor`, `sha256:…`.
+    /// Ids of the images in `ancestor` and of their descendants, `sha256:…`.
     pub ancestors: Vec<String>,
 }
 

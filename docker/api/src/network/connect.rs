@@ -16,6 +16,10 @@ impl Endpoint {
     /// # Errors
     /// An address or a link is not valid.
     pub fn on(self, network: String) -> Result<EndpointSettings, ApiError> {
+        if self.ipam.v6.parse::<std::net::IpAddr>().is_ok_and(|addr| addr.to_canonical().is_ipv4()) {
+            return Err(ApiError::invalid(format!("invalid IPv6 address: {}", self.ipam.v6))
+                .help("give it with --ip"));
+        }
         let addrs: Vec<_> = [self.ipam.v4, self.ipam.v6].into_iter().filter(|a| !a.is_empty()).collect();
         Ok(EndpointSettings {
             network,

@@ -107,8 +107,7 @@ impl EventMessage {
     /// The filter `container` matches events of containers by name or prefix of the id; so do the filters for other kinds.
     fn is_of(&self, kind: &str, filters: &Filters) -> bool {
         filters.any(kind, |wanted| {
-            self.kind == kind
-                && (self.name() == wanted || (!wanted.is_empty() && self.actor.id.starts_with(wanted)))
+            self.kind == kind && (self.name() == wanted || self.actor.id.starts_with(wanted))
         })
     }
 

@@ -1,13 +1,14 @@
 //! Creates a container: completes and checks its definition, by what this machine has, and stores it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use image::{ImagePin, Platform};
 use proto::{
     error::ApiError,
     model::{
-        BRIDGE_NETWORK, ContainerId, CreateOptions, Definition, EndpointSettings, Event, EventKind,
-        LogDriver, Mount, MountKind, MountPoint, NetworkMode, OF_CONTAINER, PortConfig, Routing, Timestamp,
+        BRIDGE_NETWORK, ContainerId, ContainerView, CreateOptions, Definition, EndpointSettings, Event,
+        EventKind, LogDriver, Mount, MountKind, NetworkMode, OF_CONTAINER, PortConfig, Routing, RunState,
+        Timestamp,
     },
     rules,
 };
@@ -52,24 +53,38 @@ impl Containers {
         let saved = self.0.definitions.save(&definition);
         if saved.is_ok() {
             self.claim(&definition);
-            self.tell("create", &definition);
+            self.tell("create", &definition, &[]);
             self.spawn_controller(definition, false, options.console_size);
         }
         self.0.naming.lock().remove(&name);
         saved.map(|()| Created { id, warnings })
     }
 
-    /// Sends an event of a container that the runtime does not have, because it has never been started.
-    pub(super) fn tell(&self, action: &str, definition: &Definition) {
-        let mut event = Event::local(EventKind::Container, action, definition.id.as_str());
-        if let Ok((image, _)) = self.0.runtime.images.store.resolve_and_hold(&definition.image_id) {
-            event.attributes.extend(image.document.config.labels.clone());
+    /// Sends an event of any container, with further attributes.
+    pub(crate) fn publish(&self, id: &ContainerId, action: &str, more: &[(&str, &str)]) {
+        match self.status(id) {
+            Ok(status) if self.0.runtime.watch(id).is_err() => self.tell(action, &status.definition, more),
+            _ => self.0.runtime.container_event(id, action, more),
         }
-        event.attributes.extend(definition.spec.labels.clone());
+    }
+
+    /// The same for one that the runtime does not have, because it has never been started.
+    pub(super) fn tell(&self, action: &str, definition: &Definition, more: &[(&str, &str)]) {
+        let mut event = Event::local(EventKind::Container, action, definition.id.as_str());
+        event.attributes.extend(self.labels(definition));
+        let event = event.with("image", &definition.spec.image).with("name", &definition.name);
         self.0
             .runtime
             .events()
-            .publish(event.with("image", &definition.spec.image).with("name", &definition.name));
+            .publish(more.iter().fold(event, |event, (name, value)| event.with(name, value)));
+    }
+
+    /// Its own, and those of its image.
+    pub(super) fn labels(&self, definition: &Definition) -> BTreeMap<String, String> {
+        let image = self.0.runtime.images.store.resolve(&definition.image_id);
+        let mut labels = image.map(|image| image.document.config.labels).unwrap_or_default();
+        labels.extend(definition.spec.labels.clone());
+        labels
     }
 
     /// Keeps its image and its volumes from being removed.
@@ -128,7 +143,7 @@ fn complete(
                 .resolve(key)
                 .map_err(|error| ApiError::invalid(format!("--volumes-from: {}", error.message)))?,
         )?;
-        inherit_mounts(&mut definition.spec.mounts, other.mounts, *read_only);
+        inherit_mounts(&mut definition.spec.mounts, other, *read_only);
     }
     // Decided now, so that `inspect` shows it, and a container that is created again from that gets the same.
     containers.0.defaults.borrow().choose_cgroup_namespace(&mut definition.spec.machine);
@@ -172,8 +187,10 @@ fn merge_endpoints(endpoints: &mut Vec<EndpointSettings>, networks: &LocalNetwor
 }
 
 /// Adds another container's mounts, where their targets are free or have a new anonymous volume. A tmpfs belongs to its container.
-fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: bool) {
-    for point in others.into_iter().filter(|point| point.kind != MountKind::Tmpfs) {
+fn inherit_mounts(mounts: &mut Vec<Mount>, other: ContainerView, read_only: bool) {
+    // Its volumes are filled at its first start. After that, an empty one is meant to be empty.
+    let is_filled = other.run.state != RunState::Created;
+    for point in other.mounts.into_iter().filter(|point| point.kind != MountKind::Tmpfs) {
         mounts.retain(|own| {
             !(own.target == point.target && own.kind == MountKind::Volume && own.source.is_empty())
         });
@@ -189,6 +206,9 @@ fn inherit_mounts(mounts: &mut Vec<Mount>, others: Vec<MountPoint>, read_only: b
                 options: subpath.map(|path| ("volume-subpath".into(), path.into())).into_iter().collect(),
                 ..Mount::default()
             };
+            if is_filled && mount.kind == MountKind::Volume {
+                mount.options.insert("volume-nocopy".into(), "true".into());
+            }
             if point.is_anonymous {
                 mount.set_anonymous();
             }

@@ -43,7 +43,7 @@ impl Containers {
         let renamed = self.send(id, |reply| ContainerCommand::Rename(name.to_owned(), reply)).await;
         self.0.naming.lock().remove(name);
         renamed??;
-        self.0.runtime.container_event(id, "rename", &[("oldName", &format!("/{before}"))]);
+        self.publish(id, "rename", &[("oldName", &format!("/{before}"))]);
         Ok(())
     }
 }

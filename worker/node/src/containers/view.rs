@@ -57,6 +57,7 @@ impl<'a> Viewer<'a> {
         let Some(Container { record, .. }) = made else {
             let image_id = runtime.image_of(&definition.id).unwrap_or_else(|| definition.image_id.clone());
             let mounts = runtime.files.mount_points(&definition.id, spec);
+            definition.spec.labels = self.containers.labels(&definition);
             return Some(ContainerView {
                 task: None,
                 has_image_moved: self.has_moved(&definition.spec.image, &image_id),

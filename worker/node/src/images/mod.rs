@@ -44,6 +44,16 @@ impl Images {
         self.runtime.images.store.list().into_iter().map(view).collect()
     }
 
+    /// The ids of an image and of those that were built or committed on it, directly or not.
+    pub fn descendants(&self, key: &str) -> Vec<String> {
+        let store = &self.runtime.images.store;
+        let (mut found, mut others) = (Vec::from_iter(store.id_of(key)), store.list());
+        while let Some(n) = others.iter().position(|image| found.contains(&image.document.parent)) {
+            found.push(others.swap_remove(n).id);
+        }
+        found
+    }
+
     /// A single image.
     pub fn get(&self, key: &str) -> Result<ImageView, ApiError> {
         Ok(view(self.runtime.images.store.resolve(key)?))
@@ -328,13 +338,16 @@ impl Images {
     }
 
     pub(crate) fn publish(&self, action: &str, id: &str, name: &str) {
-        let event = Event::local(EventKind::Image, action, id);
+        let mut event = Event::local(EventKind::Image, action, id);
+        if let Ok(image) = self.runtime.images.store.resolve(id) {
+            event.attributes.extend(image.document.config.labels);
+        }
         self.runtime.events().publish(if name.is_empty() { event } else { event.with("name", name) });
     }
 
     fn publish_removed(&self, removed: &Removed) {
-        for name in &removed.untagged {
-            self.publish("untag", name, name);
+        for (name, id) in removed.untagged.iter().zip(&removed.untagged_ids) {
+            self.publish("untag", id, name);
         }
         for id in &removed.images {
             self.publish("delete", id, id);

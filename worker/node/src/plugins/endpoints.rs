@@ -89,6 +89,7 @@ fn asked(workload: &Workload, endpoint: &Endpoint) -> EndpointRequest {
         addrs: endpoint.addrs.clone(),
         // The same at each start, like on our own networks, because neighbours cache it.
         mac: endpoint.mac(),
+        is_mac_proposed: endpoint.mac.is_none(),
         ports: bindings(workload),
     }
 }

@@ -140,7 +140,7 @@ impl Files {
             (Err(error), None) => return Err(error),
             (Err(_), Some(spec)) => {
                 self.prepare_files(id, &spec.image).await?;
-                let mut files = Stopped { dir, ..Stopped::default() };
+                let mut files = Stopped { dir, working_dir: spec.dir.as_str().into(), ..Stopped::default() };
                 if volumes {
                     self.add_future_mounts(id, spec, &mut files).await?;
                 }

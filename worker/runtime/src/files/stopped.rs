@@ -27,6 +27,8 @@ pub struct Stopped {
     pub file_systems: Vec<VolumeMount>,
     /// Volumes to mount at the sources of `binds`.
     pub staged: Vec<StagedVolume>,
+    /// Created if it is missing, as at the first start; empty for none.
+    pub working_dir: PathBuf,
     /// The root file system is read-only.
     pub read_only: bool,
 }
@@ -66,8 +68,8 @@ impl Stopped {
             dir: dir.to_owned(),
             binds: oci.mounts().iter().flatten().filter_map(bind).collect(),
             file_systems: spec.map(|spec| spec.volume_mounts).unwrap_or_default(),
-            staged: Vec::new(),
             read_only: oci.root().as_ref().and_then(Root::readonly) == Some(true),
+            ..Self::default()
         })
     }
 
@@ -91,6 +93,10 @@ impl Stopped {
         std::fs::create_dir_all(&root)?;
         mount(Some("overlay"), &root, Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
         let tree = Tree::new(&root)?;
+        if self.working_dir.is_absolute() {
+            // If there is no place for it, the start says so.
+            let _ = tree.make_dirs(&self.working_dir);
+        }
         if volumes {
             self.file_systems.iter().try_for_each(volume::mount_file_system)?;
             self.staged.iter().try_for_each(volume::stage)?;

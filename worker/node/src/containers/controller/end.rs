@@ -194,7 +194,7 @@ impl ContainerController {
         };
         match deleted {
             Err(RuntimeError::NoSuchContainer(_)) if !has_run => {
-                self.containers.tell("destroy", &self.definition)
+                self.containers.tell("destroy", &self.definition, &[])
             }
             Ok(()) | Err(RuntimeError::NoSuchContainer(_)) => {}
             Err(error) => return Err(error.into()),
