@@ -35,6 +35,8 @@ def service(dice, name, keyed):
         "labels": dice.choice([keyed(dice, ["k=1", "k=2", "l="]), {"k": "3"}]),
         "ports": some(dice, ["80:80", "81:81/udp", "81:81", "82"]),
         "volumes": keyed(dice, ["./x:/x", "./y:/x:ro", "/z:/z"]),
+        "secrets": keyed(dice, ["k", {"source": "l", "target": "/run/secrets/k"}, {"source": "k", "target": "other"}]),
+        "tmpfs": keyed(dice, ["/t", "/t:size=1m", "/u"]),
         "cap_add": some(dice, ["NET_ADMIN", "SYS_TIME"]),
         "dns": dice.choice(["192.0.2.1", some(dice, ["192.0.2.2", "192.0.2.3"])]),
         "user": dice.choice(["", "nobody", "1"]),
@@ -54,12 +56,16 @@ def project(dice):
     extends = dice.random() < 0.4
 
     def later():
-        return {"services": {name: service(dice, name, one) for name in sorted(set(some(dice, SERVICES)))}}
+        return {"services": {name: service(dice, name, one) for name in sorted(set(some(dice, SERVICES)))}, **networks()}
+
+    def networks():
+        pools = [{"subnet": "10.9.0.0/24"}, {"subnet": "10.9.0.0/24", "gateway": "10.9.0.9"}]
+        return {"networks": {"default": {"ipam": {"config": one(dice, pools)}}}}
 
     # When Compose merges a list that has a key twice, the result depends on the other list. rn always takes the last.
     keyed = one if extends else some
     first = {name: {**service(dice, name, keyed), "image": name} for name in SERVICES}
-    files, main = {}, {"name": "p", "services": first}
+    files, main = {}, {"name": "p", "services": first, "secrets": {name: {"file": "one.env"} for name in "kl"}, **networks()}
     if dice.random() < 0.4:
         files["part.yml"] = [{"services": {"a": first.pop("a")}}]
         main["include"] = ["part.yml"]
@@ -73,19 +79,27 @@ def project(dice):
     return {**texts, **FILES}, [name for name in texts if name != "part.yml"]
 
 
-def meaning(service):
+def meaning(project, name):
     """What a container would get, in one form for both programs."""
+    service = project["services"][name]
     dependencies = service.get("depends_on") or {}
     if isinstance(dependencies, list):
         dependencies = {name: {} for name in dependencies}
     entrypoint = service.get("entrypoint")
+    volumes = service.get("volumes", [])
+    # rn prints them in the long form. Each is a path, and whether it has a size.
+    tmpfs = [(text.split(":")[0], ":" in text) for text in service.get("tmpfs", [])]
+    tmpfs += [(v["target"], "size" in v.get("tmpfs", {})) for v in volumes if v["type"] == "tmpfs"]
     return {
         **{key: service.get(key) or None for key in ["image", "command", "user", "tty", "labels", "stop_grace_period", "healthcheck"]},
         **{key: sorted(set(service.get(key, []))) for key in ["cap_add", "dns"]},
         "entrypoint": [] if entrypoint == [""] else entrypoint,
         "environment": {name: value for name, value in service.get("environment", {}).items() if value is not None},
         "ports": sorted({(str(port.get("published", "")), port["target"], port["protocol"]) for port in service.get("ports", [])}),
-        "volumes": sorted((v["target"], v["source"], v.get("read_only", False)) for v in service.get("volumes", [])),
+        "volumes": sorted((v["target"], v["source"], v.get("read_only", False)) for v in volumes if v["type"] != "tmpfs"),
+        "tmpfs": sorted(tmpfs),
+        "secrets": sorted((str(pathlib.Path("/run/secrets", s.get("target", s["source"]))), s["source"]) for s in service.get("secrets", [])),
+        "pools": project["networks"]["default"]["ipam"]["config"],
         "depends_on": {name: (d.get("condition", "service_started"), d.get("required", True)) for name, d in dependencies.items()},
     }
 
@@ -105,8 +119,8 @@ def differences(rnctl, compose, seed):
         return None
     if ours.returncode:
         return [ours.stderr.strip()]
-    theirs, ours = (yaml.safe_load(result.stdout)["services"] for result in (theirs, ours))
-    pairs = [(name, meaning(theirs[name]), meaning(ours[name])) for name in SERVICES]
+    theirs, ours = (yaml.safe_load(result.stdout) for result in (theirs, ours))
+    pairs = [(name, meaning(theirs, name), meaning(ours, name)) for name in SERVICES]
     return [f"{name}.{key}: {want[key]!r} is {have[key]!r}" for name, want, have in pairs for key in want if want[key] != have[key]]
 
 

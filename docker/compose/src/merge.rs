@@ -1,6 +1,6 @@
 //! Merges files, and services with those that they extend, after they have been converted to their long form.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, path::Path};
 
 use serde_json::{Map, Value, json};
 
@@ -39,6 +39,7 @@ pub(crate) fn as_compose(base: Value, more: Value) -> Value {
     by_key(base, more, |section, base, more| match section {
         "services" => by_key(base, more, |_, base, more| service_over(base, more, Dialect::Compose)),
         "secrets" | "configs" => by_key(base, more, |_, base, more| file_over(base, more)),
+        "networks" => by_key(base, more, |_, base, more| network_over(base, more)),
         _ => deep(base, more),
     })
 }
@@ -108,6 +109,20 @@ fn file_over(base: Value, more: Value) -> Value {
     deep(base.into(), more)
 }
 
+/// Pools of the same subnet are one.
+fn network_over(base: Value, more: Value) -> Value {
+    let mut network = deep(base, more);
+    if let Some(Value::Array(pools)) = network.pointer_mut("/ipam/config") {
+        for pool in std::mem::take(pools) {
+            match pools.iter_mut().find(|earlier| earlier.get("subnet") == pool.get("subnet")) {
+                Some(earlier) => *earlier = deep(earlier.take(), pool),
+                None => pools.push(pool),
+            }
+        }
+    }
+    network
+}
+
 /// Merges two services.
 pub(crate) fn service_over(base: Value, more: Value, dialect: Dialect) -> Value {
     by_key(base, more, |key, before, value| match dialect {
@@ -118,6 +133,9 @@ pub(crate) fn service_over(base: Value, more: Value, dialect: Dialect) -> Value 
 
 fn composes_field(key: &str, before: Value, value: Value) -> Value {
     let target = |v: &Value| text(v, if v.get("target").is_some() { "target" } else { "source" });
+    let path_in = |dir: &str, v: &Value| Path::new(dir).join(target(v)).display().to_string();
+    let tmpfs_path =
+        |v: &Value| v.as_str().and_then(|text| text.split(':').next()).unwrap_or_default().to_owned();
     // Without the target: a swarm cannot publish a port twice.
     let port = |v: &Value| {
         format!("{} {} {}", port_key(v), text(v, "protocol").replace("tcp", ""), text(v, "host_ip"))
@@ -126,7 +144,9 @@ fn composes_field(key: &str, before: Value, value: Value) -> Value {
         "healthcheck" | "environment" => replaced(before, value),
         "depends_on" => deep(long_dependencies(before), long_dependencies(value)),
         "ports" => keyed(before, value, port),
-        "secrets" | "configs" => keyed(before, value, target),
+        "secrets" => keyed(before, value, |v| path_in("/run/secrets", v)),
+        "configs" => keyed(before, value, |v| path_in("/", v)),
+        "tmpfs" => keyed(before, value, tmpfs_path),
         "networks" => without_repeats(deep(before, value)),
         "command" | "entrypoint" => value,
         // The last of them counts, so its place matters.

@@ -31,6 +31,7 @@ pub(crate) struct Document {
 /// The documents of a file, each of which must be a mapping. Empty ones are left out. They are parsed on demand, since Docker
 /// reads only the first.
 pub(crate) struct Documents<'a> {
+    text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     anchors: Anchors,
 }
@@ -53,13 +54,21 @@ pub(crate) fn documents(text: &str) -> Result<Documents<'_>, Cause> {
     }
     // Docker's parser descends from libyaml, which does not mind how lines within brackets or quotes are indented.
     let like_libyaml = options! { strict_indentation: false, block_scalar_eof_without_line_feed: true };
-    Ok(Documents { parser: Parser::new_from_str_with_options(text, like_libyaml), anchors: HashMap::new() })
+    Ok(Documents {
+        text,
+        parser: Parser::new_from_str_with_options(text, like_libyaml),
+        anchors: HashMap::new(),
+    })
 }
 
 impl Documents<'_> {
     /// # Errors
     /// It is not valid YAML, exceeds a limit, has a duplicate key, or is not a mapping.
     pub(crate) fn next(&mut self, dialect: Dialect, budget: &mut Budget) -> Result<Option<Document>, Cause> {
+        self.parse(dialect, budget).map_err(|cause| with_no_break_space(cause, self.text))
+    }
+
+    fn parse(&mut self, dialect: Dialect, budget: &mut Budget) -> Result<Option<Document>, Cause> {
         let mut reader = Reader { parser: &mut self.parser, anchors: &mut self.anchors, budget };
         while let Some(node) = reader.document()? {
             match node.expand(dialect) {
@@ -69,6 +78,17 @@ impl Documents<'_> {
             }
         }
         Ok(None)
+    }
+}
+
+/// Text from a web page often has these in the place of spaces. They are valid within values, so they only explain an error.
+fn with_no_break_space(cause: Cause, text: &str) -> Cause {
+    match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(n) => Cause::Whole(format!(
+            "{cause}; line {} has a no-break space (U+00A0), which is no space to YAML",
+            n + 1
+        )),
+        None => cause,
     }
 }
 
@@ -463,6 +483,7 @@ mod tests {
             assert_eq!(error(text), "top-level object must be a mapping", "{text}");
         }
         assert_eq!(error("a: 1\nb: 2\na: 3"), "yaml: line 3: mapping key \"a\" already defined at line 1");
+        assert!(error("# a\nservices:\u{a0}\n  web").contains("line 2 has a no-break space"));
         assert!(error("a: [").starts_with("yaml: line "));
         assert!(error("a: *nowhere").starts_with("yaml: line 1: "));
         assert!(error("? [a]\n: b").contains("a key must be"));
