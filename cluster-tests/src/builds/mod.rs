@@ -142,7 +142,10 @@ impl Lab {
         let ours = if uses_rnctl { self.host().rnctl_command(&args)? } else { self.classic_at_rnd(&args) };
         let ours = built(ours, dir, &name, |args| self.host().rnctl_command(args))?;
         let dockerd = |args: &[&str]| Ok(self.dockerd.command(args));
-        match (built(self.dockerd.client(&self.buildx, &args), dir, &name, dockerd)?, ours) {
+        let mut buildx = self.dockerd.client(&self.buildx, &args);
+        // With the same settings, BuildKit would take another seed's file of equal size and time for this one's.
+        buildx.env("BUILDX_CONFIG", dir.join("buildx"));
+        match (built(buildx, dir, &name, dockerd)?, ours) {
             (Ok(theirs), Ok(ours)) => same(&theirs, &ours, "BuildKit").map(|()| Agreement::SameImage),
             (Ok(_), Err(output)) => bail!("only rn refuses it: {output}"),
             (Err(reason), Err(_)) => Ok(Agreement::BothRefuse(reason)),

@@ -26,9 +26,11 @@ const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy"
 
 impl Build {
     pub(super) async fn command(&mut self, stage: &mut Stage, run: &Run) -> Result<()> {
+        let shell = &stage.document.config.shell;
         let words = match &run.script {
-            Script::Command(line) => line.words(&stage.document.config.shell),
-            Script::File(_) => vec![SCRIPT.to_owned()],
+            Script::Command(line) => line.words(shell),
+            // A `SHELL` may set up an environment, as `conda run` does. The default one would only start the file.
+            Script::File(_) => [shell.as_slice(), &[SCRIPT.to_owned()]].concat(),
         };
         let options = run.mounts(&stage.expander())?;
         let mut mounts = self.inputs(&options, stage).await?;
