@@ -1,11 +1,15 @@
 //! Says in a swarm's terms what the Compose specification says about single containers.
 
-use std::{collections::BTreeSet, mem::take};
+use std::{
+    collections::BTreeSet,
+    mem::take,
+    path::{Path, PathBuf},
+};
 
 use crate::{
     document::{
-        Amounts, Compose, Condition, DeviceRequest, Healthcheck, RestartPolicy, Service, ServiceVolume,
-        TmpfsOptions,
+        Amounts, Compose, Condition, DeviceRequest, FileReference, Healthcheck, RestartPolicy, Service,
+        ServiceVolume, TmpfsOptions,
     },
     error::Cause,
 };
@@ -67,20 +71,26 @@ pub(crate) fn service(name: &str, service: &mut Service) -> Result<(), Cause> {
     if let Some(check) = service.healthcheck.as_mut().filter(|check| check.disable) {
         check.test.clear();
     }
-    // Of two volumes at one target, the later one counts.
-    let mut targets = BTreeSet::new();
-    service.volumes = take(&mut service.volumes)
-        .into_iter()
-        .rev()
-        .filter(|volume| targets.insert(volume.target.clone()))
-        .collect();
-    service.volumes.reverse();
+    let path_in = |dir: &str, file: &FileReference| {
+        Path::new(dir).join(if file.target.is_empty() { &file.source } else { &file.target })
+    };
+    keep_last_at_each_path(&mut service.secrets, |secret| path_in("/run/secrets", secret));
+    keep_last_at_each_path(&mut service.configs, |config| path_in("/", config));
+    keep_last_at_each_path(&mut service.volumes, |volume| volume.target.clone().into());
+    keep_last_at_each_path(&mut service.tmpfs, |text| text.split(':').next().unwrap_or_default().into());
     for text in take(&mut service.tmpfs) {
         let mount = tmpfs(&text)
             .map_err(|what| Cause::at(format!("services.{name}.tmpfs"), format!("{text}: {what}")))?;
         service.volumes.push(mount);
     }
     Ok(())
+}
+
+fn keep_last_at_each_path<T>(mounts: &mut Vec<T>, path: impl Fn(&T) -> PathBuf) {
+    let mut seen = BTreeSet::new();
+    mounts.reverse();
+    mounts.retain(|mount| seen.insert(path(mount)));
+    mounts.reverse();
 }
 
 fn cdi_names(request: DeviceRequest) -> Result<Vec<String>, String> {
