@@ -80,6 +80,10 @@ pub const BATCH: Duration = Duration::from_millis(5);
 pub struct Dispatcher {
     store: Store,
     terms: PerTerm<Nodes>,
+    /// These outlast a term's [`Nodes`]: a leader that was cut off for a moment goes on in the same Raft term, with the reports that
+    /// it had proposed still in its log.
+    registrations: Arc<KeyedLocks<NodeId>>,
+    undecided: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 /// What the leader knows of the nodes during one term.
@@ -88,7 +92,7 @@ pub struct Nodes {
     store: Store,
     sessions: Mutex<Sessions>,
     /// Held from reading a node's description until its new one is stored.
-    registrations: KeyedLocks<NodeId>,
+    registrations: Arc<KeyedLocks<NodeId>>,
     /// Raft may still apply the last report of these nodes, so the state does not tell whether another is needed.
     undecided: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Wakes the liveness loop: a deadline is earlier now, or a node's status has to be updated.
@@ -103,7 +107,7 @@ impl Dispatcher {
     /// A dispatcher over `store`.
     pub fn new(store: Store) -> Self {
         let terms = PerTerm::new(store.leadership());
-        Self { store, terms }
+        Self { store, terms, registrations: Arc::default(), undecided: Arc::default() }
     }
 
     /// Starts Raft term `number`, from which nodes can register. Dropping the result ends all sessions.
@@ -111,8 +115,8 @@ impl Dispatcher {
         let store = self.store.of_term(number);
         self.terms.begin(number, |over| Nodes {
             sessions: Mutex::new(Sessions::new(over)),
-            registrations: KeyedLocks::default(),
-            undecided: Arc::default(),
+            registrations: self.registrations.clone(),
+            undecided: self.undecided.clone(),
             deadlines: Notify::new(),
             views: Views::default(),
             roster_awaited: Notify::new(),
