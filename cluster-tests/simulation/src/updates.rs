@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use manager::store::State;
-use proto::model::{NodeState, Service, Task, TaskId, TaskState, UpdateState};
+use proto::model::{Node, NodeState, Service, Task, TaskId, TaskState, UpdateState};
 
 use crate::{invariants::Broken, users::MISSING_IMAGE};
 
@@ -14,6 +14,9 @@ pub struct Updates {
     revision: u64,
     /// The tasks that had a node and were told to run in the last state.
     released: BTreeSet<TaskId>,
+    /// The tasks that had not been told to run yet when their predecessor's node was last seen down. A decision from that time may
+    /// be committed after the node's return, and then only the node can keep the two apart.
+    undecided: BTreeSet<TaskId>,
 }
 
 impl Updates {
@@ -27,9 +30,23 @@ impl Updates {
             return Ok(());
         }
         self.revision = state.revision.0;
+        for task in state.tasks.values().filter(|task| task.status.state < TaskState::Assigned) {
+            if !predecessors(task, state)
+                .any(|old| node(old, state).is_some_and(|node| node.status.state == NodeState::Down))
+            {
+                continue;
+            }
+            if task.desired < TaskState::Running {
+                self.undecided.insert(task.id.clone());
+            } else {
+                self.undecided.remove(&task.id);
+            }
+        }
         let placed = || state.tasks.values().filter(|task| task.status.state >= TaskState::Assigned);
         let released = || placed().filter(|task| task.desired == TaskState::Running);
-        for task in released().filter(|task| !self.released.contains(&task.id)) {
+        for task in
+            released().filter(|task| !self.released.contains(&task.id) && !self.undecided.contains(&task.id))
+        {
             if let Some(old) = running_predecessor(task, state) {
                 return Err(format!(
                     "two tasks in a slot (invariant 22): {} beside {}",
@@ -59,21 +76,28 @@ fn check_status(service: &Service, state: &State) -> Result<(), Broken> {
     }
 }
 
-/// A task of the same slot that was told to stop, and still runs on a node that is up. Only services with a volume are checked, since
-/// none of them ever starts first. That its node was down meanwhile excuses it, unless that is back and has the new task.
-fn running_predecessor<'a>(task: &Task, state: &'a State) -> Option<&'a Task> {
-    let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true))?;
-    let is_up = |old: &Task| {
-        let node = old.node_id.as_ref().and_then(|id| state.nodes.get(id));
-        node.is_some_and(|node| {
-            let has_stayed = node.meta.version < task.meta.created_in;
-            node.status.state == NodeState::Ready && (has_stayed || old.node_id == task.node_id)
-        })
-    };
-    state.tasks_by_service(&service.id).map(|old| &**old).find(|old| {
+/// The tasks of the same slot that were told to stop, and still run. Only services with a volume are checked, since none of them
+/// ever starts first.
+fn predecessors<'a>(task: &'a Task, state: &'a State) -> impl Iterator<Item = &'a Task> {
+    let service = state.services.get(&task.service_id).filter(|s| s.spec.follows_volumes() == Some(true));
+    let all = service.into_iter().flat_map(|service| state.tasks_by_service(&service.id));
+    all.map(|old| &**old).filter(|old| {
         old.slot_id() == task.slot_id()
             && old.desired > TaskState::Running
             && old.status.state == TaskState::Running
-            && is_up(old)
     })
+}
+
+/// One of them whose node is up. That its node was down meanwhile excuses it, unless that is back and has the new task.
+fn running_predecessor<'a>(task: &'a Task, state: &'a State) -> Option<&'a Task> {
+    predecessors(task, state).find(|old| {
+        node(old, state).is_some_and(|node| {
+            let has_stayed = node.meta.version < task.meta.created_in;
+            node.status.state == NodeState::Ready && (has_stayed || old.node_id == task.node_id)
+        })
+    })
+}
+
+fn node<'a>(task: &Task, state: &'a State) -> Option<&'a Node> {
+    state.nodes.get(task.node_id.as_ref()?).map(|node| &**node)
 }
