@@ -67,8 +67,8 @@ build-deps:
 	@deploy/scripts/rocksdb.sh $(ROCKSDB) --for-cargo
 
 $(PAGE_TOOLS): rnctl/page/package-lock.json
-	@command -v npm >/dev/null || deploy/scripts/deps.sh nodejs npm
-	cd rnctl/page && npm ci --include=dev --no-audit --no-fund
+	@command -v npm >/dev/null || { echo "the checks of the page need Node.js 26: https://nodejs.org/en/download" >&2; exit 1; }
+	cd rnctl/page && npm ci --engine-strict --include=dev --no-audit --no-fund
 
 build: ## build the programs for development; `install` builds optimised ones
 	@deploy/scripts/deps.sh

@@ -19,7 +19,7 @@ jobs:
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     # Debian 12 has the oldest C library that the packages are for. Outside GitHub, actions need the image's Node.js.
-    container: node:22-bookworm
+    container: node:26-bookworm
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4

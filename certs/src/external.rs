@@ -108,7 +108,6 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
     use proto::model::{ClusterId, NodeId, Revision, Role};
-    use rcgen::KeyPair;
 
     use super::*;
     use crate::{RootCa, issue::DEFAULT_VALIDITY, new_csr};
@@ -164,7 +163,7 @@ mod tests {
         named.distinguished_name = DistinguishedName::new();
         let with_common_name = CertificateParams::default();
         for params in [named, with_common_name] {
-            let csr = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+            let csr = params.serialize_request(&crate::key::generate().unwrap()).unwrap().pem().unwrap();
             let refused = SigningRequest::new(&csr, subject.clone(), StateVersion::default()).unwrap_err();
             assert!(refused.to_string().contains("nothing but the key"), "{refused}");
         }

@@ -302,7 +302,7 @@ impl fmt::Debug for SharedIdentity {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+    use rcgen::{CertificateParams, DistinguishedName, DnType};
 
     use super::*;
     use crate::{
@@ -352,7 +352,7 @@ mod tests {
             for (kind, value) in attributes {
                 params.distinguished_name.push(kind.clone(), *value);
             }
-            Peer::from_der(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
+            Peer::from_der(params.self_signed(&crate::key::generate().unwrap()).unwrap().der())
         };
         let (cn, ou, o) = (DnType::CommonName, DnType::OrganizationalUnitName, DnType::OrganizationName);
         assert!(

@@ -68,7 +68,7 @@ pub struct Subject {
 /// Creates a key (PKCS #8 PEM; stays on the node) and a signing request for it (PEM). The request contains no names: the
 /// issuer sets them.
 pub fn new_csr() -> Result<(String, String), CertError> {
-    let key = KeyPair::generate()?;
+    let key = crate::key::generate()?;
     Ok((key.serialize_pem(), csr_for(&key)?))
 }
 
@@ -216,7 +216,7 @@ mod tests {
 
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let ca = params.serialize_request(&crate::key::generate().unwrap()).unwrap().pem().unwrap();
         assert!(matches!(issue(&ca), Err(CertError::Malformed { .. })));
 
         let other_key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
@@ -232,7 +232,7 @@ mod tests {
         let root = RootCa::create(now).unwrap();
         let mut params = CertificateParams::new(vec!["swarm-manager".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
-        let csr = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let csr = params.serialize_request(&crate::key::generate().unwrap()).unwrap().pem().unwrap();
         let cert = root.issue(&csr, &subject(Role::Worker), DEFAULT_VALIDITY, now).unwrap();
         assert_eq!(peer(&cert).role, Role::Worker);
         assert!(

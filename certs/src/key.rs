@@ -1,4 +1,4 @@
-//! Private keys in the forms that other programs write.
+//! Private keys: new ones, and those in the forms that other programs write.
 
 use rcgen::KeyPair;
 use rustls_pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id, pem::PemObject};
@@ -7,6 +7,11 @@ use crate::CertError;
 
 const SEQUENCE: u8 = 0x30;
 const OCTET_STRING: u8 = 0x04;
+/// A new key of the one kind that every release accepts. The library's default changes between its versions.
+pub(crate) fn generate() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// The integer 0.
 const VERSION: [u8; 3] = [0x02, 1, 0];
 

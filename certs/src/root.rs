@@ -149,7 +149,7 @@ impl RootCa {
 
     /// The same with another end.
     pub fn create_until(now: SystemTime, not_after: SystemTime) -> Result<Self, CertError> {
-        let key = KeyPair::generate()?;
+        let key = crate::key::generate()?;
         let mut params = CertificateParams::default();
         set_validity(&mut params, now.min(clock::floor()), not_after);
         params.distinguished_name = rcgen::DistinguishedName::new();

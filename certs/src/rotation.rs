@@ -103,7 +103,7 @@ fn name(of: &X509Name<'_>) -> Result<DistinguishedName, CertError> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use rcgen::{CertificateSigningRequestParams, KeyPair};
+    use rcgen::CertificateSigningRequestParams;
 
     use super::*;
 
@@ -130,7 +130,7 @@ mod tests {
     fn a_root_of_another_name_can_follow() {
         let now = SystemTime::now();
         let old = RootCa::create(now).unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = crate::key::generate().unwrap();
         let mut params = CertificateParams::default();
         set_validity(&mut params, now, now + MIN_ROOT_LIFE * 2);
         params.distinguished_name = DistinguishedName::new();

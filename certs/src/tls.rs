@@ -28,6 +28,7 @@ pub const RENEWAL_GRACE: std::time::Duration = std::time::Duration::from_secs(36
 const ALPN: &[u8] = b"h2";
 
 /// The crypto provider. Passed explicitly, so that no process-wide default is needed.
+#[expect(deprecated, reason = "the alternative, aws-lc, is a large C library, and ring is linked anyway")]
 pub(crate) fn provider() -> &'static Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Arc::new(ring::default_provider()))

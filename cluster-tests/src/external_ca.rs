@@ -17,9 +17,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
-use rustls::{
-    RootCertStore, ServerConfig, ServerConnection, StreamOwned, crypto::ring, server::WebPkiClientVerifier,
-};
+use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned, server::WebPkiClientVerifier};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use serde_json::{Value, json};
 
@@ -68,7 +66,7 @@ fn set_life(params: &mut CertificateParams, life: Duration) -> Result<()> {
 
 /// Accepts only clients with a certificate of these roots (PEM).
 fn config((cert, key): &(String, String), trusted: &str) -> Result<Arc<ServerConfig>> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = tls_client::provider();
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(trusted.as_bytes()) {
         roots.add(root?)?;

@@ -25,12 +25,12 @@ use crate::{
     wait,
 };
 
-/// The path of a program of this build, which is in the directory `RN_PROGRAMS` or beside the test program.
+/// The path of a program of this build, which is in the directory `RN_PROGRAMS` or in one above the test program.
 pub fn binary(name: &str) -> Result<PathBuf> {
     let me = std::env::current_exe()?;
     let chosen = std::env::var_os("RN_PROGRAMS");
     (chosen.iter().map(Path::new))
-        .chain(me.ancestors().skip(1).take(3))
+        .chain(me.ancestors().skip(1))
         .map(|dir| dir.join(name))
         .find(|path| path.is_file())
         .with_context(|| format!("{name} is not built: run `cargo build --workspace` first"))

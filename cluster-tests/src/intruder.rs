@@ -9,7 +9,6 @@ use percent_encoding::percent_decode_str;
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
 use tokio::{net::TcpStream, time::timeout};
@@ -62,7 +61,7 @@ impl Intruder {
     }
 
     fn showing(pair: Option<(&str, &str)>) -> Result<Self> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = tls_client::provider();
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
@@ -204,6 +203,6 @@ impl ServerCertVerifier for Anyone {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        tls_client::provider().signature_verification_algorithms.supported_schemes()
     }
 }

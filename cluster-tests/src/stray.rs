@@ -14,13 +14,28 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 sockopt_impl!(
     /// Stops and resumes the connection.
-    Repair, SetOnly, libc::IPPROTO_TCP, libc::TCP_REPAIR, c_int);
+    Repair,
+    SetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_REPAIR,
+    c_int
+);
 sockopt_impl!(
     /// Selects a queue.
-    RepairQueue, SetOnly, libc::IPPROTO_TCP, libc::TCP_REPAIR_QUEUE, c_int);
+    RepairQueue,
+    SetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_REPAIR_QUEUE,
+    c_int
+);
 sockopt_impl!(
     /// The next sequence number of that queue.
-    QueueSeq, GetOnly, libc::IPPROTO_TCP, libc::TCP_QUEUE_SEQ, u32);
+    QueueSeq,
+    GetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_QUEUE_SEQ,
+    u32
+);
 
 /// `linux/tcp.h`, like [`SEND_QUEUE`].
 const RECV_QUEUE: c_int = 1;

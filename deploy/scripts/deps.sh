@@ -64,7 +64,7 @@ if ! command -v cargo >/dev/null; then
         curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal -c clippy -c rustfmt
     fi
 fi
-need=1.95
+need=1.100
 have=$(cargo --version | cut -d' ' -f2)
 if [ "$(printf '%s\n%s\n' "$need" "$have" | sort -V | head -1)" != "$need" ]; then
     echo "Rust $need or newer is needed, this is $have: rustup update stable" >&2

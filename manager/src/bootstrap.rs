@@ -14,7 +14,7 @@ use proto::{
         NetworkSpec, Node, NodeDescription, NodeId, Port, Role,
     },
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     api::validate::{self, cluster::Limits},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::model::{Millis, TaskId, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

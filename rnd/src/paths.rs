@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use durable::{Loaded, PRIVATE};
-use rand::Rng;
+use rand::RngExt;
 
 /// The daemon's directories.
 #[derive(Debug, Clone)]

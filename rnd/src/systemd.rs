@@ -1,7 +1,6 @@
 //! What the daemon and its service manager tell each other (sd_notify(3)). Without one, nothing happens.
 
 use std::{
-    convert::Infallible,
     env,
     fs::{self, File, Metadata},
     io::{self, IoSlice},
@@ -78,7 +77,7 @@ pub async fn is_shutting_down() -> bool {
 }
 
 /// Grace periods may be longer than the time that systemd gives a service to stop.
-pub async fn extend_stop_timeout() -> Infallible {
+pub async fn extend_stop_timeout() -> ! {
     loop {
         if let Err(error) = notify(&[NotifyState::ExtendTimeoutUsec(EXTEND_MICROS)], &[]) {
             tracing::warn!(%error, "cannot ask systemd for more time");

@@ -21,7 +21,7 @@ use gossip::{
     liveness::{Limits, Liveness},
 };
 use proto::model::NodeId;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const LOSS: f64 = 0.01;
 const MINUTES: u32 = 60;

@@ -22,7 +22,7 @@ use proto::{
     model::{NetworkId, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, Workload},
     pb,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::{sync::watch, time::timeout};
 use worker::agent::{Links, Progress};
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use manager::store::database::{Database, DatabaseError, Flushed, Row, RowEdit, Rows};
 use parking_lot::{Mutex, MutexGuard};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 type Tables = BTreeMap<&'static str, BTreeMap<Vec<u8>, Vec<u8>>>;
 

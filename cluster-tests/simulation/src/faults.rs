@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::model::Port;
 use rand::{
-    Rng,
+    RngExt,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };
@@ -59,7 +59,7 @@ pub enum Fault {
 pub fn draw_ports(rng: &mut StdRng) -> BTreeSet<Port> {
     let all = [CONTROL_PORT, GOSSIP_PORT, VXLAN_PORT, WIREGUARD_PORT];
     let count = rng.random_range(1..2 * all.len());
-    all.choose_multiple(rng, count).copied().collect()
+    all.sample(rng, count).copied().collect()
 }
 
 /// How a worker goes.

@@ -18,7 +18,7 @@ use kernel::{
 };
 use network::{assigned::Assigned, services::ServiceTable};
 use proto::model::{Mac, NodeId, Port, PublishMode, Task, TaskId, TaskState};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     net::{Inner, Net},

@@ -19,7 +19,7 @@ use proto::{
     model::{Mac, NodeId, Port},
     pb,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use proto::model::{Mac, Port, VpnNumber};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::net::Inner;
 

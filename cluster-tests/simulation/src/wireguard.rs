@@ -5,7 +5,7 @@ use std::{net::SocketAddr, time::Instant};
 use kernel::{KernelError, WireguardObserved, WireguardPeer, shared_port::Datagram};
 use membership::VpnSpec;
 use proto::model::{Port, VpnNumber, WireguardKey};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::mpsc;
 
 use crate::{

@@ -30,9 +30,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::lan::ip;
 use parking_lot::Mutex;
-use rustls::{
-    RootCertStore, ServerConfig, ServerConnection, StreamOwned, crypto::ring, server::WebPkiClientVerifier,
-};
+use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned, server::WebPkiClientVerifier};
 use serde_json::{Value, json};
 
 const PORT_MAP: &str = "com.docker.network.portmap";
@@ -391,7 +389,7 @@ fn serve_tls(plugin: &Plugin, description: &Path) -> Result<()> {
     let (cert, key) = (description.with_extension("crt"), description.with_extension("key"));
     fs::write(&cert, own.cert.pem())?;
     fs::write(&key, own.signing_key.serialize_pem())?;
-    let (provider, mut clients) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    let (provider, mut clients) = (tls_client::provider(), RootCertStore::empty());
     clients.add(own.cert.der().clone())?;
     let clients = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone()).build()?;
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

@@ -296,7 +296,7 @@ fn servers_of_fluentd_gelf_and_tls_get_lines() -> Result<()> {
 
     let own = rcgen::generate_simple_self_signed(["elsewhere".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(tls_client::provider());
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key.into())?);
     let line = || -> Result<String> {

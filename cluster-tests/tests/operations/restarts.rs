@@ -16,10 +16,10 @@ fn every_daemon_restarts_under_load_without_a_failed_request() -> Result<()> {
     let load = Load::start(cluster.client.path(), cluster.everywhere(8080), 12, Duration::from_millis(10));
     load.wait_for(200);
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        for k in 0..3 {
-            cluster.hosts[k].stop(signal)?;
+        for host in &mut cluster.hosts {
+            host.stop(signal)?;
             load.wait_for(300);
-            cluster.hosts[k].start()?;
+            host.start()?;
             load.wait_for(300);
         }
         cluster.wait_ready(3)?;

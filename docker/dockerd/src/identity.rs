@@ -3,7 +3,7 @@
 
 use std::{error::Error, io, sync::Arc};
 
-use rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, server::WebPkiClientVerifier};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -47,7 +47,7 @@ impl Identity {
         let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>()?;
         let Subject { swarm, .. } =
             Subject::of(Some(&chain)).ok_or("the node's certificate names no swarm")?;
-        let (trusted, provider) = (Arc::new(trusted), Arc::new(ring::default_provider()));
+        let (trusted, provider) = (Arc::new(trusted), tls_client::provider());
         let clients =
             WebPkiClientVerifier::builder_with_provider(trusted.clone(), provider.clone()).build()?;
         let server = ServerConfig::builder_with_provider(provider.clone())

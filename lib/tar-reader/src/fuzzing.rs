@@ -9,7 +9,9 @@ use crate::{Limits, Reader, pax::Pax};
 pub fn tar(bytes: &[u8]) {
     entries(bytes);
     let mut right = bytes.to_vec();
-    for block in right.chunks_exact_mut(512).filter(|block| block.get(257..262) == Some(&b"ustar"[..])) {
+    for block in
+        right.as_chunks_mut::<512>().0.iter_mut().filter(|block| block.get(257..262) == Some(&b"ustar"[..]))
+    {
         let byte = |(n, byte): (usize, &u8)| u32::from(if (148..156).contains(&n) { b' ' } else { *byte });
         let sum: u32 = block.iter().enumerate().map(byte).sum();
         if let Some(field) = block.get_mut(148..156) {

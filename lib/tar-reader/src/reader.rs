@@ -186,10 +186,8 @@ impl<R: Read> Reader<R> {
             }
             _ if sparse.mapped => {
                 let mut map = Map::new(self.limits.sparse_parts, header.at);
-                for part in sparse.map.chunks_exact(2) {
-                    if let [offset, len] = part {
-                        map.push(*offset, *len)?;
-                    }
+                for [offset, len] in sparse.map.as_chunks().0 {
+                    map.push(*offset, *len)?;
                 }
                 let size = sparse.size.unwrap_or(stored);
                 self.follow_parts(map.finish(size, stored)?, stored, size);

@@ -51,7 +51,7 @@ impl Map {
 
     /// Appends the parts in the header of an old GNU sparse file, or in one of its continuation blocks.
     pub fn push_old(&mut self, bytes: &[u8]) -> Result<(), TarError> {
-        for part in bytes.chunks_exact(24) {
+        for part in bytes.as_chunks::<24>().0 {
             let (offset, len) = part.split_at(12);
             if len.first() == Some(&0) {
                 break;

@@ -12,13 +12,21 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{
+        CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    },
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
 pub use files::TlsFiles;
+
+/// The cryptography of all TLS, except for that between nodes.
+#[expect(deprecated, reason = "the alternative, aws-lc, is a large C library, and ring is linked anyway")]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
 
 /// Begins the settings of a client that trusts these authorities. With `None`, it accepts any server.
 ///
@@ -27,7 +35,7 @@ pub use files::TlsFiles;
 pub fn trusting(
     authorities: Option<Vec<CertificateDer<'static>>>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(authorities))))
 }
@@ -63,7 +71,7 @@ impl Verifier {
     fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().flatten().cloned());
-        Self { trusted, roots, algorithms: ring::default_provider().signature_verification_algorithms }
+        Self { trusted, roots, algorithms: provider().signature_verification_algorithms }
     }
 }
 

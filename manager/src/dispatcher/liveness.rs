@@ -1,6 +1,6 @@
 //! Declares silent nodes down. Nothing else causes their tasks to be replaced.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use concurrency::Pacer;
 use proto::model::{Level, Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
@@ -99,7 +99,7 @@ impl Nodes {
 
     /// While a restored manager waits for its workers, none is declared down. Those that are back get tasks, however, and the
     /// scheduler must not go by the backup's lists of their volumes.
-    async fn store_reports(&self) -> Infallible {
+    async fn store_reports(&self) -> ! {
         loop {
             let commands = self.reports();
             if !commands.is_empty()

@@ -9,7 +9,7 @@ use proto::{
     model::{IdempotencyKey, InvalidId, NodeDescription, NodeId, NodeState, Revision, TaskStatus, Timestamp},
     pb::{self, dispatcher_server},
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@ use proto::{
     model::{NodeId, TaskId},
     pb,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::mpsc;
 
 /// An event for a client's stream.

@@ -531,6 +531,7 @@ impl Store {
     }
 
     /// Raft changes its members one step at a time. So this waits while another manager is being added or made a voter.
+    #[expect(clippy::result_large_err, reason = "openraft prescribes it")]
     async fn add_learner(
         &self,
         raft_id: u64,

@@ -113,7 +113,7 @@ impl TunnelBroker {
             content: choice.image.content.clone(),
             age: Timestamp::now().0.saturating_sub(choice.image.tagged_at.0),
             origin: Some(holder(choice.origin)),
-            holders: choice.holders.choose_multiple(&mut rand::rng(), HOLDERS).map(|n| holder(n)).collect(),
+            holders: choice.holders.sample(&mut rand::rng(), HOLDERS).map(|n| holder(n)).collect(),
         })
     }
 

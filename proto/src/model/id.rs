@@ -13,7 +13,7 @@ use std::{
 };
 
 use arrayvec::ArrayString;
-use rand::Rng;
+use rand::RngExt;
 
 /// Length of a swarm object's id.
 pub const SWARM_ID_LEN: usize = 25;

@@ -58,7 +58,7 @@ pub fn sysctl(text: &str) -> Result<(String, String), String> {
 }
 
 /// `--tail`: a number of lines. As in Docker, anything else means all, which is -1 in the API.
-pub fn tail(text: &str) -> Result<i64, std::convert::Infallible> {
+pub fn tail(text: &str) -> Result<i64, !> {
     Ok(text.parse().unwrap_or(-1).max(-1))
 }
 

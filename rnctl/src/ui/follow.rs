@@ -1,7 +1,5 @@
 //! Events and logs, as server-sent events. Each stream begins with the recent past, so a page that reconnects just starts over.
 
-use std::convert::Infallible;
-
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -93,6 +91,6 @@ where
             Page(sender).trouble(&failure.to_string()).await;
         }
     });
-    let body = Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, Infallible>));
+    let body = Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, !>));
     ([(header::CONTENT_TYPE, "text/event-stream")], body).into_response()
 }

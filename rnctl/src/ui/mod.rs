@@ -14,7 +14,7 @@ mod poll;
 mod routes;
 mod summary;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -31,7 +31,7 @@ const CONNECTIONS: usize = 64;
 const IDLE: Duration = Duration::from_secs(30);
 
 /// Serves the page.
-pub async fn serve(listener: TcpListener, gate: Gate, rn: &Client) -> Infallible {
+pub async fn serve(listener: TcpListener, gate: Gate, rn: &Client) -> ! {
     let site = Arc::new(Site::new(gate, rn));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE);
@@ -48,7 +48,7 @@ pub async fn serve(listener: TcpListener, gate: Gate, rn: &Client) -> Infallible
         let site = site.clone();
         let service = service_fn(move |request: http::Request<_>| {
             let (site, (head, _)) = (site.clone(), request.into_parts());
-            async move { Ok::<_, Infallible>(site.answer(&head).await) }
+            async move { Ok::<_, !>(site.answer(&head).await) }
         });
         connections.spawn(http.serve_connection(TokioIo::new(stream), service));
     }

@@ -1,6 +1,6 @@
 //! A fake daemon that answers Docker's API from memory, on a Unix socket.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Router,
@@ -151,9 +151,9 @@ pub fn none(text: String) -> Answer {
 pub struct Params(pub Query);
 
 impl<S: Sync> FromRequestParts<S> for Params {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let text = parts.uri.query().unwrap_or_default();
         Ok(Self(Query::new(form_urlencoded::parse(text.as_bytes()).into_owned().collect())))
     }

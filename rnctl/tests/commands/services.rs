@@ -1,6 +1,6 @@
 //! The fake daemon's services and tasks.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use axum::{
     Router,
@@ -173,7 +173,7 @@ async fn converged(State(fake): State<Fake>) -> Answer {
         let late = Unsettled { kind: "node".into(), name: "host2".into(), reason: "mesh: no VXLAN".into() };
         let now = Convergence { nodes: 3, unsettled: (left > 0).then_some(late).into_iter().collect() };
         let line = format!("{}\n", serde_json::to_string(&now).unwrap());
-        Some((Ok::<_, Infallible>(line), (left > 0).then_some(fake)))
+        Some((Ok::<_, !>(line), (left > 0).then_some(fake)))
     });
     Ok(Response::new(Body::from_stream(lines)))
 }

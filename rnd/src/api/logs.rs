@@ -115,8 +115,7 @@ async fn answer(
             None => (log.end(), None),
         })
     });
-    let pieces =
-        pieces.flat_map(|pieces| stream::iter(pieces.into_iter().map(Ok::<_, std::convert::Infallible>)));
+    let pieces = pieces.flat_map(|pieces| stream::iter(pieces.into_iter().map(Ok::<_, !>)));
     respond::stream(media_type(raw, version), pieces)
 }
 

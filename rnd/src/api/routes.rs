@@ -1,7 +1,5 @@
 //! The table of paths with who may use them, and common response headers.
 
-use std::convert::Infallible;
-
 use axum::{
     Router,
     body::Body,
@@ -212,7 +210,7 @@ async fn not_found() -> Refusal {
 }
 
 /// Answers a request. The API version in the path does not affect routing.
-pub async fn answer(router: Router, request: Request<Body>) -> Result<Response, Infallible> {
+pub async fn answer(router: Router, request: Request<Body>) -> Result<Response, !> {
     let route = |mut request| async move {
         match versioned(&mut request) {
             Ok(()) => stale::marked(router.oneshot(request)).await,

@@ -5,7 +5,6 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context, Result, bail};
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
@@ -38,7 +37,7 @@ impl Tls {
     /// # Errors
     /// A file cannot be used.
     pub fn load(files: &TlsFiles) -> Result<Self> {
-        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ServerConfig::builder_with_provider(tls_client::provider())
             .with_safe_default_protocol_versions()?;
         let (builder, roles) = match (files.ca.as_deref(), files.read_only_ca.as_deref()) {
             (None, _) => (builder.with_no_client_auth(), None),
@@ -91,7 +90,7 @@ fn verifier(authorities: &[&Path]) -> Result<Arc<dyn ClientCertVerifier>> {
             roots.add(certificate).with_context(|| format!("authority {}", path.display()))?;
         }
     }
-    let provider = Arc::new(ring::default_provider());
+    let provider = tls_client::provider();
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }
 

@@ -4,7 +4,6 @@ pub mod stale;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -161,10 +160,10 @@ fn not_in_a_swarm() -> ApiError {
 
 impl tower::Service<Request<Body>> for Managers {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+    type Error = !;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, !>> + Send>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

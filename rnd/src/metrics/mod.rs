@@ -6,7 +6,7 @@ mod docker;
 mod edge;
 mod work;
 
-use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::atomic::Ordering};
+use std::{collections::BTreeMap, net::SocketAddr, sync::atomic::Ordering};
 
 use anyhow::{Context, Result};
 use http::{Method, Request, Response, StatusCode, header};
@@ -57,7 +57,7 @@ pub async fn serve(swarm: Swarm, addr: SocketAddr) -> Result<impl Future<Output 
     })
 }
 
-async fn answer<B>(swarm: Swarm, request: Request<B>) -> Result<Response<String>, Infallible> {
+async fn answer<B>(swarm: Swarm, request: Request<B>) -> Result<Response<String>, !> {
     let respond = |status, kind: &'static str, body: String| {
         let mut response = Response::new(body);
         *response.status_mut() = status;

@@ -312,7 +312,7 @@ impl Service {
 
     async fn later(&self, request: &Message) -> Message {
         let requester = self.sandbox.requester.load_full();
-        let inside = Some(&requester.inside).filter(|_| !requester.servers.is_empty());
+        let inside = (!requester.servers.is_empty()).then_some(&requester.inside);
         let servers = self.reachable(&requester);
         let forwarded = stub::for_upstream(request);
         let asked = self.forwarder.ask(&self.sandbox.client, &servers, inside, &forwarded);

@@ -150,7 +150,7 @@ impl Loaded {
             self.subnets.remove(&key(gone))?;
         }
         for new in subnets - &self.written {
-            self.subnets.insert(&key(new), 0, 0)?;
+            self.subnets.insert(&key(new), &0, 0)?;
             self.written.insert(new);
         }
         Ok(())

@@ -113,7 +113,7 @@ impl CountMaps {
         let mut array = Array::<_, RawCounts>::try_from(&mut self.overflow).map_err(io::Error::other)?;
         let overflow = array.get(&0, 0).map_err(io::Error::other)?;
         if overflow != RawCounts::default() {
-            array.set(0, RawCounts::default(), 0).map_err(io::Error::other)?;
+            array.set(0, &RawCounts::default(), 0).map_err(io::Error::other)?;
             all.push(overflow.into());
         }
         Ok(all)

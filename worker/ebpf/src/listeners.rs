@@ -55,7 +55,7 @@ impl ListenerHooks {
     }
 
     pub(crate) fn watch(&mut self, namespace: Cookie) -> bool {
-        !self.links.is_empty() && self.watched.insert(namespace.0, 0, 0).is_ok()
+        !self.links.is_empty() && self.watched.insert(&namespace.0, &0, 0).is_ok()
     }
 
     pub(crate) fn forget(&mut self, namespace: Cookie) {

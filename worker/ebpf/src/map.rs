@@ -16,7 +16,7 @@ pub(crate) fn insert<K: Pod, V: Pod>(
     key: &K,
     value: V,
 ) -> Result<(), MapError> {
-    persistently(|| map.insert(key, value, 0))
+    persistently(|| map.insert(key, &value, 0))
 }
 
 /// Makes a write to any kind of map, which is repeated as [`insert`] explains.

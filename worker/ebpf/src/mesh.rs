@@ -216,7 +216,8 @@ impl MeshPrograms {
     /// The kernel has no memory for the element.
     pub fn pass_requests(&self, task: &Task) -> Result<(), MeshError> {
         let mut maps = self.maps.lock();
-        let done = task.shadowed_keys().try_for_each(|key| persistently(|| maps.shadowed.insert(&key, 0, 0)));
+        let done =
+            task.shadowed_keys().try_for_each(|key| persistently(|| maps.shadowed.insert(&key, &0, 0)));
         let done = done.and_then(|()| insert(&mut maps.by_address, &raw(task.ingress), task.raw()));
         done.map_err(|error| MeshError::Map(reason(&error)))
     }

@@ -15,7 +15,10 @@ use super::{
     events::NFTABLES_GROUP,
     forwarding, link,
     linux::Namespace,
-    netlink::wire::{Received, messages},
+    netlink::{
+        socket::read_queued,
+        wire::{Received, messages},
+    },
     nft,
     observed::Links,
     step::FdbEntry,
@@ -112,7 +115,7 @@ impl Watch {
     /// Starts to watch.
     pub(super) fn open(open: &Namespace, alarm: Option<&Alarm>) -> io::Result<Self> {
         let subscribe = |protocol: i32, groups: &[u32]| {
-            let mut socket = Socket::new(protocol as isize)?;
+            let socket = Socket::new(protocol)?;
             socket.bind_auto()?;
             groups.iter().try_for_each(|group| socket.add_membership(*group))?;
             io::Result::Ok(socket)
@@ -158,9 +161,10 @@ impl Watch {
         let (mut room, own) = (Vec::with_capacity(ROOM), open.route().port);
         // First, so that a transaction that is not counted below raises the alarm again.
         if let Some(firewall) = &self.firewall {
-            let mut receive = || firewall.recv(&mut room, libc::MSG_DONTWAIT).map(|_| room.clear());
             for _ in 0..MOST {
-                if receive().is_err_and(|error| error.raw_os_error() != Some(libc::ENOBUFS)) {
+                if read_queued(firewall, &mut room)
+                    .is_err_and(|error| error.raw_os_error() != Some(libc::ENOBUFS))
+                {
                     break;
                 }
             }
@@ -169,9 +173,8 @@ impl Watch {
         let mut changes = Changes { tables: self.transactions != before, ..Changes::NONE };
         let mut expected = std::mem::take(&mut self.expected);
         for _ in 0..MOST {
-            room.clear();
-            match self.notifications.recv(&mut room, libc::MSG_DONTWAIT) {
-                Ok(_) => changes.read(&room, own, &mut expected),
+            match read_queued(&self.notifications, &mut room) {
+                Ok(()) => changes.read(&room, own, &mut expected),
                 // The queue has overflowed, so anything may have changed.
                 Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => {
                     changes = Changes { links: Links::All, filters: true, routing: true, ..changes };

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_micros(100);
 /// (`br_multicast_dev_del`), and until the last one is gone, nobody on the machine can change a link, an address or a route.
 pub(super) fn link(ns: &Namespace, name: &str) -> Result<(), Cause> {
     let Some(seen) = find(ns, name)? else { return Ok(()) };
-    let request = LinkUnspec::new_with_index(seen.index);
+    let request = LinkUnspec::new_with_ifindex(seen.index);
     delete_by(ns, request, || Ok(find(ns, name)?.is_some_and(|found| found.index == seen.index)))
 }
 

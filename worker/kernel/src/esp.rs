@@ -10,13 +10,13 @@ use std::{
     net::IpAddr,
 };
 
-use netlink_packet_core::Emitable;
 use netlink_packet_xfrm::{
     AF_INET, Address, AlgAead, IPPROTO_ESP, Mark, Selector, UserPolicyId, UserPolicyInfo, UserSaId,
     UserSaInfo, UserTemplate, XFRM_ALG_AEAD_NAME_LEN, XFRM_MODE_TRANSPORT, XFRM_MSG_DELPOLICY,
     XFRM_MSG_DELSA, XFRM_MSG_GETPOLICY, XFRM_MSG_GETSA, XFRM_MSG_NEWPOLICY, XFRM_MSG_NEWSA,
     XFRM_MSG_UPDPOLICY, XFRM_POLICY_OUT, XFRM_USER_POLICY_INFO_LEN, XFRMA_ALG_AEAD, XFRMA_MARK, XFRMA_TMPL,
 };
+use netlink_packet_xfrm_core::Emitable;
 
 use super::{
     error::{Cause, unless},
@@ -117,7 +117,7 @@ fn addr(family: u16, addr: &Address) -> IpAddr {
     if family == AF_INET { addr.to_ipv4().into() } else { addr.to_ipv6().into() }
 }
 
-fn garbled(what: &str) -> impl FnOnce(netlink_packet_core::DecodeError) -> Cause {
+fn garbled(what: &str) -> impl FnOnce(netlink_packet_xfrm_core::DecodeError) -> Cause {
     move |error| Cause::Garbled(format!("{what}: {error}"))
 }
 

@@ -10,7 +10,7 @@ use rtnetlink::MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv4Rule, Ipv6Ifaddr, Ipv
 use tokio::io::{Interest, unix::AsyncFd};
 
 use super::{
-    netlink::{abi::*, wire::messages},
+    netlink::{abi::*, socket::read_queued, wire::messages},
     netns,
     step::Ns,
 };
@@ -76,10 +76,10 @@ impl Events {
 
     fn open(ns: &Ns, protocol: i32, groups: &[u32], counts: fn(u16) -> bool) -> io::Result<Self> {
         let socket = netns::in_ns(ns, || {
-            let mut socket = Socket::new(protocol as isize)?;
+            let socket = Socket::new(protocol)?;
             socket.bind(&SocketAddr::new(0, 0))?;
             groups.iter().try_for_each(|group| socket.add_membership(*group))?;
-            socket.set_non_blocking(true)?;
+            socket.set_nonblocking(true)?;
             io::Result::Ok(socket)
         })??;
         // SAFETY: `Fd` owns one socket, which stays the same and open until it is dropped.
@@ -112,9 +112,8 @@ impl Events {
 fn drain(socket: &Socket, counts: fn(u16) -> bool, room: &mut Vec<u8>) -> io::Result<bool> {
     let mut told = false;
     loop {
-        room.clear();
-        match socket.recv(room, libc::MSG_DONTWAIT) {
-            Ok(_) => told |= messages(room).any(|message| counts(message.kind)),
+        match read_queued(socket, room) {
+            Ok(()) => told |= messages(room).any(|message| counts(message.kind)),
             // The queue overflowed, so some changes were lost: assume that one of them counted.
             Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => told = true,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

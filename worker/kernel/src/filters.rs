@@ -5,7 +5,7 @@
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use rtnetlink::packet_route::{
-    RouteNetlinkMessage::{DelTrafficFilter, GetTrafficFilter, NewQueueDiscipline, NewTrafficFilter},
+    RouteNetlinkMessage::{DelFilter, GetFilter, NewFilter, NewQdisc},
     tc::{
         TcAttribute, TcBpfFlags,
         TcFilterBpfOption::{Flags, ProgFd, ProgId},
@@ -27,8 +27,9 @@ use super::{
 
 /// Marks our filter among a device's: "rn".
 const PREFERENCE: u32 = 0x726e;
-const HANDLE: TcHandle = TcHandle { major: 0, minor: 1 };
-const QDISC: TcHandle = TcHandle { minor: 0, ..TcHandle::CLSACT };
+const HANDLE: u32 = 1;
+/// The handle of every clsact discipline.
+const QDISC: u32 = 0xffff_0000;
 
 /// A device, with the numbers by which programs know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +63,7 @@ impl Filters {
     pub fn observe(&self, name: &str) -> Result<Hook, KernelError> {
         let observe = || -> Result<Hook, Cause> {
             let seen = link::find(&self.0, name)?.ok_or_else(|| Cause::NoLink(name.into()))?;
-            let ask = Message::route(GetTrafficFilter(filter(seen.index)), 0);
+            let ask = Message::route(GetFilter(filter(seen.index)), 0);
             let program = self.0.route().dump(ask, |m| Ok(program(m)))?.first().copied();
             Ok(Hook { name: seen.name, index: seen.index, peer_netns: seen.other_netns, program })
         };
@@ -76,15 +77,15 @@ impl Filters {
     pub fn attach(&self, hook: &Hook, program: BorrowedFd<'_>) -> Result<(), KernelError> {
         let Hook { name, index, .. } = hook;
         let mut qdisc = TcMessage::with_index(*index as i32);
-        (qdisc.header.handle, qdisc.header.parent) = (QDISC, TcHandle::CLSACT);
+        (qdisc.header.handle, qdisc.header.parent) = (QDISC.into(), TcHandle::CLSACT);
         qdisc.attributes.push(TcAttribute::Kind("clsact".into()));
-        unless(self.0.request(NewQueueDiscipline(qdisc), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
+        unless(self.0.request(NewQdisc(qdisc), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
             .map_err(|cause| cause.of(format_args!("tc qdisc add dev {name} clsact")))?;
         let options =
             [ProgFd(program.as_raw_fd() as u32), Flags(TcBpfFlags::DirectAction)].map(TcOption::Bpf);
         let mut m = filter(*index);
         m.attributes = vec![TcAttribute::Kind("bpf".into()), TcAttribute::Options(options.into())];
-        let attached = self.0.request(NewTrafficFilter(m), NLM_F_CREATE);
+        let attached = self.0.request(NewFilter(m), NLM_F_CREATE);
         attached.map_err(|cause| cause.of(format_args!("tc filter replace dev {name} ingress bpf")))
     }
 
@@ -93,7 +94,7 @@ impl Filters {
     /// # Errors
     /// The device or the filter is gone.
     pub fn detach(&self, hook: &Hook) -> Result<(), KernelError> {
-        let deleted = self.0.request(DelTrafficFilter(filter(hook.index)), 0);
+        let deleted = self.0.request(DelFilter(filter(hook.index)), 0);
         deleted.map_err(|cause| cause.of(format_args!("tc filter del dev {} ingress", hook.name)))
     }
 }
@@ -101,7 +102,7 @@ impl Filters {
 /// Our filter, which sees frames of all protocols.
 fn filter(index: u32) -> TcMessage {
     let mut m = TcMessage::with_index(index as i32);
-    (m.header.handle, m.header.parent) = (HANDLE, TcHandle { minor: TcHandle::MIN_INGRESS, ..QDISC });
+    (m.header.handle, m.header.parent) = (HANDLE.into(), (QDISC | u32::from(TcHandle::MIN_INGRESS)).into());
     m.header.info = PREFERENCE << 16 | u32::from((libc::ETH_P_ALL as u16).to_be());
     m
 }

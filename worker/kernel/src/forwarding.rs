@@ -21,7 +21,7 @@ use super::{
     linux::Namespace,
     netlink::{
         abi::*,
-        wire::{Message, Received, addr, nlas},
+        wire::{Message, Received, nlas},
     },
     routing::family,
     step::{FdbEntry, Neigh},
@@ -60,7 +60,7 @@ pub(super) fn replace_fdb(ns: &Namespace, name: &str, entry: FdbEntry) -> Result
 
 pub(super) fn assign_mac(ns: &Namespace, port: &str, mac: Mac) -> Result<(), Cause> {
     let mut m = message(AddressFamily::Bridge, link::index(ns, port)?, vec![LinkLayerAddress(mac.0.into())]);
-    (m.header.state, m.header.flags) = (NeighbourState::Noarp, NeighbourFlags::Controller);
+    (m.header.state, m.header.flags) = (NeighbourState::NoArp, NeighbourFlags::Controller);
     ns.request(NewNeighbour(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -107,8 +107,6 @@ pub(super) fn read(m: Received<'_>) -> Option<(u32, IpAddr, Mac)> {
         match NeighbourAttribute::parse_with_param(&nla, header.family) {
             Ok(Destination(NeighbourAddress::Inet(addr))) => dst = Some(addr.into()),
             Ok(Destination(NeighbourAddress::Inet6(addr))) => dst = Some(addr.into()),
-            // Only its length tells the family of a VTEP.
-            Ok(Destination(NeighbourAddress::Other(bytes))) => dst = addr(&bytes),
             Ok(LinkLayerAddress(bytes)) => mac = bytes.try_into().ok().map(Mac),
             _ => {}
         }
@@ -119,5 +117,5 @@ pub(super) fn read(m: Received<'_>) -> Option<(u32, IpAddr, Mac)> {
 /// The header of an entry that was set by a program, and never expires.
 pub(super) fn permanent(m: Received<'_>) -> Option<NeighbourHeader> {
     // States are bits, and `bridge fdb add` sets two.
-    NeighbourHeader::parse(m.payload).ok().filter(|header| u16::from(header.state) & libc::NUD_PERMANENT != 0)
+    NeighbourHeader::parse(m.payload).ok().filter(|header| header.state.contains(NeighbourState::Permanent))
 }

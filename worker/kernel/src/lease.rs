@@ -3,11 +3,10 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use netlink_packet_core::DefaultNla;
 use proto::model::{Mac, SubnetAddr};
 use rtnetlink::packet_route::{
     RouteNetlinkMessage::NewAddress,
-    address::{AddressAttribute, AddressFlags, CacheInfo},
+    address::{AddressAttribute, AddressCacheInfo, AddressFlags},
 };
 
 use super::{
@@ -105,13 +104,13 @@ pub fn locate(addr: IpAddr) -> Result<Location, KernelError> {
 /// Adds or renews an address. It has no subnet and is deprecated, so the kernel never chooses it as a source.
 pub fn renew(device: &str, addr: IpAddr, lifetime: Duration) -> Result<(), KernelError> {
     on_host(format_args!("ip address replace {addr} dev {device}"), |host| {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
         let mut m = routing::addr_message(link::index(host, device)?, SubnetAddr::single(addr));
         m.attributes.extend([
-            AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute),
+            AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute),
             AddressAttribute::CacheInfo(lifetimes),
-            AddressAttribute::Other(DefaultNla::new(IFA_RT_PRIORITY, METRIC.to_ne_bytes().into())),
+            AddressAttribute::RoutePriority(METRIC),
         ]);
         host.request(NewAddress(m), NLM_F_CREATE | NLM_F_REPLACE)
     })

@@ -19,7 +19,7 @@ use rtnetlink::{
         RouteNetlinkMessage::{GetLink, NewLink},
         link::{
             BridgeStpState, InfoBridgePort, InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute,
-            LinkExtentMask, LinkFlags, LinkHeader, LinkMessage,
+            LinkExtMask, LinkFlags, LinkHeader, LinkMessage,
         },
     },
 };
@@ -82,7 +82,7 @@ pub(super) fn read(m: Received<'_>) -> Option<Seen> {
         alias: None,
     };
     for nla in nlas(m.after(&header)) {
-        match nla.kind() {
+        match nla.kind_bare() {
             // The kernel takes any bytes for these, the crate only UTF-8.
             IFLA_IFNAME => seen.name = text(nla.value()),
             IFLA_IFALIAS => seen.alias = Some(text(nla.value())),
@@ -123,7 +123,7 @@ fn read_info(info: &[u8], seen: &mut Seen) {
                 InfoBridgePort::HairpinMode(on) => flags.hairpin = on,
                 InfoBridgePort::Learning(on) => flags.learning = on,
                 InfoBridgePort::UnicastFlood(on) => flags.flood = on,
-                InfoBridgePort::NeighSupress(on) => flags.neigh_suppress = on,
+                InfoBridgePort::NeighSuppress(on) => flags.neigh_suppress = on,
                 InfoBridgePort::Isolated(on) => flags.isolated = on,
                 _ => {}
             }
@@ -140,7 +140,7 @@ fn read_vxlan(data: &[u8]) -> Option<Vxlan> {
             InfoVxlan::Id(id) => vni = Some(Vni(id)),
             InfoVxlan::Local(addr) => local = addr.into(),
             InfoVxlan::Local6(addr) => local = addr.into(),
-            InfoVxlan::UDPCsum(on) => checksums = on,
+            InfoVxlan::UdpCsum(on) => checksums = on,
             InfoVxlan::Port(number) => port = number,
             InfoVxlan::Proxy(on) => proxy = on,
             InfoVxlan::Learning(true) => return None,
@@ -151,7 +151,7 @@ fn read_vxlan(data: &[u8]) -> Option<Vxlan> {
 }
 
 fn query(link: LinkMessageBuilder<LinkUnspec>) -> Message {
-    let link = link.append_extra_attribute(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    let link = link.append_attribute(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
     Message::route(GetLink(link.build()), 0)
 }
 
@@ -167,7 +167,7 @@ pub(super) fn find(ns: &Namespace, name: &str) -> Result<Option<Seen>, Cause> {
 
 /// A link's name.
 pub(super) fn name(ns: &Namespace, index: u32) -> Result<Option<String>, Cause> {
-    Ok(get(ns, LinkUnspec::new_with_index(index))?.map(|seen| seen.name))
+    Ok(get(ns, LinkUnspec::new_with_ifindex(index))?.map(|seen| seen.name))
 }
 
 fn get(ns: &Namespace, link: LinkMessageBuilder<LinkUnspec>) -> Result<Option<Seen>, Cause> {
@@ -233,7 +233,7 @@ pub(super) fn settle(
         mtu.filter(|mtu| seen.mtu != *mtu).map(LinkAttribute::Mtu),
         alias.filter(|alias| seen.alias.as_deref() != Some(alias)).map(alias_attribute).transpose()?,
     ];
-    let mut link = LinkUnspec::new_with_index(seen.index).build();
+    let mut link = LinkUnspec::new_with_ifindex(seen.index).build();
     link.attributes.extend(changes.into_iter().flatten());
     if link.attributes.is_empty() { Ok(()) } else { ns.request(NewLink(link), 0) }
 }
@@ -251,7 +251,7 @@ pub(super) fn create_veth(
     // up to 6.1 refuse a name that exists in the sender's.
     let place = place(b_ns)?;
     let peer = describe(LinkUnspec::new_with_name(&b.name).setns_by_fd(place.as_raw_fd()), b.mac, Some(mtu));
-    let pair = LinkVeth::new(&a.name, &b.name).set_info_data(InfoData::Veth(InfoVeth::Peer(peer)));
+    let pair = LinkVeth::new(&a.name, &b.name).set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]));
     match create(a_ns, describe(pair, a.mac, Some(mtu))) {
         Err(cause) if cause.errno() == Some(libc::EEXIST) => {
             // Either both ends exist already, or another link has one of the names.
@@ -285,9 +285,7 @@ pub(super) fn create_bridge(
     alias: Option<&str>,
 ) -> Result<(), Cause> {
     check_name(name)?;
-    // `LinkBridge::new` would set it up.
-    let bridge = LinkMessageBuilder::<LinkBridge>::new(name);
-    let bridge = bridge.stp_state(BridgeStpState::Disabled).mcast_snooping(false);
+    let bridge = LinkBridge::new(name).stp_state(BridgeStpState::Disabled).mcast_snooping(false);
     // A bridge takes its MTU from its ports until somebody sets it. So it is made with another value, which is then changed.
     unless(create(ns, describe(bridge, mac, Some(mtu.saturating_sub(1)))), &[libc::EEXIST])?;
     settle(ns, name, (mac, Some(mtu), alias), |kind| *kind == LinkKind::Bridge)
@@ -326,7 +324,7 @@ pub(super) fn create_vxlan(
         link = link.setns_by_fd(file.as_raw_fd());
     }
     if !vxlan.checksums {
-        link = link.append_info_data(InfoVxlan::UDPCsum(false));
+        link = link.append_info_data(InfoVxlan::UdpCsum(false));
     }
     create(socket, describe(link, mac, Some(mtu)))?;
     arrive(ns, &passing, name, alias)?;
@@ -335,7 +333,7 @@ pub(super) fn create_vxlan(
 
 /// Renames a link to its final name once it is in its namespace.
 pub(super) fn arrive(ns: &Namespace, passing: &str, name: &str, alias: Option<&str>) -> Result<(), Cause> {
-    let mut link = LinkUnspec::new_with_index(index(ns, passing)?).name(name).build();
+    let mut link = LinkUnspec::new_with_ifindex(index(ns, passing)?).name(name).build();
     link.attributes.extend(alias.map(alias_attribute).transpose()?);
     ns.request(NewLink(link), 0)
 }
@@ -363,7 +361,7 @@ pub(super) fn move_to(
     // Down first: older kernels do not rename a link that is up. On the way it has a name that is unique in both namespaces.
     let passing = passing_name();
     let place = place(to)?;
-    let link = || LinkUnspec::new_with_index(seen.index);
+    let link = || LinkUnspec::new_with_ifindex(seen.index);
     for change in [link().down(), link().name(&passing), link().setns_by_fd(place.as_raw_fd())] {
         from.request(NewLink(change.build()), 0)?;
     }
@@ -395,7 +393,7 @@ pub(super) fn set_vxlan_source(ns: &Namespace, name: &str, local: std::net::Ipv4
         if cause.errno() == Some(libc::EOPNOTSUPP) {
             let _ = ns.request(
                 rtnetlink::packet_route::RouteNetlinkMessage::DelLink(
-                    LinkUnspec::new_with_index(index).build(),
+                    LinkUnspec::new_with_ifindex(index).build(),
                 ),
                 0,
             );
@@ -412,7 +410,7 @@ pub(super) fn set_mac(ns: &Namespace, name: &str, mac: Mac) -> Result<(), Cause>
 }
 
 pub(super) fn set_alias(ns: &Namespace, name: &str, alias: &str) -> Result<(), Cause> {
-    change(ns, name, settings().append_extra_attribute(alias_attribute(alias)?))
+    change(ns, name, settings().append_attribute(alias_attribute(alias)?))
 }
 
 pub(super) fn set_master(ns: &Namespace, name: &str, master: Option<&str>) -> Result<(), Cause> {
@@ -436,7 +434,7 @@ mod tests {
     fn link_is_read_despite_attributes_that_the_crate_refuses() {
         const IFLA_VXLAN_TTL: u16 = 5;
         let link = LinkVxlan::new("vx0", 7)
-            .append_extra_attribute(LinkAttribute::Other(DefaultNla::new(libc::IFLA_MAP, vec![0])))
+            .append_attribute(LinkAttribute::Other(DefaultNla::new(libc::IFLA_MAP, vec![0])))
             .append_info_data(InfoVxlan::Other(DefaultNla::new(IFLA_VXLAN_TTL, vec![0; 8])))
             .local([10, 0, 0, 1].into());
         let mut message = Message::route(NewLink(link.mtu(1450).build()), 0);

@@ -17,7 +17,7 @@ use super::{
     error::Cause,
     netlink::{
         abi::*,
-        socket::{Socket, nfgen},
+        socket::{Socket, nfgen, read_queued},
         wire::{Message, addr, be32, messages, text, value_of},
     },
     nft,
@@ -121,9 +121,8 @@ impl PacketTrace {
         let _ = self.events.drop_membership(NFNLGRP_NFTRACE);
         let (mut seen, mut room) = (Sightings::default(), Vec::with_capacity(64 << 10));
         loop {
-            room.clear();
-            match self.events.recv(&mut room, libc::MSG_DONTWAIT) {
-                Ok(_) => messages(&room).for_each(|m| _ = seen.read(&self.table, m.payload)),
+            match read_queued(&self.events, &mut room) {
+                Ok(()) => messages(&room).for_each(|m| _ = seen.read(&self.table, m.payload)),
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
                 Err(_) => return seen.all,
             }
@@ -132,7 +131,7 @@ impl PacketTrace {
 }
 
 fn subscribe() -> io::Result<netlink_sys::Socket> {
-    let mut socket = netlink_sys::Socket::new(libc::NETLINK_NETFILTER as isize)?;
+    let socket = netlink_sys::Socket::new(libc::NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER);
     socket.add_membership(NFNLGRP_NFTRACE)?;

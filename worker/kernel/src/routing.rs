@@ -4,16 +4,18 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use libc::{RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_PRIORITY, RTA_TABLE};
-use netlink_packet_core::{Nla, ParseableParametrized};
+use netlink_packet_core::ParseableParametrized;
 use proto::model::SubnetAddr;
 use rtnetlink::packet_route::{
     AddressFamily,
     RouteNetlinkMessage::{
         DelAddress, DelRoute, DelRule, GetAddress, GetRoute, GetRule, NewAddress, NewRoute, NewRule,
     },
-    address::{AddressAttribute, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage, CacheInfo},
+    address::{
+        AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage,
+    },
     route::{
-        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage, RouteProtocol,
+        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEncapType, RouteMessage, RouteProtocol,
         RouteScope, RouteType,
     },
     rule::{RuleAction, RuleAttribute, RuleFlags, RuleHeader, RuleMessage},
@@ -52,23 +54,25 @@ pub(super) fn family(addr: IpAddr) -> AddressFamily {
 /// `AddressMessageBuilder` would add a broadcast address.
 pub(super) fn addr_message(index: u32, SubnetAddr { addr, prefix }: SubnetAddr) -> AddressMessage {
     let mut m = AddressMessage::default();
-    m.header = AddressHeader { family: family(addr), prefix_len: prefix, index, ..m.header };
+    m.header.family = family(addr);
+    m.header.prefix_len = prefix;
+    m.header.index = index;
     m.attributes = vec![AddressAttribute::Local(addr), AddressAttribute::Address(addr)];
     m
 }
 
 pub(super) fn add_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
     let mut m = addr_message(link::index(ns, link)?, addr);
-    m.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+    m.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
     unless(ns.request(NewAddress(m), NLM_F_CREATE | NLM_F_EXCL), &[libc::EEXIST])
 }
 
 pub(super) fn deprecate_addr(ns: &Namespace, link: &str, addr: SubnetAddr) -> Result<(), Cause> {
-    let mut lifetime = CacheInfo::default();
+    let mut lifetime = AddressCacheInfo::default();
     (lifetime.ifa_preferred, lifetime.ifa_valid) = (0, u32::MAX);
     let mut m = addr_message(link::index(ns, link)?, addr);
     m.attributes
-        .extend([AddressAttribute::Flags(AddressFlags::Nodad), AddressAttribute::CacheInfo(lifetime)]);
+        .extend([AddressAttribute::Flags(AddressFlags::NoDad), AddressAttribute::CacheInfo(lifetime)]);
     ns.request(NewAddress(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -89,10 +93,10 @@ pub(super) fn addrs_of(link: u32) -> Message {
 pub(super) fn read_addr(m: Received<'_>) -> Option<(u32, SubnetAddr)> {
     let header = AddressHeader::parse(m.payload).ok()?;
     let (mut local, mut peer) = (None, None);
-    for attribute in parsed(m.after(&header)) {
-        match attribute {
-            AddressAttribute::Local(addr) => local = Some(addr),
-            AddressAttribute::Address(addr) => peer = Some(addr),
+    for nla in nlas(m.after(&header)) {
+        match AddressAttribute::parse_with_param(&nla, header.family) {
+            Ok(AddressAttribute::Local(addr)) => local = Some(addr),
+            Ok(AddressAttribute::Address(addr)) => peer = Some(addr),
             _ => {}
         }
     }
@@ -131,7 +135,7 @@ pub(super) fn add_route(ns: &Namespace, route: &Route) -> Result<(), Cause> {
         Route { via: None, dst: IpNet::V4(_), .. } => (RouteType::Unicast, RouteScope::Link),
         _ => (RouteType::Unicast, RouteScope::Universe),
     };
-    m.header.flags.set(RouteFlags::Onlink, route.onlink);
+    m.header.flags.set(RouteFlags::OnLink, route.onlink);
     ns.request(NewRoute(m), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -139,14 +143,16 @@ pub(super) fn del_route(ns: &Namespace, route: &Route) -> Result<(), Cause> {
     let Some(link) = link::find(ns, &route.dev)? else { return Ok(()) };
     let mut m = route_message(route, link.index);
     // Matches any scope.
-    m.header.scope = RouteScope::NoWhere;
+    m.header.scope = RouteScope::Nowhere;
     unless(ns.request(DelRoute(m), 0), &[libc::ESRCH])
 }
 
 /// The request for routes. The kernel filters them, unless told `Unspec`.
 fn routes(family: IpFamily, protocol: RouteProtocol, kind: RouteType) -> Message {
     let mut m = RouteMessage::default();
-    m.header = RouteHeader { address_family: family.number().into(), protocol, kind, ..m.header };
+    m.header.address_family = family.number().into();
+    m.header.protocol = protocol;
+    m.header.kind = kind;
     Message::route(GetRoute(m), 0)
 }
 
@@ -177,7 +183,7 @@ pub(super) fn read_foreign_route(m: Received<'_>, name: impl Fn(u32) -> Option<S
 pub(super) fn read_foreign_destination(m: Received<'_>) -> Option<(IpNet, Option<u32>)> {
     let header = RouteHeader::parse(m.payload).ok().filter(|header| header.protocol != OURS)?;
     let value = |kind| -> Option<[u8; 4]> {
-        nlas(m.after(&header)).find(|nla| nla.kind() == kind)?.value().try_into().ok()
+        nlas(m.after(&header)).find(|nla| nla.kind_bare() == kind)?.value().try_into().ok()
     };
     let dst = IpNet::new(IpAddr::from(value(RTA_DST)?), header.destination_prefix_length).ok()?;
     Some((dst, value(RTA_OIF).map(u32::from_ne_bytes)))
@@ -200,9 +206,9 @@ pub(super) fn read_any_route(m: Received<'_>, name: impl Fn(u32) -> Option<Strin
     };
     let any = if family == AddressFamily::Inet { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
     let mut route = Route::on_link(IpNet::new(any, prefix).ok()?, "");
-    (route.table, route.onlink) = (header.table.into(), flags.contains(RouteFlags::Onlink));
-    for nla in nlas(m.after(&header)).filter(|nla| WANTED.contains(&nla.kind())) {
-        match RouteAttribute::parse_with_param(&nla, (family, kind, RouteLwEnCapType::None)) {
+    (route.table, route.onlink) = (header.table.into(), flags.contains(RouteFlags::OnLink));
+    for nla in nlas(m.after(&header)).filter(|nla| WANTED.contains(&nla.kind_bare())) {
+        match RouteAttribute::parse_with_param(&nla, (family, RouteLwEncapType::None)) {
             Ok(RouteAttribute::Destination(dst)) => route.dst = IpNet::new(ip(dst)?, prefix).ok()?,
             Ok(RouteAttribute::Gateway(via)) => route.via = ip(via),
             Ok(RouteAttribute::Oif(index)) => route.dev = name(index)?,
@@ -255,9 +261,6 @@ pub(super) enum AnyRule {
     Foreign(ForeignRule),
 }
 
-/// `FRA_SPORT_MASK` and `FRA_DPORT_MASK`.
-const PORT_MASKS: [u16; 2] = [28, 29];
-
 /// Reads a rule, unless it does nothing or leads to the namespace itself.
 pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
     let header = RuleHeader::parse(m.payload).ok().filter(|header| header.action != RuleAction::Nop)?;
@@ -273,7 +276,7 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
             RuleAttribute::IpProtocol(_) | RuleAttribute::DestinationPortRange(_) => is_by_transport = true,
             RuleAttribute::SourcePortRange(range) => source_ports = Some(range.start..=range.end),
             // Since Linux 6.15 a single port comes with a mask.
-            RuleAttribute::Other(other) if PORT_MASKS.contains(&other.kind()) => {}
+            RuleAttribute::SourcePortMask(_) | RuleAttribute::DestinationPortMask(_) => {}
             RuleAttribute::Priority(pref) => rule.pref = pref,
             RuleAttribute::FwMark(bits) => mark = Some(bits),
             RuleAttribute::FwMask(bits) => mask = bits,
@@ -282,9 +285,9 @@ pub(super) fn read_rule(m: Received<'_>) -> Option<AnyRule> {
             RuleAttribute::Source(from) => rule.from = IpNet::new(from, header.src_len).ok(),
             RuleAttribute::SuppressPrefixLen(u32::MAX) => {}
             RuleAttribute::SuppressPrefixLen(length) => (rule.skips_default, skips_more) = (true, length > 0),
-            RuleAttribute::Iifname(name) if name == "lo" => is_for_host_only = true,
+            RuleAttribute::IifName(name) if name == "lo" => is_for_host_only = true,
             // It only concerns the devices of a VRF.
-            RuleAttribute::L3MDev(true) => return None,
+            RuleAttribute::L3MDev => return None,
             RuleAttribute::Protocol(number) => protocol = number,
             _ => is_narrow = true,
         }

@@ -127,7 +127,7 @@ fn explain(cause: Cause, parent: &str, device: &'static str, module: &'static st
 
 #[cfg(test)]
 mod tests {
-    use netlink_packet_core::Nla;
+    use netlink_packet_core::{EmitWriter, Nla};
 
     use super::*;
 
@@ -140,8 +140,8 @@ mod tests {
             SubInterface::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private),
             SubInterface::Ipvlan(IpvlanMode::L3s, IpvlanFlag::Bridge),
         ] {
-            let mut data = vec![0; kind.settings().value_len()];
-            kind.settings().emit_value(&mut data);
+            let mut data = Vec::new();
+            assert!(kind.settings().emit_value(&mut EmitWriter::new(&mut data)).is_ok());
             assert_eq!(read(&kind.names().0.into(), &data), Some(kind));
         }
     }

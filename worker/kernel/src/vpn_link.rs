@@ -38,8 +38,9 @@ pub(super) fn create(
         let place = link::place(ns)?;
         let other =
             link::describe(LinkUnspec::new_with_name(peer).setns_by_fd(place.as_raw_fd()), None, Some(mtu));
-        let pair =
-            LinkVeth::new(name, peer).index(INDEX).set_info_data(InfoData::Veth(InfoVeth::Peer(other)));
+        let pair = LinkVeth::new(name, peer)
+            .ifindex(INDEX)
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(other)]));
         link::create(host, link::describe(pair, None, Some(mtu)))?;
     }
     if let Err(cause) = merge_segments(host, name, ns, peer) {
@@ -66,5 +67,5 @@ pub(super) fn reserve_index(ns: &Namespace) -> Result<(), Cause> {
     if ns.file.is_none() || link::name(ns, INDEX)?.is_some() {
         return Ok(());
     }
-    link::create(ns, link::describe(LinkBridge::new("placeholder").index(INDEX).down(), None, None))
+    link::create(ns, link::describe(LinkBridge::new("placeholder").ifindex(INDEX), None, None))
 }

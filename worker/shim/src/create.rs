@@ -89,7 +89,7 @@ pub fn create(
         };
         builder = builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr);
     }
-    let container =
+    let (container, _) =
         builder.as_init(&bundle).with_systemd(false).with_detach(true).as_sibling(true).build().map_err(
             |error| {
                 let message = error_log::readable(&error, causes);

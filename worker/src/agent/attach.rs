@@ -23,7 +23,7 @@ pub(super) async fn serve(
     mut client: DispatcherClient<Channel>,
     session: &str,
     limit: Duration,
-) -> Result<std::convert::Infallible, Status> {
+) -> Result<!, Status> {
     let mut requests = inbox.requests().await;
     loop {
         let Some(PendingAttachment { request, key, answer }) = requests.recv().await else {

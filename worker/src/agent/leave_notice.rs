@@ -1,7 +1,7 @@
 //! Tells the managers that this node leaves the swarm, over the current session. So its tasks are replaced at once, instead
 //! of after missed heartbeats.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use certs::transport::explain;
 use proto::pb::{self, dispatcher_client::DispatcherClient};
@@ -45,8 +45,8 @@ impl Inbox {
         mut client: DispatcherClient<Channel>,
         session: &str,
         limit: Duration,
-        work: impl Future<Output = Result<Infallible, E>>,
-    ) -> Result<Infallible, E> {
+        work: impl Future<Output = Result<!, E>>,
+    ) -> Result<!, E> {
         let mut notices = self.0.lock().await;
         let answer = tokio::select! {
             biased;

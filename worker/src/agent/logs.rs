@@ -28,7 +28,7 @@ pub(super) async fn serve(
     channel: Channel,
     session: String,
     source: Arc<dyn TaskLogs>,
-) -> Result<std::convert::Infallible, SessionError> {
+) -> Result<!, SessionError> {
     let mut client = LogBrokerClient::new(channel);
     let request = pb::ListenLogsRequest { session_id: session };
     let mut subscriptions = client.listen(request).await?.into_inner();

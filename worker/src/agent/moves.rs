@@ -3,7 +3,7 @@
 //!
 //! Nothing is remembered here: each step can be done again, by a new session or by a new daemon.
 
-use std::{collections::BTreeMap, convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use certs::transport::{
     explain,
@@ -34,8 +34,8 @@ pub(super) async fn serve(
     me: &NodeId,
     mut messages: watch::Receiver<Option<Arc<pb::SessionMessage>>>,
     mover: Option<&Arc<dyn Mover>>,
-) -> Infallible {
-    let Some(mover) = mover else { return pending().await };
+) -> ! {
+    let Some(mover) = mover else { pending().await };
     let client = TunnelsClient::new(channel).max_decoding_message_size(MAX_FRAME);
     // Dropping a set ends its task.
     let mut running: BTreeMap<(MoveId, u64), JoinSet<()>> = BTreeMap::new();
@@ -53,7 +53,7 @@ pub(super) async fn serve(
             });
         }
         if messages.changed().await.is_err() {
-            return pending().await;
+            pending::<!>().await;
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Sessions with managers, one after the other.
 
 use std::{
-    convert::Infallible,
     future::pending,
     net::SocketAddr,
     panic::AssertUnwindSafe,
@@ -33,7 +32,7 @@ use proto::{
     },
     pb::{self, dispatcher_client::DispatcherClient},
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout, timeout_at},
@@ -146,7 +145,7 @@ struct Attempts {
 
 impl Sessions {
     /// Runs sessions for ever.
-    pub(super) async fn run(self) -> Infallible {
+    pub(super) async fn run(self) -> ! {
         let mut attempts = Attempts {
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
             order: RoundRobin::default(),
@@ -183,7 +182,7 @@ impl Sessions {
                 self.status
                     .send_modify(|status| (status.manager, status.refusal) = (None, Some(refusal.clone())));
                 // Another attempt would succeed whenever the other machine restarts its daemon.
-                return pending().await;
+                pending::<!>().await;
             }
             if matches!(error, SessionError::Timeout(_)) {
                 self.pace.timed_out();
@@ -226,7 +225,7 @@ impl Sessions {
         });
     }
 
-    async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<Infallible, SessionError> {
+    async fn session(&self, addr: SocketAddr, attempts: &mut Attempts) -> Result<!, SessionError> {
         let connector = Connector::member(self.identity.clone()).with_progress(self.pace.progress());
         let connecting = timeout(self.pace.entry(), connector.connect(Target::manager(addr))).await;
         let channel = connecting.map_err(|_| SessionError::Timeout("the connection"))??;
@@ -281,7 +280,8 @@ impl Sessions {
                 self.heartbeats(client.clone(), &session, self.progress.clone(), &is_assigned),
                 self.assignments(client.clone(), &session, &is_assigned),
                 self.report(client.clone(), &session),
-                async { Ok(attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL).await?) },
+                attach::serve(&self.attachments, client.clone(), &session, PATIENT_CALL)
+                    .map(|ended| ended.map_err(SessionError::from)),
                 self.settle_doubts(client.clone(), &session),
                 tunnels::serve(channel.clone(), self.tunnels.as_ref()).map(Ok),
                 images::serve(channel.clone(), self.images.as_ref()).map(Ok),
@@ -318,7 +318,7 @@ impl Sessions {
         mut client: DispatcherClient<Channel>,
         session: &str,
         mut description: watch::Receiver<NodeDescription>,
-    ) -> Result<Infallible, SessionError> {
+    ) -> Result<!, SessionError> {
         while description.changed().await.is_ok() {
             let described = (&*description.borrow_and_update()).into();
             let request =
@@ -356,7 +356,7 @@ impl Sessions {
         mut client: DispatcherClient<Channel>,
         session: &str,
         is_assigned: &AtomicBool,
-    ) -> Result<Infallible, SessionError> {
+    ) -> Result<!, SessionError> {
         let mut fold = Fold::new(Assigned::clone(&self.assigned.borrow()));
         let members_digest = fold.assigned().roster.as_ref().map(|roster| members_digest(&*roster.members));
         let request = pb::AssignmentsRequest {
@@ -444,11 +444,7 @@ impl Sessions {
         None
     }
 
-    async fn report(
-        &self,
-        mut client: DispatcherClient<Channel>,
-        session: &str,
-    ) -> Result<Infallible, SessionError> {
+    async fn report(&self, mut client: DispatcherClient<Channel>, session: &str) -> Result<!, SessionError> {
         loop {
             let mut batch = self.reports.next().await;
             let updates = updates(&batch);
@@ -469,7 +465,7 @@ impl Sessions {
         session: &str,
         mut progress: watch::Receiver<Progress>,
         is_assigned: &AtomicBool,
-    ) -> Result<Infallible, SessionError> {
+    ) -> Result<!, SessionError> {
         let (mut told, mut messages) = (None, self.session.subscribe());
         let challenge_in =
             |message: &Option<Arc<pb::SessionMessage>>| message.as_ref().map_or(0, |m| m.challenge);
@@ -533,7 +529,7 @@ impl Sessions {
         &self,
         mut client: DispatcherClient<Channel>,
         session: &str,
-    ) -> Result<Infallible, SessionError> {
+    ) -> Result<!, SessionError> {
         let mut mismatches = Mismatches::default();
         let mut tick = interval(DIGEST_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -598,7 +594,7 @@ async fn repeat_heartbeat(
     mut client: DispatcherClient<Channel>,
     request: pb::HeartbeatRequest,
     period: Duration,
-) -> Infallible {
+) -> ! {
     sleep(period).await;
     loop {
         let again = pb::HeartbeatRequest { now: Timestamp::now().0, ..request.clone() };

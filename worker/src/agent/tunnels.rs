@@ -1,6 +1,6 @@
 //! Accepts the tunnels by which managers reach this node's Engine API, and hands them to the daemon.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use certs::transport::tunnel::{MAX_FRAME, PendingTunnel, Tunnel};
 use futures::TryStreamExt;
@@ -30,15 +30,15 @@ pub struct InboundTunnel {
 }
 
 /// Accepts tunnels during a session. No failure here ends the session, which tasks depend on.
-pub(super) async fn serve(channel: Channel, api: Option<&mpsc::Sender<InboundTunnel>>) -> Infallible {
-    let Some(api) = api else { return pending().await };
+pub(super) async fn serve(channel: Channel, api: Option<&mpsc::Sender<InboundTunnel>>) -> ! {
+    let Some(api) = api else { pending().await };
     let client = TunnelsClient::new(channel).max_decoding_message_size(MAX_FRAME);
     loop {
         if let Err(status) = listen(client.clone(), api).await {
             tracing::debug!(%status, "cannot listen for tunnels");
             // The manager's upgrade ends this session.
             if ApiError::from(status).is(Reason::TooOld) {
-                return pending().await;
+                pending::<!>().await;
             }
         }
         sleep(RETRY).await;

@@ -30,7 +30,7 @@ use proto::{
     model::{NetworkId, NodeDescription, NodeId, TaskId, TaskState, TaskStatus, Timestamp, Workload},
     pb,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 use worker::agent::{Agent, AgentConfig, Progress, WorkerDir};
 

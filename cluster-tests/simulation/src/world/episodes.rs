@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use membership::State;
 use proto::model::{Availability, PublishMode};
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 use super::{STEP, World};
 use crate::{

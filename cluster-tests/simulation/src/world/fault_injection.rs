@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use manager::store::Leadership;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{World, replacement::Replacement};
 use crate::{

@@ -26,7 +26,7 @@ use manager::store::{Leadership, State, Store};
 use proto::model::{
     ClusterSpec, Millis, MovePhase, NodeState, ServiceMode, TaskState, VolumeMove, WIREGUARD_LABEL,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use self::{
     fault_injection::End, operator::Operator, replacement::Replacement, requests::Named, turnover::Turnover,

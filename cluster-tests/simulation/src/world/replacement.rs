@@ -7,7 +7,7 @@ use proto::{
     model::{NodeId, NodeSpec, Role},
     pb,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 use crate::users::Op;

@@ -2,7 +2,7 @@
 
 use proto::model::FailureAction;
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };
@@ -72,8 +72,7 @@ impl World {
             last if last % 30 == 9 => self.hosts[n].ask(Op::RemoveAddress(address(last - 2))),
             _ => {}
         }
-        // With dice of their own, moves leave a seed's faults as they are without them.
-        let mut dice = StdRng::seed_from_u64(self.rng.clone().random());
+        let mut dice = StdRng::seed_from_u64(self.rng.random());
         if self.climate != FaultLevel::Mild && dice.random_bool(0.15) {
             let op = self.move_volume(&mut dice);
             self.hosts[n].ask(op);

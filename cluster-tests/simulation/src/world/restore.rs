@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow, ensure};
 use manager::backup::Backup;
 use proto::model::TaskState;
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 
 use super::{STEP, World, fault_injection::End};
 use crate::{commands::SwarmCommand, invariants::Invariants, site::CONTROL_PORT};

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use proto::model::{NodeState, Role};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{PATIENCE, STEP, World, agreed};
 use crate::users::Op;

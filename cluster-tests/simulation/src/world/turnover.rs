@@ -8,7 +8,7 @@ use proto::{
     model::{NodeId, NodeSpec, Role},
     pb,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 use crate::{commands::SwarmCommand, faults::Departure, users::Op};

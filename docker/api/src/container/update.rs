@@ -24,7 +24,7 @@ pub fn read(body: Value) -> Result<(DefinitionUpdate, Vec<String>), ApiError> {
         memory_bytes: changed("Memory", body.memory)?,
         pids: has_pids.then(|| u64::try_from(body.pids_limit).unwrap_or_default()),
         shares: host_config::shares(&body)?,
-        restart: Some(body.restart_policy.rule()?).filter(|_| !body.restart_policy.name.is_empty()),
+        restart: (!body.restart_policy.name.is_empty()).then_some(body.restart_policy.rule()?),
     };
     Ok((update, warnings))
 }

@@ -19,7 +19,7 @@ async fn writer() {
     let Some(dir) = std::env::var_os(DIR) else { return };
     let store = open_alone(Path::new(&dir)).await;
     let first = store.read().networks.len();
-    for n in first.. {
+    for n in first..usize::MAX {
         let writes = (0..4).map(|i| store.propose_one(create(4 * n + i)));
         for (i, written) in futures::future::join_all(writes).await.into_iter().enumerate() {
             // The name may exist from an earlier run, whether that was acknowledged or not. It is the same network.

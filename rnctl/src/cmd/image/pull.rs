@@ -103,7 +103,7 @@ async fn pulling(
     let request = rn.post(&["images", "create"]).header(AUTH, &auth(image)?);
     // A digest takes the place of the tag. Without either, all tags are pulled.
     let (name, tag) = image.split_once('@').unwrap_or_else(|| split(image));
-    let request = request.query("fromImage", name).query_opt("tag", Some(tag).filter(|_| !all_tags));
+    let request = request.query("fromImage", name).query_opt("tag", (!all_tags).then_some(tag));
     request.text("platform", platform).lines().await
 }
 
@@ -158,7 +158,7 @@ pub async fn push(rn: &Client, args: PushArgs) -> Result<(), Failure> {
         output::line("Using default tag: latest");
     }
     let request = rn.post(&["images", name, "push"]).header(AUTH, &auth(&args.image)?);
-    let tag = Some(tag).filter(|_| !args.all_tags);
+    let tag = (!args.all_tags).then_some(tag);
     let mut lines = request.query_opt("tag", tag).lines::<Value>().await?;
     let mut display = Display::default();
     while let Some(line) = lines.next().await? {

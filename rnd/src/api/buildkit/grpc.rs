@@ -1,6 +1,6 @@
 //! gRPC calls that are passed on without being understood.
 
-use std::{convert::Infallible, fmt::Display, io};
+use std::{fmt::Display, io};
 
 use axum::{
     body::{Body, Bytes},
@@ -64,7 +64,7 @@ pub async fn serve<F>(
         let _ = calls.send((call.map(Body::new), reply));
         async move {
             let answer = replied.await.unwrap_or_else(|gone| Err(broken(gone)));
-            Ok::<_, Infallible>(answer.unwrap_or_else(|error| {
+            Ok::<_, !>(answer.unwrap_or_else(|error| {
                 let help = error.help.map(|help| format!("; {help}")).unwrap_or_default();
                 tonic::Status::failed_precondition(error.message + &help).into_http()
             }))

@@ -2,7 +2,6 @@
 //! port is open only while dockerd is in a swarm and this daemon is in none.
 
 use std::{
-    convert::Infallible,
     net::{IpAddr, SocketAddr},
     os::fd::AsRawFd,
     sync::Arc,
@@ -110,7 +109,7 @@ pub fn gossip_address() -> Option<IpAddr> {
     listening.iter().find(|address| address.port() == DOCKER_GOSSIP_PORT).map(SocketAddr::ip)
 }
 
-async fn accept(listener: &TcpListener, docker: &Dockerd, router: &Router) -> Infallible {
+async fn accept(listener: &TcpListener, docker: &Dockerd, router: &Router) -> ! {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut known: Option<(Instant, Result<Arc<Identity>, ApiError>)> = None;
     loop {

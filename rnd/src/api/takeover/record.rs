@@ -1,6 +1,6 @@
 //! The record of a takeover, on the manager where the command is run. Only the command knows what it means.
 
-use std::{convert::Infallible, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use axum::extract::State;
 use concurrency::blocking;
@@ -36,7 +36,7 @@ pub(super) fn exists(swarm: &Swarm) -> bool {
 pub async fn lock() -> Answer {
     let busy = |_| ApiError::conflict("another `rnctl swarm takeover` is running").help("wait for its end");
     let guard = timeout(LOCK_TIMEOUT, COMMAND.lock()).await.map_err(busy)?;
-    let held = stream::pending::<Result<Vec<u8>, Infallible>>().inspect(move |_| _ = &guard);
+    let held = stream::pending::<Result<Vec<u8>, !>>().inspect(move |_| _ = &guard);
     respond::stream("application/json", held)
 }
 

@@ -1,7 +1,7 @@
 //! Nodes whose claims reach each other late, or not at all.
 
 use proto::model::Timestamp;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 

@@ -154,8 +154,8 @@ impl Cells {
             *seed == state.fact.gossip_addr || state.peers.others().any(|f| f.gossip_addr == *seed)
         };
         let seeds = state.config.seeds.iter().copied().filter(|seed| !is_known(seed));
-        let mut chosen: BTreeSet<_> = seeds.choose_multiple(&mut rand::rng(), most).into_iter().collect();
-        chosen.extend(strangers(state).into_values().choose_multiple(&mut rand::rng(), most));
+        let mut chosen: BTreeSet<_> = seeds.sample(&mut rand::rng(), most).into_iter().collect();
+        chosen.extend(strangers(state).into_values().sample(&mut rand::rng(), most));
         self.discovery.is_outdated = !chosen.is_empty();
         let greeting = Control::Ping { id: UNNUMBERED, summary: self.summary(state, state.me()) };
         for addr in chosen {

@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn files_of_a_directory_make_a_mutual_handshake() {
-        let (dir, provider) = (tempfile::tempdir().unwrap(), Arc::new(ring::default_provider()));
+        let (dir, provider) = (tempfile::tempdir().unwrap(), tls_client::provider());
         let write = |name: &str, pem: String| fs::write(dir.path().join(name), pem).unwrap();
         let named = |name: &str| {
             let (mut params, key) =

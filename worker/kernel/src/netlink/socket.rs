@@ -5,6 +5,7 @@ use std::{cell::Cell, io, os::fd::AsRawFd, time::Duration};
 
 use netlink_sys::{Socket as Raw, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
+use rustix::{buffer::spare_capacity, net::RecvFlags};
 
 use super::{
     abi::*,
@@ -52,13 +53,13 @@ pub(crate) struct Socket {
 impl Socket {
     /// Opens a socket in the calling thread's namespace. `protocol` is `NETLINK_ROUTE`, `NETLINK_NETFILTER` or the like.
     pub(crate) fn open(protocol: i32) -> io::Result<Self> {
-        let mut raw = Raw::new(protocol as isize)?;
+        let raw = Raw::new(protocol)?;
         let port = raw.bind_auto()?.port_number();
         raw.connect(&SocketAddr::new(0, 0))?;
         raw.set_ext_ack(true)?;
         raw.set_cap_ack(true)?;
         if protocol == libc::NETLINK_ROUTE {
-            raw.set_netlink_get_strict_chk(true)?;
+            raw.set_netlink_strict_chk(true)?;
         }
         // In a user namespace, the machine's `wmem_max` is the limit.
         let _ = setsockopt(&raw, sockopt::SndBufForce, &SEND_BUFFER)
@@ -68,6 +69,7 @@ impl Socket {
 
     /// Sends a request and waits for the acknowledgement.
     pub(crate) fn request(&mut self, mut message: Message) -> Result<(), Cause> {
+        message.check()?;
         message.flag(NLM_F_REQUEST | NLM_F_ACK);
         let seq = self.next();
         self.send(message.finish(seq))?;
@@ -80,6 +82,7 @@ impl Socket {
         mut message: Message,
         each: impl FnMut(Received<'_>) -> Result<(), Cause>,
     ) -> Result<(), Cause> {
+        message.check()?;
         message.flag(NLM_F_REQUEST | NLM_F_ACK);
         let seq = self.next();
         self.send(message.finish(seq))?;
@@ -92,6 +95,7 @@ impl Socket {
         mut message: Message,
         mut each: impl FnMut(Received<'_>) -> Result<Option<T>, Cause>,
     ) -> Result<Vec<T>, Cause> {
+        message.check()?;
         message.flag(NLM_F_REQUEST | NLM_F_DUMP);
         until_whole(|| {
             let (mut found, mut torn) = (Vec::new(), false);
@@ -152,12 +156,11 @@ impl Socket {
     /// Passes messages to `is_last` until it returns true.
     fn receive(&self, mut is_last: impl FnMut(Received<'_>) -> bool) -> Result<(), Cause> {
         let mut buffer = RECEIVE_BUFFER.take();
+        buffer.reserve_exact(ROOM.saturating_sub(buffer.len()));
         let outcome = loop {
-            buffer.clear();
-            buffer.reserve_exact(ROOM);
-            match self.raw.recv(&mut buffer, 0) {
-                Ok(_) if messages(&buffer).any(&mut is_last) => break Ok(()),
-                Ok(_) => {}
+            match read_datagram(&self.raw, &mut buffer, RecvFlags::empty()) {
+                Ok(()) if messages(&buffer).any(&mut is_last) => break Ok(()),
+                Ok(()) => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => break Err(Cause::system("netlink receive")(e)),
             }
@@ -198,6 +201,19 @@ impl AsRawFd for Socket {
     fn as_raw_fd(&self) -> std::os::fd::RawFd {
         self.raw.as_raw_fd()
     }
+}
+
+/// Replaces the content of `room` by the next datagram, up to its capacity. The socket's own method needs memory that was written
+/// before, which would then count as used.
+fn read_datagram(socket: &Raw, room: &mut Vec<u8>, flags: RecvFlags) -> io::Result<()> {
+    room.clear();
+    rustix::net::recv(socket, spare_capacity(room), flags)?;
+    Ok(())
+}
+
+/// Reads a datagram of notifications into `room`, without waiting for one.
+pub(crate) fn read_queued(socket: &Raw, room: &mut Vec<u8>) -> io::Result<()> {
+    read_datagram(socket, room, RecvFlags::DONTWAIT)
 }
 
 /// `struct nfgenmsg`.

@@ -3,9 +3,13 @@
 use std::net::IpAddr;
 
 use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable};
-use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::{
+    RouteNetlinkMessage, address::AddressHeader, link::LinkHeader, neighbour::NeighbourHeader,
+    route::RouteHeader, rule::RuleHeader, tc::TcHeader,
+};
 
 use super::abi::NLA_TYPE_MASK;
+use crate::error::Cause;
 
 /// Length of `struct nlmsghdr`.
 pub(crate) const HEADER: usize = 16;
@@ -14,6 +18,8 @@ pub(crate) const HEADER: usize = 16;
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     buf: Vec<u8>,
+    /// Why its content could not be encoded. A socket refuses to send it.
+    fault: Option<String>,
 }
 
 impl Message {
@@ -25,7 +31,7 @@ impl Message {
         buf.extend_from_slice(&flags.to_ne_bytes());
         buf.extend_from_slice(&[0; 8]);
         buf.extend_from_slice(fixed);
-        let mut message = Self { buf };
+        let mut message = Self { buf, fault: None };
         message.pad();
         message
     }
@@ -33,9 +39,13 @@ impl Message {
     /// A request for a `NETLINK_ROUTE` socket.
     pub(crate) fn route(request: RouteNetlinkMessage, flags: u16) -> Self {
         let mut message = Self::new(request.message_type(), flags, &[]);
-        message.buf.resize(HEADER + request.buffer_len(), 0);
-        request.emit(&mut message.buf[HEADER..]);
+        message.fault = request.emit(&mut message.buf).err().map(|error| error.to_string());
         message
+    }
+
+    /// Fails unless all of its content was encoded.
+    pub(crate) fn check(&self) -> Result<(), Cause> {
+        self.fault.clone().map_or(Ok(()), |fault| Err(Cause::Invalid(fault)))
     }
 
     fn pad(&mut self) {
@@ -134,18 +144,47 @@ pub(crate) struct Received<'a> {
 
 impl<'a> Received<'a> {
     /// The attributes that follow the message's fixed part.
-    pub(crate) fn after(self, header: &impl Emitable) -> &'a [u8] {
-        self.payload.get(header.buffer_len()..).unwrap_or_default()
+    pub(crate) fn after<H: FixedPart>(self, _header: &H) -> &'a [u8] {
+        self.payload.get(H::BYTES..).unwrap_or_default()
     }
 }
 
+/// What precedes the attributes in a message of `NETLINK_ROUTE`.
+pub(crate) trait FixedPart {
+    const BYTES: usize;
+}
+
+impl FixedPart for AddressHeader {
+    const BYTES: usize = 8;
+}
+
+impl FixedPart for LinkHeader {
+    const BYTES: usize = 16;
+}
+
+impl FixedPart for NeighbourHeader {
+    const BYTES: usize = 12;
+}
+
+impl FixedPart for RouteHeader {
+    const BYTES: usize = 12;
+}
+
+impl FixedPart for RuleHeader {
+    const BYTES: usize = 12;
+}
+
+impl FixedPart for TcHeader {
+    const BYTES: usize = 20;
+}
+
 /// Attributes in the form that `rtnetlink`'s types are parsed from.
-pub(crate) fn nlas(data: &[u8]) -> impl Iterator<Item = NlaBuffer<&[u8]>> {
-    NlasIterator::new(data).map_while(Result::ok)
+pub(crate) fn nlas(data: &[u8]) -> impl Iterator<Item = NlaBuffer<'_>> {
+    NlasIterator::new(data).into_iter().flatten()
 }
 
 /// Parses attributes one by one, so that one in a form that the crate does not know costs no other.
-pub(crate) fn parsed<'a, T: Parseable<NlaBuffer<&'a [u8]>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
+pub(crate) fn parsed<'a, T: Parseable<NlaBuffer<'a>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
     nlas(data).filter_map(|nla| T::parse(&nla).ok())
 }
 
@@ -230,6 +269,21 @@ mod tests {
         let inner: Vec<_> = attrs(found[1].1, 0).collect();
         assert_eq!((inner[0].0, u32_at(inner[0].1, 0)), (1, 7));
         assert_eq!(inner[1], (2, &[0u8, 80][..]));
+    }
+
+    #[test]
+    fn fixed_parts_are_as_long_as_their_encodings() {
+        fn check<H: FixedPart + Emitable + Default>() {
+            let mut bytes = Vec::new();
+            H::default().emit(&mut bytes).unwrap();
+            assert_eq!(bytes.len(), H::BYTES);
+        }
+        check::<AddressHeader>();
+        check::<LinkHeader>();
+        check::<NeighbourHeader>();
+        check::<RouteHeader>();
+        check::<RuleHeader>();
+        check::<TcHeader>();
     }
 
     #[test]

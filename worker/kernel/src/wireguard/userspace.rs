@@ -69,7 +69,7 @@ pub(super) fn create(
     }
     // It finds its device, and follows its MTU, only in its own namespace. An answer shows that it has had time for that.
     observe(ns)?;
-    let own = LinkUnspec::new_with_index(link::index(host, &instance)?);
+    let own = LinkUnspec::new_with_ifindex(link::index(host, &instance)?);
     host.request(NewLink(link::describe(own, None, Some(mtu))), 0)?;
     observe(ns)?;
     link::move_to(host, &instance, ns, name, None)

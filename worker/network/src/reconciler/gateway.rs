@@ -19,7 +19,7 @@ use kernel::{
     facts::{addresses, routed_subnets},
 };
 use proto::model::WorkloadId;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -83,7 +83,7 @@ impl Builds {
         let file = blocking(|| read_dockerfile(&context, &options.dockerfile))?;
         let target = file.target(&options.target).map_err(invalid)?;
         let sources = options.cache_from.iter().filter_map(|name| runtime.images.store.id_of(name)).collect();
-        let sources = Some(sources).filter(|_| !options.cache_from.is_empty());
+        let sources = (!options.cache_from.is_empty()).then_some(sources);
         let (out, progress) = mpsc::channel(PROGRESS_BUFFER);
         let (caches, secrets_dir) = (self.caches.clone(), self.secrets_dir.clone());
         let build = Build {

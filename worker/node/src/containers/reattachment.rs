@@ -3,7 +3,7 @@
 //! Each is attached again, with the addresses that it has if they are free, and else with others. It is disconnected from a network
 //! that refuses it. Both are logged, and are events.
 
-use std::{convert::Infallible, future::pending, net::IpAddr, sync::Arc, time::Duration};
+use std::{future::pending, net::IpAddr, sync::Arc, time::Duration};
 
 use proto::{
     error::{ApiError, Kind},
@@ -74,7 +74,7 @@ impl Attempt<'_> {
 
 impl Containers {
     /// Attaches containers again whenever the assignments lack their tasks.
-    pub(super) async fn keep_attached(&self, swarm: &Arc<SwarmServices>) -> Infallible {
+    pub(super) async fn keep_attached(&self, swarm: &Arc<SwarmServices>) -> ! {
         let mut assigned = swarm.assigned.clone();
         loop {
             assigned.mark_unchanged();
@@ -86,7 +86,7 @@ impl Containers {
                 tracing::debug!(%error, "cannot attach a container again yet");
                 sleep(RETRY_INTERVAL).await;
             } else if assigned.changed().await.is_err() {
-                return pending().await;
+                pending::<!>().await;
             }
         }
     }

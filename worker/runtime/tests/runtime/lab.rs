@@ -31,7 +31,8 @@ pub fn skip() -> bool {
 /// The path of the shim that was built together with this test.
 pub fn shim() -> PathBuf {
     let exe = std::env::current_exe().unwrap();
-    exe.parent().unwrap().parent().unwrap().join("rn-shim")
+    let profile = exe.ancestors().find(|dir| dir.ends_with("debug") || dir.ends_with("release"));
+    profile.unwrap().join("rn-shim")
 }
 
 /// A root file system with busybox, as a tar archive.

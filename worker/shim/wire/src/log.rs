@@ -195,7 +195,7 @@ impl LogRecord {
 }
 
 fn unhex(hex: &str) -> Vec<u8> {
-    let pairs = hex.as_bytes().chunks_exact(2);
+    let pairs = hex.as_bytes().as_chunks::<2>().0.iter();
     pairs.filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 

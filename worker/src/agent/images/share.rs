@@ -2,7 +2,7 @@
 //!
 //! Nothing is read from these tunnels, so the node at the other end has no say in what happens here.
 
-use std::{convert::Infallible, future::pending, io, time::Duration};
+use std::{future::pending, io, time::Duration};
 
 use certs::transport::tunnel::{PendingTunnel, Tunnel};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
@@ -35,14 +35,14 @@ const STALL: Duration = Duration::from_secs(120);
 const LISTED: usize = 1000;
 
 /// Shares images during a session. No failure here ends the session, which tasks depend on.
-pub async fn serve(channel: Channel, images: Option<&Images>) -> Infallible {
-    let Some(images) = images else { return pending().await };
+pub async fn serve(channel: Channel, images: Option<&Images>) -> ! {
+    let Some(images) = images else { pending().await };
     loop {
         if let Err(status) = share(client(channel.clone()), images).await {
             tracing::debug!(%status, "cannot share images");
             // The manager's upgrade ends this session.
             if ApiError::from(status).is(Reason::TooOld) {
-                return pending().await;
+                pending::<!>().await;
             }
         }
         sleep(RETRY).await;

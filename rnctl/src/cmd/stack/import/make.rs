@@ -32,7 +32,7 @@ pub(super) async fn all(rn: &Client, entries: Vec<Entry>, with_registry_auth: bo
             Step::Config(spec) => file(rn, "configs", &spec).await,
             Step::Labels(node) => labels(rn, &node).await,
             Step::Service(spec) => {
-                let image = Some(image_of(&spec.task_template)).filter(|_| with_registry_auth);
+                let image = with_registry_auth.then(|| image_of(&spec.task_template));
                 let auth = image.map(image::credentials).transpose()?.flatten();
                 service(rn, spec, auth.as_deref()).await
             }

@@ -1,7 +1,7 @@
 //! Moves a group from one swarm to the other, step by step. Both directions have the same steps, and a group can turn round after any
 //! of them.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use proto::model::{HandoverStep, Side};
 use tokio::sync::Mutex;
@@ -249,7 +249,7 @@ impl<'a> Mover<'a> {
 
     /// Once a member has stopped, the old side is no longer whole, so each service's ports switch as soon as it is ready. In other groups
     /// the old side serves until all are, which also spares those that call a slow one. Never ends but by an error.
-    async fn switch_as_ready(&self, group: &Group) -> Result<Infallible, Failure> {
+    async fn switch_as_ready(&self, group: &Group) -> Result<!, Failure> {
         if !swap::units(group).is_empty() {
             let switches = together(group.overlapping(), async |service| {
                 let runs =

@@ -84,7 +84,7 @@ pub fn host_ports(ports: &PortTargets) -> Elements {
 pub fn mesh_port(port: &MeshPort, to: &MeshTargets, earlier: &Layer) -> Elements {
     let mut out = Elements::new();
     // With affinity, all nodes have to agree on each slot. With weights, a backend has many.
-    let earlier = Some(earlier).filter(|_| !to.client_affinity && to.shares.len() == 1);
+    let earlier = (!to.client_affinity && to.shares.len() == 1).then_some(earlier);
     for v4 in [true, false].into_iter().filter(|v4| port.1.is_none_or(|a| a.is_ipv4() == *v4)) {
         if to.needs_ranges(port) {
             ranged(port, to, v4, earlier, &mut out);
