@@ -250,6 +250,45 @@ fn mount_propagation_shows_later_mounts() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn bind_above_the_data_root_shows_later_mounts() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let host = cluster.manager();
+    let (tree, root) = (host.dir().join("tree"), host.dir().display().to_string());
+    fs::create_dir_all(tree.join("later"))?;
+    let shared = Shared::new(host.pid().context("no daemon")?, &tree)?;
+    for (name, options) in [("default", "ro"), ("private", "ro,rprivate")] {
+        host.rnctl(&[
+            "run",
+            "-d",
+            "--name",
+            name,
+            "-v",
+            &format!("{root}:/host:{options}"),
+            IMAGE,
+            "sleep",
+            "600",
+        ])?;
+    }
+    shared.run(&["mount", "-t", "tmpfs", "tmpfs"], &[&tree.join("later")])?;
+    let sees_it =
+        |name| anyhow::Ok(host.exec(name, &["cat", "/proc/mounts"])?.contains(" /host/tree/later "));
+    ensure!(sees_it("default")? && !sees_it("private")?);
+    Ok(())
+}
+
+#[test]
+fn shared_tmpfs_passes_mounts_to_its_peers() -> Result<()> {
+    let cluster = Cluster::with_image(1)?;
+    let script = "mkdir /t/in /peer; mount --bind /t /peer; mount -t tmpfs none /peer/in; cat /proc/mounts";
+    for (options, is_seen) in [("shared", true), ("shared,private", false)] {
+        let tmpfs = format!("/t:{options}");
+        let run = ["run", "--rm", "--privileged", "--tmpfs", &tmpfs, IMAGE, "sh", "-ec", script];
+        ensure!(cluster.manager().rnctl(&run)?.contains(" /t/in ") == is_seen, "{options}");
+    }
+    Ok(())
+}
+
 /// An empty option (`--entrypoint ''`, `-e NAME=`) is not the same as a missing one.
 #[test]
 fn empty_options_differ_from_absent_ones() -> Result<()> {

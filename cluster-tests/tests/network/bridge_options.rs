@@ -1,6 +1,6 @@
 //! The options of bridge networks, and what they do to packets.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{
@@ -86,6 +86,8 @@ fn gateway_mode_sets_reachability_and_source_address() -> Result<()> {
         // The client gets routes to the containers' subnets, as a router of the site would have.
         ip(&format!("-n {} route add 10.50.{n}.0/24 via {}", client.name(), host.port.addr(true)))?;
         ip(&format!("-n {} -6 route add fd50:{n}::/64 via {}", client.name(), host.port.addr(false)))?;
+        let shown = host.rnctl(&["port", &format!("web{n}")])?;
+        ensure!(shown.contains(&format!(":808{n}")) == (mode != "routed"), "{mode}: {shown}");
         for v4 in [true, false] {
             let addr = Client::Rnctl.address(host, &format!("web{n}"), v4)?;
             let asks = |port| probe::get_from(&client.path(), SocketAddr::new(addr, port), "/").is_ok();
@@ -104,6 +106,31 @@ fn gateway_mode_sets_reachability_and_source_address() -> Result<()> {
             let expected = if mode == "routed" { addr } else { host.port.addr(v4) };
             ensure!(seen == expected, "{mode}: it goes out as {seen}, not as {expected}");
         }
+    }
+    Ok(())
+}
+
+#[test]
+fn isolated_bridge_hides_the_machines_link_local_address() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    for mode in ["isolated", "nat"] {
+        run(
+            host,
+            &format!(
+                "network create --internal -o com.docker.network.bridge.gateway_mode_ipv4={mode} {mode}"
+            ),
+        )?;
+        Client::Rnctl.serve(host, mode, &format!("--network {mode}"))?;
+    }
+    for (mode, is_heard) in [("nat", true), ("isolated", false)] {
+        wait::until(&format!("the answers on a bridge in mode {mode}"), LIMIT, || {
+            // All nodes of the link answer, and the container itself is one of them.
+            let answers = host.exec(mode, &["ping", "-6", "-c2", "-I", "eth0", "ff02::1"])?;
+            let senders = answers.split_whitespace().filter(|word| word.starts_with("fe80:"));
+            ensure!((BTreeSet::from_iter(senders).len() > 1) == is_heard, "{answers}");
+            Ok(())
+        })?;
     }
     Ok(())
 }

@@ -53,6 +53,8 @@ pub struct ContainerRun {
     pub health: Option<HealthReport>,
     /// Published and exposed ports, while it runs.
     pub ports: Vec<PortConfig>,
+    /// For IPv4 and IPv6: its published ports answer at its own address, and not at the machine's.
+    pub is_routed: [bool; 2],
     /// None in the host's network.
     pub netns: Option<PathBuf>,
 }

@@ -40,6 +40,8 @@ struct Exec {
     resizer: Option<Resizer>,
     /// PID of the process that supervises it.
     parent_pid: Option<u32>,
+    /// The container's first process when the exec was created, which tells its runs apart.
+    container_pid: Option<i32>,
 }
 
 /// The streams of a started exec. The process goes on if they are dropped.
@@ -76,12 +78,13 @@ impl Execs {
         let id = ExecId::random();
         let view = ExecView { id: id.clone(), container, spec, state: ExecState::Created, pid: None };
         self.publish("exec_create", &view);
+        let container_pid = self.pid_of(&view.container);
         let mut table = self.table.lock();
-        table.retain(|_, exec| match exec.view.state {
-            ExecState::Created => self.runtime.is_running(&exec.view.container),
-            _ => exec.ended_at.is_none_or(|at| at.elapsed() < RETENTION),
-        });
-        table.insert(id.clone(), Exec { view, ended_at: None, resizer: None, parent_pid: None });
+        table.retain(|_, exec| !self.has_lapsed(exec));
+        table.insert(
+            id.clone(),
+            Exec { view, ended_at: None, resizer: None, parent_pid: None, container_pid },
+        );
         Ok(id)
     }
 
@@ -172,13 +175,27 @@ impl Execs {
     /// Those of a container that have not ended.
     pub fn of(&self, container: &ContainerId) -> Vec<ExecId> {
         let table = self.table.lock();
-        let open = table.values().filter(|exec| exec.view.container == *container && exec.ended_at.is_none());
+        let own = table.values().filter(|exec| exec.view.container == *container);
+        let open = own.filter(|exec| exec.ended_at.is_none() && !self.has_lapsed(exec));
         open.map(|exec| exec.view.id.clone()).collect()
     }
 
     fn with<T>(&self, id: &str, work: impl FnOnce(&mut Exec) -> Result<T, ApiError>) -> Result<T, ApiError> {
         let missing = || ApiError::not_found(format!("No such exec instance: {id}"));
-        work(self.table.lock().get_mut(id).ok_or_else(missing)?)
+        work(self.table.lock().get_mut(id).filter(|exec| !self.has_lapsed(exec)).ok_or_else(missing)?)
+    }
+
+    /// One that was never started lapses with its container's run. An exit code outlasts even the container, so that a client
+    /// gets it also if the process has ended a container with `--rm`.
+    fn has_lapsed(&self, exec: &Exec) -> bool {
+        match exec.view.state {
+            ExecState::Created => self.pid_of(&exec.view.container) != exec.container_pid,
+            _ => exec.ended_at.is_some_and(|at| at.elapsed() >= RETENTION),
+        }
+    }
+
+    fn pid_of(&self, container: &ContainerId) -> Option<i32> {
+        self.runtime.watch(container).ok()?.borrow().pid()
     }
 
     fn ended(&self, view: &ExecView, code: i32) {
@@ -197,8 +214,7 @@ impl Execs {
 
     /// A client that has begun to read the output would not show a later error.
     fn check_user(&self, id: &ContainerId, user: &str) -> Result<(), ApiError> {
-        let pid = self.runtime.watch(id)?.borrow().pid();
-        if let Some(pid) = pid.filter(|_| !user.is_empty()) {
+        if let Some(pid) = self.pid_of(id).filter(|_| !user.is_empty()) {
             let root = PathBuf::from(format!("/proc/{pid}/root"));
             concurrency::blocking(|| User::in_root(&root, user)).map_err(RuntimeError::from)?;
         }

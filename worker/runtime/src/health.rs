@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use image::ImageHealthcheck;
+use image::ImageConfig;
 use proto::model::{Check, Health, HealthReport, Healthcheck, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -30,14 +30,16 @@ pub struct HealthCheck {
 }
 
 /// The container's settings, completed with the image's. `None` if there is no health check.
-pub fn effective(asked: Option<&Healthcheck>, image: Option<&ImageHealthcheck>) -> Option<HealthCheck> {
-    let image = image.map(Healthcheck::from).unwrap_or_default();
+pub fn effective(asked: Option<&Healthcheck>, image: &ImageConfig) -> Option<HealthCheck> {
+    let shell = &image.shell;
+    let image = image.healthcheck.as_ref().map(Healthcheck::from).unwrap_or_default();
     let asked = asked.cloned().unwrap_or_default();
     let test = if asked.test.is_empty() { image.test } else { asked.test };
     let args = match test.split_first() {
         Some((kind, command)) if kind == "CMD" && !command.is_empty() => command.to_vec(),
         Some((kind, command)) if kind == "CMD-SHELL" && !command.is_empty() => {
-            [&["/bin/sh".to_owned(), "-c".to_owned()], command].concat()
+            let usual = ["/bin/sh", "-c"].map(str::to_owned);
+            [if shell.is_empty() { &usual } else { shell.as_slice() }, command].concat()
         }
         _ => return None,
     };
@@ -112,27 +114,34 @@ mod tests {
 
     #[test]
     fn spec_overrides_image_and_image_overrides_defaults() {
-        let image: ImageHealthcheck = serde_json::from_str(
-            r#"{"Test":["CMD-SHELL","wget -q localhost"],"Interval":2000000000,"Retries":7}"#,
+        let image: ImageConfig = serde_json::from_str(
+            r#"{"Healthcheck":{"Test":["CMD-SHELL","wget -q localhost"],"Interval":2000000000,"Retries":7}}"#,
         )
         .unwrap();
-        assert_eq!(effective(None, None), None);
-        let check = effective(Some(&spec(&["CMD", "/bin/true"])), None).unwrap();
+        assert_eq!(effective(None, &ImageConfig::default()), None);
+        let check = effective(Some(&spec(&["CMD", "/bin/true"])), &ImageConfig::default()).unwrap();
         assert_eq!((check.args, check.interval, check.retries), (vec!["/bin/true".into()], INTERVAL, 3));
-        let check = effective(None, Some(&image)).unwrap();
+        let check = effective(None, &image).unwrap();
         assert_eq!(check.args, ["/bin/sh", "-c", "wget -q localhost"]);
         assert_eq!((check.interval, check.retries), (Duration::from_secs(2), 7));
         let asked = Healthcheck { retries: 1, ..Healthcheck::default() };
-        let check = effective(Some(&asked), Some(&image)).unwrap();
+        let check = effective(Some(&asked), &image).unwrap();
         assert_eq!((check.args.len(), check.retries), (3, 1), "the image's command, the service's count");
-        assert_eq!(effective(Some(&spec(&["NONE"])), Some(&image)), None, "--no-healthcheck");
+        assert_eq!(effective(Some(&spec(&["NONE"])), &image), None, "--no-healthcheck");
+    }
+
+    #[test]
+    fn command_line_runs_in_the_images_shell() {
+        let image = ImageConfig { shell: vec!["/bin/bash".into(), "-ec".into()], ..ImageConfig::default() };
+        let check = effective(Some(&spec(&["CMD-SHELL", "</dev/tcp/localhost/80"])), &image).unwrap();
+        assert_eq!(check.args, ["/bin/bash", "-ec", "</dev/tcp/localhost/80"]);
     }
 
     #[test]
     fn failures_count_in_a_row_and_not_while_it_starts() {
         let check = HealthCheck {
             start_period: Duration::from_secs(10),
-            ..effective(Some(&spec(&["CMD", "x"])), None).unwrap()
+            ..effective(Some(&spec(&["CMD", "x"])), &ImageConfig::default()).unwrap()
         };
         let at = Duration::from_secs;
         let mut tracker = Tracker::new(Health::Starting);

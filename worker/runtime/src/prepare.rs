@@ -118,6 +118,7 @@ pub fn prepare(
         staged_volumes,
         sees_later_mounts: mounts.sees_later_mounts,
         shared_mounts: mounts.shared,
+        shared_tmpfs: mounts.shared_tmpfs,
         files: config.files.iter().map(memory_file).collect(),
         devices: bundle.devices,
         needs_group: shim_config.needs_group,
@@ -154,10 +155,7 @@ pub fn prepare(
             .and_then(|p| p.apparmor_profile().clone())
             .unwrap_or_default(),
         tty: config.spec.tty,
-        health: health::effective(
-            config.spec.healthcheck.as_ref(),
-            image.document.config.healthcheck.as_ref(),
-        ),
+        health: health::effective(config.spec.healthcheck.as_ref(), &image.document.config),
         logging,
     })
 }

@@ -104,7 +104,7 @@ pub fn create(
         )?;
     let _ = fs::remove_dir_all(bundle);
     let pid = container.pid().ok_or_else(|| anyhow!("the container has no process"))?.as_raw();
-    if spec.has_dev || spec.shm_of.is_some() || !originals.is_empty() {
+    if spec.has_dev || spec.shm_of.is_some() || !originals.is_empty() || !spec.shared_tmpfs.is_empty() {
         finish_mounts(spec, pid, &originals)?;
     }
     Ok(pid)
@@ -139,6 +139,10 @@ fn finish_mounts(spec: &ShimSpec, pid: i32, originals: &[OwnedFd]) -> Result<()>
     }
     if let Some(shm) = shm {
         mounts::replace(SHM, &shm)?;
+    }
+    for target in &spec.shared_tmpfs {
+        mount(None::<&str>, target.as_str(), None::<&str>, MsFlags::MS_SHARED, None::<&str>)
+            .with_context(|| format!("share the tmpfs at {target}"))?;
     }
     for (SharedMount { source, target }, original) in spec.shared_mounts.iter().zip(originals) {
         mounts::share(target, original).with_context(|| {

@@ -63,20 +63,11 @@ const TMPFS_FLAGS: [&str; 14] = [
     "nostrictatime",
 ];
 
-/// Options that Docker takes and that change nothing: Linux has dropped mandatory locks, and a new tmpfs has no peers to
-/// which mounts could propagate.
-const TMPFS_IDLE: [&str; 10] = [
-    "mand",
-    "nomand",
-    "private",
-    "rprivate",
-    "shared",
-    "rshared",
-    "slave",
-    "rslave",
-    "unbindable",
-    "runbindable",
-];
+/// Options that Docker takes and that change nothing, since Linux has dropped mandatory locks.
+const TMPFS_IDLE: [&str; 2] = ["mand", "nomand"];
+
+/// A new tmpfs has no peers from which mounts could propagate, so all of these leave it private.
+const TMPFS_UNSHARED: [&str; 6] = ["private", "rprivate", "slave", "rslave", "unbindable", "runbindable"];
 
 /// Parses an entry of `Tmpfs`: a path, and options as for `mount(8)`. Of two that contradict each other, the later counts.
 ///
@@ -89,6 +80,8 @@ pub fn tmpfs(target: &str, options: &str) -> Result<model::Mount, ApiError> {
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
             None if TMPFS_IDLE.contains(&option) => {}
+            None if TMPFS_UNSHARED.contains(&option) => others.retain(|other| *other != "shared"),
+            None if matches!(option, "shared" | "rshared") => others.push("shared"),
             None if matches!(option, "nosuid" | "nodev") => others.retain(|other| *other != &option[2..]),
             None if matches!(option, "ro" | "rw") => mount.read_only = option == "ro",
             None if matches!(option, "exec" | "noexec") => {
@@ -127,7 +120,7 @@ mod tests {
         let same = |a, b| assert_eq!(tmpfs("/t", a), tmpfs("/t", b), "{a}");
         same("suid,dev,ro,nosuid,nodev,rw", "");
         same("nosuid,rw,suid,ro", "ro,suid");
-        same("rshared,nomand,size=1k", "size=1024");
+        same("rshared,nomand,private,size=1k", "size=1024");
         assert_ne!(tmpfs("/t", "suid"), tmpfs("/t", ""));
         assert!(tmpfs("/t", "rbind").is_err());
     }

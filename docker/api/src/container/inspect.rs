@@ -8,7 +8,7 @@ use proto::model::{
 use serde_json::{Map, Value, json};
 
 use super::{
-    as_written::AsWritten, host_config, host_ips, is_published, mounts, networks, null_or_list, or_empty,
+    as_written::AsWritten, bindings, host_config, is_published, mounts, networks, null_or_list, or_empty,
     port_key,
 };
 use crate::{
@@ -208,8 +208,8 @@ fn config(container: &ContainerView, image: &Value, written: &AsWritten) -> Valu
 fn network_settings(container: &ContainerView, version: ApiVersion) -> Value {
     let mut ports = Map::new();
     for port in &container.run.ports {
-        let number = port.published.to_string();
-        let bound = host_ips(port).into_iter().map(|ip| json!({"HostIp": ip, "HostPort": number}));
+        let bound = bindings(port, &container.run).into_iter();
+        let bound = bound.map(|(ip, number)| json!({"HostIp": ip, "HostPort": or_empty(number)}));
         let bound: Vec<Value> = bound.filter(|_| is_published(port)).collect();
         let all = ports.entry(port_key(port)).or_insert(Value::Null);
         match all {

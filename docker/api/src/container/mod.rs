@@ -66,9 +66,16 @@ fn is_published(port: &PortConfig) -> bool {
     port.mode == PublishMode::Host && port.published != 0
 }
 
-/// The host's addresses on which a port is published, as Docker shows them.
-fn host_ips(port: &PortConfig) -> Vec<IpAddr> {
-    port.host_ip.map_or_else(|| vec![[0u8; 4].into(), [0u8; 16].into()], |one| vec![one])
+/// The host's addresses on which a port is published, as Docker shows them, each with the host's port. A routed family has none,
+/// and comes last.
+fn bindings(port: &PortConfig, run: &ContainerRun) -> Vec<(IpAddr, Option<u16>)> {
+    let addrs = port.host_ip.map_or_else(|| vec![[0u8; 4].into(), [0u8; 16].into()], |one| vec![one]);
+    let [routes_v4, routes_v6] = run.is_routed;
+    let is_routed = |addr: IpAddr| if addr.is_ipv4() { routes_v4 } else { routes_v6 };
+    let with_port = |addr| (addr, (!is_routed(addr)).then_some(port.published));
+    let mut all: Vec<_> = addrs.into_iter().map(with_port).collect();
+    all.sort_by_key(|(_, number)| number.is_none());
+    all
 }
 
 fn or_empty(value: Option<impl ToString>) -> String {
@@ -101,12 +108,14 @@ pub fn summary(c: &ContainerView, link_names: &[String], now: Timestamp, version
         words => words.join(" "),
     };
     let ports = c.run.ports.iter().flat_map(|port| {
-        let one = |ip: IpAddr| {
-            json!({"IP": ip, "PrivatePort": port.target, "PublicPort": port.published, "Type": port.protocol.as_str()})
+        let one = |(ip, number): (IpAddr, Option<u16>)| {
+            Some(json!({"IP": ip, "PrivatePort": port.target, "PublicPort": number?, "Type": port.protocol.as_str()}))
         };
-        match is_published(port) {
-            true => host_ips(port).into_iter().map(one).collect(),
-            false => vec![json!({"PrivatePort": port.target, "Type": port.protocol.as_str()})],
+        let bound: Vec<Value> = bindings(port, &c.run).into_iter().filter_map(one).collect();
+        if is_published(port) && !bound.is_empty() {
+            bound
+        } else {
+            vec![json!({"PrivatePort": port.target, "Type": port.protocol.as_str()})]
         }
     });
     let mut summary = json!({

@@ -196,6 +196,10 @@ fn auxiliary(network: &model::Network, subnet: &IpNet) -> BTreeMap<String, Strin
 fn subnets(network: &model::Network) -> Vec<IpamSubnet> {
     let text = |value: Option<String>| value.unwrap_or_default();
     let is_unused = |config: &&IpamConfig| config.subnet.is_some_and(|s| !network.spec.has_family_of(&s));
+    if network.spec.ipam_driver == proto::rules::network::NULL_IPAM && network.spec.ipam.is_empty() {
+        // The one pool that Docker's driver of that name hands out.
+        return vec![IpamSubnet { subnet: "0.0.0.0/0".into(), ..IpamSubnet::default() }];
+    }
     match &network.allocation {
         Some(allocation) => allocation
             .subnets

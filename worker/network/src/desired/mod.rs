@@ -229,6 +229,8 @@ pub struct Bridge {
     pub icc: bool,
     /// No traffic to or from anything beyond the bridge.
     pub internal: bool,
+    /// The machine must not be reachable over it, not even at a link-local address.
+    pub is_isolated: bool,
     /// The machine's firewall sees bridged frames (`br_netfilter`).
     pub frames_are_filtered: bool,
     /// Outgoing traffic is masqueraded.

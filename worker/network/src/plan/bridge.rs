@@ -14,7 +14,7 @@ use proto::{
 
 use super::{
     Layers, Obstacle, Planner, Unit, UnitKey,
-    diff::Diff,
+    diff::{Diff, disable_ipv6},
     driver::{Driver, nothing},
     elements, gateway, rulesets,
 };
@@ -56,7 +56,9 @@ fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
         .iter()
         .map(|subnet| SubnetAddr { addr: subnet.gateway, prefix: subnet.subnet.prefix_len() })
         .filter(has_address)
-        .collect();
+        .collect::<Vec<_>>();
+    let has_ipv6 = gateways.iter().any(|gateway| gateway.addr.is_ipv6());
+    let is_isolated = options.modes.contains(&Some(GatewayMode::Isolated)) && !has_ipv6;
     let device = device(network);
     Some(DesiredNetwork {
         id: network.id.clone(),
@@ -68,6 +70,7 @@ fn network(network: &Network, local: &LocalFacts) -> Option<DesiredNetwork> {
             device,
             icc: options.icc.unwrap_or(true),
             internal: network.spec.internal,
+            is_isolated,
             frames_are_filtered: local.bridge_netfilter == BridgeNetfilter::On,
             masquerade: [true, false].map(|v4| options.masquerades(v4)),
             sources: options.sources,
@@ -117,7 +120,9 @@ fn scope(network: &DesiredNetwork) -> (Links, Vec<String>) {
 
 fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     let mut unit = Unit::new(UnitKey::Network(network.id.clone()));
-    let DriverState::Bridge(Bridge { device, existing, .. }) = &network.state else { return unit };
+    let DriverState::Bridge(Bridge { device, existing, is_isolated, .. }) = &network.state else {
+        return unit;
+    };
     let settings = &p.desired.bridge_settings;
     let (daemon, ns) = (&p.desired.names.daemon, Ns::Host);
     let object = format!("{DEVICE_ALIAS}{}", network.id);
@@ -160,7 +165,10 @@ fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     d.mtu(device, seen, network.mtu);
     // The kernel takes IPv6 from a link whose MTU is too small for it, with its sysctls.
     let exists = |key: &str| network.mtu >= V6_LEAST_MTU || !key.starts_with("net/ipv6/");
-    for (key, value) in wanted_sysctls(device, settings, ipv6).filter(|(key, _)| exists(key)) {
+    let no_link_local = is_isolated.then(|| (disable_ipv6(device), "1"));
+    for (key, value) in
+        wanted_sysctls(device, settings, ipv6).chain(no_link_local).filter(|(key, _)| exists(key))
+    {
         d.sysctl(key, value);
     }
     d.addrs(device, seen, &network.gateways.iter().copied().collect());

@@ -2,11 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
-use network::{assigned::Assigned, reconciler::Status};
+use network::{assigned::Assigned, desired::way_out, reconciler::Status};
 use proto::model::{
     BRIDGE_NETWORK, ContainerNetwork, ContainerRun, ContainerSpec, ContainerView, Definition, Endpoint,
-    EndpointSettings, HOST_NETWORK, LogDriver, NetworkScope, PublishMode, RunState, TaskId, Timestamp,
-    Workload, WorkloadId,
+    EndpointSettings, HOST_NETWORK, LogDriver, NetworkDriver, NetworkScope, PublishMode, RunState, TaskId,
+    Timestamp, Workload, WorkloadId,
 };
 use runtime::{Container, ContainerRecord, ContainerState, Runtime};
 
@@ -176,6 +176,17 @@ impl<'a> Viewer<'a> {
         }
     }
 
+    fn routed_families(&self, workload: &Arc<Workload>) -> [bool; 2] {
+        let local = &self.containers.0.networks;
+        let workload = local.with_addresses(workload);
+        let networks: Vec<_> =
+            workload.endpoints.iter().filter_map(|endpoint| local.get(&endpoint.network)).collect();
+        [true, false].map(|v4| {
+            let driver = way_out(&workload, &networks, v4).map(|(_, network)| &network.spec.driver);
+            matches!(driver, Some(NetworkDriver::Bridge(options)) if !options.mode(v4).translates())
+        })
+    }
+
     fn run(&self, container: &Container, by_hand: Option<&ContainerStatus>) -> ContainerRun {
         let Container { record, state, paused } = container;
         let run = ContainerRun {
@@ -202,9 +213,18 @@ impl<'a> Viewer<'a> {
                 if let Some(status) = by_hand.filter(|status| status.definition.has_sandbox()) {
                     add_exposed(&mut ports, status.definition.exposed.iter().cloned());
                 }
+                let workload = by_hand.and_then(|status| status.workload.as_ref());
+                let is_routed = workload.map(|workload| self.routed_families(workload)).unwrap_or_default();
                 let state = if *paused { RunState::Paused } else { RunState::Running };
                 let oom_killed = self.containers.0.runtime.was_out_of_memory(&record.id);
-                ContainerRun { state, started_at: Timestamp(*started_at), ports, oom_killed, ..run }
+                ContainerRun {
+                    state,
+                    started_at: Timestamp(*started_at),
+                    ports,
+                    is_routed,
+                    oom_killed,
+                    ..run
+                }
             }
             ContainerState::Exited(end) => ContainerRun {
                 state: match by_hand {

@@ -34,6 +34,8 @@ pub struct Mounts {
     pub sees_later_mounts: bool,
     /// Bind mounts with shared propagation.
     pub shared: Vec<SharedMount>,
+    /// The targets of tmpfs mounts with shared propagation.
+    pub shared_tmpfs: Vec<String>,
     /// Whether something is mounted at `/dev`; it is first mounted at [`DEV_ASIDE`].
     pub has_dev: bool,
 }
@@ -56,6 +58,15 @@ fn wanted(spec: &ContainerSpec, image: &ImageConfig) -> Vec<Mount> {
     all
 }
 
+/// As in Docker, a bind mount that overlaps with the data root, such as one of `/`, is a slave unless its user says otherwise.
+fn is_slave_by_default(volumes: &Path, mount: &Mount) -> bool {
+    let source = clean(&mount.source);
+    let overlaps = volumes.parent().is_some_and(|root| root.starts_with(&source) || source.starts_with(root));
+    // A later mount would be writable.
+    let must_stay_read_only = mount::recursion(mount) == Ok(Recursion::ReadOnly);
+    mount.kind == MountKind::Bind && overlaps && !must_stay_read_only
+}
+
 /// Where the `n`th of these mounts is on this host.
 fn point(volumes: &Path, id: &ContainerId, n: usize, mount: &Mount) -> MountPoint {
     let is = |propagation| mount::propagation(mount) == Ok(propagation);
@@ -74,7 +85,8 @@ fn point(volumes: &Path, id: &ContainerId, n: usize, mount: &Mount) -> MountPoin
         volume,
         target: mount.target.clone(),
         read_only: mount.read_only,
-        sees_later_mounts: is(Propagation::Slave),
+        sees_later_mounts: is(Propagation::Slave)
+            || is(Propagation::Unset) && is_slave_by_default(volumes, mount),
         is_shared: is(Propagation::Shared),
         plugin: mount.plugin().map(str::to_owned),
         subpath: mount::subpath(mount).unwrap_or_default(),
@@ -234,6 +246,9 @@ fn add(dir: &Path, n: usize, point: &MountPoint, mount: &Mount, out: &mut Mounts
             let values = [size, uid, gid, Some(format!("mode={mode:o}"))];
             options.extend(values.iter().flatten().map(String::as_str));
             options.extend(mount.options.get("tmpfs-options").into_iter().flat_map(|all| all.split(',')));
+            if options.extract_if(.., |option| *option == "shared").count() > 0 {
+                out.shared_tmpfs.push(mount.target.clone());
+            }
             Ok(fs("tmpfs", "tmpfs", &mount.target, &options))
         }
         MountKind::Volume => {

@@ -226,6 +226,9 @@ pub struct ShimSpec {
     /// Bind mounts with shared propagation, independent of `sees_later_mounts`.
     #[serde(default)]
     pub shared_mounts: Vec<SharedMount>,
+    /// The targets of tmpfs mounts with shared propagation, for mount namespaces that the container makes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_tmpfs: Vec<String>,
     /// Files in memory, which the container's bind mounts find in [`FILES_DIR`] as `0`, `1`, … in this order. Their contents
     /// are sent to the shim's standard input, one after the other, so that they are never on a disk.
     #[serde(default)]
