@@ -15,7 +15,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::{Value, json};
 
 use crate::{Namespace, lan::run, wait};
@@ -222,7 +222,8 @@ fn architecture() -> &'static str {
 
 /// A certificate as `openssl req -x509` makes it, and its key.
 pub fn self_signed(name: &str) -> Result<(rcgen::Certificate, KeyPair)> {
-    let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
+    let (mut params, key) =
+        (CertificateParams::new([name.to_owned()])?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     Ok((params.self_signed(&key)?, key))
 }
