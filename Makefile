@@ -87,7 +87,7 @@ demo-down: ## stop a demo that was started with KEEP=1
 
 test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: those with it in their name; SITE=name: on that network)
 	@command -v chromium >/dev/null || deploy/scripts/deps.sh chromium
-	@$(call cargo-tool,nextest,0.9.132)
+	@$(call cargo-tool,nextest,0.9.155)
 	cargo build --workspace $(STARTED) --tests
 	$(if $(ONLY),,cargo test --workspace --doc --quiet)
 	@rm -f $(SKIPS)
@@ -160,7 +160,7 @@ hosts: deps ## compare generated hosts' routing with and without rn: SEEDS=n run
 # Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
 # it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.
 fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000), DURATION=seconds; without TARGET, list the targets
-	@$(call cargo-tool,fuzz,0.13.1)
+	@$(call cargo-tool,fuzz,0.13.2)
 	@cd cluster-tests/fuzz && if [ -z "$(TARGET)" ]; then cargo fuzz list; else \
 	  cp --update ../../Cargo.lock . && mkdir -p corpus/$(TARGET) seeds/$(TARGET) && \
 	  cargo fuzz run --sanitizer none $(TARGET) corpus/$(TARGET) seeds/$(TARGET) -- \
@@ -205,7 +205,7 @@ check: deps $(PAGE_TOOLS) ## check formatting, lints, dependencies and licences 
 	@if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 	flake8 --max-line-length 150 cluster-tests/clients
 	cd rnctl/page && npm run --silent check
-	@$(call cargo-tool,machete,0.9.1)
+	@$(call cargo-tool,machete,0.10.1)
 	deploy/scripts/unused-deps.sh
 	deploy/scripts/message-decisions.sh
 	$(CLIPPY)
