@@ -48,10 +48,12 @@ enum Machine {
 type Way = (Machine, Option<&'static str>, &'static str);
 
 const SECOND_UPLINK: &str = "198.51.100.2";
+/// The host's on the bridge of its guests.
+const LINK_LOCAL: &str = "fe80::1";
 const FAR4: Option<&str> = Some("203.0.113.9");
 const FAR6: Option<&str> = Some("2001:db8:f::9");
 
-const TO_HOST: [Way; 13] = [
+const TO_HOST: [Way; 14] = [
     (Machine::Outside, FAR4, "192.0.2.2"),
     (Machine::Outside, FAR4, "198.51.100.2"),
     (Machine::Outside, FAR6, "2001:db8:a::2"),
@@ -63,6 +65,7 @@ const TO_HOST: [Way; 13] = [
     (Machine::Vpn, None, "fd7a::2"),
     (Machine::Guest, None, "192.168.122.1"),
     (Machine::Guest, None, "192.0.2.2"),
+    (Machine::Guest, None, LINK_LOCAL),
     (Machine::Host, None, "127.0.0.1"),
     (Machine::Host, None, "198.51.100.2"),
 ];
@@ -203,7 +206,9 @@ fn compare(ours: &World, reference: &World, workloads: &[Workload], excused: Opt
         check("without containers", plain(ours)?, plain(reference)?, Rule::Same);
         for workload in workloads.iter().filter(|workload| workload.has_ipv6 || !way.2.contains(':')) {
             let name = workload.name;
-            if TO_HOST.contains(&way) && excused != Some(way.2) {
+            // The mesh has no relay, and a link-local client cannot be forwarded.
+            let is_excused = excused == Some(way.2) || name == "mesh" && way.2 == LINK_LOCAL;
+            if TO_HOST.contains(&way) && !is_excused {
                 check(
                     &format!("to {name}"),
                     Call::new(ours, way, workload.port)?,
@@ -255,7 +260,15 @@ impl Call {
 
     /// `None` if there is no answer.
     fn client_seen(&self) -> Option<IpAddr> {
-        let call = || Answer::parse(&Http::connect_as(self.from, self.to, CALL_TIME)?.get("/", false)?.0);
+        let call = || {
+            let mut to = self.to;
+            if let SocketAddr::V6(to) = &mut to
+                && to.ip().is_unicast_link_local()
+            {
+                to.set_scope_id(nix::net::if_::if_nametoindex("eth0")?);
+            }
+            Answer::parse(&Http::connect_as(self.from, to, CALL_TIME)?.get("/", false)?.0)
+        };
         lan::enter(&self.netns, call).ok()?.ok().map(|answer| answer.client)
     }
 }

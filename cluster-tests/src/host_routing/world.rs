@@ -5,7 +5,7 @@
 //! | `up0`, with the default routes | 192.0.2.2, 2001:db8:a::2 | `outside`, which also has the internet's addresses |
 //! | `up1` | 198.51.100.2, 2001:db8:b::2 | `outside` |
 //! | `tun0` | 100.64.0.2, fd7a::2 | `vpn`, which has the internet's addresses too, and 100.99.0.9 |
-//! | `virbr0` | 192.168.122.1, fd12::1 | two guests, .2 and .3 |
+//! | `virbr0` | 192.168.122.1, fd12::1, fe80::1 | two guests, .2 and .3 |
 
 use std::{
     net::{Ipv6Addr, SocketAddrV6},
@@ -31,7 +31,7 @@ const HOST: &str = "
     ip link add vnet0 master virbr0 up type veth peer name eth0 netns $GUEST
     ip link add vnet1 master virbr0 up type veth peer name eth0 netns $OTHER_GUEST
     give up0 192.0.2.2 2001:db8:a::2; give up1 198.51.100.2 2001:db8:b::2
-    give tun0 100.64.0.2 fd7a::2; give virbr0 192.168.122.1 fd12::1
+    give tun0 100.64.0.2 fd7a::2; give virbr0 192.168.122.1 fd12::1; ip address add fe80::1/64 dev virbr0 nodad
     ip route add default via 192.0.2.1 metric 100; ip -6 route add default via 2001:db8:a::1 metric 2000";
 /// As providers do, it drops what comes from an uplink with another's address.
 const OUTSIDE: &str = "
@@ -46,6 +46,7 @@ const VPN: &str = "
     for address in 203.0.113.9 2001:db8:f::9 100.99.0.9; do ip address add $address dev lo; done
     ip route add 192.168.122.0/24 via 100.64.0.2";
 const GUEST: &str = "
+    ip link set eth0 addrgenmode none; ip address add fe80::$NUMBER/64 dev eth0 nodad
     give eth0 192.168.122.$NUMBER fd12::$NUMBER; ip route add default via 192.168.122.1; ip -6 route add default via fd12::1";
 const PRELUDE: &str = "
     give() {

@@ -2,7 +2,8 @@
 
 use std::{
     io::ErrorKind,
-    net::{Ipv6Addr, SocketAddr, TcpStream},
+    net::{Ipv6Addr, SocketAddr, SocketAddrV6, TcpStream},
+    path::Path,
     time::Duration,
 };
 
@@ -13,7 +14,7 @@ use cluster_tests::{
     lan::{enter, ip, run},
     probe, wait,
 };
-use nix::sys::signal::Signal;
+use nix::{net::if_::if_nametoindex, sys::signal::Signal};
 
 fn published(host: &Host, container: &str) -> Result<u16> {
     let shown = host.rnctl(&["port", container, "80/tcp"])?;
@@ -95,6 +96,36 @@ fn port_answers_on_ipv6_for_a_container_without_it() -> Result<()> {
     cluster.hosts[0].stop(Signal::SIGKILL)?;
     cluster.hosts[0].start()?;
     all_answer(cluster.manager())
+}
+
+#[test]
+fn port_answers_link_local_clients_but_not_those_of_internal_networks() -> Result<()> {
+    let cluster = Cluster::without_swarm(1)?;
+    let host = cluster.manager();
+    Client::Rnctl.serve(host, "web", "-p 8080:80 -p 8080:80/udp")?;
+    for (name, flag) in [("open", "--internal=false"), ("closed", "--internal")] {
+        host.rnctl(&[
+            "network",
+            "create",
+            flag,
+            "-o",
+            &format!("com.docker.network.bridge.name={name}"),
+            name,
+        ])?;
+        Client::Rnctl.serve(host, name, &format!("--network {name}"))?;
+        ip(&format!("-n {} addr add fe80::1/64 dev {name} nodad", host.ns.name()))?;
+    }
+    let call = |container: &str, call: fn(SocketAddr) -> Result<String>| {
+        let pid = host.rnctl(&["inspect", "--format", "{{.State.Pid}}", container])?;
+        enter(Path::new(&format!("/proc/{pid}/ns/net")), || {
+            call(SocketAddrV6::new("fe80::1".parse()?, 8080, 0, if_nametoindex("eth0")?).into())
+        })?
+    };
+    for protocol in [|at| probe::get(at, "/"), probe::udp] {
+        wait::until("it answers", wait::SHORT, || call("open", protocol))?;
+        ensure!(call("closed", protocol).is_err());
+    }
+    Ok(())
 }
 
 /// The client's kernel counts the SYNs that it has to repeat.

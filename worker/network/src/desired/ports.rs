@@ -32,6 +32,8 @@ pub struct Relayed {
     pub at: SocketAddr,
     /// The workload's addresses, IPv4 first, on which most programs listen.
     pub to: Vec<SocketAddr>,
+    /// Rules translate at the same addresses, and leave only `::1` and link-local clients to the daemon.
+    pub is_beside_rules: bool,
 }
 
 /// All published ports of workloads, except those of the routing mesh.
@@ -152,15 +154,20 @@ fn relayed(local: &LocalFacts, s: &LocalSandbox, port: HostPort, target: Port) -
     let has_rules = |v4| s.gateway_host.is_some() || local.bridge_settings.filters(v4);
     let published = |all: IpAddr| Some(port.addr.unwrap_or(all)).filter(|on| on.is_ipv4() == all.is_ipv4());
     let on_four = published(Ipv4Addr::UNSPECIFIED.into()).filter(|_| four.is_some() && !has_rules(true));
-    let on_six = published(Ipv6Addr::UNSPECIFIED.into()).and_then(|on| match six {
-        // Packets to ::1 cannot leave the loopback device, translated or not.
-        Some(own) if has_rules(false) && listens(local, s, &own) => {
-            (on.is_unspecified() || on.is_loopback()).then_some(Ipv6Addr::LOCALHOST.into())
-        }
-        Some(_) => Some(on),
-        None => four.and(Some(on)).filter(|_| way_out(&s.workload, &s.networks, false).is_none()),
+    let translates_six = six.is_some_and(|own| has_rules(false) && listens(local, s, &own));
+    let on_six = published(Ipv6Addr::UNSPECIFIED.into()).filter(|on| match six {
+        // Packets to ::1 cannot leave the loopback device, nor those of a link-local client their link, translated or not.
+        Some(_) if translates_six => on.is_unspecified() || on.is_loopback(),
+        Some(_) => true,
+        None => four.is_some() && way_out(&s.workload, &s.networks, false).is_none(),
     });
     let to = || four.into_iter().chain(six).map(|addr| SocketAddr::new(addr, target)).collect();
     let places = on_four.into_iter().chain(on_six).filter(|_| port.protocol != Protocol::Sctp);
-    places.map(|on| Relayed { port, at: SocketAddr::new(on, port.port), to: to() }).collect()
+    let relay = |on: IpAddr| Relayed {
+        port,
+        at: SocketAddr::new(on, port.port),
+        to: to(),
+        is_beside_rules: translates_six && on.is_ipv6(),
+    };
+    places.map(relay).collect()
 }

@@ -1,5 +1,5 @@
 //! Carries what arrives at a published port where no rule can translate it: from IPv6 to a container that has only IPv4,
-//! from `[::1]`, and everything if the rules are the administrator's. The container sees the machine as its client.
+//! from `[::1]` or a link-local address, and everything if the rules are the administrator's. The container sees the machine as its client.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -16,7 +16,7 @@ use nix::sys::socket::{
     sockopt,
 };
 use proto::model::Protocol;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Domain, SockFilter, SockRef, Socket, Type};
 use tokio::{
     io::Interest,
     net::{TcpListener, TcpStream, UdpSocket},
@@ -90,7 +90,7 @@ fn start(
     Handle::try_current().map_err(io::Error::other)?;
     // The reservation shares its port for this moment only.
     reserved.set_reuse_address(true)?;
-    let socket = listen(relayed.port.protocol, relayed.at);
+    let socket = listen(relayed);
     reserved.set_reuse_address(false)?;
     let to = relayed.to.clone();
     match relayed.port.protocol {
@@ -102,12 +102,36 @@ fn start(
     Ok(())
 }
 
-/// A socket for this address alone. One for addresses that rules translate would answer their stray packets with resets.
-fn listen(protocol: Protocol, at: SocketAddr) -> io::Result<Socket> {
-    let is_udp = protocol == Protocol::Udp;
+/// A socket filter that passes IPv6 packets to `::1`, and those from fe80::/10. A socket that got the stray packets of
+/// translated connections would answer them with resets.
+fn untranslatable() -> [SockFilter; 7] {
+    use libc::{BPF_ABS, BPF_ALU, BPF_AND, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SKF_NET_OFF};
+    const SOURCE_OFFSET: i32 = 8;
+    const DESTINATION_OFFSET: i32 = 24;
+    let step = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
+    let load = |offset: i32| step(BPF_LD | BPF_W | BPF_ABS, (SKF_NET_OFF + offset).cast_unsigned());
+    let skip =
+        |value, if_equal, otherwise| SockFilter::new((BPF_JMP | BPF_JEQ) as u16, if_equal, otherwise, value);
+    [
+        // No other address of a machine begins with 32 zeros.
+        load(DESTINATION_OFFSET),
+        skip(0, 3, 0),
+        load(SOURCE_OFFSET),
+        step(BPF_ALU | BPF_AND, 0xffc0_0000),
+        skip(0xfe80_0000, 0, 1),
+        step(BPF_RET, u32::MAX),
+        step(BPF_RET, 0),
+    ]
+}
+
+fn listen(&Relayed { port, at, is_beside_rules, .. }: &Relayed) -> io::Result<Socket> {
+    let is_udp = port.protocol == Protocol::Udp;
     let socket = Socket::new(Domain::for_address(at), if is_udp { Type::DGRAM } else { Type::STREAM }, None)?;
     if at.is_ipv6() {
         socket.set_only_v6(true)?;
+    }
+    if is_beside_rules {
+        socket.attach_filter(&untranslatable())?;
     }
     socket.set_nonblocking(true)?;
     // Connections inherit this, so that those in TIME_WAIT do not keep the port from its next owner.

@@ -102,6 +102,7 @@ const HOST_PORTS: &str = " map host4 { typeof meta l4proto . th dport : ip daddr
  map range6 { typeof ip6 daddr . ct protocol . th dport : ip6 daddr; flags interval; }
  chain host_ports {
   ip6 daddr ::1 return
+  ip6 saddr fe80::/10 return
   fib daddr type != local return
   dnat ip to ip daddr . meta l4proto . th dport map @address4
   dnat ip6 to ip6 daddr . meta l4proto . th dport map @address6
@@ -134,7 +135,7 @@ pub fn before_dockerd(mut ruleset: Ruleset, is_needed: bool) -> Ruleset {
 }
 
 /// Filters what the machine itself receives. `bridges`: a device, or a set of them. `unruled`: rules that exempt a family from
-/// `loopback`.
+/// `loopback`. `own`: further rules of this table.
 ///
 /// `loopback`: `route_localnet` is enabled on bridges to make 127.0.0.1:PORT work, but containers must not reach the host's
 /// loopback addresses that way. New flows are checked before another program's DNAT can hide that address, the rest on
@@ -143,7 +144,7 @@ pub fn before_dockerd(mut ruleset: Ruleset, is_needed: bool) -> Ruleset {
 /// `strays`: packets of translated connections that conntrack rejects, for instance because they are far outside of the TCP
 /// window. They are not translated back, so this machine receives them, and would answer with a reset that ends the
 /// connection. Those for its own sockets are left to them.
-fn input(bridges: &str, unruled: &str) -> String {
+fn input(bridges: &str, unruled: &str, own: &str) -> String {
     format!(
         " chain loopback {{
 {unruled}  ct status snat,dnat return
@@ -161,7 +162,7 @@ fn input(bridges: &str, unruled: &str) -> String {
   type filter hook input priority 0
   ip daddr 127.0.0.0/8 iifname {bridges} jump loopback
   ct state invalid meta l4proto 6 jump strays
- }}
+{own} }}
 "
     )
 }
@@ -184,7 +185,7 @@ pub fn gateway(names: &Names, subnets: &GatewaySubnets, settings: GatewaySetting
         ),
         false => Default::default(),
     };
-    let input = input(&format!("\"{gw}\""), "");
+    let input = input(&format!("\"{gw}\""), "", "");
     let body = format!(
         "{HOST_PORTS}{input} set shadowed4 {{ typeof ip saddr . ip daddr; flags interval; }}
  set shadowed6 {{ typeof ip6 saddr . ip6 daddr; flags interval; }}
@@ -253,7 +254,11 @@ pub fn bridges(names: &Names, settings: &BridgeSettings, exceptions: bool) -> Ru
     let marked =
         settings.accept_mark.map(|(value, mask)| format!("  meta mark & {mask:#x} == {value:#x} accept\n"));
     let marked = marked.unwrap_or_default();
-    let input = input("@bridges", unruled);
+    // The relay would carry these to containers of other networks.
+    let to_relay = format!(
+        "  ip6 saddr fe80::/10 iifname @internal meta l4proto {{ 6, 17 }} ct state new drop # {InternalNetwork}\n"
+    );
+    let input = input("@bridges", unruled, &to_relay);
     let [sets, linked, trusted, sources] = if exceptions { BRIDGE_EXCEPTIONS } else { [""; 4] };
     // `postrouting`: a connection from a bridge to a published port may lead back to that bridge, or to a container with a
     // direct route to the client. Masquerading makes sure that answers return through this machine. External clients keep
