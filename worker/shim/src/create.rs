@@ -7,7 +7,7 @@ use std::{
     ffi::CString,
     fs, io,
     os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd},
+        fd::{AsRawFd, OwnedFd},
         unix::ffi::OsStrExt,
     },
     path::{Component, Path, PathBuf},
@@ -17,11 +17,13 @@ use std::{
 use anyhow::{Context, Result, anyhow, bail};
 use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
 use nix::{
-    errno::Errno,
+    fcntl::{OFlag, ResolveFlag},
     mount::{MsFlags, mount},
     sched::{CloneFlags, setns, unshare},
 };
-use shim_wire::{CopyUp, DEV_ASIDE, Directory, FILES_DIR, Rootfs, STATE_DIR, SharedMount, ShimSpec, volume};
+use shim_wire::{
+    CopyUp, DEV_ASIDE, Directory, FILES_DIR, Rootfs, STATE_DIR, SharedMount, ShimSpec, lookup, volume,
+};
 
 use crate::{
     bundle,
@@ -116,7 +118,7 @@ fn mismatched_mount(spec: &ShimSpec) -> Option<String> {
     config.mounts().iter().flatten().find_map(|mount| {
         let source = mount.source().as_deref().filter(|_| mount.typ().as_deref() == Some("bind"))?;
         let target = mount.destination();
-        let found = open_in_root(&root, target, libc::O_PATH).and_then(|fd| fs::File::from(fd).metadata());
+        let found = open_in_root(&root, target, OFlag::O_PATH).and_then(|fd| fs::File::from(fd).metadata());
         let why = match (fs::metadata(source).ok()?.is_dir(), found) {
             (true, Ok(found)) if !found.is_dir() => {
                 "a directory cannot replace the image's file; note that -v creates one if the source is missing"
@@ -221,27 +223,8 @@ fn open_directory(path: &Path) -> Result<OwnedFd> {
 }
 
 /// Opens a path as the container would; links cannot lead out of `root`.
-fn open_in_root(root: &OwnedFd, path: &Path, flags: i32) -> io::Result<OwnedFd> {
-    let relative = path.strip_prefix("/").unwrap_or(path);
-    let relative = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
-    let name = CString::new(relative.as_os_str().as_bytes())?;
-    // SAFETY: all-zero is a valid `open_how`.
-    let mut how: libc::open_how = unsafe { std::mem::zeroed() };
-    how.flags = u64::try_from(flags | libc::O_CLOEXEC).unwrap_or_default();
-    how.resolve = libc::RESOLVE_IN_ROOT;
-    // SAFETY: the name is NUL-terminated and the size is that of the structure passed.
-    let fd = unsafe {
-        libc::syscall(
-            libc::SYS_openat2,
-            root.as_raw_fd(),
-            name.as_ptr(),
-            &raw const how,
-            size_of::<libc::open_how>(),
-        )
-    };
-    let fd = Errno::result(fd)?;
-    // SAFETY: the kernel has just made this descriptor for us.
-    Ok(unsafe { OwnedFd::from_raw_fd(i32::try_from(fd).map_err(io::Error::other)?) })
+fn open_in_root(root: &OwnedFd, path: &Path, flags: OFlag) -> io::Result<OwnedFd> {
+    lookup::open(root, path, flags, ResolveFlag::RESOLVE_IN_ROOT)
 }
 
 /// `mkdir -p` inside the container.
@@ -251,12 +234,12 @@ fn make_directory(root: &OwnedFd, directory: &Directory) -> Result<()> {
         let Component::Normal(name) = component else { continue };
         let parent = prefix.clone();
         prefix.push(name);
-        match open_in_root(root, &prefix, libc::O_PATH) {
+        match open_in_root(root, &prefix, OFlag::O_PATH) {
             Ok(_) => continue,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error.into()),
         }
-        let parent = open_in_root(root, &parent, libc::O_PATH | libc::O_DIRECTORY)?;
+        let parent = open_in_root(root, &parent, OFlag::O_PATH | OFlag::O_DIRECTORY)?;
         let path = Path::new("/proc/self/fd").join(parent.as_raw_fd().to_string()).join(name);
         fs::create_dir(&path)?;
         std::os::unix::fs::lchown(&path, Some(directory.uid), Some(directory.gid))?;
@@ -266,7 +249,12 @@ fn make_directory(root: &OwnedFd, directory: &Directory) -> Result<()> {
 
 /// Copies the image's content at a volume's path into the volume, if the volume is empty.
 fn copy_up(root: &OwnedFd, copy: &CopyUp) -> Result<()> {
-    let Ok(from) = open_in_root(root, &copy.from, libc::O_RDONLY | libc::O_DIRECTORY) else { return Ok(()) };
+    let from = match open_in_root(root, &copy.from, OFlag::O_RDONLY | OFlag::O_DIRECTORY) {
+        Ok(from) => from,
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error.into()),
+        // The image has no directory there.
+        Err(_) => return Ok(()),
+    };
     if copy.from == Path::new(etc::DIR) {
         etc::make_places(&from);
     }

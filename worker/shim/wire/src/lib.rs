@@ -17,6 +17,7 @@ mod filling;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod log;
+pub mod lookup;
 pub mod socket;
 pub mod volume;
 

@@ -10,13 +10,13 @@ use std::{
 
 use nix::{
     errno::Errno,
-    fcntl::{OFlag, OpenHow, ResolveFlag, openat2},
+    fcntl::{OFlag, ResolveFlag},
     mount::{MsFlags, mount},
     sys::statvfs::statvfs,
 };
 
 pub use crate::filling::fill;
-use crate::{StagedVolume, VolumeMount};
+use crate::{StagedVolume, VolumeMount, lookup};
 
 /// Mounts a file system as a volume. Only for a private mount namespace.
 ///
@@ -83,12 +83,6 @@ pub fn stage(StagedVolume { dir, subpath, at }: &StagedVolume) -> io::Result<()>
 }
 
 fn open_part(dir: &Path, subpath: &Path) -> io::Result<OwnedFd> {
-    /// The kernel gives up on `..` if anything is renamed or mounted meanwhile, anywhere.
-    const TRIES: usize = 100;
-    let (dir, path) = (File::open(dir)?, Path::new(".").join(subpath));
-    let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
-        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-    let mut tries = std::iter::repeat_with(|| openat2(&dir, &path, how)).take(TRIES);
-    Ok(tries.find(|opened| !matches!(opened, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))?)
+    let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS;
+    lookup::open(File::open(dir)?, subpath, OFlag::O_PATH, resolve)
 }
