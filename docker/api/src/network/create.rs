@@ -89,8 +89,10 @@ impl NetworkCreateRequest {
     pub fn with_options(mut self, by_driver: &BTreeMap<String, BTreeMap<String, String>>) -> Self {
         let driver = if self.driver.is_empty() { "bridge" } else { &self.driver };
         let defaults = by_driver.get(driver).filter(|_| self.config_from.network.is_empty());
+        // Older clients send `false` if the user says nothing.
         let said = [(OPTION_IPV4, self.enable_ipv4), (OPTION_IPV6, self.enable_ipv6)];
-        let is_overridden = |key: &str| said.iter().any(|(option, field)| *option == key && field.is_some());
+        let is_overridden =
+            |key: &str| said.iter().any(|(option, field)| *option == key && *field == Some(true));
         for (key, value) in defaults.into_iter().flatten().filter(|(key, _)| !is_overridden(key)) {
             self.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
