@@ -22,8 +22,8 @@ fn published_ports_keep_their_connections() -> Result<()> {
     cluster.service(&[&["--name", "web"], &ports[..], &on].concat())?;
     Client::Rnctl.serve(cluster.manager(), "plain", "-p 8082:80")?;
     cluster.wait_answers(8080)?;
-    let of_task = cluster.hosts[1].at(8081);
-    let of_bridge = cluster.manager().at(8082);
+    let of_task = cluster.hosts[1].in_mesh(8081);
+    let of_bridge = cluster.manager().in_mesh(8082);
     enter(&cluster.client.path(), || {
         for addr in cluster.everywhere(8080).into_iter().chain(of_task).chain(of_bridge) {
             let mut connection = Http::connect(addr)?;
