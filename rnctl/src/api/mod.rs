@@ -36,7 +36,7 @@ use tokio::time::timeout;
 
 pub use self::{
     answer::{ByteStream, JsonLines, Response},
-    output::{Pieces, Upgraded},
+    output::{Input, Pieces, Upgraded, UpgradedReader},
     request::{Request, bytes_of},
 };
 use self::{connection::Connections, transport::Transport};

@@ -17,13 +17,16 @@ pub struct Upgraded {
 /// The program's standard input. `shutdown` closes it; the output continues.
 pub type Input = WriteHalf<TokioIo<hyper::upgrade::Upgraded>>;
 
+/// The other direction.
+pub type UpgradedReader = ReadHalf<TokioIo<hyper::upgrade::Upgraded>>;
+
 impl Upgraded {
     pub(super) fn new(io: TokioIo<hyper::upgrade::Upgraded>, host: String) -> Self {
         Self { io, host }
     }
 
     /// Separates output and input. With a terminal (`tty`) there is only one output stream.
-    pub fn split(self, tty: bool) -> (Pieces<ReadHalf<TokioIo<hyper::upgrade::Upgraded>>>, Input) {
+    pub fn split(self, tty: bool) -> (Pieces<UpgradedReader>, Input) {
         let (reader, writer) = tokio::io::split(self.io);
         (Pieces::new(reader, tty, self.host), writer)
     }

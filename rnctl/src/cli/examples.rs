@@ -57,6 +57,21 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("doctor", &["rnctl doctor", "rnctl doctor --node host2 --format json"]),
     ("flows", &["rnctl flows --since 2m", "rnctl flows --follow"]),
+    (
+        "forward",
+        &[
+            "rnctl forward db 5432",
+            "rnctl forward web.2 8080:80 :9090",
+            "rnctl forward --address 0.0.0.0 web 8080:80",
+        ],
+    ),
+    (
+        "debug",
+        &[
+            "rnctl debug -it web --image busybox",
+            "rnctl debug web.2 --image nicolaka/netshoot tcpdump -n port 80",
+        ],
+    ),
     ("wait", &["rnctl wait --converged --timeout 60s"]),
 ];
 

@@ -21,8 +21,9 @@ use std::{ffi::OsString, path::PathBuf};
 
 use crate::{
     cmd::{
-        address, attach, container, context, doctor, events, exec, file, flows, image, inspect, login,
-        network, node, plugin, report, service, stack, swarm, system, trace, ui, volume, wait,
+        address, attach, container, context, debug, doctor, events, exec, file, flows, forward, image,
+        inspect, login, network, node, plugin, report, service, stack, swarm, system, trace, ui, volume,
+        wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -203,6 +204,10 @@ pub enum Command {
     Logout(login::LogoutArgs),
     /// Follow a connection hop by hop, and say where and why it fails
     Trace(trace::TraceArgs),
+    /// Forward ports of this machine to a task of a service, on whichever node, without publishing them
+    Forward(forward::ForwardArgs),
+    /// Run a container with tools in the network and process namespaces of a task, on whichever node
+    Debug(debug::DebugArgs),
     /// Show the swarm in a browser, live and read-only
     Ui(ui::UiArgs),
     /// Print events of this machine and, on a manager, of the swarm

@@ -5,7 +5,10 @@ use clap::Command;
 pub const GROUPS: &[(&str, &[&str])] = &[
     (
         "Find out what is wrong",
-        &["doctor", "trace", "flows", "ui", "events", "inspect", "info", "wait", "report"],
+        &[
+            "doctor", "trace", "flows", "forward", "debug", "ui", "events", "inspect", "info", "wait",
+            "report",
+        ],
     ),
     ("Run services on a swarm", &["service", "stack", "network", "address", "secret", "config"]),
     ("Run the swarm", &["swarm", "node"]),

@@ -8,6 +8,7 @@ mod completion;
 pub mod confirm;
 pub mod container;
 pub mod context;
+pub mod debug;
 pub mod doctor;
 mod dry_run;
 pub mod events;
@@ -15,6 +16,7 @@ pub mod exec;
 pub mod file;
 pub mod file_output;
 pub mod flows;
+pub mod forward;
 pub mod image;
 pub mod inspect;
 pub mod login;
@@ -27,6 +29,7 @@ pub mod stack;
 pub mod stdio;
 pub mod swarm;
 pub mod system;
+mod target;
 pub mod trace;
 pub mod ui;
 pub mod volume;
@@ -64,6 +67,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Service(command) => service::run(&connection.endpoint()?, command).await,
         Command::Stack(command) => stack::run(&connection.endpoint()?, command).await,
         Command::Node(command) => node::run(&connection.endpoint()?, command).await,
+        Command::Forward(args) => forward::run(&connection.endpoint()?, args).await,
+        Command::Debug(args) => debug::run(&connection.endpoint()?, args).await,
         Command::Report(args) => report::run(&connection.endpoint()?, args).await,
         Command::System(command) => system::run(&connection.endpoint()?, command).await,
         Command::Version(args) => system::version(&connection.endpoint()?, args).await,

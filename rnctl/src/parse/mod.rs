@@ -10,6 +10,7 @@ pub mod csv;
 pub mod endpoint;
 pub mod external_ca;
 pub mod file;
+pub mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod image;

@@ -16,8 +16,8 @@ use tower::ServiceExt;
 
 use super::{
     access::Access::{self, Admin, Reader, ReaderOf, ReaderWithoutProbes, ReaderWithoutTokens},
-    addresses, archive, backup, buildkit, cni, containers, converged, doctor, dry_run, exec, files, flows,
-    images, info, load, logs, networks, nodes, plugins, report,
+    addresses, archive, backup, buildkit, cni, containers, converged, debug, doctor, dry_run, exec, files,
+    flows, forward, images, info, load, logs, networks, nodes, plugins, report,
     respond::Refusal,
     services, streams, swarm, system, takeover, tasks, trace, volume_moves, volumes, web_socket, wireguard,
 };
@@ -167,6 +167,8 @@ routes! {
     put    "/rn/takeover/record"             takeover::record::write,      Admin;
     delete "/rn/takeover/record"             takeover::record::remove,     Admin;
     get    "/rn/stats"                      containers::stats_of_many,    Reader;
+    post   "/rn/containers/{id}/forward"    forward::connect,             Admin;
+    post   "/rn/containers/{id}/debug"      debug::create,                Admin;
     get    "/rn/log"                        report::log,                  Admin;
     get    "/rn/assignments"                report::assignments,          Admin;
     get    "/rn/kernel"                     report::kernel_objects,       Admin;

@@ -6,6 +6,7 @@ use axum::body::Body;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use proto::error::ApiError;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::oneshot,
@@ -54,6 +55,16 @@ impl Connection {
         let socket = request.extensions_mut().remove();
         let tunnel = request.extensions_mut().remove();
         Self { upgrading: wants.then(|| hyper::upgrade::on(request)), socket, tunnel, is_careful }
+    }
+
+    /// The same for a request that is of no use without the client's input.
+    pub(super) fn upgrading(request: &mut Request<Body>) -> Result<Self, ApiError> {
+        if !request.headers().contains_key(header::UPGRADE) {
+            let error =
+                ApiError::invalid(format!("{} needs a stream in both directions", request.uri().path()));
+            return Err(error.help("send the headers Connection: Upgrade and Upgrade: tcp"));
+        }
+        Ok(Self::of(request))
     }
 
     /// Upgrades the connection to a raw stream in both directions. A client that has not asked for an upgrade gets the

@@ -62,6 +62,7 @@ pub use shim::{
     AttachOptions, Attached, AttachedInput, AttachedOutput, ExecConfig, ExecIo, ExecSession,
     FollowedResolvers, Output, ShimRuntime,
 };
+pub use shim_wire::SUBREAPER_ANNOTATION;
 pub use shim_wire::{ExitStatus, LogLimits, ProgramError, ProgramFault, Stream};
 pub use table::Claim;
 pub use terminal::{Resizer, Terminal};

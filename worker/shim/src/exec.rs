@@ -71,7 +71,7 @@ pub fn exec(request: &Path) -> Result<u8> {
                 Ok(Role::Program) => match confine(&exec, &spec, console.as_ref()) {
                     Ok(()) => {
                         if exec.kills_children {
-                            subreaper::interpose(&restrictions);
+                            subreaper::interpose(&restrictions, subreaper::Subject::HealthCheck);
                         }
                         let error = program::become_program(&exec.args, &exec.env, &restrictions);
                         fail(&error, report.as_ref())

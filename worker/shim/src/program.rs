@@ -23,9 +23,13 @@ use nix::{
 use shim_wire::{
     ProgramError,
     ProgramFault::{CannotRun, NotFound},
+    SUBREAPER_ANNOTATION,
 };
 
-use crate::restrictions::Restrictions;
+use crate::{
+    restrictions::Restrictions,
+    subreaper::{self, Subject},
+};
 
 /// Executes the program for libcontainer. Its default implementation lets the program inherit our ignored signals, requires
 /// more than execute permission, and changes the order of the environment.
@@ -57,6 +61,9 @@ impl Executor for Program {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let (args, env) = process(spec);
+        if spec.annotations().as_ref().is_some_and(|all| all.contains_key(SUBREAPER_ANNOTATION)) {
+            subreaper::interpose(&self.restrictions, Subject::Container);
+        }
         let error = become_program(args, env, &self.restrictions);
         // Too late to report it to the daemon; the container's log is where users will look.
         eprintln!("{error}");

@@ -145,7 +145,7 @@ pub async fn run(rn: &Client, args: RunArgs) -> Result<(), Failure> {
 }
 
 /// The exit code of Docker's client for a container that could not be created.
-fn not_run(failure: Failure) -> Failure {
+pub fn not_run(failure: Failure) -> Failure {
     match failure {
         Failure::Code(code) => Failure::Code(code),
         other => {
@@ -156,7 +156,7 @@ fn not_run(failure: Failure) -> Failure {
 }
 
 /// The same for one that could not be started.
-fn not_started(failure: Failure) -> Failure {
+pub fn not_started(failure: Failure) -> Failure {
     let code = failure.program_code().unwrap_or(NOT_RUN);
     not_run(failure);
     Failure::Code(code)

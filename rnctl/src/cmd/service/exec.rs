@@ -4,10 +4,13 @@ use clap::Args;
 use docker_api::{node::DockerNode, task::Task};
 use proto::model::TaskState;
 
-use super::{fetch, tasks};
+use super::fetch;
 use crate::{
     api::Client,
-    cmd::exec::{self, ExecArgs},
+    cmd::{
+        exec::{self, ExecArgs},
+        target::ServiceTasks,
+    },
     exit::Failure,
     output::filter::Filters,
 };
@@ -34,40 +37,22 @@ Exits with the exit code of the command.";
 /// Runs `service exec`. `rn` is a manager, and `node` limits the choice of tasks.
 pub async fn run(rn: &Client, node: Option<&str>, args: ServiceExecArgs) -> Result<(), Failure> {
     let service = fetch(rn, args.exec.target()).await?;
-    let filters = on_node(rn, node).await?.with("service", &service.id);
-    let tasks = tasks(rn, &filters).await?;
-    let Some((task, container)) = choose(&tasks, args.slot) else {
-        let name = &service.spec.name;
-        let slot = args.slot.map(|slot| format!(" in slot {slot}")).unwrap_or_default();
-        let node = node.map(|node| format!(" on node {node}")).unwrap_or_default();
-        let help = match args.slot.is_some() && tasks.iter().map(|task| task.slot).max() == Some(0) {
-            true => {
-                format!("its tasks have no slots; choose by node: rnctl --node NODE service exec {name} …")
-            }
-            false => format!("see its tasks: rnctl service ps {name}"),
-        };
-        return Err(Failure::local(format!("service {name} has no running task{slot}{node}")).with_help(help));
-    };
-    exec::run_in(&rn.on_node(&task.node_id), container, args.exec).await
+    let tasks = ServiceTasks { service: service.spec.name, slot: args.slot, node: node.map(str::to_owned) };
+    let task = tasks.first_running(rn).await?;
+    exec::run_in(&task.daemon, &task.container, args.exec).await
 }
 
 /// A filter for the tasks on this node, or on any.
-pub(super) async fn on_node(rn: &Client, node: Option<&str>) -> Result<Filters, Failure> {
+pub async fn on_node(rn: &Client, node: Option<&str>) -> Result<Filters, Failure> {
     let Some(node) = node else { return Ok(Filters::default()) };
     let node: DockerNode = rn.get(&["nodes", node]).json().await?;
     Ok(Filters::default().with("node", &node.id))
 }
 
 /// The container of a task that runs and is meant to. One that is not healthy yet counts: that is when users want to look inside.
-pub(super) fn container(task: &Task) -> Option<&str> {
+pub fn container(task: &Task) -> Option<&str> {
     let runs = matches!(task.state(), TaskState::Starting | TaskState::Running)
         && task.desired() < TaskState::Shutdown;
     let id = task.status.container_status.as_ref()?.container_id.as_str();
     (runs && !id.is_empty()).then_some(id)
-}
-
-fn choose(tasks: &[Task], slot: Option<u64>) -> Option<(&Task, &str)> {
-    let in_slot = tasks.iter().filter(|task| slot.is_none_or(|slot| task.slot == slot));
-    let running = in_slot.filter_map(|task| Some((task, container(task)?)));
-    running.min_by_key(|&(task, _)| (task.state() != TaskState::Running, task.slot, &task.node_id))
 }

@@ -6,6 +6,7 @@
 //! * `store`: definitions on disk. `controller`: the life of one container, which it publishes as its
 //!   `status`. `run`: a single start of it.
 //! * `of_task`: the operations on a task's container. `task_networks`: the networks that users connect it to.
+//! * `debug`: containers in the namespaces of another, which last as long as their client.
 //! * `attach`: the swarm's networks, and `reattachment` after a restore. `shared_network`: that of another container. `links`: `--link`.
 //! * A running container is supervised by the same actor as a task. Its addresses on overlays are held by a
 //!   task in the managers' state, which is deleted once this node reports it as ended.
@@ -16,6 +17,7 @@ pub mod cni;
 mod connection;
 mod controller;
 mod creation;
+mod debug;
 mod inspection;
 mod lifecycle;
 mod links;
@@ -59,6 +61,7 @@ use store::Definitions;
 use task_networks::TaskNetworks;
 
 pub use creation::Created;
+pub use debug::DebugContainer;
 pub use inspection::UsageSample;
 pub use lifecycle::{StopOptions, signal};
 pub use membership::SwarmServices;
@@ -169,7 +172,12 @@ impl Containers {
             containers.claim(definition);
         }
         for definition in all {
+            let abandoned = debug::is_debug(&definition).then(|| definition.id.clone());
             containers.spawn_controller(definition, true, None);
+            // Its client's connection has ended with the previous daemon.
+            if let Some(id) = abandoned {
+                tokio::spawn(containers.clone().discard(id));
+            }
         }
         Ok(containers)
     }

@@ -6,6 +6,7 @@
 mod dial;
 mod endpoints;
 mod facts;
+mod forward;
 mod workload_facts;
 
 use std::{

@@ -182,6 +182,10 @@ impl Default for LogLimits {
     }
 }
 
+/// The OCI annotation of a container whose program gets a parent that reaps its processes, and kills them when the program has
+/// ended or at SIGTERM.
+pub const SUBREAPER_ANNOTATION: &str = "rn.subreaper";
+
 /// The shim's instructions, in [`SPEC_FILE`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShimSpec {
