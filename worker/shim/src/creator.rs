@@ -15,7 +15,10 @@ use nix::{
     errno::Errno,
     fcntl::OFlag,
     poll::{PollFd, PollFlags, PollTimeout, poll},
-    sys::{signal::Signal, wait::waitpid},
+    sys::{
+        signal::Signal,
+        wait::{WaitPidFlag, WaitStatus, waitpid},
+    },
     unistd::{ForkResult, Pid, fork, pipe2, setpgid},
 };
 use shim_wire::{ProgramError, ShimSpec, socket};
@@ -37,6 +40,11 @@ fn kill_group(leader: Pid) {
     let group = Pid::from_raw(-leader.as_raw());
     let _ = nix::sys::signal::kill(group, Signal::SIGKILL);
     while matches!(waitpid(group, None), Ok(_) | Err(Errno::EINTR)) {}
+}
+
+/// Reaps the children that have ended. A container's first process has left that group when it fails to find its program.
+pub fn reap_ended() {
+    while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status != WaitStatus::StillAlive) {}
 }
 
 fn pipe() -> Result<(OwnedFd, OwnedFd)> {

@@ -89,6 +89,8 @@ fn shim(dir: &Path, spec: &ShimSpec, contents: Vec<Vec<u8>>) -> Result<()> {
     let result = serve(dir, spec, contents);
     // The run directory must go last: the daemon takes its absence to mean that everything is cleaned up.
     cgroup::remove(&spec.cgroup);
+    // A zombie in another container's process namespace would keep that one from ending until the machine's init reaps it.
+    creator::reap_ended();
     let _ = fs::remove_dir_all(&spec.run_dir);
     // Only these clients still need this process; the container may already be started again.
     attach::deliver(result?);
