@@ -18,7 +18,7 @@ if [ "${1-}" = --tests ]; then
     # Some of these have services, which run from the machine's next boot on.
     packages+=(
         busybox-static socat iperf3 wrk bind9-dnsutils dnsmasq-base unbound iputils-ping arping ndisc6 conntrack ethtool
-        docker-registry apache2-utils libfaketime zsh fish tar libarchive-tools python3 docker-compose prometheus
+        docker-registry apache2-utils libpcap0.8 libfaketime zsh fish tar libarchive-tools python3 docker-compose prometheus
         podman containernetworking-plugins runc git xz-utils bzip2 fuse3 wireguard-go wireguard-tools strace
     )
     # Docker's client. In Debian 12 it is in the package of the daemon.

@@ -2,9 +2,14 @@
 //!
 //! A line `host2$ …` runs on that host, `$ …` on the first, and must succeed. Each line below it must be in
 //! its output, with `…` for any text. A `yaml` block is written to the file that its first line names. Only
-//! addresses, the join token, the data root and `systemctl` are replaced by those of the test's hosts.
+//! addresses, the join token, the data root and `systemctl` are replaced by those of the test's hosts. A command that ends
+//! with `&` runs until the reader has finished.
 
-use std::{env, fs, path::Path, process::Command};
+use std::{
+    env, fs,
+    path::Path,
+    process::{Child, Command},
+};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -28,6 +33,7 @@ const ADD_NGINX: &str = r#"
 
 /// Somebody who follows the manual.
 struct Reader {
+    jobs: Vec<Job>,
     cluster: Cluster,
     /// The working directory on all hosts.
     dir: TempDir,
@@ -35,9 +41,19 @@ struct Reader {
     token: String,
 }
 
+/// A command in the background, which is killed when this is dropped.
+struct Job(Child);
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 impl Reader {
     fn new(cluster: Cluster) -> Result<Self> {
-        let reader = Self { cluster, dir: tempfile::tempdir()?, token: String::new() };
+        let reader = Self { jobs: Vec::new(), cluster, dir: tempfile::tempdir()?, token: String::new() };
         image::build(&reader.dir.path().join("nginx.tar"), false)?;
         let packages = unpacked(&["nginx", "nginx-common"])?;
         run(Command::new("sh").args(["-ec", ADD_NGINX, "sh"]).arg(packages).current_dir(&reader.dir))?;
@@ -78,13 +94,12 @@ impl Reader {
             "systemctl start rnd" => return hosts[index].start(),
             _ => ensure!(!command.contains("systemctl"), "that would reach this machine's systemd"),
         }
+        if let Some(command) = command.strip_suffix(" &") {
+            return self.start_job(index, command, expected);
+        }
         let attempt = || {
             let output = self.shell(&self.cluster.hosts[index], command)?;
-            for pattern in expected {
-                let found = output.lines().any(|line| matches(&squeeze(pattern), &squeeze(line)));
-                ensure!(found, "{pattern:?} is not in:\n{output}");
-            }
-            Ok(output)
+            ensure_shown(expected, &output).map(|()| output)
         };
         let is_query = QUERIES.iter().any(|query| command.contains(query));
         let output = if is_query { wait::until("it shows", wait::LONG, attempt) } else { attempt() }?;
@@ -94,15 +109,27 @@ impl Reader {
         Ok(())
     }
 
+    fn start_job(&mut self, host: usize, command: &str, expected: &[&str]) -> Result<()> {
+        let output = tempfile::NamedTempFile::new()?;
+        let mut bash = self.bash(&self.cluster.hosts[host], &format!("exec {command} 2>&1"))?;
+        self.jobs.push(Job(bash.stdout(output.reopen()?).spawn()?));
+        wait::until("it shows", wait::LONG, || ensure_shown(expected, &fs::read_to_string(&output)?))
+    }
+
     fn shell(&self, host: &Host, command: &str) -> Result<String> {
+        let output = run(&mut self.bash(host, command)?)?;
+        Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+    }
+
+    fn bash(&self, host: &Host, command: &str) -> Result<Command> {
         let command = command
             .replace("SWMTKN-1-…", &self.token)
             .replace("/var/lib/rn", &host.data_root().to_string_lossy());
         let path = format!("{}:{}", binary("rnctl")?.with_file_name("").display(), env::var("PATH")?);
         let mut bash = host.ns.command("bash");
         bash.args(["-o", "pipefail", "-c", &command]).current_dir(&self.dir).env_clear();
-        let output = run(bash.env("PATH", path).env("HOME", self.dir.path()).env("RN_HOST", host.socket()))?;
-        Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+        bash.env("PATH", path).env("HOME", self.dir.path()).env("RN_HOST", host.socket());
+        Ok(bash)
     }
 
     /// Destroys a host without a word to the others.
@@ -123,6 +150,14 @@ impl Reader {
 
 fn page(path: impl AsRef<Path>) -> Result<String> {
     Ok(fs::read_to_string(repository::path("").join(path))?)
+}
+
+fn ensure_shown(expected: &[&str], output: &str) -> Result<()> {
+    for pattern in expected {
+        let found = output.lines().any(|line| matches(&squeeze(pattern), &squeeze(line)));
+        ensure!(found, "{pattern:?} is not in:\n{output}");
+    }
+    Ok(())
 }
 
 fn squeeze(line: &str) -> String {
@@ -172,6 +207,15 @@ fn guides_to_networks_run_as_written() -> Result<()> {
 #[test]
 fn guides_to_services_run_as_written() -> Result<()> {
     follow_guides(&["health", "placement", "jobs", "autolock"])
+}
+
+#[test]
+fn guide_to_any_node_runs_as_written() -> Result<()> {
+    let mut reader = Reader::new(Cluster::swarm(2)?)?;
+    for host in &reader.cluster.hosts {
+        host.rnctl(&["tag", "nginx", "busybox"])?;
+    }
+    reader.follow(&page("docs/guides/any-node.md")?)
 }
 
 #[test]

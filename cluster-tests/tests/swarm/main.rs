@@ -18,4 +18,5 @@ mod nodes;
 mod read_only;
 mod terms;
 mod thin_lines;
+mod way_in;
 mod wrong_clocks;

@@ -11,3 +11,4 @@ mod restart;
 mod shown;
 mod stock;
 mod swarm;
+mod way_in;
